@@ -100,7 +100,7 @@ def with_address(path: str, use: Callable[[str], None]) -> None:
 
 
 def is_locked(lock_path: str) -> bool:
-    """Tell whether a daemon holds this lock (see `daemon/boot_detection.py`)."""
+    """Tell whether a daemon holds this lock (see `daemon/process/boot_detection.py`)."""
     import fcntl  # needed only when there is no socket
 
     try:

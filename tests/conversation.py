@@ -18,7 +18,7 @@ stands at the end. `perform` gives the whole file back with the answers of today
     run 20s
     at 12.5                      up to this moment
 
-and everything that `opensvc_hb.sim.deeds` knows how to do.
+and everything that `opensvc_hb.sim.scenarios.script` knows how to do.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from dataclasses import replace
 
 from core_builders import make_config, rule_ids
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import (
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import (
     HealPolicy,
     LeasePolicy,
     MonitorAction,
@@ -39,11 +39,11 @@ from opensvc_hb.core.config import (
     Protocol,
     TakeoverPolicy,
 )
-from opensvc_hb.core.states import State, Verb
-from opensvc_hb.sim.deeds import ScriptRunner
-from opensvc_hb.sim.scenes import parse_spec
-from opensvc_hb.sim.stage import SimSettings
-from opensvc_hb.sim.world import World
+from opensvc_hb.core.model.states import State, Verb
+from opensvc_hb.sim.cluster.shared_state import SimSettings
+from opensvc_hb.sim.cluster.world import World
+from opensvc_hb.sim.scenarios.cluster_spec import parse_spec
+from opensvc_hb.sim.scenarios.script import ScriptRunner
 
 SEPARATOR = "----"
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Config, Link, LinkType, Policies, Service
-from opensvc_hb.core.events import BeatReceived, CommandGiven
-from opensvc_hb.core.instance import Instance, NextStart, Offer
-from opensvc_hb.core.messages import Ack, Beat, Entry, LinkAck, link_tag, table_digest
-from opensvc_hb.core.monitoring import monitor_rows
-from opensvc_hb.core.negotiation import matching_rule
-from opensvc_hb.core.node_state import Liveness, NodeState, Peer, PeerLink, Phase, RestartPromise, Sent
-from opensvc_hb.core.states import PERMISSIVE, Avail, Role, State
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Config, Link, LinkType, Policies, Service
+from opensvc_hb.core.model.events import BeatReceived, CommandGiven
+from opensvc_hb.core.model.instance import Instance, NextStart, Offer
+from opensvc_hb.core.model.messages import Ack, Beat, Entry, LinkAck, link_tag, table_digest
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, PeerLink, Phase, RestartPromise, Sent
+from opensvc_hb.core.model.states import PERMISSIVE, Avail, Role, State
+from opensvc_hb.core.services.negotiation import matching_rule
+from opensvc_hb.core.services.resource_monitor import monitor_rows
 from opensvc_hb.core.step import step
 
 NODES = ("deb1", "deb2")

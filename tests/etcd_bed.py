@@ -18,7 +18,7 @@ from pathlib import Path
 from debian_tools import folders_of
 from free_ports import free_port
 
-from opensvc_hb.links import etcd
+from opensvc_hb.links.etcd import carrier
 
 STARTS_WITHIN_S = 60.0
 SUITES = {"Debian 12": "", "Debian 13": "trixie"}
@@ -63,7 +63,7 @@ class Etcd:
     def start(self):
         """Start it; it answers some moments later: see `ready`."""
         # An answer takes a millisecond, and seconds on a machine that is busy: no test is about that.
-        etcd.REQUEST_SHARE, etcd.REQUEST_MAX_S = 1.0, 10.0
+        carrier.REQUEST_SHARE, carrier.REQUEST_MAX_S = 1.0, 10.0
         command = [
             *self.before,
             *("setpriv", "--pdeathsig", "KILL", program(debian=self.debian)),

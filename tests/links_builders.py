@@ -9,9 +9,9 @@ import time
 
 from waiting import LIMIT_S
 
-from opensvc_hb.core.config import Config, Link, LinkType
-from opensvc_hb.core.events import LinkWorks
-from opensvc_hb.core.messages import (
+from opensvc_hb.core.model.config import Config, Link, LinkType
+from opensvc_hb.core.model.events import LinkWorks
+from opensvc_hb.core.model.messages import (
     FILE_DIGEST_CHARS,
     Ack,
     Beat,
@@ -21,12 +21,12 @@ from opensvc_hb.core.messages import (
     link_tag,
     table_digest,
 )
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.states import State
 from opensvc_hb.links.carrier import NATIVE_FORMAT, SlotCarrier
-from opensvc_hb.links.codec_native import Sealer
-from opensvc_hb.links.keyring import ClusterKey, Keyring
-from opensvc_hb.links.lease_block import LeaseSeal
-from opensvc_hb.links.slot import SLOT_BYTES, decode_slot, encode_slot
+from opensvc_hb.links.wire.codec import Sealer
+from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
+from opensvc_hb.links.wire.lease_block import LeaseSeal
+from opensvc_hb.links.wire.slot_format import SLOT_BYTES, decode_slot, encode_slot
 
 NODES = ("deb1.opensvc.com", "deb2.opensvc.com")
 KEYRING = Keyring(b"c" * 16, (ClusterKey(1, b"k" * 32),))

@@ -13,7 +13,7 @@ from typing import Any, Optional
 
 from opensvc_hb.cli.openha.console import Console
 from opensvc_hb.client import DaemonDown
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.states import State
 
 AFTER = {
     "start": "STARTED",

@@ -10,10 +10,10 @@ import re
 from dataclasses import dataclass, replace
 from typing import Mapping
 
-from opensvc_hb.core.failure_outcomes import Failure, FailureOutcome, Fate
-from opensvc_hb.sim.deeds import ScriptRunner
-from opensvc_hb.sim.scenes import NODES, Spec
-from opensvc_hb.sim.world import World
+from opensvc_hb.core.reporting.failure_outcomes import Failure, FailureOutcome, Fate
+from opensvc_hb.sim.cluster.world import World
+from opensvc_hb.sim.scenarios.cluster_spec import NODES, Spec
+from opensvc_hb.sim.scenarios.script import ScriptRunner
 
 TIMEOUT_S, DEVICE_S = 10.0, 4.0  # of the pairs of `SET_UPS`: T, and what a device takes to switch a node off
 COPIES_S = 0.5  # replicated disks are looked at so often

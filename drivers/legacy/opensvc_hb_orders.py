@@ -13,7 +13,7 @@ from opensvc_hb_daemon import ANSWER_S, DAEMON, NO_SUCH_SERVICE, NOT_RUNNING, OR
 from opensvc_hb_daemon import DaemonError, DaemonSlow, UnknownVerb
 
 STARTED = os.path.dirname(SOCKET) + "/%s.started"
-"""The daemon's flag of a service that runs here: see `linux/started_mark.py`."""
+"""The daemon's flag of a service that runs here: see `linux/tracking/started_flag.py`."""
 PROBED_WITHIN_S = 30
 DRAINED_WITHIN_S = 660  # longer than the usual `stop_timeout`
 RUNS_HERE = ("STARTED", "STARTING", "START_READY", "FROZEN_START")

@@ -1,7 +1,7 @@
 """The base of drivers for resources that another daemon runs.
 
 A driver says which `ExternallyManaged` its section means, and what to do before a start and around a stop.
-`linux/external_manager` decides when something has ended.
+`linux/managers/external_manager` decides when something has ended.
 """
 
 from __future__ import annotations
@@ -20,9 +20,14 @@ from opensvc_hb.agent.resource import (
     command,
     scoped,
 )
-from opensvc_hb.linux import external_manager
-from opensvc_hb.linux.external_manager import CannotStartError, ExternallyManaged, ManagerError, ReportedState
-from opensvc_hb.linux.processes import boottime
+from opensvc_hb.linux.managers import external_manager
+from opensvc_hb.linux.managers.external_manager import (
+    CannotStartError,
+    ExternallyManaged,
+    ManagerError,
+    ReportedState,
+)
+from opensvc_hb.linux.process.table import boottime
 
 CHECK_LIMIT_S = 10.0
 HUNG_STOP_S = 30.0  # how long a hung application may take to end before it is started again

@@ -6,7 +6,7 @@ import os
 import shutil
 from typing import Optional
 
-from opensvc_hb.linux.processes import SYSTEM_PATH
+from opensvc_hb.linux.process.table import SYSTEM_PATH
 
 
 def is_installed(program: str, path: Optional[str] = None) -> bool:

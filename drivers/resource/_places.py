@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Callable, Iterator, NamedTuple, Optional, Sequence
 
 from opensvc_hb.agent.resource import Resource, ResourceContext
-from opensvc_hb.linux.mounts import Mount, mounts_at, read_mounts, real_path
+from opensvc_hb.linux.storage.mounts import Mount, mounts_at, read_mounts, real_path
 
 
 class PathMounts(NamedTuple):

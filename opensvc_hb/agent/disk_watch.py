@@ -9,12 +9,13 @@ The process writes a line for each change, and repeats it as long as the disks h
 The process ends when its standard input is closed.
 
 Replicated disks are watched wherever their service runs, `copy`, or `old` where this node's copy is
-to be marked so as soon as it is not connected. Then `detail` is a JSON object, the fields of `ReplicaReported`.
+to be marked so as soon as it is not connected. Then `detail` is a JSON object, the fields of
+`ReplicaReported`.
 
 The kernel logs each write that a disk refuses for a reservation: that is a reason to look at once.
 
 Runs in: a process of its own, `python -m opensvc_hb.agent.disk_watch`.
-Started by `daemon/reservation_watch.py`.
+Started by `daemon/watchers/reservation_watch.py`.
 """
 
 from __future__ import annotations
@@ -27,12 +28,12 @@ import threading
 import time
 from typing import Any, Callable, Mapping, Optional, Sequence
 
-from opensvc_hb import paths
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
-from opensvc_hb.agent.loader import Loader
+from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.priority import drop_priority
-from opensvc_hb.linux.processes import boottime
+from opensvc_hb.linux.process.priority import drop_priority
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.node import paths
 
 KERNEL_LOG = "/dev/kmsg"
 CONFLICT_MESSAGE = b"reservation conflict"

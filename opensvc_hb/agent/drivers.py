@@ -71,7 +71,7 @@ def call_site_code(module: str, call: Callable[[], T]) -> T:
 
 
 def _try_in_child(call: Callable[[], object], file: str) -> None:
-    from opensvc_hb.linux.ending import ended_within
+    from opensvc_hb.linux.process.terminate import ended_within
 
     child = os.fork()
     if not child:

@@ -14,23 +14,23 @@ import contextlib
 import importlib
 import re
 
-from opensvc_hb import text_file
-from opensvc_hb.agent.adapter import NodeAdapter
+from opensvc_hb.agent.adapters.node import NodeAdapter
+from opensvc_hb.agent.adapters.script_services import script_line
+from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.drivers import NoDriver, group_of
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.script_services import script_line
-from opensvc_hb.agent.service_file.declared_keywords import keywords_of
-from opensvc_hb.agent.service_file.names import list_services, service_file
+from opensvc_hb.agent.service.declared_keywords import keywords_of
+from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.started_mark import boot_identity
-from opensvc_hb.paths import Root
+from opensvc_hb.linux.tracking.started_flag import boot_identity
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing import text_file
 
 # Modules that the agent and its drivers import lazily. A worker that has to import one is not reused
-# (`runner/baseline`).
+# (`runner/worker/baseline`).
 _IMPORTED_LATE = (
     "ctypes",
     "difflib",
-    "opensvc_hb.agent.service_file.sums",
+    "opensvc_hb.agent.config.arithmetic",
     "opensvc_hb.client",
     "shlex",
     "subprocess",

@@ -7,10 +7,10 @@ import sys
 import time
 from typing import Sequence
 
-from opensvc_hb.agent.adapter import NodeAdapter
+from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.linux.busy import shell_in
-from opensvc_hb.paths import Root, node_name
+from opensvc_hb.linux.tracking.busy import shell_in
+from opensvc_hb.node.paths import Root, node_name
 
 SHELL_NOTICE_S = 10.0
 

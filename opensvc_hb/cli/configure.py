@@ -11,20 +11,20 @@ from functools import partial
 from pathlib import Path
 from typing import Callable, Mapping
 
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.service_file import change as file_change
-from opensvc_hb.agent.service_file import text as file_text
-from opensvc_hb.agent.service_file.declared_keywords import find_keyword
-from opensvc_hb.agent.service_file.keywords import boolean, kind_of
-from opensvc_hb.agent.service_file.names import SUFFIXES
-from opensvc_hb.agent.service_file.reading import ResolvedConfig
-from opensvc_hb.agent.service_file.sections import KEYS, section_name_error
+from opensvc_hb.agent.config import edit_text as file_text
+from opensvc_hb.agent.config.keywords import boolean, kind_of
+from opensvc_hb.agent.config.names import SUFFIXES
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS, section_name_error
+from opensvc_hb.agent.service import change as file_change
+from opensvc_hb.agent.service.declared_keywords import find_keyword
+from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.cli.svcmgr_options import CommandLine, UsageError
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, ExitCode, HbError
-from opensvc_hb.ini import DEFAULT, parse, section_name
-from opensvc_hb.paths import Root
-from opensvc_hb.text_file import MAX_BYTES, check_size, decode
-from opensvc_hb.values import parse_value, quote_for_file
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import DEFAULT, parse, section_name
+from opensvc_hb.parsing.text_file import MAX_BYTES, check_size, decode
+from opensvc_hb.parsing.values import parse_value, quote_for_file
 
 NO_PARAMETER = "no parameter. set --param"
 MALFORMED = "malformed parameter. format as 'section.key'"

@@ -11,11 +11,12 @@ import os
 import sys
 from typing import Callable, Mapping, Optional, Protocol, Sequence, cast
 
-from opensvc_hb.agent import frozen, safety_net
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.marking import tagged
+from opensvc_hb.agent.actions import safety_net
 from opensvc_hb.agent.resource import ActionError
-from opensvc_hb.agent.service_file.service import Service
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.support import frozen
+from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.cli.svcmgr_options import CommandLine
 from opensvc_hb.errors import ExitCode
 

@@ -11,19 +11,19 @@ import sys
 from pathlib import Path
 from typing import Callable, Mapping
 
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.service_file.change import (
+from opensvc_hb.agent.service.change import (
     ChangedMeanwhileError,
     FileText,
     RefusedTextError,
     read_text,
     replace_text,
 )
+from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.cli.command_end import print_error
 from opensvc_hb.cli.svcmgr_options import CommandLine
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
-from opensvc_hb.outputs import own_folder
-from opensvc_hb.text_file import TextFile, read
+from opensvc_hb.node.log_permissions import own_folder
+from opensvc_hb.parsing.text_file import TextFile, read
 
 QUESTION = "(e)dit again or (d)iscard? "
 DEFAULT_EDITOR = "vi"

@@ -11,16 +11,16 @@ import sys
 from dataclasses import dataclass
 from typing import Any, Mapping, Optional
 
-from opensvc_hb.agent import daemon_link, frozen, safety_net
-from opensvc_hb.agent.actions import run_action
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.progress import Progress
-from opensvc_hb.agent.sequences import Options
-from opensvc_hb.agent.service_file.service import Service
-from opensvc_hb.agent.sync import remote
+from opensvc_hb.agent.actions import safety_net
+from opensvc_hb.agent.actions.run import run_action
+from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.support import daemon_link, frozen, remote
+from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.linux.started_mark import is_started
+from opensvc_hb.linux.tracking.started_flag import is_started
 
 # The daemon answers when the actions that it causes have ended, which have limits of their own.
 COMMAND_LIMIT_S = 7 * 86400.0

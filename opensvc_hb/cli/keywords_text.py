@@ -12,10 +12,8 @@ import textwrap
 from dataclasses import dataclass, is_dataclass
 from typing import Any, Sequence
 
-from opensvc_hb.agent.drivers import DriverFinder, NoDriver, selecting_keyword
-from opensvc_hb.agent.resource import Resource
-from opensvc_hb.agent.service_file.keywords import Keyword, boolean, kind_of
-from opensvc_hb.agent.service_file.sections import (
+from opensvc_hb.agent.config.keywords import Keyword, boolean, kind_of
+from opensvc_hb.agent.config.sections import (
     DEFAULT_KEYWORDS,
     RESERVATION_KEYWORDS,
     RESOURCE_KEYWORDS,
@@ -23,6 +21,8 @@ from opensvc_hb.agent.service_file.sections import (
     STONITH_KEYWORDS,
     SUBSET_KEYWORDS,
 )
+from opensvc_hb.agent.drivers import DriverFinder, NoDriver, selecting_keyword
+from opensvc_hb.agent.resource import Resource
 
 NAME_WIDTH = 20
 NARROW_COLUMNS = 64  # on a narrower terminal, a keyword's text goes below its name

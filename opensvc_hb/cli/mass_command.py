@@ -14,10 +14,9 @@ from functools import partial
 from pathlib import Path
 from typing import Mapping, NoReturn, Optional, Sequence
 
-from opensvc_hb import paths
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.service_file.names import list_services
-from opensvc_hb.agent.service_file.service import NotAllowedHereError, NotManagedHereError, Service
+from opensvc_hb.agent.config.names import list_services
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import NotAllowedHereError, NotManagedHereError, Service
 from opensvc_hb.cli import svcmgr
 from opensvc_hb.cli.command_end import run_and_exit_fast
 from opensvc_hb.cli.other_agent import OtherAgentDrives, require_embedded_agent
@@ -35,6 +34,7 @@ from opensvc_hb.cli.svcmgr_options import (
     unsupported_action_error,
 )
 from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.node import paths
 
 # The commands, and the services that each acts on.
 DESCRIPTIONS: Mapping[str, str] = {
@@ -152,7 +152,7 @@ def is_primary(service: Service) -> bool:
 
 def _run_in_parallel(loader: Loader, line: CommandLine, names: Sequence[str]) -> int:
     """Act on all services in parallel child processes; each output line has its service's name."""
-    from opensvc_hb.agent.status.parallel import run_forked
+    from opensvc_hb.agent.support.parallel import run_forked
 
     tasks = [partial(svcmgr.act_on, loader, line, line.has("cluster"), [svcname]) for svcname in names]
     status = 0

@@ -11,9 +11,9 @@ import os
 from typing import Callable, Sequence
 
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.installed_agent import Driver, choose_agent
-from opensvc_hb.ownership import AT_ONCE_VARIABLE
-from opensvc_hb.paths import Root
+from opensvc_hb.node.installed_agent import Driver, choose_agent
+from opensvc_hb.node.ownership import AT_ONCE_VARIABLE
+from opensvc_hb.node.paths import Root
 
 
 class OtherAgentDrives(HbError):
@@ -42,7 +42,7 @@ def must_forward(root: Root, action: str, cluster: bool) -> bool:
 
 def forward_action(root: Root, node: str, action: str, names: Sequence[str]) -> int:
     """Start or stop services as the heartbeat does; returns the sum of the exit codes."""
-    from opensvc_hb.agent.adapter import NodeAdapter
+    from opensvc_hb.agent.adapters.node import NodeAdapter
 
     adapter = NodeAdapter(root, node)
     stop = functools.partial(adapter.stop, at_once=bool(os.environ.get(AT_ONCE_VARIABLE)))

@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Callable, Mapping, Optional
 
-from opensvc_hb.core.states import RUNNING, State
-from opensvc_hb.status_types import InstanceStatus, NodeStatus
+from opensvc_hb.core.model.states import RUNNING, State
+from opensvc_hb.node.status_types import InstanceStatus, NodeStatus
 
 if TYPE_CHECKING:
-    from opensvc_hb.agent.loader import Loader
+    from opensvc_hb.agent.service.loader import Loader
 
 Query = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 
@@ -78,8 +78,8 @@ def _duplicate_risk(status: NodeStatus, name: str, instances: Mapping[str, Insta
 
 def risk_without_daemon(loader: Loader, svcname: str) -> str:
     """Return why a service may run elsewhere although no daemon answers here; "" if it cannot."""
-    from opensvc_hb.agent.declared import read_declaration
-    from opensvc_hb.agent.script_services import script_line
+    from opensvc_hb.agent.adapters.declaration import read_declaration
+    from opensvc_hb.agent.adapters.script_services import script_line
     from opensvc_hb.daemon.openha.beside import running_programs
     from opensvc_hb.daemon.store.spare import STORE_NAME, read_newest
 

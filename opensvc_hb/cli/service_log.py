@@ -14,9 +14,9 @@ from collections import deque
 from pathlib import Path
 from typing import BinaryIO, Callable, Iterable, Iterator, Mapping, Optional
 
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.log import KEPT_FILES
-from opensvc_hb.agent.service_file.names import NoSuchServiceError, service_file
+from opensvc_hb.agent.config.names import NoSuchServiceError, service_file
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.support.log import KEPT_FILES
 from opensvc_hb.cli.svcmgr_options import CommandLine, UsageError
 from opensvc_hb.errors import ExitCode
 
@@ -34,7 +34,7 @@ def print_log(loader: Loader, svcname: str, line: CommandLine) -> int:
     newest = loader.root.log / f"{svcname}.log"
     files = log_files(newest)
     if not files:
-        from opensvc_hb.agent.script_services import script_line
+        from opensvc_hb.agent.adapters.script_services import script_line
 
         try:
             service_file(loader.root, svcname)

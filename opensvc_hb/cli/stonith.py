@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from typing import Callable, Mapping
 
-from opensvc_hb.agent import safety_net
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.service_file.service import Service
+from opensvc_hb.agent.actions import safety_net
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service
 from opensvc_hb.cli.svcmgr_options import CommandLine
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.fencing.device import device_of_service
 from opensvc_hb.fencing.worker import perform
-from opensvc_hb.status_types import NodeStatus
+from opensvc_hb.node.status_types import NodeStatus
 
 ACTION = "stonith"
 

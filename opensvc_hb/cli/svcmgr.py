@@ -14,10 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Callable, Mapping, NoReturn, Optional, Sequence
 
-from opensvc_hb import paths
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.progress import LinesProgress, TerminalProgress, is_terminal, raw_writer, width_getter
-from opensvc_hb.agent.service_file.names import (
+from opensvc_hb.agent.config.names import (
     Invocation,
     NoSuchServiceError,
     list_services,
@@ -25,7 +22,15 @@ from opensvc_hb.agent.service_file.names import (
     parse_command_name,
     service_file,
 )
-from opensvc_hb.agent.service_file.node_config import STYLE_1_8
+from opensvc_hb.agent.config.node_config import STYLE_1_8
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.support.progress import (
+    LinesProgress,
+    TerminalProgress,
+    is_terminal,
+    raw_writer,
+    width_getter,
+)
 from opensvc_hb.cli import other_agent, sync_commands
 from opensvc_hb.cli.command_end import os_error_text, run_and_exit_fast
 from opensvc_hb.cli.svcmgr_options import (
@@ -41,13 +46,14 @@ from opensvc_hb.cli.svcmgr_options import (
     usage,
 )
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, ExitCode, HbError
-from opensvc_hb.ownership import AT_ONCE_VARIABLE
-from opensvc_hb.printable import sanitize
-from opensvc_hb.text_file import read
+from opensvc_hb.node import paths
+from opensvc_hb.node.ownership import AT_ONCE_VARIABLE
+from opensvc_hb.parsing.printable import sanitize
+from opensvc_hb.parsing.text_file import read
 
 if TYPE_CHECKING:
-    from opensvc_hb.agent.sequences import Options
-    from opensvc_hb.agent.service_file.service import Service
+    from opensvc_hb.agent.actions.sequences import Options
+    from opensvc_hb.agent.service.model import Service
     from opensvc_hb.agent.status.aggregate import ServiceStatus
     from opensvc_hb.cli.handover import Handover
 
@@ -110,13 +116,13 @@ def _main(line: CommandLine, program: str, called: Optional[Invocation], root: p
 
 def _is_known(root: paths.Root, svcname: str) -> bool:
     """Tell whether a service has a file, or a line of the services file."""
-    from opensvc_hb.agent import as_started
-    from opensvc_hb.agent.script_services import script_line
+    from opensvc_hb.agent.adapters.script_services import script_line
+    from opensvc_hb.agent.support import saved_config
 
     try:
         service_file(root, svcname)
     except NoSuchServiceError:
-        return script_line(root, svcname) is not None or as_started.find(root, svcname) is not None
+        return script_line(root, svcname) is not None or saved_config.find(root, svcname) is not None
     except ConfigurationError:
         pass  # the service has two files; the action reports that
     return True
@@ -201,8 +207,8 @@ class _Command:
         return int(ExitCode.DONE)
 
     def _act(self, svcname: str) -> int:
-        from opensvc_hb.agent.actions import run_action
-        from opensvc_hb.agent.script_services import ScriptService, script_line
+        from opensvc_hb.agent.actions.run import run_action
+        from opensvc_hb.agent.adapters.script_services import ScriptService, script_line
 
         line = script_line(self.loader.root, svcname)
         may_begin = self._second_start_check(svcname)
@@ -229,8 +235,8 @@ class _Command:
         status = min(1, result)
         is_start = action in ("start", "restart", "boot") and options.selects_all
         if status == 0 and is_start and not options.dry_run and not service.of_group("hb"):
-            from opensvc_hb.agent.declared import file_digest
-            from opensvc_hb.service_history import record_standalone
+            from opensvc_hb.agent.adapters.declaration import file_digest
+            from opensvc_hb.node.run_history import record_standalone
 
             record_standalone(self.loader.root, svcname, file_digest(self.loader.resolved(svcname)))
         return status
@@ -257,8 +263,8 @@ class _Command:
         is_start = self.line.action.startswith("start") or self.line.action in ("restart", "boot")
         if not is_start or self.cluster or self.line.has("force"):
             return False
-        from opensvc_hb.agent.declare import conflict_text
-        from opensvc_hb.linux.started_mark import is_started
+        from opensvc_hb.agent.adapters.declare import conflict_text
+        from opensvc_hb.linux.tracking.started_flag import is_started
 
         conflict = "" if is_started(self.loader.root, service.name) else conflict_text(self.loader, service)
         if conflict:
@@ -266,7 +272,7 @@ class _Command:
         return bool(conflict)
 
     def _options(self) -> Options:
-        from opensvc_hb.agent.sequences import Options
+        from opensvc_hb.agent.actions.sequences import Options
 
         return Options(
             cluster=self.cluster,
@@ -282,7 +288,7 @@ class _Command:
         )
 
     def _resource_monitor(self, svcname: str) -> int:
-        from opensvc_hb.agent.resource_monitor import ResourceMonitorCommand
+        from opensvc_hb.agent.monitoring.resource_monitor import ResourceMonitorCommand
 
         return ResourceMonitorCommand(self.loader).run(svcname, self.line.has("dry-run"))
 
@@ -306,9 +312,9 @@ class _Command:
 
             self.documents[svcname] = status_document(status, time.time())
         elif self.loader.node_configuration.status_look == STYLE_1_8:
-            from opensvc_hb.agent.status import render_later
+            from opensvc_hb.agent.status import render_1_8
 
-            sys.stdout.write(render_later.render_tree(status))
+            sys.stdout.write(render_1_8.render_tree(status))
         else:
             from opensvc_hb.agent.status import render
 
@@ -348,7 +354,7 @@ class _Command:
         return int(ExitCode.FAILED if errors else ExitCode.DONE)
 
     def _freeze_or_thaw(self, svcname: str) -> int:
-        from opensvc_hb.agent import frozen
+        from opensvc_hb.agent.support import frozen
 
         service_file(self.loader.root, svcname)
         if self.line.has("dry-run"):
@@ -360,7 +366,7 @@ class _Command:
         return int(ExitCode.DONE)
 
     def _frozen(self, svcname: str) -> int:
-        from opensvc_hb.agent import frozen
+        from opensvc_hb.agent.support import frozen
 
         service_file(self.loader.root, svcname)
         return int(frozen.is_frozen(self.loader.root, svcname))

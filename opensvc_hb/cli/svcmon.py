@@ -16,11 +16,10 @@ import sys
 import time
 from typing import TYPE_CHECKING, Any, Callable, Mapping, NoReturn, Optional, Sequence
 
-from opensvc_hb import paths
-from opensvc_hb.agent.daemon_link import ask_daemon
-from opensvc_hb.agent.heartbeats import InstanceCache
-from opensvc_hb.agent.service_file.names import list_services
-from opensvc_hb.agent.service_file.node_config import STYLE_1_8, read_node_configuration
+from opensvc_hb.agent.config.names import list_services
+from opensvc_hb.agent.config.node_config import STYLE_1_8, read_node_configuration
+from opensvc_hb.agent.support.daemon_cache import InstanceCache
+from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.cli.command_end import run_and_exit_fast
 from opensvc_hb.cli.other_agent import require_embedded_agent
 from opensvc_hb.cli.svcmgr_options import (
@@ -34,9 +33,10 @@ from opensvc_hb.cli.svcmgr_options import (
     run_command,
 )
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, ExitCode, HbError
+from opensvc_hb.node import paths
 
 if TYPE_CHECKING:
-    from opensvc_hb.agent.loader import Loader
+    from opensvc_hb.agent.service.loader import Loader
 
 OPTIONS: tuple[OptionSpec, ...] = (
     OptionSpec(("-s", "--service"), "SVC[,SVC]", "services to show, in this order"),
@@ -142,7 +142,7 @@ class _StatusDisplay:
         answer = ask_daemon(self.root, {"request": "statuses"})
         if not answer.get("ok"):
             return {}
-        from opensvc_hb.agent.status.cached import is_fresh, refresh_cached
+        from opensvc_hb.agent.monitoring.cached_status import is_fresh, refresh_cached
 
         max_age_s = _status_max_age_s(self.root)
         fresh = {
@@ -162,8 +162,8 @@ class _StatusDisplay:
         """Evaluate services locally in a few child processes, and print the failures."""
         if not names:
             return {}
-        from opensvc_hb.agent.loader import Loader
-        from opensvc_hb.agent.status.parallel import run_forked
+        from opensvc_hb.agent.service.loader import Loader
+        from opensvc_hb.agent.support.parallel import run_forked
 
         heartbeats = InstanceCache(functools.partial(ask_daemon, self.root), names)
         loader = Loader(self.root, self.node, send_request=heartbeats.request)
@@ -192,10 +192,10 @@ class _StatusDisplay:
 
         rows = [row_of_document(name, document) for name, document in documents.items()]
         if style == STYLE_1_8:
-            from opensvc_hb.agent.status import render_later
+            from opensvc_hb.agent.status import render_1_8
 
             app_codes = [str(document.get("service", {}).get("app", "")) for document in documents.values()]
-            table = render_later.render_table(rows, app_codes, verbose)
+            table = render_1_8.render_table(rows, app_codes, verbose)
         else:
             from opensvc_hb.agent.status import render
 
@@ -230,7 +230,7 @@ def _status_task(loader: Loader, name: str) -> Callable[[], Any]:
     """Return a task for a child process that evaluates a service and returns its status or an error."""
     from opensvc_hb.agent.status.document import status_document
     from opensvc_hb.agent.status.evaluate import evaluate
-    from opensvc_hb.agent.status.probe_threads import run_in_threads
+    from opensvc_hb.agent.support.probe_threads import run_in_threads
 
     def task() -> Any:
         began_s = time.time()  # before the file is read, so that a concurrent change outdates the document
@@ -249,8 +249,8 @@ def _status_max_age_s(root: paths.Root) -> float:
     """Return `status_max_age` from hb.conf and conf.d; a later file overrides an earlier one."""
     # Repeats `daemon.configuration.settings`, whose import would take as long as all the rest of svcmon. The
     # daemon reports errors in these files.
-    from opensvc_hb.ini import read
-    from opensvc_hb.values import one_word
+    from opensvc_hb.parsing.ini import read
+    from opensvc_hb.parsing.values import one_word
 
     max_age_s = MAX_AGE_S
     try:

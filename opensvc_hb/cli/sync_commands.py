@@ -12,9 +12,9 @@ import sys
 from dataclasses import replace
 from typing import Callable, Mapping, Optional
 
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.progress import Progress
-from opensvc_hb.agent.service_file.names import make_heartbeat_command
+from opensvc_hb.agent.config.names import make_heartbeat_command
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.cli.svcmgr_options import CommandLine, parse_seconds
 from opensvc_hb.errors import ExitCode
 
@@ -27,8 +27,8 @@ def handlers(
     """Return the function for each action on one service, by the action's name."""
 
     def send(svcname: str) -> int:
-        from opensvc_hb.agent.script_services import ScriptService, script_line
-        from opensvc_hb.agent.sequences import Options
+        from opensvc_hb.agent.actions.sequences import Options
+        from opensvc_hb.agent.adapters.script_services import ScriptService, script_line
         from opensvc_hb.agent.sync.action import run_sync
 
         foreign = script_line(loader.root, svcname)
@@ -46,7 +46,7 @@ def handlers(
         if service.of_group("hb") and not options.dry_run:
             make_heartbeat_command(loader.root, svcname)
         if options.force:
-            from opensvc_hb.agent.sync.renewal import apply_changes
+            from opensvc_hb.agent.sync.apply_changes import apply_changes
 
             status = apply_changes(loader, service, options, _confirm_restart, progress)
             if status is not None:
@@ -74,7 +74,7 @@ def _confirm_restart(reason: str) -> bool:
 
 def print_node(loader: Loader, line: CommandLine) -> int:
     """Print this node's facts for another node that is about to send copies."""
-    from opensvc_hb.agent.sync.remote import NodeFacts, facts_line
+    from opensvc_hb.agent.support.remote import NodeFacts, facts_line
 
     configuration = loader.node_configuration
     environment = configuration.environment if configuration.is_environment_set else ""

@@ -13,17 +13,17 @@ import sys
 from pathlib import Path
 from typing import NoReturn
 
-from opensvc_hb import paths
-from opensvc_hb.agent.command import run
+from opensvc_hb.agent.run_tool import run
 from opensvc_hb.cli.command_end import print_error
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux import external_manager, unit_groups
-from opensvc_hb.linux.belongings import Application, Belongings
-from opensvc_hb.linux.external_manager import ReportedState
-from opensvc_hb.linux.package_manager import busy_packager
-from opensvc_hb.linux.processes import boottime
-from opensvc_hb.linux.systemd_unit import Unit, unit_name
-from opensvc_hb.ownership import AT_ONCE_VARIABLE, SERVICE_TAG
+from opensvc_hb.linux.managers import external_manager, unit_groups
+from opensvc_hb.linux.managers.external_manager import ReportedState
+from opensvc_hb.linux.managers.package_manager import busy_packager
+from opensvc_hb.linux.managers.systemd_unit import Unit, unit_name
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.tracking.belongings import Application, Belongings
+from opensvc_hb.node import paths
+from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, SERVICE_TAG
 
 START_LIMIT_S, STOP_LIMIT_S = 600.0, 540.0  # agents kill a start script at their own time limits
 UP, DOWN, UNKNOWN, USAGE = 0, 1, 2, 2

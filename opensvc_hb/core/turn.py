@@ -9,22 +9,43 @@ from __future__ import annotations
 
 from typing import Any, Mapping, Optional
 
-from opensvc_hb.core import disk_loss, instance_health, next_start, pending_stop
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Config, beat_interval_for
-from opensvc_hb.core.duplicate_check import name_query
-from opensvc_hb.core.evidence import age_text, claim_evidence, lease_evidence
-from opensvc_hb.core.guardian import ABORT_SHARE, GuardOrder
-from opensvc_hb.core.instance import URGENT, Instance, Purpose, RunningAction, Waiter, has_released, obstacle
-from opensvc_hb.core.journal_entry import NO_FACTS, Facts
-from opensvc_hb.core.node_state import Liveness, NodeState, Peer, Phase, is_stopping
-from opensvc_hb.core.owners import rivals
-from opensvc_hb.core.records import replace
-from opensvc_hb.core.snapshot import make_beat, make_record, record_sent
-from opensvc_hb.core.states import FROZEN, RUNS_OR_CHANGES, TARGET_VERBS, UNDER_WAY, ActionVerb, State, Verb
-from opensvc_hb.core.summarise import is_current, summary_of
-from opensvc_hb.core.summary import Summary
-from opensvc_hb.core.takeover_candidates import TakeoverReadiness, candidates, outage_reason, why_no_candidate
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Config, beat_interval_for
+from opensvc_hb.core.model.duplicate_check import name_query
+from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, GuardOrder
+from opensvc_hb.core.model.instance import (
+    URGENT,
+    Instance,
+    Purpose,
+    RunningAction,
+    Waiter,
+    has_released,
+    obstacle,
+)
+from opensvc_hb.core.model.journal_entry import NO_FACTS, Facts
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase, is_stopping
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import (
+    FROZEN,
+    RUNS_OR_CHANGES,
+    TARGET_VERBS,
+    UNDER_WAY,
+    ActionVerb,
+    State,
+    Verb,
+)
+from opensvc_hb.core.model.summary import Summary
+from opensvc_hb.core.queries.evidence import age_text, claim_evidence, lease_evidence
+from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.queries.snapshot import make_beat, make_record, record_sent
+from opensvc_hb.core.queries.summarise import is_current, summary_of
+from opensvc_hb.core.queries.takeover_candidates import (
+    TakeoverReadiness,
+    candidates,
+    outage_reason,
+    why_no_candidate,
+)
+from opensvc_hb.core.writers import disk_loss, instance_health, next_start, pending_stop
 from opensvc_hb.errors import ExitCode
 
 # A follower (a node that needs no lease) waits this many intervals for its next beat, so that it normally

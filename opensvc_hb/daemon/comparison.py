@@ -1,8 +1,8 @@
-"""When are the nodes compared, and what was found? A worker does each round (`agent/comparison`).
+"""When are the nodes compared, and what was found? A worker does each round (`agent/adapters/comparison`).
 
-This node's document (`links/documents`) has the descriptions of the services that run here, the results of
-comparing this node with the peers' descriptions, and a request that makes all nodes describe again.
-The core learns nothing of this, so a difference never prevents a takeover. Runs in: its own thread.
+This node's document (`links/wire/documents`) has the descriptions of the services that run here, the results
+of comparing this node with the peers' descriptions, and a request that makes all nodes describe again. The
+core learns nothing of this, so a difference never prevents a takeover. Runs in: its own thread.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ import os
 import threading
 from typing import Any, Callable, Mapping
 
-from opensvc_hb.core.node_state import Liveness, NodeState
-from opensvc_hb.core.states import UP
-from opensvc_hb.daemon.snapshots import PublishedState
-from opensvc_hb.links.documents import Documents
+from opensvc_hb.core.model.node_state import Liveness, NodeState
+from opensvc_hb.core.model.states import UP
+from opensvc_hb.daemon.published_state import PublishedState
+from opensvc_hb.links.wire.documents import Documents
 from opensvc_hb.linux import run_file
-from opensvc_hb.linux.processes import boottime
+from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.linux.wakeup import TimedQueue, Wakeup
 
 INTERVAL_MIN_S, CPU_SHARE = 55.0, 0.0008  # the interval grows until the rounds take this share of a processor

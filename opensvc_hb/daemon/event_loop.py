@@ -11,15 +11,15 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Callable, Optional
 
-from opensvc_hb.core import events as ev
-from opensvc_hb.core.effects import DrainLinks
-from opensvc_hb.core.membership import drain_is_incomplete
-from opensvc_hb.core.node_state import NodeState
-from opensvc_hb.core.snapshot import make_record
-from opensvc_hb.core.start_permit import StartPermit, renew_permit
-from opensvc_hb.core.states import ActionVerb
+from opensvc_hb.core.model import events as ev
+from opensvc_hb.core.model.effects import DrainLinks
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.core.peers.membership import drain_is_incomplete
+from opensvc_hb.core.peers.start_permit import StartPermit, renew_permit
+from opensvc_hb.core.queries.snapshot import make_record
 from opensvc_hb.core.step import steps
-from opensvc_hb.daemon.effects import EffectExecutor
+from opensvc_hb.daemon.executor import EffectExecutor
 from opensvc_hb.daemon.inbox import Inbox, Item, JournalDue, OperatorRequest, Reconfigured, StoreDue
 from opensvc_hb.guardian.client import Guardian, GuardianUp, GuardianUpdate
 

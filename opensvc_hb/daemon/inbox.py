@@ -7,10 +7,10 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Callable, Optional, Union
 
-from opensvc_hb.core import events as ev
-from opensvc_hb.core.effects import Reply
+from opensvc_hb.core.model import events as ev
+from opensvc_hb.core.model.effects import Reply
 from opensvc_hb.guardian.client import GuardianUp, GuardianUpdate
-from opensvc_hb.links.base import Links
+from opensvc_hb.links.manager import Links
 from opensvc_hb.linux.wakeup import Wakeup
 
 

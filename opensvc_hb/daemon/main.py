@@ -1,7 +1,7 @@
 """The daemon from start to exit: checks everything, creates the components, and runs the event loop.
 
 Started in the foreground by `hbmgr daemon`. All checks happen here, before a thread runs or a file is
-written; after that only the core decides when the daemon exits. The components are in `daemon/parts`.
+written; after that only the core decides when the daemon exits. The components are in `daemon/components`.
 
 Runs in: main thread, which becomes the event loop.
 """
@@ -14,32 +14,32 @@ import os
 import sys
 from dataclasses import replace
 
-from opensvc_hb import service_history
-from opensvc_hb.core.node_state import NodeState, new_node
-from opensvc_hb.daemon import boot_detection, logging_setup
+from opensvc_hb.core.model.node_state import NodeState, new_node
+from opensvc_hb.daemon.components import Components
 from opensvc_hb.daemon.configuration.composing import Loaded, combine, protocol_errors
+from opensvc_hb.daemon.configuration.directories import make_folders, separate_from_agent
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
 from opensvc_hb.daemon.configuration.reloading import declare_now
-from opensvc_hb.daemon.configuration.watch import directory_state
-from opensvc_hb.daemon.directories import make_folders, separate_from_agent
 from opensvc_hb.daemon.event_loop import EventLoop
 from opensvc_hb.daemon.inbox import Inbox
-from opensvc_hb.daemon.inherited_state import inherit
-from opensvc_hb.daemon.node_agent import NodeAgent, record_agent_choice
 from opensvc_hb.daemon.notifications.journald import Journald
-from opensvc_hb.daemon.parts import Components
-from opensvc_hb.daemon.sd_notify import Notifier
-from opensvc_hb.daemon.signals import install_signals
-from opensvc_hb.daemon.snapshots import has_run
+from opensvc_hb.daemon.process import boot_detection, logging_setup
+from opensvc_hb.daemon.process.inherited_state import inherit
+from opensvc_hb.daemon.process.sd_notify import Notifier
+from opensvc_hb.daemon.process.signals import install_signals
+from opensvc_hb.daemon.process.systemd_status import SystemdStatus
+from opensvc_hb.daemon.process.thread_priority import become_realtime
+from opensvc_hb.daemon.published_state import has_run
 from opensvc_hb.daemon.store.spare import STORE_NAME, read_newest
-from opensvc_hb.daemon.systemd_status import SystemdStatus
-from opensvc_hb.daemon.thread_priority import become_realtime
+from opensvc_hb.daemon.watchers.inotify import directory_state
+from opensvc_hb.daemon.watchers.node_agent import NodeAgent, record_agent_choice
 from opensvc_hb.errors import ConfigurationErrors
-from opensvc_hb.linux import priority as realtime
-from opensvc_hb.linux.processes import boottime
-from opensvc_hb.outputs import restrict_old_outputs
-from opensvc_hb.paths import Root
-from opensvc_hb.runner.client import Runner
+from opensvc_hb.linux.process import priority as realtime
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.node import run_history
+from opensvc_hb.node.log_permissions import restrict_old_outputs
+from opensvc_hb.node.paths import Root
+from opensvc_hb.runner.client.api import Runner
 
 log = logging.getLogger("daemon")
 
@@ -49,8 +49,8 @@ SWITCH_INTERVAL_S = 0.001
 
 def run(root: Root, node: str, thread_grant: realtime.Grant) -> None:
     """Run the daemon for a root directory until it is told to stop."""
-    # `thread_grant`: the result of `linux/priority.hurry_threads`. Raises HbError if another daemon runs, or
-    # the configuration is wrong.
+    # `thread_grant`: the result of `linux/process/priority.hurry_threads`. Raises HbError if another daemon
+    # runs, or the configuration is wrong.
     logging_setup.set_up_logging(journald=Journald())
     notifier = Notifier.from_environment()
     lock = boot_detection.take_lock(root.lock, root.top)
@@ -110,7 +110,7 @@ def _first_configuration(root: Root, node: str, files: ClusterFiles, runner: Run
     """Ask the agent which services there are, and join them with the cluster's files."""
     listing = directory_state(root)
     records = read_newest(root.var / STORE_NAME, root.run / STORE_NAME).instances
-    service_history.record_runs(root, {name for name, record in records.items() if has_run(record)})
+    run_history.record_runs(root, {name for name, record in records.items() if has_run(record)})
     loaded = replace(combine(root, node, files, declare_now(runner, at_once=True)), listing=listing)
     errors = protocol_errors(root, files, loaded.config)
     if errors:

@@ -20,8 +20,8 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.helpers import missing_helpers
 from opensvc_hb.fencing.run_agent import IS_OFF, IS_ON, Result, run, script_output
-from opensvc_hb.linux.processes import SYSTEM_PATH
-from opensvc_hb.refused_guards import tie_breaker_refusal
+from opensvc_hb.linux.process.table import SYSTEM_PATH
+from opensvc_hb.parsing.unsafe_methods import tie_breaker_refusal
 
 DESCRIBE_LIMIT_S = 20.0
 OFFLINE_TEST_LIMIT_S = 5.0

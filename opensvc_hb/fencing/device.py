@@ -21,10 +21,10 @@ from dataclasses import dataclass, replace
 from typing import Callable, Optional, Sequence
 
 from opensvc_hb.errors import ConfigurationError
-from opensvc_hb.fence_words import FENCE_AGENT_NAME, parse_fence_agent
-from opensvc_hb.ini import Configuration, Entry
-from opensvc_hb.refused_guards import tie_breaker_refusal, unsafe_agent_reason
-from opensvc_hb.values import Kind, one_word, parse_value
+from opensvc_hb.parsing.fence_arguments import FENCE_AGENT_NAME, parse_fence_agent
+from opensvc_hb.parsing.ini import Configuration, Entry
+from opensvc_hb.parsing.unsafe_methods import tie_breaker_refusal, unsafe_agent_reason
+from opensvc_hb.parsing.values import Kind, one_word, parse_value
 
 SECTION_PREFIX = "fence"
 DEFAULT_WITHIN_S = 60.0

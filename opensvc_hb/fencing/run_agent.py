@@ -14,8 +14,8 @@ import subprocess
 from dataclasses import dataclass
 from typing import Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.linux.limited import communicate
-from opensvc_hb.linux.processes import SYSTEM_PATH
+from opensvc_hb.linux.process.bounded_io import communicate
+from opensvc_hb.linux.process.table import SYSTEM_PATH
 
 IS_ON, IS_OFF = 0, 2  # exit statuses of an agent's action `status`
 NO_OUTPUT = "it said nothing"

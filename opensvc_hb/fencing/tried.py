@@ -19,12 +19,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Callable, NamedTuple, Optional, Sequence
 
-from opensvc_hb.core.config import Config, TakeoverPolicy
-from opensvc_hb.core.fencing import DEAF_SHARE
+from opensvc_hb.core.model.config import Config, TakeoverPolicy
+from opensvc_hb.core.peers.fencing import DEAF_SHARE
 from opensvc_hb.fencing.device import Device, identity
 from opensvc_hb.fencing.power import PowerState
-from opensvc_hb.files import WriteError, replace_file
-from opensvc_hb.linux.processes import boottime
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.node.atomic_file import WriteError, replace_file
 
 log = logging.getLogger("fence")
 

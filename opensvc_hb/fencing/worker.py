@@ -1,10 +1,10 @@
 """The worker process that powers a node off or queries its state, without the daemon's priority.
 
-It reads one JSON object, `{"do": "off", "devices": [...]}`, and writes one, the fields of `PowerState`. `operation`
-is `off`, `query`, `judge`, which asks the agents whether they would take what hb.conf says, or `check`, which
-does that and looks. SIGTERM cancels the order; the answer is still written.
+It reads one JSON object, `{"do": "off", "devices": [...]}`, and writes one, the fields of `PowerState`.
+`operation` is `off`, `query`, `judge`, which asks the agents whether they would take what hb.conf says, or
+`check`, which does that and looks. SIGTERM cancels the order; the answer is still written.
 
-Runs in: a process of its own, `python -m opensvc_hb.fencing.worker`, started by `daemon/fences.py`.
+Runs in: a process of its own, `python -m opensvc_hb.fencing.worker`, started by `daemon/watchers/fences.py`.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from opensvc_hb.fencing.agent_metadata import config_errors, off_limit_s
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.power import PowerState, Switch
 from opensvc_hb.fencing.run_agent import CancelToken, kill, run
-from opensvc_hb.linux.priority import drop_priority
-from opensvc_hb.linux.records import read_record
+from opensvc_hb.linux.json_records import read_record
+from opensvc_hb.linux.process.priority import drop_priority
 
 
 def encode_request(operation: str, devices: Sequence[Device]) -> str:

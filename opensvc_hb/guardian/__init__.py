@@ -6,5 +6,5 @@
 | the guardian process | `process`, `loop`, `server`, `stops`, `processes`, `service_remains`, `reset` |
 
 What they say to each other: `wire`; whether both run from the same files: `installation`.
-When an instance must end is decided by `core/guardian.py`.
+When an instance must end is decided by `core/model/guardian_schedule.py`.
 """

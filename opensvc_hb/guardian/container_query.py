@@ -12,9 +12,9 @@ import selectors
 from typing import Callable, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.guardian.stops import close_all, fork
-from opensvc_hb.linux import priority as realtime
-from opensvc_hb.linux.processes import SYSTEM_PATH
-from opensvc_hb.ownership import Holding
+from opensvc_hb.linux.process import priority as realtime
+from opensvc_hb.linux.process.table import SYSTEM_PATH
+from opensvc_hb.node.ownership import Holding
 
 PAUSE_S = 0.1  # between the beginnings of two queries
 
@@ -86,8 +86,8 @@ class ContainerQuery:
 def _find_containers(declared: Holding) -> Sequence[Found]:
     import subprocess  # only the child needs these
 
-    from opensvc_hb.linux.containers import Containers
-    from opensvc_hb.linux.limited import CommandResult
+    from opensvc_hb.linux.containers.declared import Containers
+    from opensvc_hb.linux.process.bounded_io import CommandResult
 
     def run(argv: Sequence[str], limit_s: float) -> CommandResult:
         result = subprocess.run(argv, capture_output=True, text=True, timeout=limit_s, check=False)

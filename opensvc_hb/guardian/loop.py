@@ -20,8 +20,8 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Callable, Optional, Sequence
 
-from opensvc_hb.core.config import ResetKind
-from opensvc_hb.core.guardian import (
+from opensvc_hb.core.model.config import ResetKind
+from opensvc_hb.core.model.guardian_schedule import (
     ABORT_SHARE,
     KILL_SHARE,
     POLL_MAX_S,
@@ -50,7 +50,7 @@ from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
 from opensvc_hb.guardian.server import DaemonConnection, GuardianServer
 from opensvc_hb.guardian.service_remains import RemainsScanner
 from opensvc_hb.guardian.stops import Log, StopResult, Stops
-from opensvc_hb.linux.holdings import NodeHoldings, describe
+from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
 
 FIRST_DAEMON_WITHIN_S = 10.0  # the guardian exits if no daemon connects within this time
 UNREPORTED_MAX = 200  # actions that are kept for the next daemon, until a daemon sends a line

@@ -2,7 +2,7 @@
 
 The guardian first writes to its own log, as soon as a resource is still active after the kill; that needs no
 daemon. The daemon is told shortly before the reset. If the reset is cancelled, the log says so: the first
-daemon of the next boot reads both (`daemon/last_reset`).
+daemon of the next boot reads both (`daemon/journal/last_reset`).
 
 Runs in: the guardian process.
 """
@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.core.guardian import (
+from opensvc_hb.core.model.guardian_schedule import (
     KILL_SHARE,
     NOTICE_SHARE,
     RESET_CANCELLED,
@@ -20,7 +20,7 @@ from opensvc_hb.core.guardian import (
     RESET_WARNING,
     GuardOrder,
 )
-from opensvc_hb.linux.holdings import describe
+from opensvc_hb.linux.tracking.holdings import describe
 
 
 class ResetNotice:

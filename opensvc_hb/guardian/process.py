@@ -26,12 +26,12 @@ from opensvc_hb.guardian.loop import GuardianLoop, GuardianParts
 from opensvc_hb.guardian.processes import ServiceProcesses
 from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.stops import Log, StopResult, Stops
-from opensvc_hb.linux import priority as realtime
-from opensvc_hb.linux.holdings import NodeHoldings
 from opensvc_hb.linux.locks import lock_singleton
-from opensvc_hb.linux.processes import boottime
-from opensvc_hb.linux.started_mark import is_started, set_terminated, was_proven_stopped
-from opensvc_hb.paths import Root
+from opensvc_hb.linux.process import priority as realtime
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.started_flag import is_started, set_terminated, was_proven_stopped
+from opensvc_hb.node.paths import Root
 
 PRIORITY = realtime.PRIORITY + 1  # above the daemon's, so that a spinning daemon cannot starve it
 READY = b"ready"

@@ -2,10 +2,11 @@
 
 A process belongs to a service if one of these holds; each finds some that the others cannot. Its environment
 has the tags that every action passes on (`ownership`). It, or its session's leader, holds the service's lock,
-as a running action does. It has the tag that survives a new environment (`linux/lasting_mark`), as after `su
--`. It is in the systemd scope of one of the service's actions, even if it has overwritten its environment
-with a title. Its parent is such a process: programs in a container have their own environment. Its control
-group is that of a declared container or unit. libvirt reports that it runs a declared virtual machine.
+as a running action does. It has the tag that survives a new environment (`linux/tracking/process_tags`), as
+after `su -`. It is in the systemd scope of one of the service's actions, even if it has overwritten its
+environment with a title. Its parent is such a process: programs in a container have their own environment.
+Its control group is that of a declared container or unit. libvirt reports that it runs a declared virtual
+machine.
 
 Only /proc is read, and names of files in /run. Process 1, the guardian, the daemon, their helpers and helpers
 of the whole node never belong to a service; the search for descendants stops at them.
@@ -25,11 +26,11 @@ from dataclasses import dataclass, replace
 from typing import Callable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
-from opensvc_hb.linux.lasting_mark import TagReader, node_helpers
-from opensvc_hb.linux.machine_files import machine_processes
-from opensvc_hb.linux.processes import Process, Processes, list_processes, read_pid, signal_process
-from opensvc_hb.linux.unit_groups import owner_of, units_of, withdraw
-from opensvc_hb.ownership import (
+from opensvc_hb.linux.managers.libvirt_files import machine_processes
+from opensvc_hb.linux.managers.unit_groups import owner_of, units_of, withdraw
+from opensvc_hb.linux.process.table import Process, Processes, list_processes, read_pid, signal_process
+from opensvc_hb.linux.tracking.process_tags import TagReader, node_helpers
+from opensvc_hb.node.ownership import (
     ROOT_TAG,
     STOP_ACTION,
     UNIT_HOLDINGS,

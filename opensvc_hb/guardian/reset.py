@@ -27,7 +27,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Callable, Optional
 
-from opensvc_hb.core.config import ResetKind
+from opensvc_hb.core.model.config import ResetKind
 from opensvc_hb.guardian.watchdog import Message, Watchdog, WatchdogDevice
 
 # Inode of the machine's own PID namespace. Source: Linux, include/linux/proc_ns.h, PROC_PID_INIT_INO.

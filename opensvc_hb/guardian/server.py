@@ -15,7 +15,7 @@ import struct
 from typing import Callable, Optional
 
 from opensvc_hb.guardian.wire import LINE_BYTES_MAX, Answer, Refusal, encode
-from opensvc_hb.linux.lines import Channel
+from opensvc_hb.linux.process.line_channel import Channel
 
 CONNECTIONS_MAX = 8
 # Much shorter than `guardian/supervisor.ANSWER_WITHIN_S`, after which an unanswered daemon kills us.

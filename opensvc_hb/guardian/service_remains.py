@@ -14,8 +14,8 @@ from typing import Callable, Iterator, Mapping, NamedTuple
 
 from opensvc_hb.guardian.container_query import ContainerQuery
 from opensvc_hb.guardian.processes import Members, ServiceProcesses
-from opensvc_hb.linux.holdings import NodeHoldings
-from opensvc_hb.ownership import CONTAINER_KINDS, Holding, HoldingKind
+from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
 
 Declared = Mapping[str, tuple[Holding, ...]]  # by svcname
 _UNKNOWN = (Holding(HoldingKind.UNSEEN, "a file that cannot be read"),)

@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import AbstractSet, Callable, Optional, Sequence
 
 from opensvc_hb.guardian.wire import SERVICE_PLACEHOLDER, Know
-from opensvc_hb.linux import priority as realtime
-from opensvc_hb.ownership import STOP_ACTION, action_tags
+from opensvc_hb.linux.process import priority as realtime
+from opensvc_hb.node.ownership import STOP_ACTION, action_tags
 
 STOPS_MAX = 32  # stop actions at a time: most of them wait for a script
 OUTPUT_BYTES_MAX = 8192

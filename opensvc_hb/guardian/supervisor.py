@@ -27,15 +27,15 @@ from pathlib import Path
 from typing import Callable, Mapping, Optional, Protocol, Union
 
 from opensvc_hb.client import with_address
-from opensvc_hb.core.events import GuardianActed
-from opensvc_hb.core.guardian import GuardOrder
+from opensvc_hb.core.model.events import GuardianActed
+from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.client import LOST, Confirmation, GuardianConnection, GuardianUp
 from opensvc_hb.guardian.installation import installation
-from opensvc_hb.linux.child import start_program
-from opensvc_hb.linux.processes import boottime
+from opensvc_hb.linux.process.child import start_program
+from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.linux.wakeup import TimedQueue
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 log = logging.getLogger("guardian")
 

@@ -15,9 +15,9 @@ import json
 from dataclasses import dataclass, field
 from typing import Any, Mapping, Optional, Union
 
-from opensvc_hb.core.guardian import GuardOrder
-from opensvc_hb.linux.records import read_record, to_json_value
-from opensvc_hb.ownership import Holding, HoldingKind
+from opensvc_hb.core.model.guardian_schedule import GuardOrder
+from opensvc_hb.linux.json_records import read_record, to_json_value
+from opensvc_hb.node.ownership import Holding, HoldingKind
 
 VERSION = 1
 LINE_BYTES_MAX = 8 << 20  # a longer line is refused: ten thousand services fit into less

@@ -13,10 +13,10 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass
 from typing import Optional
 
-from opensvc_hb.core.config import Link
-from opensvc_hb.links.codec_native import DATAGRAM_MAX_BYTES
-from opensvc_hb.links.sectors import Extent
-from opensvc_hb.links.slot import BLOCK_BYTES, DATA_BYTES, SLOT_BLOCKS
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.links.wire.codec import DATAGRAM_MAX_BYTES
+from opensvc_hb.links.wire.sectors import Extent
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, DATA_BYTES, SLOT_BLOCKS
 
 READS_PER_TIMEOUT = 20
 READ_PAUSE_MAX_S = 0.25
@@ -123,9 +123,9 @@ class SlotCarrier(LinkEnd):
     limit_bytes = DATA_BYTES
 
     # On most disks a slot is written within `write_delay_s` after its beat arrived on a network, so it is
-    # read then; the content counts as old as that beat (`core/arrival`). If the write is not there yet, the
-    # slot is read again, after pauses that start at that length and double, for up to `late_write_s`. After
-    # that the next regular read finds it.
+    # read then; the content counts as old as that beat (`core/lease/arrival`). If the write is not there yet,
+    # the slot is read again, after pauses that start at that length and double, for up to `late_write_s`.
+    # After that the next regular read finds it.
     write_delay_s = 0.004
 
     late_write_s = 0.016

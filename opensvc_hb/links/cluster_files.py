@@ -13,7 +13,7 @@ does). Every mistake of a file is found in one reading, so that nobody repairs l
 
 `node` is the *sender* of a link, every other node listens. Columns are separated by blanks.
 Refinements of ours: comments and blank lines are allowed, a timeout may be a fraction of a
-second, and a slot takes 10 blocks of 512 bytes where OpenHA's takes 19 (`openha_limits` says what else its
+second, and a slot takes 10 blocks of 512 bytes where OpenHA's takes 19 (`openha/limits` says what else its
 format asks, where that is chosen).
 
 Called by the daemon at its start and reload, and by every command that names links.
@@ -32,12 +32,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Iterator, Mapping, Optional, Sequence
 
-from opensvc_hb.core.config import Link, LinkType, Service
-from opensvc_hb.core.messages import DIGEST_BYTES, Ack, Beat, LinkAck
+from opensvc_hb.core.model.config import Link, LinkType, Service
+from opensvc_hb.core.model.messages import DIGEST_BYTES, Ack, Beat, LinkAck
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
-from opensvc_hb.links.slot import BLOCK_BYTES, DATA_BYTES, SLOT_BLOCKS
-from opensvc_hb.refused_guards import tie_breaker_refusal
-from opensvc_hb.text_file import character_error, non_ascii_hint, read, split_columns
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, DATA_BYTES, SLOT_BLOCKS
+from opensvc_hb.parsing.text_file import character_error, non_ascii_hint, read, split_columns
+from opensvc_hb.parsing.unsafe_methods import tie_breaker_refusal
 
 TIMEOUT_MIN_S = 0.2
 TIMEOUT_MAX_S = 3600.0
@@ -297,11 +297,11 @@ def _nodes_without_links(path: str, links: Sequence[Link], nodes: Sequence[str])
 def _ack_room_errors(path: str, links: Sequence[Link], nodes: Sequence[str]) -> list[ConfigurationError]:
     """Return an error if heartbeats have no room to list so many nodes, given their names and links."""
     # Three beats in a row must acknowledge all peers. They take a third of a timeout, and a permission lasts
-    # longer (`core/membership`).
+    # longer (`core/peers/membership`).
     if len(nodes) < 3:
         return []
-    from opensvc_hb.links.beat_bytes import ack_size
-    from opensvc_hb.links.codec_native import DATAGRAM_MAX_BYTES, ack_room_bytes
+    from opensvc_hb.links.wire.codec import DATAGRAM_MAX_BYTES, ack_room_bytes
+    from opensvc_hb.links.wire.head import ack_size
 
     digest = bytes(DIGEST_BYTES)
     sizes: dict[str, int] = {}

@@ -5,10 +5,10 @@
 | the daemon | `client` (the monitor calls it), `commands`, `supervisor` (who is owed what), `lifetime` |
 | the runner process | `process`, `loop`, `dispatcher`, `workers`, `job` |
 | the same: what workers say, and what the daemon hears | `listener`, `output` |
-| the same: what is begun, by whom | `waiting`, `notices`, `pace` |
+| the same: what is begun, by whom | `waiting`, `worker/notifications`, `server/throttle` |
 | a worker, forked from it | `worker`, `action`, `baseline`, `leftovers` |
 
-What they say to each other: `wire` (daemon and runner), `orders` (runner and worker), `monitoring_wire`.
-Which actions have begun, if the runner dies: `begun_log`. May a start still begin: `start_permit`.
-How what an action left is ended, also by the daemon: `sessions`.
+What they say to each other: `protocol/messages` (daemon and runner), `protocol/worker_messages` (runner and
+worker), `protocol/status_codec`. Which actions have begun, if the runner dies: `protocol/inflight_log`. May a
+start still begin: `protocol/start_permit`. How what an action left is ended, also by the daemon: `sessions`.
 """

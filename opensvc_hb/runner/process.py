@@ -1,8 +1,9 @@
 """The warm action runner: a process with the agent imported, which forks workers for actions.
 
-A thousand takeovers cost a few forks, and no interpreter start. `runner/loop` is what it does.
+A thousand takeovers cost a few forks, and no interpreter start. `runner/server/loop` is what it does.
 
-Runs in: the runner process, started by `runner/supervisor` as `python -m opensvc_hb.runner.process --fd N`.
+Runs in: the runner process, started by `runner/client/supervisor` as `python -m opensvc_hb.runner.process
+--fd N`.
 """
 
 from __future__ import annotations
@@ -17,13 +18,13 @@ import sys
 import traceback
 from typing import Optional, Sequence
 
-from opensvc_hb import paths
-from opensvc_hb.linux.memlock import trim_heap
-from opensvc_hb.runner.action import AgentAdapter
-from opensvc_hb.runner.loop import RunnerLoop
-from opensvc_hb.runner.wire import Channel, Unable
-from opensvc_hb.runner.worker import make_first_thread, rebind_streams
-from opensvc_hb.runner.worker_settings import settings_of_this_process
+from opensvc_hb.linux.process.memlock import trim_heap
+from opensvc_hb.node import paths
+from opensvc_hb.runner.protocol.messages import Channel, Unable
+from opensvc_hb.runner.server.loop import RunnerLoop
+from opensvc_hb.runner.worker.action import AgentAdapter
+from opensvc_hb.runner.worker.main import make_first_thread, rebind_streams
+from opensvc_hb.runner.worker.settings import settings_of_this_process
 
 DEFAULT_ADAPTER = "opensvc_hb.agent.preload:warm_agent"
 _COLLECT_AFTER = 10_000  # new objects; Python's own 700 would mean a collection in each start

@@ -11,7 +11,7 @@ import sys
 import time
 
 from opensvc_hb.sim.campaign import Run, campaign
-from opensvc_hb.sim.faults import Profile
+from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.trial import Tally
 
 

@@ -12,7 +12,7 @@ import multiprocessing
 from dataclasses import dataclass
 from typing import Iterator, Optional, Sequence
 
-from opensvc_hb.sim.faults import Profile
+from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.trial import Tally, TrialResult, run_trial
 
 

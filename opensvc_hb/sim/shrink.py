@@ -10,8 +10,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Callable, Optional, Sequence
 
-from opensvc_hb.sim.deeds import ScriptLine
-from opensvc_hb.sim.scenes import Spec
+from opensvc_hb.sim.scenarios.cluster_spec import Spec
+from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.trial import TrialResult, perform
 
 ATTEMPTS_MAX = 400

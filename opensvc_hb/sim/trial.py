@@ -12,15 +12,15 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Optional, Sequence
 
-from opensvc_hb.core.states import Verb
-from opensvc_hb.sim.deeds import ScriptLine, ScriptRunner
-from opensvc_hb.sim.faults import Profile, draw_gone, draw_script, draw_spec
-from opensvc_hb.sim.healing import LivenessPhase
-from opensvc_hb.sim.invariants import Checker, Violation, log_lines
-from opensvc_hb.sim.network import Network
-from opensvc_hb.sim.scenes import Spec
-from opensvc_hb.sim.twins import CLONE_SUFFIX
-from opensvc_hb.sim.world import World
+from opensvc_hb.core.model.states import Verb
+from opensvc_hb.sim.cluster.clones import CLONE_SUFFIX
+from opensvc_hb.sim.cluster.network import Network
+from opensvc_hb.sim.cluster.world import World
+from opensvc_hb.sim.invariants.checker import Checker, Violation, log_lines
+from opensvc_hb.sim.invariants.liveness import LivenessPhase
+from opensvc_hb.sim.scenarios.cluster_spec import Spec
+from opensvc_hb.sim.scenarios.profiles import Profile, draw_gone, draw_script, draw_spec
+from opensvc_hb.sim.scenarios.script import ScriptLine, ScriptRunner
 
 CORE_RAISED = "core raised"
 

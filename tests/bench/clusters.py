@@ -20,7 +20,7 @@ from machine import LabError
 from readiness import is_ready
 from stamps import Stamps
 
-from opensvc_hb.core.config import beat_interval_for
+from opensvc_hb.core.model.config import beat_interval_for
 
 READY_LIMIT_S = 300.0
 """A thousand services on a slow machine are waited for."""

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import tree_reader
 
-from opensvc_hb.agent.status import render_later
+from opensvc_hb.agent.status import render_1_8
 from opensvc_hb.agent.status.document import (
     ServiceRow,
     json_status_document,
@@ -132,7 +132,7 @@ LATER_TABLES = captures("tables-1.8.txt")
 def test_tree_in_style_1_8_matches_capture(number):
     """The look of 1.8 comes out byte for byte, escape sequences included."""
     status = tree_reader.read_later_tree(LATER_TREES[number])
-    assert render_later.render_tree(status) == LATER_TREES[number] + "\n"
+    assert render_1_8.render_tree(status) == LATER_TREES[number] + "\n"
 
 
 @pytest.mark.parametrize("number", range(len(LATER_TABLES)))
@@ -149,4 +149,4 @@ def test_table_in_style_1_8_matches_capture(number):
         statuses = dict(zip(names, groups or ["n/a"] * 8))
         rows.append(ServiceRow(name, kind, "hosted", statuses, avail, overall, frozen == "yes"))
         codes.append(code)
-    assert render_later.render_table(rows, codes, verbose) == LATER_TABLES[number] + "\n"
+    assert render_1_8.render_table(rows, codes, verbose) == LATER_TABLES[number] + "\n"

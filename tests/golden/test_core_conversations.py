@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from conversation import perform
 
-from opensvc_hb.core.monitor_rules import MONITOR_RULES
-from opensvc_hb.core.rules import RULES
+from opensvc_hb.core.rules.monitor_table import MONITOR_RULES
+from opensvc_hb.core.rules.table import RULES
 
 PLAYS = sorted(
     path for path in (Path(__file__).parent / "core").glob("*.txt") if not path.stem.endswith("rules")

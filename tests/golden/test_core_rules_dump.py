@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import fields
 from pathlib import Path
 
-from opensvc_hb.core.monitor_rules import MONITOR_RULES
-from opensvc_hb.core.rules import RULES
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.rules.monitor_table import MONITOR_RULES
+from opensvc_hb.core.rules.table import RULES
 
 SAYS_MORE = ("id", "verdict", "sentence", "alarm")  # fields of a monitor's row that are no conditions
 

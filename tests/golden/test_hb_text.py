@@ -18,18 +18,18 @@ from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.cli.hbmgr.status.live import live_lines
 from opensvc_hb.cli.hbmgr.status.service_page import service_page
 from opensvc_hb.cli.hbmgr.text import duration_text, events_text, links_text, services_lines, status_text
-from opensvc_hb.core.config import Config, Link, LinkType, Policies, Service
-from opensvc_hb.core.history import Cause, History, Outage, Span, Start
-from opensvc_hb.core.node_state import Lease, Liveness
-from opensvc_hb.core.states import ActionVerb, Verb
+from opensvc_hb.core.model.config import Config, Link, LinkType, Policies, Service
+from opensvc_hb.core.model.node_state import Lease, Liveness
+from opensvc_hb.core.model.states import ActionVerb, Verb
+from opensvc_hb.core.reporting.history import Cause, History, Outage, Span, Start
+from opensvc_hb.daemon.advice.failure_forecast import forecast
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
-from opensvc_hb.daemon.control.report import instance_document, status_document
-from opensvc_hb.daemon.failure_forecast import forecast
-from opensvc_hb.daemon.journal import JournalRecord
-from opensvc_hb.links.base import LinkCounters
+from opensvc_hb.daemon.control.documents import instance_document, status_document
+from opensvc_hb.daemon.journal.writer import JournalRecord
 from opensvc_hb.links.carrier import LinkRole
-from opensvc_hb.links.codec_native import RejectReason
-from opensvc_hb.sim.world import World
+from opensvc_hb.links.manager import LinkCounters
+from opensvc_hb.links.wire.codec import RejectReason
+from opensvc_hb.sim.cluster.world import World
 
 GOLDEN = Path(__file__).parent / "hbmgr"
 NODES = ("deb1.opensvc.com", "deb2.opensvc.com")

@@ -8,11 +8,11 @@ from test_story import Cluster
 
 from opensvc_hb import __version__
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
-from opensvc_hb.daemon.control.report import status_document
+from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.daemon.notifications.metrics import daemon_down_text, metrics_text
-from opensvc_hb.links.base import LinkCounters
 from opensvc_hb.links.carrier import LinkRole
-from opensvc_hb.links.codec_native import RejectReason
+from opensvc_hb.links.manager import LinkCounters
+from opensvc_hb.links.wire.codec import RejectReason
 
 GOLDEN = Path(__file__).parent / "hbmgr/metrics.txt"
 NOW_S = 1_403_000_000.25

@@ -12,7 +12,7 @@ from two_journals import BEGAN, ZONE, Cluster, config
 
 from opensvc_hb.cli.hbmgr.report.facts import build
 from opensvc_hb.cli.hbmgr.report.page import page_text
-from opensvc_hb.core.states import ActionVerb, Verb
+from opensvc_hb.core.model.states import ActionVerb, Verb
 
 pytestmark = pytest.mark.xdist_group("report")  # one process makes the night
 

@@ -12,11 +12,11 @@ from two_journals import ZONE, Cluster
 
 from opensvc_hb.cli.hbmgr.history.explain import NothingToExplain, read_journals, story_text
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
-from opensvc_hb.core.history import histories
-from opensvc_hb.core.states import ActionVerb, Verb
-from opensvc_hb.daemon.notifications.happenings import EventFilter
-from opensvc_hb.linux.limited import TooLongError
-from opensvc_hb.sim.deeds import ScriptRunner
+from opensvc_hb.core.model.states import ActionVerb, Verb
+from opensvc_hb.core.reporting.history import histories
+from opensvc_hb.daemon.notifications.events import EventFilter
+from opensvc_hb.linux.process.bounded_io import TooLongError
+from opensvc_hb.sim.scenarios.script import ScriptRunner
 
 GOLDEN = Path(__file__).parent / "hbmgr"
 

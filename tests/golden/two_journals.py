@@ -7,12 +7,12 @@ from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 from opensvc_hb.cli.hbmgr.history.explain import Journals, explain
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Config, Link, LinkType, Policies, Service
-from opensvc_hb.core.states import Verb
-from opensvc_hb.daemon.journal import JournalWriter
-from opensvc_hb.sim.stage import SimSettings
-from opensvc_hb.sim.world import World
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Config, Link, LinkType, Policies, Service
+from opensvc_hb.core.model.states import Verb
+from opensvc_hb.daemon.journal.writer import JournalWriter
+from opensvc_hb.sim.cluster.shared_state import SimSettings
+from opensvc_hb.sim.cluster.world import World
 
 NODES = ("n1", "n2")
 BEGAN = datetime(2026, 6, 19, 1, 2, 3, tzinfo=timezone.utc)

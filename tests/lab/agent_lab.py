@@ -18,7 +18,7 @@ from lab import Lab, Node
 from lab_config import ProbeService
 from machine import Result
 
-from opensvc_hb.installed_agent import Family, find_agent
+from opensvc_hb.node.installed_agent import Family, find_agent
 
 OWN_PLACES = ("etc", "opt", "usr", "var/lib", "var/log")
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

@@ -41,10 +41,10 @@ def captured_beats(interface, port, wanted, within_s):
 
 def foreign_beats(sender, link_id, count):
     """Return beats as the same sender would make them on the same link, with another cluster's key."""
-    from opensvc_hb.core.messages import Beat, table_digest
-    from opensvc_hb.links import codec_native, keyring
+    from opensvc_hb.core.model.messages import Beat, table_digest
+    from opensvc_hb.links.wire import codec, keyring
 
-    sealer = codec_native.Sealer(keyring.generate(), sender, link_id)
+    sealer = codec.Sealer(keyring.generate(), sender, link_id)
     beats = []
     for sequence in range(1, count + 1):
         beat = Beat(sender, 1 << 40, sequence, table_digest(()), None, left=True)

@@ -39,8 +39,8 @@ from switch import Switch
 import opensvc_hb
 from opensvc_hb.client import DaemonError, request
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.links import keyring
-from opensvc_hb.paths import Root
+from opensvc_hb.links.wire import keyring
+from opensvc_hb.node.paths import Root
 
 TREE = Path(opensvc_hb.__file__).parent.parent
 POLL_S = 0.1

@@ -20,7 +20,7 @@ from driver_bed import Made, child, disk, idle, image, run, run_scenario, scenar
 from driver_loader import module  # noqa: E402
 
 from opensvc_hb.agent.resource import ActionError, Status  # noqa: E402
-from opensvc_hb.linux.busy import stop_obstacles  # noqa: E402
+from opensvc_hb.linux.tracking.busy import stop_obstacles  # noqa: E402
 
 pytestmark = pytest.mark.lab
 

@@ -13,7 +13,7 @@ from agents.trees import REAL, make_tree
 from conftest import LABS
 from lab_config import ProbeService
 
-from opensvc_hb.installed_agent import Family
+from opensvc_hb.node.installed_agent import Family
 
 pytestmark = pytest.mark.lab
 VERSIONS = [REAL] if REAL else ["1.8", "2.1"]

@@ -25,8 +25,8 @@ journalctl --quiet --output cat OPENSVC_SVC=web
 """A journald of the test's own: nobody else sees its sockets, and it ends with its namespace."""
 DAEMON = """
 import os
-from opensvc_hb.daemon.journal import JournalRecord
-from opensvc_hb.daemon.logging_setup import set_up_logging
+from opensvc_hb.daemon.journal.writer import JournalRecord
+from opensvc_hb.daemon.process.logging_setup import set_up_logging
 from opensvc_hb.daemon.notifications.entry_log import log_entry
 from opensvc_hb.daemon.notifications.journald import Journald
 

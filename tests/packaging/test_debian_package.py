@@ -159,7 +159,7 @@ def test_the_daemon_and_its_runner_work_without_the_embedded_agent(unpacked, tmp
     etc.mkdir(parents=True)
     (etc / "services").write_text("registry /bin/true n1 n2 /bin/true\n")
     program = (
-        "from opensvc_hb.agent.preload import warm_agent; from opensvc_hb.paths import root;"
+        "from opensvc_hb.agent.preload import warm_agent; from opensvc_hb.node.paths import root;"
         "agent = warm_agent(root(), 'n1');"
         "print([each.name for each in agent.declare().services], agent.start('registry'));"
         "import opensvc_hb.daemon.main, opensvc_hb.guardian.process, opensvc_hb.cli.svcmgr"

@@ -7,9 +7,9 @@ from hypothesis import strategies as st
 
 from opensvc_hb.agent.drivers import DriverFinder
 from opensvc_hb.agent.resource import ActionError, ResourceContext
-from opensvc_hb.agent.service_file.building import ServiceBuilder
+from opensvc_hb.agent.service.builder import ServiceBuilder
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
-from opensvc_hb.ini import parse
+from opensvc_hb.parsing.ini import parse
 
 LINES = st.one_of(
     st.text(max_size=30),

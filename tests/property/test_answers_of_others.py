@@ -12,21 +12,21 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from opensvc_hb.agent.installed.commands import NoStatus, parse_status
-from opensvc_hb.agent.sync.remote import NodeFacts, read_facts
-from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused, parse_reply
-from opensvc_hb.core.journal_entry import JournalRecord
-from opensvc_hb.daemon.control.connection import read_request
-from opensvc_hb.daemon.journal import decode_record
-from opensvc_hb.daemon.silence_history import read_silences
+from opensvc_hb.agent.adapters.installed_commands import NoStatus, parse_status
+from opensvc_hb.agent.support.remote import NodeFacts, read_facts
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused, parse_reply
+from opensvc_hb.core.model.journal_entry import JournalRecord
+from opensvc_hb.daemon.access.connection import read_request
+from opensvc_hb.daemon.journal.writer import decode_record
+from opensvc_hb.daemon.watchers.silence_history import read_silences
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from opensvc_hb.fencing.agent_metadata import AgentError, parse_metadata
-from opensvc_hb.links import keyring
 from opensvc_hb.links.cluster_files import read_monitor
-from opensvc_hb.links.etcd_access import NO_ACCESS
-from opensvc_hb.links.etcd_client import EtcdClient
-from opensvc_hb.linux import docker_engine
-from opensvc_hb.linux.docker_api import EngineRefusedError
+from opensvc_hb.links.etcd.client import EtcdClient
+from opensvc_hb.links.etcd.credentials import NO_ACCESS
+from opensvc_hb.links.wire import keyring
+from opensvc_hb.linux.containers import docker_engine
+from opensvc_hb.linux.containers.docker_api import EngineRefusedError
 
 MEMORY_BYTES, CPU_S = 512 << 20, 60
 

@@ -15,10 +15,10 @@ from core_builders import NODES, make_config
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from opensvc_hb.core.config import Protocol
-from opensvc_hb.core.states import State
-from opensvc_hb.sim.deeds import ScriptRunner
-from opensvc_hb.sim.world import World
+from opensvc_hb.core.model.config import Protocol
+from opensvc_hb.core.model.states import State
+from opensvc_hb.sim.cluster.world import World
+from opensvc_hb.sim.scenarios.script import ScriptRunner
 
 TIMEOUT_S = 5.0
 CALM_S = 60.0

@@ -18,12 +18,12 @@ from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
-from opensvc_hb.core.config import HealPolicy, Policies, TakeoverPolicy
-from opensvc_hb.core.events import StopKind
-from opensvc_hb.core.states import ActionVerb, Avail, State, Verb
-from opensvc_hb.sim.carriage import LINK_DELAY_S
-from opensvc_hb.sim.invariants import Checker
-from opensvc_hb.sim.world import World
+from opensvc_hb.core.model.config import HealPolicy, Policies, TakeoverPolicy
+from opensvc_hb.core.model.events import StopKind
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.sim.cluster.transport import LINK_DELAY_S
+from opensvc_hb.sim.cluster.world import World
+from opensvc_hb.sim.invariants.checker import Checker
 
 SERVICES = ("svc1", "svc2")
 SILENCE_MAX_S = 2.0

@@ -17,9 +17,9 @@ from core_builders import (
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import MonitorAction, Monitored, Monitoring
-from opensvc_hb.core.events import (
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
+from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     BeatReceived,
@@ -27,8 +27,8 @@ from opensvc_hb.core.events import (
     ResourcesReported,
     Ticked,
 )
-from opensvc_hb.core.instance import Purpose
-from opensvc_hb.core.states import ActionVerb, Avail, ProbeStatus, State
+from opensvc_hb.core.model.instance import Purpose
+from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, State
 from opensvc_hb.core.step import step
 
 BEGIN = 1000.0

@@ -9,8 +9,8 @@ import typing
 from hypothesis import given
 from hypothesis import strategies as st
 
-from opensvc_hb.core.rules import RULES, decide
-from opensvc_hb.core.situation import Situation
+from opensvc_hb.core.rules.situation import Situation
+from opensvc_hb.core.rules.table import RULES, decide
 
 FIELDS = [field.name for field in dataclasses.fields(Situation)]
 

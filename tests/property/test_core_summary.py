@@ -6,12 +6,12 @@ from core_builders import NOW, make_config, make_entry, make_instance, make_node
 from hypothesis import given
 from hypothesis import strategies as st
 
-from opensvc_hb.core.events import ActionFinished, ActionResult
-from opensvc_hb.core.instance import DiskLoss, NextStart, Offer, Purpose, RunningAction, Switchover
-from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import ActionVerb, Avail, State
+from opensvc_hb.core.model.events import ActionFinished, ActionResult
+from opensvc_hb.core.model.instance import DiskLoss, NextStart, Offer, Purpose, RunningAction, Switchover
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import ActionVerb, Avail, State
+from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.step import step
-from opensvc_hb.core.summarise import summary_of
 from opensvc_hb.core.turn import Turn
 
 SERVICES = ("svc1", "svc2", "svc3", "svc4")

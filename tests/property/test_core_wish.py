@@ -8,7 +8,7 @@ from itertools import permutations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from opensvc_hb.core.target import TEXT_BYTES_MAX, TargetOrder, TargetState, newest, next_target
+from opensvc_hb.core.model.target import TEXT_BYTES_MAX, TargetOrder, TargetState, newest, next_target
 
 texts = st.sampled_from(["", "root", "a reason"])
 wishes = st.builds(

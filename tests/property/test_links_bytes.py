@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from links_builders import KEYRING, NODES, make_beat, make_lease, make_link, make_seal, make_table
 
-from opensvc_hb.core.messages import (
+from opensvc_hb.core.model.messages import (
     FILE_DIGEST_CHARS,
     Ack,
     Beat,
@@ -20,12 +20,20 @@ from opensvc_hb.core.messages import (
     LinkAck,
     table_digest,
 )
-from opensvc_hb.core.states import State
-from opensvc_hb.core.target import TargetOrder, TargetState
-from opensvc_hb.links import beat_bytes, table_bytes
-from opensvc_hb.links.codec_native import Opener, PartialTable, Rejected, RejectReason, Sealer, open_captured
-from opensvc_hb.links.lease_block import NoLease, parse_unverified
-from opensvc_hb.links.slot import BLOCK_BYTES, SLOT_BYTES, SlotBeat, SlotProblem, decode_slot, encode_slot
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.target import TargetOrder, TargetState
+from opensvc_hb.links.wire import head as wire_head
+from opensvc_hb.links.wire import table as wire_table
+from opensvc_hb.links.wire.codec import Opener, PartialTable, Rejected, RejectReason, Sealer, open_captured
+from opensvc_hb.links.wire.lease_block import NoLease, parse_unverified
+from opensvc_hb.links.wire.slot_format import (
+    BLOCK_BYTES,
+    SLOT_BYTES,
+    SlotBeat,
+    SlotProblem,
+    decode_slot,
+    encode_slot,
+)
 
 LINK = make_link()
 TAG = KEYRING.cluster_tag
@@ -147,7 +155,7 @@ def test_authentic_but_malformed_datagram_is_refused(data, cut, pieces):
     opener = _OpenerOfAnything(KEYRING, LINK, {}, NODES[1])
     [good] = Sealer(KEYRING, NODES[0], LINK.id).seal(make_beat(), with_table=False)
     clear = good[: 44 + len(NODES[0])]
-    head = beat_bytes.encode_head(make_beat())
+    head = wire_head.encode_head(make_beat())
     framed = len(head).to_bytes(2, "big") + head
     candidates = [data, framed + data, framed[: cut % len(framed)] + data]
     candidates += [
@@ -209,32 +217,32 @@ def test_any_lease_block_gives_lease_or_error(data, position):
 def test_any_table_bytes_decode_or_raise_malformed(data):
     """The table's decoder raises its own exception only, also behind a good compression."""
     for candidate in (data, zlib.compress(data)):
-        with contextlib.suppress(beat_bytes.MalformedError):
-            assert isinstance(table_bytes.TableDecoder().decode(candidate), tuple)
+        with contextlib.suppress(wire_head.MalformedError):
+            assert isinstance(wire_table.TableDecoder().decode(candidate), tuple)
 
 
 @given(st.lists(tables, max_size=6), st.randoms(use_true_random=False))
 def test_table_cache_changes_no_byte_and_no_entry(given_tables, random):
     """One encoder and one decoder, through tables of which parts stay: as if each were the first."""
-    encoder, decoder = table_bytes.TableEncoder(), table_bytes.TableDecoder()
+    encoder, decoder = wire_table.TableEncoder(), wire_table.TableDecoder()
     last = ()
     for given_table in given_tables:
         kept = [entry for entry in last if random.random() < 0.5]
         mixed = {entry.service: entry for entry in (*given_table, *kept)}
         table = tuple(mixed[name] for name in sorted(mixed))
         data = encoder.encode(table)
-        assert data == table_bytes.TableEncoder().encode(table)
+        assert data == wire_table.TableEncoder().encode(table)
         assert decoder.decode(data) == table
         last = table
 
 
 def test_unchanged_entry_is_reused():
     """Of a thousand entries the one that changed is new; bytes that say nothing forget none of them."""
-    encoder, decoder = table_bytes.TableEncoder(), table_bytes.TableDecoder()
+    encoder, decoder = wire_table.TableEncoder(), wire_table.TableDecoder()
     table = make_table(1000)
     changed = (replace(table[0], epoch=table[0].epoch + 1), *table[1:])
     first = decoder.decode(encoder.encode(table))
-    with pytest.raises(beat_bytes.MalformedError):
+    with pytest.raises(wire_head.MalformedError):
         decoder.decode(b"junk")
     second = decoder.decode(encoder.encode(changed))
     assert second == changed

@@ -7,13 +7,13 @@ from hypothesis import strategies as st
 from links_builders import KEYRING, NODES, make_beat, make_link
 
 from opensvc_hb.cli.hbmgr.decode import CannotDecode, decode_file, decoded_text
-from opensvc_hb.core.events import OpenHaBeatReceived
-from opensvc_hb.core.messages import Beat
-from opensvc_hb.core.states import State
-from opensvc_hb.links.codec_native import Opener, PartialTable, Rejected, Sealer
-from opensvc_hb.links.codec_openha import OpenHaReader
-from opensvc_hb.links.openha_packet import PACKET_BYTES, OpenHaPacket, decode, encode
-from opensvc_hb.links.structure_watch import OpenHaSlotWatch
+from opensvc_hb.core.model.events import OpenHaBeatReceived
+from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.core.model.states import State
+from opensvc_hb.links.openha.codec import OpenHaReader
+from opensvc_hb.links.openha.packet import PACKET_BYTES, OpenHaPacket, decode, encode
+from opensvc_hb.links.openha.slot_watch import OpenHaSlotWatch
+from opensvc_hb.links.wire.codec import Opener, PartialTable, Rejected, Sealer
 
 LINK = make_link()
 PLAIN = encode(OpenHaPacket(NODES[0], (("web", State.STARTED), ("db", State.STOPPED)), 1795348080, 111))

@@ -7,9 +7,9 @@ import contextlib
 from hypothesis import given
 from hypothesis import strategies as st
 
-from opensvc_hb.agent.service_file.text import UnwritableError, delete_sections, set_value, unset
+from opensvc_hb.agent.config.edit_text import UnwritableError, delete_sections, set_value, unset
 from opensvc_hb.errors import ConfigurationErrors
-from opensvc_hb.ini import parse
+from opensvc_hb.parsing.ini import parse
 
 NAMES = st.sampled_from(["a", "b", "a@n1", "key word"])
 SECTIONS = st.sampled_from(["DEFAULT", "fs#1", "x y"])

@@ -6,8 +6,8 @@ from dataclasses import replace
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from opensvc_hb.core.states import State
-from opensvc_hb.core.stored_state import Stored, StoredInstance, StoredPeer
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.stored_state import Stored, StoredInstance, StoredPeer
 from opensvc_hb.daemon.store.format import Copy, RecordCache, Unreadable, decode_copy, encode_copy
 from opensvc_hb.daemon.store.store_file import Store
 

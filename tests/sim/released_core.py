@@ -20,8 +20,8 @@ import released_names
 
 from opensvc_hb import core as todays_core
 from opensvc_hb import errors
-from opensvc_hb.core import effects, events, node_state
-from opensvc_hb.sim import inboxes
+from opensvc_hb.core.model import effects, events, node_state
+from opensvc_hb.sim.cluster import inboxes
 
 PACKAGE = "released_hb"
 _PARTS = ("config", "effects", "events", "messages", "node_state", "states", "watching")

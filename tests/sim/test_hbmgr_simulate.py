@@ -12,9 +12,9 @@ from conversation import Play
 
 from opensvc_hb.cli.hbmgr.simulate import CannotSave, simulate, simulated_text
 from opensvc_hb.sim.campaign import Run
-from opensvc_hb.sim.deeds import ScriptLine
-from opensvc_hb.sim.faults import Profile
-from opensvc_hb.sim.scenes import Spec
+from opensvc_hb.sim.scenarios.cluster_spec import Spec
+from opensvc_hb.sim.scenarios.profiles import Profile
+from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.trial import perform
 
 pytestmark = pytest.mark.patient

@@ -9,15 +9,15 @@ from pathlib import Path
 import pytest
 from mutants import Edit, Mutant, applied
 
-from opensvc_hb.core import pending_stop
-from opensvc_hb.core.rules import RULES
+from opensvc_hb.core.rules.table import RULES
+from opensvc_hb.core.writers import pending_stop
 from opensvc_hb.sim.conversation import conversation
-from opensvc_hb.sim.deeds import ScriptLine
-from opensvc_hb.sim.faults import Profile
-from opensvc_hb.sim.healing import NOT_UP
-from opensvc_hb.sim.holds import HOLDS, HOLDS_WITHOUT_PEER
-from opensvc_hb.sim.invariants import Violation
-from opensvc_hb.sim.scenes import parse_spec
+from opensvc_hb.sim.invariants.allowed_holds import HOLDS, HOLDS_WITHOUT_PEER
+from opensvc_hb.sim.invariants.checker import Violation
+from opensvc_hb.sim.invariants.liveness import NOT_UP
+from opensvc_hb.sim.scenarios.cluster_spec import parse_spec
+from opensvc_hb.sim.scenarios.profiles import Profile
+from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.trial import perform
 
 pytestmark = pytest.mark.patient
@@ -80,7 +80,7 @@ def test_waiting_service_runs_after_operator_follows_advice_of_its_rule(lines):
 def test_service_down_without_listed_rule_is_violation(monkeypatch):
     """No row may keep it down that is not on the list."""
     monkeypatch.setattr(
-        "opensvc_hb.sim.healing.HOLDS", {row: hold for row, hold in HOLDS.items() if row != "O4"}
+        "opensvc_hb.sim.invariants.liveness.HOLDS", {row: hold for row, hold in HOLDS.items() if row != "O4"}
     )
     brief = "links=net:1,dio:1 limit_s=5.0 leave_within_s=5.0 restart_within_s=4.0"  # all are waited for
     violation = ended("freeze-stop svc1 on deb2", "freeze-stop svc1 on deb1", scene=brief)

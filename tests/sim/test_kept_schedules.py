@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb.sim.deeds import ScriptLine
-from opensvc_hb.sim.scenes import parse_spec
+from opensvc_hb.sim.scenarios.cluster_spec import parse_spec
+from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.trial import perform
 
 KEPT = {

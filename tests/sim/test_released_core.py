@@ -10,9 +10,9 @@ import released_core
 import released_names
 
 from opensvc_hb.sim import trial
-from opensvc_hb.sim.deeds import ScriptRunner
-from opensvc_hb.sim.faults import Profile
-from opensvc_hb.sim.scenes import NODES
+from opensvc_hb.sim.scenarios.cluster_spec import NODES
+from opensvc_hb.sim.scenarios.profiles import Profile
+from opensvc_hb.sim.scenarios.script import ScriptRunner
 
 STEPS = 25_000
 PROFILES = ("quiet", "lossy", "partition", "disk", "chaos", "resources", "silences")

@@ -7,10 +7,10 @@ from pathlib import Path
 import conversation
 import pytest
 
-from opensvc_hb.core import monitoring, negotiation
-from opensvc_hb.core.monitor_rules import MONITOR_RULES, decide_monitored
-from opensvc_hb.core.rules import RULES, decide
-from opensvc_hb.sim.faults import Profile
+from opensvc_hb.core.rules.monitor_table import MONITOR_RULES, decide_monitored
+from opensvc_hb.core.rules.table import RULES, decide
+from opensvc_hb.core.services import negotiation, resource_monitor
+from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.trial import run_trial
 
 CONVERSATIONS = sorted((Path(__file__).parent.parent / "golden" / "core").glob("*.txt"))
@@ -53,7 +53,7 @@ def decided(monkeypatch):
         return rule
 
     monkeypatch.setattr(negotiation, "decide", recorded)
-    monkeypatch.setattr(monitoring, "decide_monitored", recorded_monitored)
+    monkeypatch.setattr(resource_monitor, "decide_monitored", recorded_monitored)
     return hit
 
 

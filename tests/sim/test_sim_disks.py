@@ -6,10 +6,10 @@ from dataclasses import replace
 
 from core_builders import make_beat, make_config
 
-from opensvc_hb.core.events import BeatReceived, LinkDrained, LinkFailed, SlotFound, SlotWritten
-from opensvc_hb.sim.chance import SeededRandom
-from opensvc_hb.sim.disks import DaemonPort, Disk, DiskPath, Reader, Writer
-from opensvc_hb.sim.timeline import Timeline
+from opensvc_hb.core.model.events import BeatReceived, LinkDrained, LinkFailed, SlotFound, SlotWritten
+from opensvc_hb.sim.cluster.disks import DaemonPort, Disk, DiskPath, Reader, Writer
+from opensvc_hb.sim.cluster.seeded_random import SeededRandom
+from opensvc_hb.sim.cluster.timeline import Timeline
 
 CONFIG = make_config("deb1", ("dio",), timeout_s=2.0)
 LINK = CONFIG.links_from("deb2")[0]

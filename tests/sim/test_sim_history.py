@@ -13,15 +13,15 @@ from typing import NamedTuple
 
 import pytest
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.history import ALIVE, ALIVE_EVERY_S, histories
-from opensvc_hb.core.journal_entry import JournalRecord
-from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import UP
-from opensvc_hb.sim.faults import Profile
-from opensvc_hb.sim.invariants import Checker, Violation
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.journal_entry import JournalRecord
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import UP
+from opensvc_hb.core.reporting.history import ALIVE, ALIVE_EVERY_S, histories
+from opensvc_hb.sim.cluster.clones import CLONE_SUFFIX
+from opensvc_hb.sim.invariants.checker import Checker, Violation
+from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.trial import Trial, draw_trial
-from opensvc_hb.sim.twins import CLONE_SUFFIX
 
 EXACT_S = 1.0
 """So well the moments of a history are right."""

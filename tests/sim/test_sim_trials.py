@@ -8,14 +8,14 @@ import pytest
 from conversation import Play
 
 from opensvc_hb.sim.campaign import campaign, node_count_for, run
-from opensvc_hb.sim.clocks import RATE_RATIO_MAX
+from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
+from opensvc_hb.sim.cluster.disks import Disk
 from opensvc_hb.sim.conversation import conversation
-from opensvc_hb.sim.deeds import ScriptLine
-from opensvc_hb.sim.disks import Disk
-from opensvc_hb.sim.faults import Profile
-from opensvc_hb.sim.invariants import ONE_INSTANCE, Checker, Violation
-from opensvc_hb.sim.plots import MACHINE_PAUSE_SHARE
-from opensvc_hb.sim.scenes import NODES, Spec, parse_spec
+from opensvc_hb.sim.invariants.checker import ONE_INSTANCE, Checker, Violation
+from opensvc_hb.sim.scenarios.cluster_spec import NODES, Spec, parse_spec
+from opensvc_hb.sim.scenarios.nodes import MACHINE_PAUSE_SHARE
+from opensvc_hb.sim.scenarios.profiles import Profile
+from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.shrink import Shrinker
 from opensvc_hb.sim.trial import Trial, draw_trial, perform, run_trial
 

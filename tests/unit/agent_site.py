@@ -11,9 +11,9 @@ import re
 from pathlib import Path
 from typing import Any, Mapping, Optional
 
-from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.resource import ActionError, CommandResult
-from opensvc_hb.paths import Root
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.node.paths import Root
 
 DRIVER = '''
 """A resource that is a file."""

@@ -7,7 +7,7 @@ import etcd_bed
 import pytest
 from driver_loader import RECORDERS
 
-from opensvc_hb.linux import package_manager
+from opensvc_hb.linux.managers import package_manager
 
 FAILED = pytest.StashKey()
 

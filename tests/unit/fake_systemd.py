@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from driver_loader import Recorder
 
-from opensvc_hb.linux.limited import CommandResult
+from opensvc_hb.linux.process.bounded_io import CommandResult
 
 REVERSE = {
     "Requires": "RequiredBy",

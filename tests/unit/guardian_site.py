@@ -14,13 +14,13 @@ from pathlib import Path
 
 from waiting import LIMIT_S, wait_for
 
-from opensvc_hb.core import effects as fx
+from opensvc_hb.core.model import effects as fx
 from opensvc_hb.guardian.client import Guardian, GuardianUp
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
 from opensvc_hb.guardian.wire import SERVICE_PLACEHOLDER, Know
-from opensvc_hb.linux.processes import boottime, read_pid
-from opensvc_hb.ownership import action_tags
-from opensvc_hb.paths import Root
+from opensvc_hb.linux.process.table import boottime, read_pid
+from opensvc_hb.node.ownership import action_tags
+from opensvc_hb.node.paths import Root
 
 T = 600.0
 """A stop action has a minute before the kill, and the kill before the reset, on a busy machine, too."""

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from opensvc_hb.agent.adapter import NodeAdapter
+from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.cli.hbmgr.importing import command as hb_import
 from opensvc_hb.cli.hbmgr.importing.plan import make_plan
 from opensvc_hb.cli.hbmgr.importing.source import Layout, find_source
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 MONITOR = """\
 n1 net eth1 239.131.50.10 5010 10

@@ -18,14 +18,14 @@ from pathlib import Path
 
 from waiting import LIMIT_S, wait_for
 
-from opensvc_hb.core.effects import RunAction
-from opensvc_hb.core.events import ActionFinished
-from opensvc_hb.core.states import ActionVerb
-from opensvc_hb.linux.processes import list_processes, read_pid
-from opensvc_hb.runner.begun_log import InflightLog
-from opensvc_hb.runner.client import Runner
-from opensvc_hb.runner.start_permit import PermitPage
-from opensvc_hb.runner.wire import Channel, Request
+from opensvc_hb.core.model.effects import RunAction
+from opensvc_hb.core.model.events import ActionFinished
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.linux.process.table import list_processes, read_pid
+from opensvc_hb.runner.client.api import Runner
+from opensvc_hb.runner.protocol.inflight_log import InflightLog
+from opensvc_hb.runner.protocol.messages import Channel, Request
+from opensvc_hb.runner.protocol.start_permit import PermitPage
 
 DATA = Path(__file__).parent.parent / "data"
 ADAPTER = "runner_fake_adapter:FakeAdapter"

@@ -9,13 +9,14 @@ import os
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent import frozen, safety_net
-from opensvc_hb.agent.actions import run_action
-from opensvc_hb.agent.embedded import EmbeddedAgent
+from opensvc_hb.agent.actions import safety_net
+from opensvc_hb.agent.actions.run import run_action
+from opensvc_hb.agent.actions.sequences import SEQUENCES, Options
+from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.resource import CommandResult
-from opensvc_hb.agent.sequences import SEQUENCES, Options
-from opensvc_hb.core.states import Avail
-from opensvc_hb.linux import started_mark
+from opensvc_hb.agent.support import frozen
+from opensvc_hb.core.model.states import Avail
+from opensvc_hb.linux.tracking import started_flag
 
 # pytest's own threads are none of ours: commands and the runner's children fork without any
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
@@ -220,7 +221,7 @@ def test_dry_run_prints_steps_and_changes_nothing(site):
     assert do(site, "svc", "start", dry_run=True) == 0
     assert site.log == ["INFO SVC.FS#1 exec trigger ['/x', 'a', 'b']", "INFO SVC.FS#1 start fake a"]
     assert (site.journal, site.commands) == ([], [])
-    assert not started_mark.is_started(site.root, "svc")
+    assert not started_flag.is_started(site.root, "svc")
 
 
 def test_the_exit_code_of_a_trigger_is_ignored_and_its_failure_logged(site):
@@ -296,7 +297,7 @@ def test_fork_failure_fails_parallel_set_after_other_members_finish(site, monkey
         "ERROR SVC 'start' action stopped on execution error",
         "INFO SVC trying to rollback start on ip#1, fs#1, fs#2",
     ]
-    assert not started_mark.is_started(site.root, "svc")
+    assert not started_flag.is_started(site.root, "svc")
 
 
 def test_failure_after_resources_stopped_is_not_reported_as_not_begun(site):
@@ -399,24 +400,24 @@ def test_started_flag_lasts_from_full_start_to_full_stop(site):
     """Only whole actions set and remove it; a failed start that was rolled back leaves none."""
     site.service("svc", FAMILIES)
     do(site, "svc", "startip")
-    assert not started_mark.is_started(site.root, "svc")
+    assert not started_flag.is_started(site.root, "svc")
     do(site, "svc", "start")
-    assert started_mark.is_started(site.root, "svc")
+    assert started_flag.is_started(site.root, "svc")
     do(site, "svc", "stopip")
-    assert started_mark.is_started(site.root, "svc")
+    assert started_flag.is_started(site.root, "svc")
     do(site, "svc", "stop")
-    assert not started_mark.is_started(site.root, "svc")
+    assert not started_flag.is_started(site.root, "svc")
     site.service("bad", FAMILIES.replace("fs2", "fs2\nfails = start"))
     do(site, "bad", "start")
-    assert not started_mark.is_started(site.root, "bad")
+    assert not started_flag.is_started(site.root, "bad")
 
 
 def test_started_flag_of_earlier_boot_is_ignored(site):
     """A mark that names another boot does not hold."""
-    started_mark.set_started(site.root, "svc")
-    assert started_mark.is_started(site.root, "svc")
-    started_mark.flag_path(site.root, "svc").write_text("0 0\n")
-    assert not started_mark.is_started(site.root, "svc")
+    started_flag.set_started(site.root, "svc")
+    assert started_flag.is_started(site.root, "svc")
+    started_flag.flag_path(site.root, "svc").write_text("0 0\n")
+    assert not started_flag.is_started(site.root, "svc")
 
 
 @pytest.mark.parametrize("now", [None, "", BASE, "garbage\n"])

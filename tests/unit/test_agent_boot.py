@@ -8,11 +8,11 @@ from agent_site import BASE, Site
 from core_builders import NOW
 from test_daemon_alarms import pair, told
 
-from opensvc_hb.agent.actions import run_action
-from opensvc_hb.agent.sequences import Options
-from opensvc_hb.agent.status.looking import background_status
+from opensvc_hb.agent.actions.run import run_action
+from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.cli import mass_command
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.alarms.services import resource_alarms
 

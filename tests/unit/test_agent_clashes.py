@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.declare import conflict_text
-from opensvc_hb.agent.embedded import EmbeddedAgent
-from opensvc_hb.agent.service_file.names import list_services, misnamed_files
-from opensvc_hb.core.config import Config, Service
-from opensvc_hb.core.states import Avail
+from opensvc_hb.agent.adapters.declare import conflict_text
+from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
+from opensvc_hb.agent.config.names import list_services, misnamed_files
+from opensvc_hb.core.model.config import Config, Service
+from opensvc_hb.core.model.states import Avail
 from opensvc_hb.daemon.configuration import reloading
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"

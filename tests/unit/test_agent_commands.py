@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.embedded import EmbeddedAgent
-from opensvc_hb.agent.lock import service_lock
+from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
+from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.daemon.configuration.settings import read_settings
 
 # pytest's own threads are none of ours: commands and the runner's children fork without any

@@ -9,15 +9,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.agent import comparison
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.preflight import node_findings
+from opensvc_hb.agent.adapters import comparison
+from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.resource import CommandResult, ResourceContext
+from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.drivers.resource.fs import _device
 from opensvc_hb.drivers.resource.fs.ext4 import FsExt
-from opensvc_hb.linux import systemd_unit
-from opensvc_hb.linux.docker_engine import Container
-from opensvc_hb.paths import Root
+from opensvc_hb.linux.containers.docker_engine import Container
+from opensvc_hb.linux.managers import systemd_unit
+from opensvc_hb.node.paths import Root
 
 DRIVER = """
 from pathlib import Path

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb.agent.service_file.scopes import scopes_of
+from opensvc_hb.agent.config.scopes import scopes_of
 from opensvc_hb.errors import ConfigurationErrors
-from opensvc_hb.ini import parse, read
+from opensvc_hb.parsing.ini import parse, read
 
 
 def test_sections_keys_comments_and_continuations_are_read():

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.declared import Declarations
-from opensvc_hb.agent.embedded import EmbeddedAgent
+from opensvc_hb.agent.adapters.declaration import Declarations
+from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 TUTORIAL = Path(__file__).parents[1] / "data/tutorial"

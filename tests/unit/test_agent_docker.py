@@ -12,7 +12,7 @@ import pytest
 from agent_site import Site
 from fake_engine import FakeContainer, FakeEngine, SilentEngine, short_directory
 
-from opensvc_hb.agent import frozen
+from opensvc_hb.agent.support import frozen
 from opensvc_hb.cli.docker_passthrough import handlers
 from opensvc_hb.cli.svcmgr_options import read_command_line
 

@@ -9,12 +9,12 @@ import pytest
 from agent_site import BASE, Site
 from waiting import LIMIT_S, growing_limits
 
-from opensvc_hb.agent.embedded import EmbeddedAgent
+from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.resource import CommandResult, Status
 from opensvc_hb.agent.status.evaluate import evaluate
-from opensvc_hb.agent.status.probe_threads import run_in_threads
 from opensvc_hb.agent.status.render import render_tree
-from opensvc_hb.linux.started_mark import set_started
+from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.linux.tracking.started_flag import set_started
 
 # pytest's own threads are none of ours: commands and the runner's children fork without any
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
@@ -124,7 +124,7 @@ def test_hb_resource_shows_state_from_daemon(site, answer, status, message):
 def test_hung_probe_is_killed_and_reported_unknown(site, monkeypatch):
     """The limit holds, the other resources are told, nothing of the probe is left."""
     # on a busy machine a killed child may need more than a second to end
-    monkeypatch.setattr("opensvc_hb.agent.status.parallel._KILL_WAIT_S", LIMIT_S)
+    monkeypatch.setattr("opensvc_hb.agent.support.parallel._KILL_WAIT_S", LIMIT_S)
     site.service("svc", BASE + FS + FS.replace("fs#1", "fs#2").replace("type", "fails = hang\ntype"))
     (site.top / "up").touch()
     before = {child.pid for child in psutil.Process().children(recursive=True)}  # of other tests

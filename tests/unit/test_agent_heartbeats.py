@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb.agent.embedded import EmbeddedAgent
-from opensvc_hb.agent.heartbeats import CACHE_S, InstanceCache
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.paths import Root
+from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.support.daemon_cache import CACHE_S, InstanceCache
+from opensvc_hb.node.paths import Root
 
 TEXT = "[DEFAULT]\nservice_type = DEV\nnodes = n1 n2\n\n[hb#0]\ntype = OpenHA\nname = {name}\n"
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.embedded import EmbeddedAgent
-from opensvc_hb.core.states import Avail
-from opensvc_hb.linux.started_mark import set_started
+from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
+from opensvc_hb.core.model.states import Avail
+from opensvc_hb.linux.tracking.started_flag import set_started
 
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"

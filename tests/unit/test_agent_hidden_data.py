@@ -9,15 +9,15 @@ import pytest
 from agent_site import BASE, Site
 from waiting import wait_for
 
-from opensvc_hb.agent import as_started
-from opensvc_hb.agent.actions import run_action
-from opensvc_hb.agent.early_processes import hidden_files_error
-from opensvc_hb.agent.sequences import Options
-from opensvc_hb.agent.status.looking import background_status
-from opensvc_hb.agent.sync.renewal import apply_changes
-from opensvc_hb.core.health import alarms_of
-from opensvc_hb.linux import started_mark
-from opensvc_hb.linux.hidden_data import stale_users
+from opensvc_hb.agent.actions.run import run_action
+from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.monitoring.background_status import background_status
+from opensvc_hb.agent.service.early_processes import hidden_files_error
+from opensvc_hb.agent.support import saved_config
+from opensvc_hb.agent.sync.apply_changes import apply_changes
+from opensvc_hb.core.queries.health import alarms_of
+from opensvc_hb.linux.storage.hidden_data import stale_users
+from opensvc_hb.linux.tracking import started_flag
 
 DATABASE = "import sys, time; file = open(sys.argv[1], 'a'); print(flush=True); time.sleep(1000)"
 MOUNTED = """
@@ -70,8 +70,8 @@ def running(tmp_path, started, now):
     """A node whose service was started from one file, and has another one now."""
     site = Site(tmp_path)
     site.service("svc", BASE + APPLICATION + started)
-    started_mark.set_started(site.root, "svc")
-    as_started.save(site.root, "svc", site.root.etc / "svc.env")
+    started_flag.set_started(site.root, "svc")
+    saved_config.save(site.root, "svc", site.root.etc / "svc.env")
     site.service("svc", BASE + APPLICATION + now)
     return site
 
@@ -115,5 +115,5 @@ def test_old_data_prevent_mount_only_while_process_of_running_node_has_them_open
 def test_files_below_a_new_mount_point_prevent_no_takeover(data, tmp_path):
     """The start ends the process that has them open, and goes on."""
     site = running(tmp_path, "", MOUNTED.format(mnt=data[0]))
-    started_mark.clear_started(site.root, "svc")
+    started_flag.clear_started(site.root, "svc")
     assert not is_refused(site, "on")

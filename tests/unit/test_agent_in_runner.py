@@ -12,11 +12,11 @@ import pytest
 from agent_site import BASE, Site
 from waiting import LIMIT_S
 
-from opensvc_hb.core.config import Monitored
-from opensvc_hb.core.effects import RunAction
-from opensvc_hb.core.events import ActionFinished, ActionResult
-from opensvc_hb.core.states import ActionVerb, Avail
-from opensvc_hb.runner.client import Runner
+from opensvc_hb.core.model.config import Monitored
+from opensvc_hb.core.model.effects import RunAction
+from opensvc_hb.core.model.events import ActionFinished, ActionResult
+from opensvc_hb.core.model.states import ActionVerb, Avail
+from opensvc_hb.runner.client.api import Runner
 
 pytestmark = pytest.mark.patient
 

@@ -5,15 +5,15 @@ import re
 
 import pytest
 
-from opensvc_hb.agent import local_data
-from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.resource import CommandResult, ResourceContext
+from opensvc_hb.agent.service import local_data
+from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.drivers.resource.fs.bind import FsBind
-from opensvc_hb.linux import written_places
-from opensvc_hb.linux.mounts import parse_mountinfo, read_mounts
-from opensvc_hb.linux.written_places import DataFinder, DataPlace, data_folder
-from opensvc_hb.ownership import Holding, HoldingKind
-from opensvc_hb.paths import Root
+from opensvc_hb.linux.storage.mounts import parse_mountinfo, read_mounts
+from opensvc_hb.linux.tracking import data_paths
+from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, data_folder
+from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.node.paths import Root
 
 NODE = """\
 1 0 8:1 / / rw - ext4 /dev/sda1 rw
@@ -36,10 +36,8 @@ CONTAINER = f"""\
 def test_a_containers_writable_mounts_count_unless_they_move_or_are_no_data(monkeypatch):
     """The kernel's mount tables tell it, whichever engine runs the container."""
     texts = {"/proc/7/comm": "mysqld", "/proc/7/mountinfo": CONTAINER}
-    monkeypatch.setattr(written_places, "text_of", texts.get)
-    monkeypatch.setattr(
-        written_places, "written_files", lambda _: [("/opt/app/x.db", "10"), ("/tmp/a", "10")]
-    )
+    monkeypatch.setattr(data_paths, "text_of", texts.get)
+    monkeypatch.setattr(data_paths, "written_files", lambda _: [("/opt/app/x.db", "10"), ("/tmp/a", "10")])
     assert list(DataFinder(parse_mountinfo(NODE), ["/srv/shop"]).of_process(7)) == [
         DataPlace("/opt/app", "inside the container of mysqld", "it is no volume"),
         DataPlace("/var/lib/docker/volumes/shop_db/_data", "volume shop_db"),
@@ -69,10 +67,8 @@ def warnings(tmp_path, monkeypatch):
     root.etc.mkdir(parents=True)
     root.run.mkdir(parents=True)
     # The test's own directory is temporary, and may be in memory.
-    monkeypatch.setattr(written_places, "_NO_DATA", re.compile(rf"(?!{tmp_path})|.*\.log$"))
-    monkeypatch.setattr(
-        written_places, "is_node_folder", lambda folder: not folder.startswith(f"{tmp_path}/")
-    )
+    monkeypatch.setattr(data_paths, "_NO_DATA", re.compile(rf"(?!{tmp_path})|.*\.log$"))
+    monkeypatch.setattr(data_paths, "is_node_folder", lambda folder: not folder.startswith(f"{tmp_path}/"))
     monkeypatch.setattr(
         local_data, "read_mounts", lambda: [it._replace(fs_type="ext4") for it in read_mounts()]
     )

@@ -8,8 +8,8 @@ import pytest
 from left_open import nothing_left_open
 from waiting import LIMIT_S, growing_limits, wait_for
 
-from opensvc_hb.agent.status import parallel
-from opensvc_hb.agent.status.parallel import run_forked
+from opensvc_hb.agent.support import parallel
+from opensvc_hb.agent.support.parallel import run_forked
 
 # pytest's own threads are none of ours: commands fork without any
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")

@@ -32,7 +32,7 @@ type = OpenHA
 PROGRAM = """
 import sys
 import opensvc_hb.runner.process
-from opensvc_hb import paths
+from opensvc_hb.node import paths
 from opensvc_hb.agent.preload import warm_agent
 adapter = warm_agent(paths.root(), paths.node_name())
 known = set(sys.modules)
@@ -70,7 +70,7 @@ def test_drivers_that_no_service_uses_are_left_out(tmp_path):
     site.service("svc", BASE + "[vg#1]\nname = data\n[ fs#2 ]\ntype = ext4\n")
     program = """
 import sys
-from opensvc_hb import paths
+from opensvc_hb.node import paths
 from opensvc_hb.agent.preload import warm_agent
 warm_agent(paths.root(), paths.node_name())
 drivers = (name.split(".")[3:] for name in sys.modules if name.startswith("opensvc_hb.drivers.resource."))

@@ -4,8 +4,8 @@ import threading
 
 from waiting import LIMIT_S
 
-from opensvc_hb.agent.status.parallel import TaskResult
-from opensvc_hb.agent.status.probe_threads import run_in_threads
+from opensvc_hb.agent.support.parallel import TaskResult
+from opensvc_hb.agent.support.probe_threads import run_in_threads
 
 
 def test_answers_come_in_the_order_of_the_tasks():

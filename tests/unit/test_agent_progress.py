@@ -15,7 +15,7 @@ import pytest
 from agent_site import BASE, Site
 from waiting import LIMIT_S
 
-from opensvc_hb.agent.progress import (
+from opensvc_hb.agent.support.progress import (
     LinesProgress,
     Progress,
     TerminalProgress,

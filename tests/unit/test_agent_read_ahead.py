@@ -5,9 +5,9 @@ import os
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent import read_ahead
-from opensvc_hb.agent.embedded import EmbeddedAgent
-from opensvc_hb.agent.loader import Loader
+from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
+from opensvc_hb.agent.service import prefetch
+from opensvc_hb.agent.service.loader import Loader
 
 APP = "[app#1]\nstart = /usr/bin/touch FILE:first\n"
 
@@ -47,7 +47,7 @@ def test_read_ahead_changes_nothing_and_serves_one_start(site, builds):
 
 def test_a_start_obeys_a_file_that_has_changed_since(site, monkeypatch):
     """Even if its size and its coarse times are the same."""
-    monkeypatch.setattr(read_ahead, "file_stamp", os.path.exists)
+    monkeypatch.setattr(prefetch, "file_stamp", os.path.exists)
     agent = agent_that_has_read(site)
     site.service("svc", BASE + APP.replace("first", "second"))
     assert agent.start("svc") == 0

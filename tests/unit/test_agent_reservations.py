@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.actions import run_action
-from opensvc_hb.agent.preflight import Finding, node_findings
+from opensvc_hb.agent.actions.run import run_action
+from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.adapters.preflight import Finding, node_findings
 from opensvc_hb.agent.resource import ActionError, CommandResult
-from opensvc_hb.agent.sequences import Options
 from opensvc_hb.errors import ConfigurationError
 
 VG = "[vg#1]\nvgname = web\n"

@@ -5,19 +5,19 @@ from __future__ import annotations
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.embedded import EmbeddedAgent
-from opensvc_hb.agent.lock import service_lock
-from opensvc_hb.agent.preflight import node_findings
-from opensvc_hb.agent.resource import CommandResult, Concern, Resource
-from opensvc_hb.agent.resource_monitor import (
+from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
+from opensvc_hb.agent.adapters.preflight import node_findings
+from opensvc_hb.agent.monitoring.resource_monitor import (
     ResourceMonitorCommand,
     is_busy,
     monitoring_of,
     restart_resource,
 )
-from opensvc_hb.core.config import MonitorAction, Monitored, Monitoring
+from opensvc_hb.agent.resource import CommandResult, Concern, Resource
+from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationErrors, HbError
-from opensvc_hb.linux.lasting_mark import started_by
+from opensvc_hb.linux.tracking.process_tags import started_by
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 RESOURCE = "[fs#1]\ntype = fake\nfile = FILE:up\nmonitor = true\n"

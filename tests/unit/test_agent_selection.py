@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent import frozen
-from opensvc_hb.agent.actions import run_action
+from opensvc_hb.agent.actions.run import run_action
+from opensvc_hb.agent.actions.sequences import SEQUENCES, Options
+from opensvc_hb.agent.adapters.script_services import ScriptService
 from opensvc_hb.agent.resource import CommandResult
-from opensvc_hb.agent.script_services import ScriptService
-from opensvc_hb.agent.sequences import SEQUENCES, Options
+from opensvc_hb.agent.support import frozen
 from opensvc_hb.cli.svcmgr import act_on
 from opensvc_hb.cli.svcmgr_options import read_command_line
-from opensvc_hb.services_table import ServiceLine
+from opensvc_hb.node.services_table import ServiceLine
 
 # pytest's own threads are none of ours: commands and the runner's children fork without any
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")

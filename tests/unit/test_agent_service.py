@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.service_file.names import (
+from opensvc_hb.agent.config.names import (
     NoSuchServiceError,
     list_services,
     parse_command_name,
     service_file,
 )
-from opensvc_hb.agent.service_file.service import NotAllowedHereError, NotManagedHereError
+from opensvc_hb.agent.service.model import NotAllowedHereError, NotManagedHereError
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 
 

@@ -10,16 +10,16 @@ from types import SimpleNamespace
 import pytest
 
 from opensvc_hb.agent import drivers
-from opensvc_hb.agent.actions import run_action
-from opensvc_hb.agent.declare import declare
+from opensvc_hb.agent.actions.run import run_action
+from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.adapters.declare import declare
+from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.agent.drivers import DriverFinder, NoDriver
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.preflight import node_findings
+from opensvc_hb.agent.monitoring.background_status import background_status
 from opensvc_hb.agent.preload import warm_agent
 from opensvc_hb.agent.resource import ActionError, Status
-from opensvc_hb.agent.sequences import Options
-from opensvc_hb.agent.status.looking import background_status
-from opensvc_hb.paths import Root
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.node.paths import Root
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "conf.d/examples/flag.py"
 SERVICE = "[DEFAULT]\nservice_type = TST\nnodes = n1 n2\n\n[fs#1]\ntype = flag\npath = {path}\n"

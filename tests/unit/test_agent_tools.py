@@ -8,11 +8,11 @@ import signal
 import pytest
 from waiting import growing_limits
 
-from opensvc_hb.agent.command import TimedOutError, run, tool_environment
-from opensvc_hb.agent.log import ENTRY_CHARS_MAX, KEPT_FILES, ROTATE_BYTES, ServiceLog
 from opensvc_hb.agent.resource import ActionError
+from opensvc_hb.agent.run_tool import TimedOutError, run, tool_environment
+from opensvc_hb.agent.support.log import ENTRY_CHARS_MAX, KEPT_FILES, ROTATE_BYTES, ServiceLog
 from opensvc_hb.cli.svcmgr_options import UsageError, read_command_line
-from opensvc_hb.linux.limited import OUTPUT_BYTES_MAX
+from opensvc_hb.linux.process.bounded_io import OUTPUT_BYTES_MAX
 
 
 def test_a_command_gives_its_outputs_and_its_status():

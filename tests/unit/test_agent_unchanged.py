@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from opensvc_hb.agent.service_file.unchanged import SETTLED_S, FileCache
+from opensvc_hb.agent.config.file_cache import SETTLED_S, FileCache
 
 
 class Clock:

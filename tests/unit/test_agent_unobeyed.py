@@ -10,10 +10,10 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "lab"))
 
 from agents.trees import make_tree
 
-from opensvc_hb.agent.adapter import NodeAdapter
-from opensvc_hb.agent.no_agent import NoAgentError
+from opensvc_hb.agent.adapters.no_agent import NoAgentError
+from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.cli.hbmgr.check.command import check_files
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 FILE = """[DEFAULT]
 nodes = n1 n2

@@ -9,10 +9,10 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "lab"))
 
 from agents.trees import make_tree
 
-from opensvc_hb.agent.installed.commands import CALLER_VARIABLE
-from opensvc_hb.agent_wording import TO_REMOVE, reword
-from opensvc_hb.installed_agent import find_agent
-from opensvc_hb.paths import Root
+from opensvc_hb.agent.adapters.installed_commands import CALLER_VARIABLE
+from opensvc_hb.node.agent_wording import TO_REMOVE, reword
+from opensvc_hb.node.installed_agent import find_agent
+from opensvc_hb.node.paths import Root
 
 
 @pytest.mark.parametrize(

@@ -7,12 +7,12 @@ import os
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.preflight import node_findings
-from opensvc_hb.agent.writable_programs import writable_warning
+from opensvc_hb.agent.adapters.preflight import node_findings
+from opensvc_hb.agent.service.writable_programs import writable_warning
 from opensvc_hb.cli.hbmgr.check.exposure import exposures, replaceable_scripts
 from opensvc_hb.daemon.configuration.settings import read_settings
-from opensvc_hb.paths import Root
-from opensvc_hb.services_table import ServiceLine
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import ServiceLine
 
 NOBODY = 65534
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file to somebody else")

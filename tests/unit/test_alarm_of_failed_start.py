@@ -7,8 +7,8 @@ import pytest
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.services import failed_earlier
 from opensvc_hb.daemon.store.format import copy_bytes_for, decode_copy, encode_copy
-from opensvc_hb.sim.deeds import ScriptRunner
-from opensvc_hb.sim.scenes import parse_spec
+from opensvc_hb.sim.scenarios.cluster_spec import parse_spec
+from opensvc_hb.sim.scenarios.script import ScriptRunner
 
 BOTH = {"deb1": ["peer-start-failed-earlier"], "deb2": ["start-failed-earlier"]}
 NONE = {"deb1": [], "deb2": []}

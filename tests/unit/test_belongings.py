@@ -11,10 +11,11 @@ from fake_engine import FakeContainer, FakeEngine, short_directory
 from fake_systemd import SPECIAL, FakeSystemd
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
-from opensvc_hb.linux import belongings, unit_drop_ins, unit_groups
-from opensvc_hb.linux.belongings import container_list
-from opensvc_hb.linux.containers import PROJECT, Containers
-from opensvc_hb.linux.unit_drop_ins import DropIns
+from opensvc_hb.linux.containers.declared import PROJECT, Containers
+from opensvc_hb.linux.managers import unit_drop_ins, unit_groups
+from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.tracking import belongings
+from opensvc_hb.linux.tracking.belongings import container_list
 
 NODE = {
     "multi-user.target": {**SPECIAL, "Wants": "redis.service monitor.service timers.target"},

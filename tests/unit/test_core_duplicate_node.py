@@ -18,10 +18,9 @@ from core_builders import (
     receive,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Policies, Protocol
-from opensvc_hb.core.duplicate_node import GRACE_TIMEOUTS, SHORT_CHECK_SHARE
-from opensvc_hb.core.events import (
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Policies, Protocol
+from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     DaemonStarted,
@@ -34,11 +33,20 @@ from opensvc_hb.core.events import (
     StoredInstance,
     Ticked,
 )
-from opensvc_hb.core.instance import Purpose, RunningAction
-from opensvc_hb.core.messages import Ack, LinkAck
-from opensvc_hb.core.negotiation import matching_rule
-from opensvc_hb.core.node_state import DuplicateSigns, Lease, Liveness, PeerAck, Phase, SlotWrite, new_node
-from opensvc_hb.core.states import ActionVerb, Avail, State
+from opensvc_hb.core.model.instance import Purpose, RunningAction
+from opensvc_hb.core.model.messages import Ack, LinkAck
+from opensvc_hb.core.model.node_state import (
+    DuplicateSigns,
+    Lease,
+    Liveness,
+    PeerAck,
+    Phase,
+    SlotWrite,
+    new_node,
+)
+from opensvc_hb.core.model.states import ActionVerb, Avail, State
+from opensvc_hb.core.peers.duplicate_node import GRACE_TIMEOUTS, SHORT_CHECK_SHARE
+from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput

@@ -18,8 +18,8 @@ from core_builders import (
     receive,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.events import (
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     DaemonStopping,
@@ -28,10 +28,10 @@ from opensvc_hb.core.events import (
     StopKind,
     Ticked,
 )
-from opensvc_hb.core.instance import Purpose, RunningAction
-from opensvc_hb.core.node_state import Lease, Phase
-from opensvc_hb.core.split_brain import BY_HEALING
-from opensvc_hb.core.states import PERMISSIVE, ActionVerb, Avail, State, Verb
+from opensvc_hb.core.model.instance import Purpose, RunningAction
+from opensvc_hb.core.model.node_state import Lease, Phase
+from opensvc_hb.core.model.states import PERMISSIVE, ActionVerb, Avail, State, Verb
+from opensvc_hb.core.services.split_brain import BY_HEALING
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
 

@@ -15,14 +15,15 @@ from core_builders import (
     settled,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core import failed_move, next_start, pending_stop
-from opensvc_hb.core.events import ActionFinished, ActionResult, DaemonStopping, StopKind
-from opensvc_hb.core.node_state import Lease, Liveness, Phase
-from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, DaemonStopping, StopKind
+from opensvc_hb.core.model.node_state import Lease, Liveness, Phase
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.core.model.target import TargetState, next_target
+from opensvc_hb.core.services import failed_move
 from opensvc_hb.core.step import step
-from opensvc_hb.core.target import TargetState, next_target
+from opensvc_hb.core.writers import next_start, pending_stop
 from opensvc_hb.errors import ExitCode
 
 BUSY = (ActionResult.FAILED, Avail.MIXED, 1, "fs#1 is busy")

@@ -18,12 +18,12 @@ from core_builders import (
     receive,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Policies
-from opensvc_hb.core.events import FenceResult, PeerConfirmedDead, Ticked
-from opensvc_hb.core.fencing import fence_delay_s
-from opensvc_hb.core.node_state import Liveness, RestartPromise
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Policies
+from opensvc_hb.core.model.events import FenceResult, PeerConfirmedDead, Ticked
+from opensvc_hb.core.model.node_state import Liveness, RestartPromise
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.peers.fencing import fence_delay_s
 from opensvc_hb.core.step import step
 
 DELAY_S = 7.0

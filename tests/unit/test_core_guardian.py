@@ -2,7 +2,7 @@
 
 import pytest
 
-from opensvc_hb.core.guardian import (
+from opensvc_hb.core.model.guardian_schedule import (
     ABORT_SHARE,
     KILL_SHARE,
     RESET_SHARE,

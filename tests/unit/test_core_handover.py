@@ -13,11 +13,11 @@ from core_builders import (
     only,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.events import ActionFinished, ActionResult, Ticked
-from opensvc_hb.core.instance import Switchover
-from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import Avail, State, Verb
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, Ticked
+from opensvc_hb.core.model.instance import Switchover
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import Avail, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
 

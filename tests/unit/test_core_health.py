@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb.core.events import ResourceReport
-from opensvc_hb.core.health import AgentStatus, ResourceProbe, health_of, probes_of, summary
-from opensvc_hb.core.states import Avail, ProbeStatus
+from opensvc_hb.core.model.events import ResourceReport
+from opensvc_hb.core.model.states import Avail, ProbeStatus
+from opensvc_hb.core.queries.health import AgentStatus, ResourceProbe, health_of, probes_of, summary
 
 UP, DOWN, WARNS, NOTHING, UNKNOWN = AgentStatus
 

@@ -18,11 +18,11 @@ from core_builders import (
     reply_code,
 )
 
-from opensvc_hb.core.config import Policies
-from opensvc_hb.core.events import PeerConfirmedDead, Ticked
-from opensvc_hb.core.held_orders import FILE_SYNC_S
-from opensvc_hb.core.node_state import Liveness, PeerLink, Phase
-from opensvc_hb.core.states import State, Verb
+from opensvc_hb.core.commands.deferred import FILE_SYNC_S
+from opensvc_hb.core.model.config import Policies
+from opensvc_hb.core.model.events import PeerConfirmedDead, Ticked
+from opensvc_hb.core.model.node_state import Liveness, PeerLink, Phase
+from opensvc_hb.core.model.states import State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
 

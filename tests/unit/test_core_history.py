@@ -8,9 +8,9 @@ from datetime import timezone
 import pytest
 
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
-from opensvc_hb.core.clocks import merge_journals, parse_wall_s
-from opensvc_hb.core.history import histories
-from opensvc_hb.core.journal_entry import BOOTED, HEARD, SILENT, Facts, JournalRecord
+from opensvc_hb.core.model.journal_entry import BOOTED, HEARD, SILENT, Facts, JournalRecord
+from opensvc_hb.core.reporting.history import histories
+from opensvc_hb.core.reporting.journal_merge import merge_journals, parse_wall_s
 
 BEGAN = parse_wall_s("2014-06-12T03:00:00Z")
 

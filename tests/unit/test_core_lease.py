@@ -22,9 +22,10 @@ from core_builders import (
     settled,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import LeasePolicy, Policies, TakeoverPolicy
-from opensvc_hb.core.events import (
+from opensvc_hb.core.lease.renewal import guarded_services
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import LeasePolicy, Policies, TakeoverPolicy
+from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     ConfigurationChanged,
@@ -41,14 +42,13 @@ from opensvc_hb.core.events import (
     StoredInstance,
     Ticked,
 )
-from opensvc_hb.core.guardian import END_SHARE
-from opensvc_hb.core.instance import PendingStop, Purpose, RunningAction
-from opensvc_hb.core.lease import guarded_services
-from opensvc_hb.core.messages import repeat_beat, table_digest
-from opensvc_hb.core.negotiation import apply_verdict, matching_rule
-from opensvc_hb.core.node_state import Lease, Liveness, PeerAck, Phase, Sent, SlotWrite, new_node
-from opensvc_hb.core.silence_times import claimable_at
-from opensvc_hb.core.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.core.model.guardian_schedule import END_SHARE
+from opensvc_hb.core.model.instance import PendingStop, Purpose, RunningAction
+from opensvc_hb.core.model.messages import repeat_beat, table_digest
+from opensvc_hb.core.model.node_state import Lease, Liveness, PeerAck, Phase, Sent, SlotWrite, new_node
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.core.queries.silence_times import claimable_at
+from opensvc_hb.core.services.negotiation import apply_verdict, matching_rule
 from opensvc_hb.core.step import step, steps
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.daemon.alarms import alarms

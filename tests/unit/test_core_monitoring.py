@@ -22,9 +22,9 @@ from core_builders import (
     settled,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import MonitorAction, Monitored, Monitoring
-from opensvc_hb.core.events import (
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
+from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     DaemonStarted,
@@ -33,8 +33,12 @@ from opensvc_hb.core.events import (
     ResourcesReported,
     Ticked,
 )
-from opensvc_hb.core.guardian import END_SHARE
-from opensvc_hb.core.monitor_rules import (
+from opensvc_hb.core.model.guardian_schedule import END_SHARE
+from opensvc_hb.core.model.monitored_resources import UPGRADE_LIMIT_S, MonitoredResources
+from opensvc_hb.core.model.node_state import Lease, Liveness, new_node
+from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.model.stored_state import Stored, StoredInstance
+from opensvc_hb.core.rules.monitor_table import (
     MONITOR_RULES,
     MonitorSituation,
     MonitorVerdict,
@@ -42,13 +46,9 @@ from opensvc_hb.core.monitor_rules import (
     TakeoverReadiness,
     decide_monitored,
 )
-from opensvc_hb.core.monitoring import BY_MONITOR, best_readiness, monitor_rows
-from opensvc_hb.core.negotiation import matching_rule
-from opensvc_hb.core.node_state import Lease, Liveness, new_node
-from opensvc_hb.core.states import ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.services.negotiation import matching_rule
+from opensvc_hb.core.services.resource_monitor import BY_MONITOR, best_readiness, monitor_rows
 from opensvc_hb.core.step import step
-from opensvc_hb.core.stored_state import Stored, StoredInstance
-from opensvc_hb.core.watching import UPGRADE_LIMIT_S, MonitoredResources
 from opensvc_hb.errors import ExitCode
 
 BOOLEANS = (False, True)

@@ -22,15 +22,15 @@ from core_builders import (
     settled,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Policies, TakeoverPolicy
-from opensvc_hb.core.events import ActionFinished, ActionResult, Ticked
-from opensvc_hb.core.instance import Offer
-from opensvc_hb.core.messages import LinkAck
-from opensvc_hb.core.negotiation import apply_verdict, is_offer_acked, matching_rule
-from opensvc_hb.core.node_state import Liveness, PeerAck, Phase
-from opensvc_hb.core.situation import Verdict
-from opensvc_hb.core.states import FROZEN, PERMISSIVE, ActionVerb, Avail, Role, State
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Policies, TakeoverPolicy
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, Ticked
+from opensvc_hb.core.model.instance import Offer
+from opensvc_hb.core.model.messages import LinkAck
+from opensvc_hb.core.model.node_state import Liveness, PeerAck, Phase
+from opensvc_hb.core.model.states import FROZEN, PERMISSIVE, ActionVerb, Avail, Role, State
+from opensvc_hb.core.rules.situation import Verdict
+from opensvc_hb.core.services.negotiation import apply_verdict, is_offer_acked, matching_rule
 from opensvc_hb.core.step import step
 from opensvc_hb.core.turn import Turn
 

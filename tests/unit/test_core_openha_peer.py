@@ -20,9 +20,9 @@ from core_builders import (
     rule_ids,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Protocol
-from opensvc_hb.core.events import (
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Protocol
+from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     DaemonStopping,
@@ -31,9 +31,9 @@ from opensvc_hb.core.events import (
     StopKind,
     Ticked,
 )
-from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.core.openha_peer import FROZEN_AFTER_S, OFFER_S
-from opensvc_hb.core.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.core.peers.openha_peer import FROZEN_AFTER_S, OFFER_S
 from opensvc_hb.core.step import step
 
 NET = "net:eth0:239.131.50.10:1244"

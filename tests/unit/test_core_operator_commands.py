@@ -18,12 +18,12 @@ from core_builders import (
     reply_code,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Policies, TakeoverPolicy
-from opensvc_hb.core.events import ActionFinished, ActionResult, PeerConfirmedDead, Ticked
-from opensvc_hb.core.instance import Freeze, InstanceHealth, Purpose, RunningAction
-from opensvc_hb.core.node_state import Liveness, Phase
-from opensvc_hb.core.states import TARGET_VERBS, ActionVerb, Avail, State, Verb
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Policies, TakeoverPolicy
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, PeerConfirmedDead, Ticked
+from opensvc_hb.core.model.instance import Freeze, InstanceHealth, Purpose, RunningAction
+from opensvc_hb.core.model.node_state import Liveness, Phase
+from opensvc_hb.core.model.states import TARGET_VERBS, ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
 

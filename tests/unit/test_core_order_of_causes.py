@@ -19,10 +19,10 @@ from core_builders import (
     receive,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.events import ActionFinished, ActionResult, DisksTaken, Ticked
-from opensvc_hb.core.node_state import Lease, Liveness
-from opensvc_hb.core.states import Avail, State
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, DisksTaken, Ticked
+from opensvc_hb.core.model.node_state import Lease, Liveness
+from opensvc_hb.core.model.states import Avail, State
 from opensvc_hb.core.step import step
 
 LINKS = {"a lease": ("net", "dio"), "networks alone": ("net",)}

@@ -18,24 +18,24 @@ from core_builders import (
 )
 
 from opensvc_hb.cli.hbmgr.text import status_text
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Monitored, Monitoring
-from opensvc_hb.core.events import (
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Monitored, Monitoring
+from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     ResourceReport,
     ResourcesReported,
     StartWaits,
 )
-from opensvc_hb.core.instance import InstanceHealth, Purpose, RunningAction
-from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.core.outcome import needs_processing
-from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.model.instance import InstanceHealth, Purpose, RunningAction
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.queries.summarise import needs_lease
+from opensvc_hb.core.services.action_results import needs_processing
 from opensvc_hb.core.step import step
-from opensvc_hb.core.summarise import needs_lease
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
-from opensvc_hb.daemon.control.report import status_document
+from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.errors import ExitCode
 
 DOWN = (ResourceReport("app#1", ProbeStatus.DOWN, "exit 1"),)

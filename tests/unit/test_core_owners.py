@@ -17,9 +17,9 @@ from core_builders import (
     receive,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Service
-from opensvc_hb.core.events import (
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     ConfigurationChanged,
@@ -29,13 +29,13 @@ from opensvc_hb.core.events import (
     StoredInstance,
     Ticked,
 )
-from opensvc_hb.core.negotiation import matching_rule
-from opensvc_hb.core.node_state import Liveness, Phase, new_node
-from opensvc_hb.core.snapshot import make_beat as make_our_beat
-from opensvc_hb.core.snapshot import make_record
-from opensvc_hb.core.states import ActionVerb, Avail, State
+from opensvc_hb.core.model.node_state import Liveness, Phase, new_node
+from opensvc_hb.core.model.states import ActionVerb, Avail, State
+from opensvc_hb.core.queries.snapshot import make_beat as make_our_beat
+from opensvc_hb.core.queries.snapshot import make_record
+from opensvc_hb.core.queries.summarise import needs_lease, summary_of
+from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.step import step
-from opensvc_hb.core.summarise import needs_lease, summary_of
 
 LEASED = ("net", "dio")
 NOBODY = "U0"

@@ -17,11 +17,11 @@ from core_builders import (
     reply_code,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.events import ActionFinished, ActionResult
-from opensvc_hb.core.instance import Freeze
-from opensvc_hb.core.messages import PROBING
-from opensvc_hb.core.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ActionFinished, ActionResult
+from opensvc_hb.core.model.instance import Freeze
+from opensvc_hb.core.model.messages import PROBING
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
 

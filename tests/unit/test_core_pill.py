@@ -19,9 +19,9 @@ from core_builders import (
     rule_ids,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Policies
-from opensvc_hb.core.events import (
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Policies
+from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     DaemonStarted,
@@ -33,7 +33,7 @@ from opensvc_hb.core.events import (
     StoredPeer,
     Ticked,
 )
-from opensvc_hb.core.guardian import (
+from opensvc_hb.core.model.guardian_schedule import (
     END_SHARE,
     GuardianMemory,
     GuardOrder,
@@ -41,15 +41,15 @@ from opensvc_hb.core.guardian import (
     apply_order,
     next_actions,
 )
-from opensvc_hb.core.instance import InstanceHealth
-from opensvc_hb.core.messages import repeat_beat
-from opensvc_hb.core.node_state import AcquiredLease, Lease, Liveness, SlotWrite, new_node
-from opensvc_hb.core.states import Avail, State
+from opensvc_hb.core.model.instance import InstanceHealth
+from opensvc_hb.core.model.messages import repeat_beat
+from opensvc_hb.core.model.node_state import AcquiredLease, Lease, Liveness, SlotWrite, new_node
+from opensvc_hb.core.model.states import Avail, State
 from opensvc_hb.core.step import step, steps
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.alarms.unnoticed import SHOWN_S, takeovers
 from opensvc_hb.daemon.store.format import copy_bytes_for, decode_copy, encode_copy
-from opensvc_hb.links.beat_bytes import decode_head, encode_head
+from opensvc_hb.links.wire.head import decode_head, encode_head
 
 LINKS = ("net", "dio")
 PEER_NET, PEER_SLOT = "net:eth0:239.131.50.10:1244", "dio:/dev/shared:10"

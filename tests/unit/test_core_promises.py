@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 from core_builders import NOW, TIMEOUT_S, make_config, only
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Policies
-from opensvc_hb.core.events import (
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Policies
+from opensvc_hb.core.model.events import (
     DaemonStarted,
     LinkDrained,
     PeerConfirmedDead,
@@ -19,7 +19,7 @@ from opensvc_hb.core.events import (
     StoredPeer,
     Ticked,
 )
-from opensvc_hb.core.node_state import Claim, Liveness, new_node
+from opensvc_hb.core.model.node_state import Claim, Liveness, new_node
 from opensvc_hb.core.step import step
 
 WITHIN_S = 30.0

@@ -10,27 +10,20 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb import core
-from opensvc_hb.core import (
-    disk_loss,
-    duplicate_node,
-    handover,
-    instance_health,
-    membership,
-    next_start,
-    pending_stop,
-    promises,
-    shutdown,
-)
-from opensvc_hb.core.instance import Instance
+from opensvc_hb.core.lifecycle import shutdown
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.peers import duplicate_node, membership, restart_promises
+from opensvc_hb.core.services import switchover
+from opensvc_hb.core.writers import disk_loss, instance_health, next_start, pending_stop
 
 OWNERS = {
     "pending_stop": pending_stop,
     "next_start": next_start,
     "disk_loss": disk_loss,
-    "switchover": handover,
+    "switchover": switchover,
     "health": instance_health,
     "ack": membership,
-    "promise": promises,
+    "promise": restart_promises,
     "name_queries": duplicate_node,
     "duplicates": duplicate_node,
     "shutdown": shutdown,

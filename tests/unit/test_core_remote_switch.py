@@ -15,11 +15,11 @@ from core_builders import (
     receive,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core import handover
-from opensvc_hb.core.events import AgentFlagsSeen, Ticked
-from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import ActionVerb, State, Verb
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import AgentFlagsSeen, Ticked
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import ActionVerb, State, Verb
+from opensvc_hb.core.services import switchover
 from opensvc_hb.core.step import step
 from opensvc_hb.errors import ExitCode
 
@@ -80,7 +80,7 @@ def test_a_request_that_is_ignored_is_withdrawn():
     """An older release runs there."""
     state, _ = command(node(State.STOPPED, State.STARTED), Verb.SWITCH, to="deb1")
     instance = state.instances["svc1"]
-    late = handover.with_request(instance, replace(instance.switchover.request, until=NOW))
+    late = switchover.with_request(instance, replace(instance.switchover.request, until=NOW))
     _, effects = step(replace(state, instances={"svc1": late}), Ticked(), NOW)
     why = "it stays on deb2, which has not begun to stop it: type the command there"
     assert (told(effects), asks(effects)) == ([(ExitCode.REFUSED, why)], "")

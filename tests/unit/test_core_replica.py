@@ -18,14 +18,14 @@ from core_builders import (
     rule_ids,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.events import ReplicaReported, SlotView, Ticked
-from opensvc_hb.core.instance import Replica, obstacle
-from opensvc_hb.core.messages import CANNOT_START, COPY_IS_OLD
-from opensvc_hb.core.node_state import Claim, Lease, Liveness, PeerAck
-from opensvc_hb.core.replica import Proof, write_proof
-from opensvc_hb.core.states import State, Verb
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ReplicaReported, SlotView, Ticked
+from opensvc_hb.core.model.instance import Replica, obstacle
+from opensvc_hb.core.model.messages import CANNOT_START, COPY_IS_OLD
+from opensvc_hb.core.model.node_state import Claim, Lease, Liveness, PeerAck
+from opensvc_hb.core.model.states import State, Verb
 from opensvc_hb.core.step import step
+from opensvc_hb.core.storage.replica import Proof, write_proof
 from opensvc_hb.errors import ExitCode
 
 CUT = ReplicaReported("svc1", is_cut=True, connected_at=NOW - 1)

@@ -21,9 +21,8 @@ from core_builders import (
     rule_ids,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.disk_loss import PREEMPTION_WINDOW_S
-from opensvc_hb.core.events import (
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     AgentFlagsSeen,
@@ -32,11 +31,12 @@ from opensvc_hb.core.events import (
     PeerConfirmedDead,
     Ticked,
 )
-from opensvc_hb.core.instance import DiskLoss, Freeze, Purpose, RunningAction
-from opensvc_hb.core.node_state import Lease, Liveness
-from opensvc_hb.core.reservations_lost import BY_WATCH
-from opensvc_hb.core.states import HAS_DISKS, ActionVerb, Avail, State, Verb
+from opensvc_hb.core.model.instance import DiskLoss, Freeze, Purpose, RunningAction
+from opensvc_hb.core.model.node_state import Lease, Liveness
+from opensvc_hb.core.model.states import HAS_DISKS, ActionVerb, Avail, State, Verb
 from opensvc_hb.core.step import step
+from opensvc_hb.core.storage.reservations import BY_WATCH
+from opensvc_hb.core.writers.disk_loss import PREEMPTION_WINDOW_S
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.errors import ExitCode

@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer, only
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core import next_start
-from opensvc_hb.core.events import ActionFinished, ActionResult, ResourcesReported, Ticked
-from opensvc_hb.core.instance import Purpose, RunningAction
-from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.core.records import replace
-from opensvc_hb.core.retrying import BACKOFF_S
-from opensvc_hb.core.states import ActionVerb, Avail, State
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourcesReported, Ticked
+from opensvc_hb.core.model.instance import Purpose, RunningAction
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import ActionVerb, Avail, State
+from opensvc_hb.core.model.target import TargetOrder, TargetState
+from opensvc_hb.core.rules.retry import BACKOFF_S
 from opensvc_hb.core.step import step
-from opensvc_hb.core.target import TargetOrder, TargetState
+from opensvc_hb.core.writers import next_start
 from opensvc_hb.errors import NEEDS_A_PERSON
 
 ALONE = make_config(nodes=("deb1",))

@@ -9,11 +9,18 @@ import itertools
 
 import pytest
 
-from opensvc_hb.core.node_state import OVERDUE, Liveness
-from opensvc_hb.core.records import replace
-from opensvc_hb.core.rules import RULES, decide, strictest
-from opensvc_hb.core.situation import LeaseLoss, Precedence, ProofState, ResourceHealth, Situation, Verdict
-from opensvc_hb.core.states import FROZEN, PERMISSIVE, Role, State
+from opensvc_hb.core.model.node_state import OVERDUE, Liveness
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import FROZEN, PERMISSIVE, Role, State
+from opensvc_hb.core.rules.situation import (
+    LeaseLoss,
+    Precedence,
+    ProofState,
+    ResourceHealth,
+    Situation,
+    Verdict,
+)
+from opensvc_hb.core.rules.table import RULES, decide, strictest
 
 BOOLEANS = (False, True)
 pytestmark = [pytest.mark.patient, pytest.mark.xdist_group("whole product")]

@@ -7,12 +7,12 @@ import itertools
 
 import pytest
 
-from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.core.records import replace
-from opensvc_hb.core.rules import RULES, decide
-from opensvc_hb.core.situation import Precedence, Situation, Verdict
-from opensvc_hb.core.states import FROZEN, PERMISSIVE, Role, State
-from opensvc_hb.core.target import TargetState
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import FROZEN, PERMISSIVE, Role, State
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.rules.situation import Precedence, Situation, Verdict
+from opensvc_hb.core.rules.table import RULES, decide
 
 BOOLEANS = (False, True)
 FAILED = frozenset({State.START_FAILED, State.STOP_FAILED})

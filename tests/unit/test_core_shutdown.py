@@ -19,9 +19,9 @@ from core_builders import (
     reply_code,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Policies
-from opensvc_hb.core.events import (
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Policies
+from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     DaemonStarted,
@@ -32,11 +32,11 @@ from opensvc_hb.core.events import (
     StoredInstance,
     Ticked,
 )
-from opensvc_hb.core.instance import Purpose, RunningAction
-from opensvc_hb.core.node_state import Liveness, Phase, SlotWrite, new_node
-from opensvc_hb.core.states import ActionVerb, Avail, State
+from opensvc_hb.core.model.instance import Purpose, RunningAction
+from opensvc_hb.core.model.node_state import Liveness, Phase, SlotWrite, new_node
+from opensvc_hb.core.model.states import ActionVerb, Avail, State
+from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.step import step
-from opensvc_hb.core.summarise import summary_of
 from opensvc_hb.errors import ExitCode
 
 

@@ -20,16 +20,16 @@ from core_builders import (
     receive,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import HealPolicy, Policies, Service
-from opensvc_hb.core.events import ActionFinished, ActionResult, CommandGiven, ResourcesReported, Ticked
-from opensvc_hb.core.instance import Freeze, Purpose, RunningAction
-from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.core.situation import Precedence
-from opensvc_hb.core.split_brain import CONTENDING, goes_first, precedence
-from opensvc_hb.core.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import HealPolicy, Policies, Service
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, CommandGiven, ResourcesReported, Ticked
+from opensvc_hb.core.model.instance import Freeze, Purpose, RunningAction
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.core.queries.summarise import resources_up
+from opensvc_hb.core.rules.situation import Precedence
+from opensvc_hb.core.services.split_brain import CONTENDING, goes_first, precedence
 from opensvc_hb.core.step import step
-from opensvc_hb.core.summarise import resources_up
 
 START = RunningAction(5, ActionVerb.START, Purpose.RULE, State.STARTED, NOW)
 

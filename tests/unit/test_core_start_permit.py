@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 from core_builders import NOW, make_config, make_node, make_peer
 
-from opensvc_hb.core.node_state import Lease, Liveness
-from opensvc_hb.core.start_permit import StartPermit, may_begin, renew_permit
+from opensvc_hb.core.model.node_state import Lease, Liveness
+from opensvc_hb.core.peers.start_permit import StartPermit, may_begin, renew_permit
 
 UNTIL = NOW + 6.0
 FIRST_ID = 8

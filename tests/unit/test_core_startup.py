@@ -18,9 +18,11 @@ from core_builders import (
     reply_code,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Service
-from opensvc_hb.core.events import (
+from opensvc_hb.core.lifecycle.service_removal import FILE_GONE
+from opensvc_hb.core.lifecycle.startup import VERIFY_LIMIT_S, _after_boot, adopted_state
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     CommandGiven,
@@ -32,13 +34,11 @@ from opensvc_hb.core.events import (
     StoredPeer,
     Ticked,
 )
-from opensvc_hb.core.forgetting import FILE_GONE
-from opensvc_hb.core.instance import Freeze, Purpose
-from opensvc_hb.core.node_state import Liveness, Phase, new_node
-from opensvc_hb.core.outcome import PROBE_GRACE_S
-from opensvc_hb.core.snapshot import make_beat as make_our_beat
-from opensvc_hb.core.startup import VERIFY_LIMIT_S, _after_boot, adopted_state
-from opensvc_hb.core.states import FROZEN, PERMISSIVE, ActionVerb, Avail, State, Verb
+from opensvc_hb.core.model.instance import Freeze, Purpose
+from opensvc_hb.core.model.node_state import Liveness, Phase, new_node
+from opensvc_hb.core.model.states import FROZEN, PERMISSIVE, ActionVerb, Avail, State, Verb
+from opensvc_hb.core.queries.snapshot import make_beat as make_our_beat
+from opensvc_hb.core.services.action_results import PROBE_GRACE_S
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput

@@ -1,6 +1,6 @@
 """Does every event have a handler?"""
 
-from opensvc_hb.core.events import Event
+from opensvc_hb.core.model.events import Event
 from opensvc_hb.core.step import HANDLERS
 
 

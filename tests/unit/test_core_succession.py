@@ -16,15 +16,15 @@ from core_builders import (
     rule_ids,
 )
 
-from opensvc_hb.core import next_start
-from opensvc_hb.core.config import Policies, TakeoverPolicy
-from opensvc_hb.core.events import ActionFinished, ActionResult, Ticked
-from opensvc_hb.core.messages import CANNOT_START, Entry
-from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import Avail, State, Verb
+from opensvc_hb.core.model.config import Policies, TakeoverPolicy
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, Ticked
+from opensvc_hb.core.model.messages import CANNOT_START, Entry
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import Avail, State, Verb
+from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.step import step
-from opensvc_hb.core.summarise import summary_of
+from opensvc_hb.core.writers import next_start
 from opensvc_hb.errors import ExitCode
 
 THREE = ("deb1", "deb2", "deb3")

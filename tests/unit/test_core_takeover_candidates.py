@@ -16,9 +16,9 @@ from core_builders import (
     settled,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import MonitorAction, Monitored, Monitoring
-from opensvc_hb.core.events import (
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
+from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
     DaemonStopping,
@@ -27,13 +27,13 @@ from opensvc_hb.core.events import (
     StopKind,
     Ticked,
 )
-from opensvc_hb.core.messages import CANNOT_START
-from opensvc_hb.core.node_state import Lease, Liveness
-from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.model.messages import CANNOT_START
+from opensvc_hb.core.model.node_state import Lease, Liveness
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.queries.summarise import summary_of
+from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness, candidates, start_obstacles
 from opensvc_hb.core.step import step
-from opensvc_hb.core.summarise import summary_of
-from opensvc_hb.core.takeover_candidates import TakeoverReadiness, candidates, start_obstacles
 from opensvc_hb.errors import ExitCode
 
 STOPPED = make_entry(State.STOPPED)

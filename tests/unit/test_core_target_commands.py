@@ -21,15 +21,15 @@ from core_builders import (
     reply_code,
 )
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.agent_freeze import AGENT_FREEZE
-from opensvc_hb.core.events import ActionFinished, ActionResult, CommandGiven, StoredInstance
-from opensvc_hb.core.instance import Freeze
-from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.core.startup import add_service
-from opensvc_hb.core.states import Avail, State, Verb
+from opensvc_hb.core.lifecycle.startup import add_service
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, CommandGiven, StoredInstance
+from opensvc_hb.core.model.instance import Freeze
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.states import Avail, State, Verb
+from opensvc_hb.core.model.target import TargetOrder, TargetState
+from opensvc_hb.core.services.agent_freeze import AGENT_FREEZE
 from opensvc_hb.core.step import step
-from opensvc_hb.core.target import TargetOrder, TargetState
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput

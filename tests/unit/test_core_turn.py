@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb.core.node_state import new_node
+from opensvc_hb.core.model.node_state import new_node
 from opensvc_hb.core.turn import Turn
 
 

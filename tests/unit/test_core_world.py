@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 from core_builders import TIMEOUT_S, make_config
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.events import StopKind
-from opensvc_hb.core.states import ActionVerb, Avail, Verb
-from opensvc_hb.sim import reloads
-from opensvc_hb.sim.hosts import Crash, CrashKind
-from opensvc_hb.sim.stage import SimSettings
-from opensvc_hb.sim.world import World
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import StopKind
+from opensvc_hb.core.model.states import ActionVerb, Avail, Verb
+from opensvc_hb.sim.cluster import reloads
+from opensvc_hb.sim.cluster.hosts import Crash, CrashKind
+from opensvc_hb.sim.cluster.shared_state import SimSettings
+from opensvc_hb.sim.cluster.world import World
 
 
 def two_nodes(links=("net",)):

@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.messages import Beat, Entry, table_digest
-from opensvc_hb.core.states import ActionVerb, State
-from opensvc_hb.core.write_barrier import WriteBarrier
+from opensvc_hb.core.lifecycle.write_barrier import WriteBarrier
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.messages import Beat, Entry, table_digest
+from opensvc_hb.core.model.states import ActionVerb, State
 from opensvc_hb.errors import ExitCode
 
 

@@ -3,9 +3,14 @@
 import pytest
 from core_builders import make_config
 
-from opensvc_hb.core.config import Policies, TakeoverPolicy
-from opensvc_hb.daemon.advice import boot_wait_notes, guard_notes, service_count_notes, standing_notes
-from opensvc_hb.daemon.failure_forecast import forecast
+from opensvc_hb.core.model.config import Policies, TakeoverPolicy
+from opensvc_hb.daemon.advice.failure_forecast import forecast
+from opensvc_hb.daemon.advice.settings import (
+    boot_wait_notes,
+    guard_notes,
+    service_count_notes,
+    standing_notes,
+)
 
 
 def many(count, timeout_s, nodes=("deb1", "deb2")):

@@ -15,19 +15,19 @@ from core_builders import (
 )
 
 from opensvc_hb.agent.resource import UNREACHED
-from opensvc_hb.core.instance import Freeze, InstanceHealth, Purpose, RunningAction
-from opensvc_hb.core.messages import CANNOT_START
-from opensvc_hb.core.node_state import Attempt, Claim, Liveness
-from opensvc_hb.core.reservations_lost import BY_WATCH
-from opensvc_hb.core.rules import CLAIM_REFUSED, NOT_FENCED, RULES
-from opensvc_hb.core.states import ActionVerb, Avail, State
-from opensvc_hb.core.target import TargetOrder, TargetState
+from opensvc_hb.core.model.instance import Freeze, InstanceHealth, Purpose, RunningAction
+from opensvc_hb.core.model.messages import CANNOT_START
+from opensvc_hb.core.model.node_state import Attempt, Claim, Liveness
+from opensvc_hb.core.model.states import ActionVerb, Avail, State
+from opensvc_hb.core.model.target import TargetOrder, TargetState
+from opensvc_hb.core.rules.table import CLAIM_REFUSED, NOT_FENCED, RULES
+from opensvc_hb.core.storage.reservations import BY_WATCH
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.commands import rule_advice
 from opensvc_hb.daemon.alarms.service_files import newer_copies
 from opensvc_hb.links.carrier import LinkRole
-from opensvc_hb.links.link_thread import LinkCounters
+from opensvc_hb.links.threads.base import LinkCounters
 
 HERE, THERE = NODES
 OTHER = b"another!"

@@ -10,16 +10,16 @@ from types import SimpleNamespace
 import pytest
 from core_builders import NOW, make_config, make_instance, make_node
 
-from opensvc_hb.core.clocks import parse_wall_s
-from opensvc_hb.core.journal_entry import Facts, JournalRecord
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.journal_entry import Facts, JournalRecord
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.reporting.journal_merge import parse_wall_s
+from opensvc_hb.daemon.access.connection import PeerCredentials
 from opensvc_hb.daemon.control.answers import RequestHandler, Sources
-from opensvc_hb.daemon.control.connection import PeerCredentials
-from opensvc_hb.daemon.journal import encode_record
-from opensvc_hb.daemon.ran_elsewhere import ran_elsewhere
+from opensvc_hb.daemon.journal.ran_elsewhere import ran_elsewhere
+from opensvc_hb.daemon.journal.writer import encode_record
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.carrier import LinkRole
-from opensvc_hb.links.link_thread import LinkCounters
+from opensvc_hb.links.threads.base import LinkCounters
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb import client
-from opensvc_hb.daemon.boot_detection import (
+from opensvc_hb.daemon.process.boot_detection import (
     AlreadyRunning,
     BootUnknownError,
     LockError,
@@ -58,7 +58,7 @@ def test_the_lock_of_a_killed_daemon_is_free(path):
     """kill -9 frees the lock, and the file that stays is no obstacle."""
     script = (
         "import signal, sys\nfrom pathlib import Path\n"
-        "from opensvc_hb.daemon.boot_detection import take_lock\n"
+        "from opensvc_hb.daemon.process.boot_detection import take_lock\n"
         "lock = take_lock(Path(sys.argv[1]))\nprint('held', flush=True)\nsignal.pause()\n"
     )
     with subprocess.Popen(
@@ -92,7 +92,7 @@ def test_lock_check_by_command_does_not_block_daemon_start(path):
                 sys.executable,
                 "-c",
                 "import sys\nfrom pathlib import Path\n"
-                "from opensvc_hb.daemon.boot_detection import take_lock\n"
+                "from opensvc_hb.daemon.process.boot_detection import take_lock\n"
                 "print('begin', flush=True)\ntake_lock(Path(sys.argv[1]))\nprint('held', flush=True)\n",
                 str(path),
             ],
@@ -159,7 +159,7 @@ def test_a_pid_namespace_is_a_node_that_boots(tmp_path):
         wrapper += ["--user", "--map-root-user"]
     if subprocess.run([*wrapper, "true"], capture_output=True, check=False).returncode != 0:
         (pytest.fail if os.environ.get("CI") else pytest.skip)("this user may not make a PID namespace")
-    script = "from opensvc_hb.daemon.boot_detection import boot_identity; print(boot_identity())"
+    script = "from opensvc_hb.daemon.process.boot_detection import boot_identity; print(boot_identity())"
     lives = [
         subprocess.run(
             [*wrapper, sys.executable, "-c", script],
@@ -198,7 +198,7 @@ def test_realtime_thread_takes_permitted_priority_and_reports_refusals():
     """What the kernel permits is granted and holds, refusals have reasons, a child is ordinary again."""
     script = """
 import os, resource, sys, threading
-from opensvc_hb.linux.priority import drop_priority, become_realtime, renice_threads, lock_memory
+from opensvc_hb.linux.process.priority import drop_priority, become_realtime, renice_threads, lock_memory
 
 def may(what, *how):
     child = os.fork()
@@ -284,7 +284,7 @@ def test_root_locks_its_memory_also_where_it_may_not_raise_the_limit():
     """As in a container without CAP_SYS_RESOURCE: the limit does not count for it."""
     script = """
 import resource
-from opensvc_hb.linux.priority import lock_memory
+from opensvc_hb.linux.process.priority import lock_memory
 
 def refuse(*_):
     raise ValueError("not allowed to raise maximum limit")
@@ -302,7 +302,7 @@ def test_locked_memory_includes_all_code_but_no_unused_heap(tmp_path):
     (tmp_path / "library").write_bytes(bytes(4 << 20))
     script = """
 import mmap, os, sys
-from opensvc_hb.linux.priority import lock_memory
+from opensvc_hb.linux.process.priority import lock_memory
 
 def resident_kib(of):
     lines = open("/proc/self/smaps").read().splitlines()
@@ -327,7 +327,7 @@ def test_a_user_without_rights_is_refused_with_reasons_and_works_on():
     """Without any right every request is refused with a reason, and the process goes on."""
     script = """
 import ctypes, os, resource
-from opensvc_hb.linux.priority import become_realtime
+from opensvc_hb.linux.process.priority import become_realtime
 
 resource.setrlimit(resource.RLIMIT_MEMLOCK, (8 << 20, 8 << 20))
 resource.setrlimit(resource.RLIMIT_RTPRIO, (0, 0))

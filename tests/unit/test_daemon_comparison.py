@@ -7,9 +7,9 @@ from types import SimpleNamespace as Record
 import pytest
 from links_builders import KEYRING, make_beat
 
-from opensvc_hb.core.config import Service
-from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon import comparison
 from opensvc_hb.daemon.comparison import Comparisons
 

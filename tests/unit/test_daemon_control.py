@@ -22,8 +22,8 @@ from left_open import nothing_left_open
 from waiting import LIMIT_S, wait_for
 
 from opensvc_hb import client
-from opensvc_hb.daemon.control.connection import PeerCredentials, read_request
-from opensvc_hb.daemon.control.rights import rights_of
+from opensvc_hb.daemon.access.connection import PeerCredentials, read_request
+from opensvc_hb.daemon.access.rights import rights_of
 from opensvc_hb.daemon.control.server import ControlError, ControlServer, Limits
 from opensvc_hb.errors import ExitCode, HbError
 
@@ -409,7 +409,7 @@ DAEMON_WITH_CHILD = """
 import os, signal, sys, time
 from pathlib import Path
 from opensvc_hb.daemon.control.server import ControlServer
-from opensvc_hb.daemon.boot_detection import take_lock
+from opensvc_hb.daemon.process.boot_detection import take_lock
 
 lock = take_lock(Path(sys.argv[2]))
 server = ControlServer(Path(sys.argv[1]), lambda request, peer, reply: reply({"ok": True}))

@@ -8,8 +8,8 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "lab"))
 
 from agents.trees import make_tree
 
-from opensvc_hb.daemon.directories import separate_from_agent, unread_notes
-from opensvc_hb.paths import Root
+from opensvc_hb.daemon.configuration.directories import separate_from_agent, unread_notes
+from opensvc_hb.node.paths import Root
 
 
 def _filled(root):

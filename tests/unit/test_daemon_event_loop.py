@@ -21,17 +21,17 @@ from free_ports import free_port
 from links_builders import KEYRING
 from waiting import LIMIT_S
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.events import ActionFinished, ActionResult, LinkDrained, LinkWorks
-from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import ActionVerb, Avail, State
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, LinkDrained, LinkWorks
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import ActionVerb, Avail, State
 from opensvc_hb.daemon.event_loop import BATCH_ABOVE, BATCH_WAIT_S, EventLoop
 from opensvc_hb.daemon.inbox import Inbox
-from opensvc_hb.links.base import Links
 from opensvc_hb.links.carrier import LinkRole
-from opensvc_hb.links.codec_native import Sealer
-from opensvc_hb.links.unicast import UnicastCarrier
+from opensvc_hb.links.manager import Links
+from opensvc_hb.links.network.unicast import UnicastCarrier
+from opensvc_hb.links.wire.codec import Sealer
 
 ENDS_AT = NOW + TIMEOUT_S
 """When the peer's silence ends."""

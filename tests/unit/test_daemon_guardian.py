@@ -16,14 +16,14 @@ from guardian_site import Site, T, limited, lives, short_of_descriptors
 from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.client import with_address
-from opensvc_hb.core.guardian import KILL_SHARE, STOP_SHARE, GuardOrder
+from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, STOP_SHARE, GuardOrder
 from opensvc_hb.guardian import client, supervisor, wire
 from opensvc_hb.guardian.processes import ServiceProcesses
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
-from opensvc_hb.linux import lasting_mark
-from opensvc_hb.linux.processes import boottime
-from opensvc_hb.linux.started_mark import is_started, set_started, was_killed_by_guardian
-from opensvc_hb.ownership import Holding, HoldingKind
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.tracking import process_tags
+from opensvc_hb.linux.tracking.started_flag import is_started, set_started, was_killed_by_guardian
+from opensvc_hb.node.ownership import Holding, HoldingKind
 
 pytestmark = pytest.mark.patient
 
@@ -211,9 +211,9 @@ def test_untagged_process_is_killed_with_its_tagged_parent(site):
 @pytest.mark.skipif(os.geteuid() != 0, reason="the kernel tells root alone")
 def test_process_started_with_clean_environment_is_killed_too(site):
     """As `su - oracle` begins a database: it ran on both nodes."""
-    lasting_mark.set_tag(str(site.root.run), "svc1", "start", "app#1")
+    process_tags.set_tag(str(site.root.run), "svc1", "start", "app#1")
     process = subprocess.Popen(["/bin/sleep", "600"], env={}, start_new_session=True)
-    lasting_mark.stop_tagging()
+    process_tags.stop_tagging()
     daemon = site.daemon()
     daemon.order(due(KILL_SHARE))
     assert process.wait() == -signal.SIGKILL

@@ -6,12 +6,20 @@ import pytest
 from agent_site import BASE, Site
 from driver_loader import Recorder, context, converted, driver
 
-from opensvc_hb.agent.actions import run_action
-from opensvc_hb.agent.embedded import EmbeddedAgent
+from opensvc_hb.agent.actions.run import run_action
+from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.resource import CommandResult
-from opensvc_hb.agent.sequences import Options
-from opensvc_hb.linux import mounts
-from opensvc_hb.ownership import ACTION_TAG, RESOURCE_TAG, TAGS, TOKEN_TAG, Holding, HoldingKind, action_tags
+from opensvc_hb.linux.storage import mounts
+from opensvc_hb.node.ownership import (
+    ACTION_TAG,
+    RESOURCE_TAG,
+    TAGS,
+    TOKEN_TAG,
+    Holding,
+    HoldingKind,
+    action_tags,
+)
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"

@@ -23,16 +23,16 @@ from hypothesis import strategies as st
 from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.client import with_address
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import LeasePolicy, Link, LinkType, Policies, ResetKind, Service
-from opensvc_hb.core.events import ActionResult, GuardianActed, Ticked
-from opensvc_hb.core.guardian import GuardOrder
-from opensvc_hb.core.states import ActionVerb
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import LeasePolicy, Link, LinkType, Policies, ResetKind, Service
+from opensvc_hb.core.model.events import ActionResult, GuardianActed, Ticked
+from opensvc_hb.core.model.guardian_schedule import GuardOrder
+from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.daemon.configuration.composing import Loaded, combine, compose
 from opensvc_hb.daemon.configuration.files import ClusterFiles, _missing_slot_errors
 from opensvc_hb.daemon.configuration.settings import Settings
-from opensvc_hb.daemon.effects import EffectExecutor
 from opensvc_hb.daemon.event_loop import EventLoop
+from opensvc_hb.daemon.executor import EffectExecutor
 from opensvc_hb.guardian import client, wire
 from opensvc_hb.guardian import processes as processes_module
 from opensvc_hb.guardian import stops as guardian_stops
@@ -41,7 +41,8 @@ from opensvc_hb.guardian.processes import ServiceProcesses, flock_holders, servi
 from opensvc_hb.guardian.reset import MACHINE_PID_NAMESPACE, Machine, Resetter
 from opensvc_hb.guardian.server import ACCEPT_PAUSE_S, GuardianServer
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
-from opensvc_hb.linux.addresses import (
+from opensvc_hb.linux.managers.libvirt_files import machine_processes
+from opensvc_hb.linux.network.addresses import (
     InterfaceAddress,
     IpRecord,
     NetState,
@@ -49,12 +50,11 @@ from opensvc_hb.linux.addresses import (
     record_path,
     write_record,
 )
-from opensvc_hb.linux.holdings import NodeHoldings, describe
-from opensvc_hb.linux.machine_files import machine_processes
-from opensvc_hb.linux.processes import Process
-from opensvc_hb.ownership import Holding, HoldingKind, action_tags, container_notes, without_tags
-from opensvc_hb.paths import Root
-from opensvc_hb.runner.client import Declared, NotEvaluated
+from opensvc_hb.linux.process.table import Process
+from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
+from opensvc_hb.node.ownership import Holding, HoldingKind, action_tags, container_notes, without_tags
+from opensvc_hb.node.paths import Root
+from opensvc_hb.runner.client.api import Declared, NotEvaluated
 
 pytestmark = pytest.mark.patient
 
@@ -479,7 +479,7 @@ machine = int(sys.argv[1])
 if os.getpid() == 1:
     sys.exit(subprocess.run([sys.executable, "-c", sys.argv[2], *sys.argv[1:]]).returncode)
 assert Path("/proc/self/ns/pid").stat().st_ino != machine, "only in a namespace of the test's own"
-from opensvc_hb.core.config import ResetKind
+from opensvc_hb.core.model.config import ResetKind
 from opensvc_hb.guardian.reset import Machine, Resetter
 resetter = Resetter(True, Machine())
 resetter.configure(ResetKind.PROCESS1, "")

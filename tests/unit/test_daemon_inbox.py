@@ -7,7 +7,7 @@ import threading
 from core_builders import make_config
 from waiting import LIMIT_S
 
-from opensvc_hb.core.events import (
+from opensvc_hb.core.model.events import (
     BeatReceived,
     ConfigurationChanged,
     DaemonStarted,
@@ -17,7 +17,7 @@ from opensvc_hb.core.events import (
     Stored,
     Ticked,
 )
-from opensvc_hb.core.states import Avail
+from opensvc_hb.core.model.states import Avail
 from opensvc_hb.daemon.inbox import Inbox, Reconfigured
 
 

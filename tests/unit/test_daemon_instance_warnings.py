@@ -5,10 +5,10 @@ from dataclasses import replace
 import pytest
 from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
-from opensvc_hb.core.node_state import Lease, Liveness
-from opensvc_hb.core.states import State
-from opensvc_hb.core.target import TargetOrder, TargetState
-from opensvc_hb.daemon.instance_warnings import may_run_on, warnings_of
+from opensvc_hb.core.model.node_state import Lease, Liveness
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.target import TargetOrder, TargetState
+from opensvc_hb.daemon.advice.instance_warnings import may_run_on, warnings_of
 
 OFF = TargetOrder(TargetState.OFF, 1, "deb1")
 NOWHERE = "svc1 runs on no node that is heard: see hbmgr status"

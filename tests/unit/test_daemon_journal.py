@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 from waiting import LIMIT_S, wait_for
 
-from opensvc_hb.core.effects import Journal
-from opensvc_hb.daemon.journal import (
+from opensvc_hb.core.model.effects import Journal
+from opensvc_hb.daemon.journal.writer import (
     UNWRITTEN_MAX,
     JournalStatistics,
     JournalThread,
@@ -227,8 +227,8 @@ def test_the_memory_for_waiting_entries_is_bounded(path):
 FULL_DISK = """
     import os, resource, signal, sys
     from pathlib import Path
-    from opensvc_hb.core.effects import Journal
-    from opensvc_hb.daemon.journal import JournalWriter, read_entries
+    from opensvc_hb.core.model.effects import Journal
+    from opensvc_hb.daemon.journal.writer import JournalWriter, read_entries
 
     signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
     path = Path(sys.argv[1])

@@ -7,10 +7,10 @@ from dataclasses import replace
 import pytest
 from core_builders import make_config
 
-from opensvc_hb.core.config import Policies, Service, TakeoverPolicy
-from opensvc_hb.daemon.configuration.keeping import FORGET_S, FileFacts, merge_services
+from opensvc_hb.core.model.config import Policies, Service, TakeoverPolicy
 from opensvc_hb.daemon.configuration.protection import lost_protections
-from opensvc_hb.links.keyring import generate, rotate
+from opensvc_hb.daemon.configuration.retained_services import FORGET_S, FileFacts, merge_services
+from opensvc_hb.links.wire.keyring import generate, rotate
 
 WEB = Service("web", "web", ("n1", "n2"))
 BEFORE = {"web": WEB}

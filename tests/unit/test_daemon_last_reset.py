@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb.core.guardian import KILL_SHARE, NOTICE_SHARE, RESET_NOTICE, GuardOrder
-from opensvc_hb.daemon.journal import JournalRecord, encode_record
-from opensvc_hb.daemon.last_reset import last_reset
+from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, NOTICE_SHARE, RESET_NOTICE, GuardOrder
+from opensvc_hb.daemon.journal.last_reset import last_reset
+from opensvc_hb.daemon.journal.writer import JournalRecord, encode_record
 from opensvc_hb.guardian.notice import ResetNotice, reset_reason
 
 T = 10.0

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from opensvc_hb.core.events import ResourceReport
-from opensvc_hb.core.states import ProbeStatus
-from opensvc_hb.runner.monitoring_wire import ACTION_RUNNING, FROZEN_HERE, resource_reports
+from opensvc_hb.core.model.events import ResourceReport
+from opensvc_hb.core.model.states import ProbeStatus
+from opensvc_hb.runner.protocol.status_codec import ACTION_RUNNING, FROZEN_HERE, resource_reports
 
 
 def document(status, log="", **rest):

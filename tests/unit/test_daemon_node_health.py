@@ -10,20 +10,20 @@ import pytest
 from core_builders import NOW, make_config, make_instance, make_node, make_peer
 
 from opensvc_hb.cli.hbmgr.check.command import degraded_nodes
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.events import MacAddressesSeen, NodeHealthChanged
-from opensvc_hb.core.node_state import AcquiredLease, Liveness
-from opensvc_hb.core.snapshot import make_beat
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import MacAddressesSeen, NodeHealthChanged
+from opensvc_hb.core.model.node_state import AcquiredLease, Liveness
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.queries.snapshot import make_beat
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
-from opensvc_hb.daemon.control.report import instance_document
-from opensvc_hb.daemon.node_health import NodeHealth
+from opensvc_hb.daemon.control.documents import instance_document
+from opensvc_hb.daemon.watchers.node_health import NodeHealth
 from opensvc_hb.links.carrier import LinkRole
-from opensvc_hb.links.link_thread import LinkCounters
-from opensvc_hb.linux import writable
-from opensvc_hb.paths import Root
+from opensvc_hb.links.threads.base import LinkCounters
+from opensvc_hb.linux.storage import writable
+from opensvc_hb.node.paths import Root
 
 WHY = "/var is full: free some space"
 

@@ -10,21 +10,21 @@ import pytest
 from core_builders import NOW, make_config, make_node, make_peer
 from waiting import LIMIT_S, wait_for
 
-from opensvc_hb.core.config import Protocol, Service, TakeoverPolicy
-from opensvc_hb.core.events import ConfigurationChanged
-from opensvc_hb.core.node_state import OpenHaPeer
-from opensvc_hb.daemon.advice import guard_notes
+from opensvc_hb.core.model.config import Protocol, Service, TakeoverPolicy
+from opensvc_hb.core.model.events import ConfigurationChanged
+from opensvc_hb.core.model.node_state import OpenHaPeer
+from opensvc_hb.daemon.advice.settings import guard_notes
 from opensvc_hb.daemon.configuration.composing import combine, compose, protocol_errors
 from opensvc_hb.daemon.configuration.file_check import FileCheck
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.daemon.configuration.reloading import Configuration
-from opensvc_hb.daemon.control.report import link_document
+from opensvc_hb.daemon.control.documents import link_document
 from opensvc_hb.errors import ConfigurationErrors
-from opensvc_hb.links import keyring as keys
-from opensvc_hb.links.base import LinkCounters
 from opensvc_hb.links.carrier import LinkRole
-from opensvc_hb.paths import Root
-from opensvc_hb.runner.client import Declared
+from opensvc_hb.links.manager import LinkCounters
+from opensvc_hb.links.wire import keyring as keys
+from opensvc_hb.node.paths import Root
+from opensvc_hb.runner.client.api import Declared
 
 NODES = ("n1", "n2")
 MONITOR = """\

@@ -8,15 +8,15 @@ import pytest
 from core_builders import NOW, make_config, make_node
 from waiting import wait_for
 
-from opensvc_hb.core.config import Link, LinkType
-from opensvc_hb.core.events import BeatReceived
-from opensvc_hb.core.messages import Beat
+from opensvc_hb.core.model.config import Link, LinkType
+from opensvc_hb.core.model.events import BeatReceived
+from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.peers import removed_but_running
-from opensvc_hb.daemon.removed_nodes import former_links
-from opensvc_hb.links import keyring
-from opensvc_hb.links.base import Links
-from opensvc_hb.linux.processes import boottime
+from opensvc_hb.daemon.configuration.removed_nodes import former_links
+from opensvc_hb.links.manager import Links
+from opensvc_hb.links.wire import keyring
+from opensvc_hb.linux.process.table import boottime
 
 
 def cluster(*numbers, port=5000):

@@ -14,13 +14,13 @@ from core_builders import make_config, make_instance, make_node
 from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.agent.disk_watch import WatcherSet, follow_kernel_log
-from opensvc_hb.core.events import DisksReleased, DisksTaken, ReplicaReported
-from opensvc_hb.core.instance import Freeze, Replica
-from opensvc_hb.core.reservations_lost import BY_WATCH
-from opensvc_hb.core.states import State
-from opensvc_hb.daemon.advice import guard_notes
-from opensvc_hb.daemon.failure_forecast import forecast
-from opensvc_hb.daemon.reservation_watch import ReservationWatch, WatchedDisks, disks_to_watch
+from opensvc_hb.core.model.events import DisksReleased, DisksTaken, ReplicaReported
+from opensvc_hb.core.model.instance import Freeze, Replica
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.storage.reservations import BY_WATCH
+from opensvc_hb.daemon.advice.failure_forecast import forecast
+from opensvc_hb.daemon.advice.settings import guard_notes
+from opensvc_hb.daemon.watchers.reservation_watch import ReservationWatch, WatchedDisks, disks_to_watch
 from opensvc_hb.errors import HbError
 
 SAYS = """

@@ -13,14 +13,14 @@ from queue import SimpleQueue
 import pytest
 from core_builders import NOW, make_config, make_instance, make_node
 
-from opensvc_hb.core.effects import Journal
-from opensvc_hb.core.events import CommandGiven, OrderGiven
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.effects import Journal
+from opensvc_hb.core.model.events import CommandGiven, OrderGiven
+from opensvc_hb.core.model.states import State
+from opensvc_hb.daemon.access.connection import PeerCredentials
+from opensvc_hb.daemon.access.rights import READ, ROOT_ONLY, Rights, restrict_access
 from opensvc_hb.daemon.control.answers import NAMES_MAX, RequestHandler, Sources
-from opensvc_hb.daemon.control.connection import PeerCredentials
-from opensvc_hb.daemon.control.rights import READ, ROOT_ONLY, Rights, restrict_access
 from opensvc_hb.daemon.control.server import ControlServer
-from opensvc_hb.daemon.journal import JournalWriter
+from opensvc_hb.daemon.journal.writer import JournalWriter
 from opensvc_hb.errors import ExitCode
 
 REPOSITORY = Path(__file__).resolve().parents[2]

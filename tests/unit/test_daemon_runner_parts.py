@@ -12,16 +12,13 @@ import pytest
 from runner_site import request_of
 from waiting import LIMIT_S, wait_for
 
-from opensvc_hb.core.events import ActionResult
-from opensvc_hb.core.states import ActionVerb, Avail
-from opensvc_hb.linux.lines import LineSplitter
-from opensvc_hb.linux.processes import Process, list_processes, read_pid, signal_process
-from opensvc_hb.linux.scope import enter_scope
-from opensvc_hb.runner.commands import Commands
-from opensvc_hb.runner.job import Job
-from opensvc_hb.runner.orders import Report, read_report
-from opensvc_hb.runner.sessions import Session, SessionTerminator, TerminationState, session_members
-from opensvc_hb.runner.wire import (
+from opensvc_hb.core.model.events import ActionResult
+from opensvc_hb.core.model.states import ActionVerb, Avail
+from opensvc_hb.linux.process.line_channel import LineSplitter
+from opensvc_hb.linux.process.scope import enter_scope
+from opensvc_hb.linux.process.table import Process, list_processes, read_pid, signal_process
+from opensvc_hb.runner.client.commands import Commands
+from opensvc_hb.runner.protocol.messages import (
     Cancel,
     Channel,
     Finished,
@@ -35,6 +32,9 @@ from opensvc_hb.runner.wire import (
     decode,
     encode,
 )
+from opensvc_hb.runner.protocol.sessions import Session, SessionTerminator, TerminationState, session_members
+from opensvc_hb.runner.protocol.worker_messages import Report, read_report
+from opensvc_hb.runner.server.job import Job
 
 
 @pytest.mark.parametrize(

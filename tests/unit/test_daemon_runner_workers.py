@@ -16,22 +16,22 @@ import pytest
 from runner_site import ARGV, BareRunner, World, is_gone, request_of
 from waiting import LIMIT_S, growing_limits, wait_for
 
-from opensvc_hb.core.effects import CancelAction, RunAction
-from opensvc_hb.core.events import ActionResult
-from opensvc_hb.core.states import ActionVerb, Avail
-from opensvc_hb.linux.processes import Process, boottime, read_pid
-from opensvc_hb.runner.begun_log import InflightLog
-from opensvc_hb.runner.client import PREFETCH_WORKERS
-from opensvc_hb.runner.job import Job
-from opensvc_hb.runner.leftovers import Leftovers
-from opensvc_hb.runner.listener import WorkerListener
-from opensvc_hb.runner.monitoring_wire import read_status
-from opensvc_hb.runner.orders import Report
-from opensvc_hb.runner.pace import BUSY_S, POLL_S, SLOW_POLL_S, Throttle
-from opensvc_hb.runner.sessions import Session, session_members
-from opensvc_hb.runner.waiting import OVERTAKEN_MAX, START_CHECK_WITHIN_S, RequestQueue
-from opensvc_hb.runner.wire import Finished, Ready
-from opensvc_hb.runner.workers import IDLE_S, PREFETCH_S, Worker, WorkerPool
+from opensvc_hb.core.model.effects import CancelAction, RunAction
+from opensvc_hb.core.model.events import ActionResult
+from opensvc_hb.core.model.states import ActionVerb, Avail
+from opensvc_hb.linux.process.table import Process, boottime, read_pid
+from opensvc_hb.runner.client.api import PREFETCH_WORKERS
+from opensvc_hb.runner.protocol.inflight_log import InflightLog
+from opensvc_hb.runner.protocol.messages import Finished, Ready
+from opensvc_hb.runner.protocol.sessions import Session, session_members
+from opensvc_hb.runner.protocol.status_codec import read_status
+from opensvc_hb.runner.protocol.worker_messages import Report
+from opensvc_hb.runner.server.job import Job
+from opensvc_hb.runner.server.listener import WorkerListener
+from opensvc_hb.runner.server.pool import IDLE_S, PREFETCH_S, Worker, WorkerPool
+from opensvc_hb.runner.server.queue import OVERTAKEN_MAX, START_CHECK_WITHIN_S, RequestQueue
+from opensvc_hb.runner.server.throttle import BUSY_S, POLL_S, SLOW_POLL_S, Throttle
+from opensvc_hb.runner.worker.leftovers import Leftovers
 
 pytestmark = pytest.mark.patient
 
@@ -914,7 +914,7 @@ def test_finished_start_is_only_probed_after_runner_dies(world):
 
 NOT_WELL = """
 from runner_fake_adapter import FakeAdapter
-from opensvc_hb.runner import worker
+from opensvc_hb.runner.worker import main as worker
 
 def broken(_births):
     raise OSError("no /proc here")
@@ -939,9 +939,9 @@ ALONE = """
 import os, socket, sys
 from pathlib import Path
 from types import SimpleNamespace
-from opensvc_hb.runner import worker, worker_settings
-from opensvc_hb.core.states import ActionVerb
-from opensvc_hb.runner.wire import Request, encode
+from opensvc_hb.runner.worker import main as worker, worker_settings
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.runner.protocol.messages import Request, encode
 
 ours, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
 ours.close()

@@ -7,12 +7,12 @@ from types import SimpleNamespace
 import pytest
 from waiting import wait_for
 
-from opensvc_hb.core.config import HealPolicy, LeasePolicy, Protocol, ResetKind, TakeoverPolicy
+from opensvc_hb.core.model.config import HealPolicy, LeasePolicy, Protocol, ResetKind, TakeoverPolicy
+from opensvc_hb.daemon.access.connection import PeerCredentials
+from opensvc_hb.daemon.access.rights import rights_of
 from opensvc_hb.daemon.configuration.settings import OPTIONS, Settings, read_settings, waiting_for_restart
-from opensvc_hb.daemon.control.connection import PeerCredentials
-from opensvc_hb.daemon.control.rights import rights_of
 from opensvc_hb.errors import ConfigurationErrors, ExitCode
-from opensvc_hb.linux import names
+from opensvc_hb.linux import user_lookup
 
 
 def test_without_any_file_the_defaults_hold(tmp_path):
@@ -168,7 +168,7 @@ def test_a_file_that_is_not_ini_hides_no_error_of_another(tmp_path):
 @pytest.fixture(autouse=True)
 def no_web_user(monkeypatch):
     """`hbmgr web` may have its user on this machine."""
-    monkeypatch.setattr("opensvc_hb.daemon.control.rights.WEB_USER", "")
+    monkeypatch.setattr("opensvc_hb.daemon.access.rights.WEB_USER", "")
 
 
 def test_unknown_group_does_not_block_daemon_start(tmp_path):
@@ -191,9 +191,9 @@ def directory(monkeypatch):
         assert goes_on.wait(60)
         return SimpleNamespace(gr_gid=len(name), pw_uid=len(name))
 
-    monkeypatch.setattr(names.grp, "getgrnam", hang)
-    monkeypatch.setattr(names.pwd, "getpwnam", hang)
-    monkeypatch.setattr(names, "WAIT_S", 0.1)
+    monkeypatch.setattr(user_lookup.grp, "getgrnam", hang)
+    monkeypatch.setattr(user_lookup.pwd, "getpwnam", hang)
+    monkeypatch.setattr(user_lookup, "WAIT_S", 0.1)
     yield goes_on
     goes_on.set()
 

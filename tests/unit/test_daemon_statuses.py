@@ -8,13 +8,13 @@ import time
 import pytest
 from waiting import LIMIT_S
 
-from opensvc_hb.core.config import Service
-from opensvc_hb.core.health import probes_of
-from opensvc_hb.core.states import Avail
-from opensvc_hb.daemon.status_schedule import StatusSchedule
-from opensvc_hb.daemon.statuses import Statuses
-from opensvc_hb.runner.client import NotEvaluated, StatusEvaluated
-from opensvc_hb.runner.monitoring_wire import status_text
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.queries.health import probes_of
+from opensvc_hb.daemon.watchers.status_cache import Statuses
+from opensvc_hb.daemon.watchers.status_schedule import StatusSchedule
+from opensvc_hb.runner.client.api import NotEvaluated, StatusEvaluated
+from opensvc_hb.runner.protocol.status_codec import status_text
 
 
 def play(schedule, until, took=0.0, now=0.0):

@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.core.events import Stored, StoredInstance, StoredPeer
-from opensvc_hb.core.states import State
-from opensvc_hb.core.target import TargetOrder, TargetState
+from opensvc_hb.core.model.events import Stored, StoredInstance, StoredPeer
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.daemon.store.format import (
     HEADER,
     Copy,
@@ -313,8 +313,8 @@ def test_unwritable_store_path_gives_error_naming_it(tmp_path):
 WRITER = """
 import sys
 from pathlib import Path
-from opensvc_hb.core.events import Stored, StoredInstance
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.events import Stored, StoredInstance
+from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.store.store_file import Store
 
 store = Store.open(Path(sys.argv[1]), 50)
@@ -352,7 +352,7 @@ FULL_DISK = """
     import errno, os, sys
     from pathlib import Path
     from contextlib import closing
-    from opensvc_hb.core.events import Stored
+    from opensvc_hb.core.model.events import Stored
     from opensvc_hb.daemon.store.store_file import Store, StoreError
 
     directory = Path(sys.argv[1])

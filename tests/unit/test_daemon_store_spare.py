@@ -7,9 +7,9 @@ import os
 
 import pytest
 
-from opensvc_hb.core.events import Stored, StoredInstance, StoredPeer
-from opensvc_hb.core.states import State
-from opensvc_hb.core.write_barrier import can_lose
+from opensvc_hb.core.lifecycle.write_barrier import can_lose
+from opensvc_hb.core.model.events import Stored, StoredInstance, StoredPeer
+from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.store.spare import RETRY_S, SpareStore
 from opensvc_hb.daemon.store.store_file import StoreError
 

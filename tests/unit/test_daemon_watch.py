@@ -5,9 +5,9 @@ import threading
 
 from waiting import LIMIT_S, wait_for
 
-from opensvc_hb.daemon.configuration import watch as watch_module
-from opensvc_hb.daemon.configuration.watch import DirectoryWatch, directory_state
-from opensvc_hb.paths import Root
+from opensvc_hb.daemon.watchers import inotify as watch_module
+from opensvc_hb.daemon.watchers.inotify import DirectoryWatch, directory_state
+from opensvc_hb.node.paths import Root
 
 
 def test_change_is_reported_after_burst_of_writes(tmp_path):

@@ -11,8 +11,8 @@ from driver_loader import Recorder, context, converted, driver
 from waiting import LIMIT_S, growing_limits, wait_for
 
 from opensvc_hb.agent.resource import ActionError, Status
-from opensvc_hb.linux import lasting_mark
-from opensvc_hb.linux.processes import boottime
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.tracking import process_tags
 
 LAUNCHER = """#!/bin/sh
 # up while the flag exists; every call is noted
@@ -311,9 +311,9 @@ def test_process_started_with_clean_environment_is_stopped_too(tmp_path):
     left = script(tmp_path, '#!/bin/sh\ntest "$1" = start && env -i setsid sleep 300 &\n')
     one = app(tmp_path, Recorder(), script=str(left), start="1", stop="1")
     one.exit_s = 0.1
-    lasting_mark.set_tag(one.context.runtime, one.context.svcname, "start", one.rid)
+    process_tags.set_tag(one.context.runtime, one.context.svcname, "start", one.rid)
     one.start()
-    lasting_mark.stop_tagging()
+    process_tags.stop_tagging()
     wait_for(lambda: "(sleep)" in "".join(one.held()), "the program that the launcher has left running")
     one.stop()
     assert one.held() == ()

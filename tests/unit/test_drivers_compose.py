@@ -9,11 +9,12 @@ from driver_loader import Recorder, context, converted, driver, module
 from fake_engine import FakeContainer, FakeEngine, short_directory
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
-from opensvc_hb.core.health import down_status
-from opensvc_hb.core.states import ProbeStatus
-from opensvc_hb.core.watching import WatchedResource, record_probe
-from opensvc_hb.linux import containers, external_manager
-from opensvc_hb.linux.processes import read_pid
+from opensvc_hb.core.model.monitored_resources import WatchedResource, record_probe
+from opensvc_hb.core.model.states import ProbeStatus
+from opensvc_hb.core.queries.health import down_status
+from opensvc_hb.linux.containers import declared
+from opensvc_hb.linux.managers import external_manager
+from opensvc_hb.linux.process.table import read_pid
 
 OWN = {"com.docker.compose.project": "svc1-1"}
 PLUGIN = ("docker compose version", (0, "", ""))
@@ -146,7 +147,7 @@ def test_a_database_gets_its_signal_after_its_application(shop, monkeypatch, ver
     web.stop_timeout = 5 if ends == "after its grace" else 100
     monkeypatch.setattr(engine, "act", lambda *_: None)
     project, now = make().managed, 0.0
-    monkeypatch.setattr(containers, "boottime", lambda: now)
+    monkeypatch.setattr(declared, "boottime", lambda: now)
     project.begin_stop(60.0)
     project.order_stop()
     now = 1.0
@@ -270,9 +271,9 @@ def test_running_containers_are_found_from_files_without_docker_daemon(shop, mon
     resource = make()
     resource.socket = f"{engine.path}.gone"
     monkeypatch.setattr(external_manager, "_RETRY_PAUSES_S", ())
-    monkeypatch.setattr(containers, "_RUNC_STATE", str(tmp_path / "moby"))
-    monkeypatch.setattr(containers, "_DAEMON_JSON", str(tmp_path / "daemon.json"))
-    monkeypatch.setattr(containers, "processes_of", lambda ids: (read_pid(1),) if ids else ())
+    monkeypatch.setattr(declared, "_RUNC_STATE", str(tmp_path / "moby"))
+    monkeypatch.setattr(declared, "_DAEMON_JSON", str(tmp_path / "daemon.json"))
+    monkeypatch.setattr(declared, "processes_of", lambda ids: (read_pid(1),) if ids else ())
     (tmp_path / "daemon.json").write_text(json.dumps({"data-root": str(tmp_path)}))
     assert (resource.status(), resource.held()) == (Status.DOWN, ())
     (tmp_path / "moby/1").mkdir(parents=True)

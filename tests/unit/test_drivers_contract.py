@@ -7,8 +7,8 @@ from disk_of_two_nodes import recording, without_settings
 from driver_loader import DRIVERS, Recorder, context, converted, driver
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Keyword, Resource, Status
-from opensvc_hb.linux.systemd_unit import show_argv
-from opensvc_hb.linux.unit_graph import graph_argv
+from opensvc_hb.linux.managers.systemd_unit import show_argv
+from opensvc_hb.linux.managers.unit_graph import graph_argv
 
 OURS = ("app", "container", "disk", "fs", "ip", "share")
 NAMES = sorted(

@@ -6,8 +6,8 @@ import stat
 import pytest
 from driver_loader import Recorder, context, converted, driver
 
-from opensvc_hb.agent.command import run
 from opensvc_hb.agent.resource import ActionError, Status
+from opensvc_hb.agent.run_tool import run
 
 
 @pytest.fixture

@@ -14,8 +14,8 @@ from fake_engine import FakeContainer, SilentEngine, image_id, short_directory
 from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.agent.resource import ActionError, Status
-from opensvc_hb.core.health import down_status
-from opensvc_hb.core.states import ProbeStatus
+from opensvc_hb.core.model.states import ProbeStatus
+from opensvc_hb.core.queries.health import down_status
 from opensvc_hb.linux.kernel_files import command_line
 
 

@@ -12,7 +12,7 @@ from driver_loader import module
 from fake_engine import SilentEngine, image_id, short_directory
 
 from opensvc_hb.agent.resource import ActionError, Status
-from opensvc_hb.linux.processes import Process
+from opensvc_hb.linux.process.table import Process
 
 
 @pytest.fixture

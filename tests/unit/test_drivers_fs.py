@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import ActionError, Status
-from opensvc_hb.linux import mounts
-from opensvc_hb.linux.ending import is_our_cmd
+from opensvc_hb.linux.process.terminate import is_our_cmd
+from opensvc_hb.linux.storage import mounts
 
 GIVEN_UP = "fs is not writable: the kernel has given it up after an error, see its log"
 BLKID = "blkid -c /dev/null -o device -t"

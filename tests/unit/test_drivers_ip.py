@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import UNREACHED, ActionError, Status
-from opensvc_hb.linux.addresses import Interface, InterfaceAddress, IpRecord, NetState
+from opensvc_hb.linux.network.addresses import Interface, InterfaceAddress, IpRecord, NetState
 
 MAC = bytes.fromhex("020000000001")
 ADDRESS = ipaddress.ip_address("37.59.71.26")

@@ -4,7 +4,7 @@ import pytest
 from driver_loader import Recorder, context, converted, driver
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
-from opensvc_hb.linux.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.holdings import NodeHoldings
 
 UUID = "c9b9b3c4:00d1e2f3:0a1b2c3d:4e5f6071"
 ASSEMBLE, STOP = f"mdadm --assemble /dev/md/c9b9b3c400d1e2f3 --uuid={UUID}", "mdadm --stop /dev/md127"

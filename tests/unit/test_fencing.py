@@ -12,21 +12,21 @@ from pathlib import Path
 import pytest
 from waiting import LIMIT_S, wait_for
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Service
-from opensvc_hb.daemon import fences as fences_module
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Service
 from opensvc_hb.daemon.configuration.composing import compose
 from opensvc_hb.daemon.configuration.files import ClusterFiles
 from opensvc_hb.daemon.configuration.settings import Settings, read_settings
-from opensvc_hb.daemon.fences import Fences, devices_of
+from opensvc_hb.daemon.watchers import fences as fences_module
+from opensvc_hb.daemon.watchers.fences import Fences, devices_of
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.fencing import agent_metadata, power, worker
 from opensvc_hb.fencing.agent_metadata import option_errors, parse_metadata
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.power import PowerState, Switch
 from opensvc_hb.fencing.run_agent import IS_OFF, IS_ON, CancelToken, Result, kill, run
-from opensvc_hb.links.keyring import generate
-from opensvc_hb.linux.records import read_record
+from opensvc_hb.links.wire.keyring import generate
+from opensvc_hb.linux.json_records import read_record
 
 CARD = """
 [hb]

@@ -9,16 +9,16 @@ import pytest
 from core_builders import make_config
 
 from opensvc_hb.cli.hbmgr.check.command import unfenced_nodes, unguarded_replicas
-from opensvc_hb.daemon import fences as fences_module
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems, FenceStatus
 from opensvc_hb.daemon.alarms.guards import failing_fence_devices
 from opensvc_hb.daemon.configuration.settings import read_settings
+from opensvc_hb.daemon.watchers import fences as fences_module
 from opensvc_hb.fencing import agent_metadata, power
 from opensvc_hb.fencing.agent_metadata import agent_errors, option_errors, parse_metadata
 from opensvc_hb.fencing.helpers import missing_helpers
 from opensvc_hb.fencing.power import PowerState, Switch
 from opensvc_hb.fencing.run_agent import IS_ON, Result
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 ABOUT = """<resource-agent name="fence_card" shortdesc="A card">
 <parameters>

@@ -8,9 +8,9 @@ from types import SimpleNamespace
 import pytest
 from waiting import LIMIT_S, wait_for
 
-from opensvc_hb.core import effects as fx
-from opensvc_hb.core.config import Policies, TakeoverPolicy
-from opensvc_hb.daemon.fences import Fences
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Policies, TakeoverPolicy
+from opensvc_hb.daemon.watchers.fences import Fences
 from opensvc_hb.fencing import tried as tried_module
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.power import PowerState

@@ -2,8 +2,8 @@
 
 import pytest
 
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.paths import Root
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.node.paths import Root
 
 UUID = "5f1d4a7e-1c1a-4b0e-9a5e-0c7c9f5d2b11"
 

@@ -7,8 +7,8 @@ from agent_site import BASE, Site
 
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.errors import ConfigurationErrors
-from opensvc_hb.services_table import name_problem
-from opensvc_hb.values import LONGEST_S
+from opensvc_hb.node.services_table import name_problem
+from opensvc_hb.parsing.values import LONGEST_S
 
 APP = "[app#1]\nscript = /srv/run\nstart = 1\n"
 FS = "[fs#1]\ntype = ext4\ndev = /dev/x\nmnt = "

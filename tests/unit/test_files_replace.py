@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.files import WriteError, replace_file
+from opensvc_hb.node.atomic_file import WriteError, replace_file
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 
@@ -54,7 +54,7 @@ def test_a_full_disk_leaves_the_old_file_and_nothing_else(tmp_path):
     script = """
         import resource, signal, sys
         from pathlib import Path
-        from opensvc_hb.files import WriteError, replace_file
+        from opensvc_hb.node.atomic_file import WriteError, replace_file
 
         signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
         path = Path(sys.argv[1])

@@ -7,8 +7,8 @@ import os
 import pytest
 from waiting import wait_for
 
-from opensvc_hb.core.config import ResetKind
-from opensvc_hb.core.guardian import (
+from opensvc_hb.core.model.config import ResetKind
+from opensvc_hb.core.model.guardian_schedule import (
     ABORT_SHARE,
     HUNG_RESET_SHARE,
     RESET_SHARE,
@@ -23,7 +23,7 @@ from opensvc_hb.core.guardian import (
 )
 from opensvc_hb.guardian.reset import MACHINE_PID_NAMESPACE, Machine, Resetter
 from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
-from opensvc_hb.linux.processes import boottime
+from opensvc_hb.linux.process.table import boottime
 
 
 def last_resort(tmp_path, kind=ResetKind.SYSRQ):

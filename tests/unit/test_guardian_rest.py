@@ -7,15 +7,15 @@ import socket
 
 import pytest
 
-from opensvc_hb.core.guardian import END_SHARE, KILL_SHARE, GuardOrder
+from opensvc_hb.core.model.guardian_schedule import END_SHARE, KILL_SHARE, GuardOrder
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.loop import GuardianLoop, GuardianParts
 from opensvc_hb.guardian.processes import ServiceProcess
 from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.stops import Stops
-from opensvc_hb.linux.holdings import NodeHoldings
-from opensvc_hb.linux.processes import read_pid
-from opensvc_hb.ownership import WHOLE_SCRIPT, Holding, HoldingKind
+from opensvc_hb.linux.process.table import read_pid
+from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.node.ownership import WHOLE_SCRIPT, Holding, HoldingKind
 
 T = 10.0
 WEB = (("web", "web"),)

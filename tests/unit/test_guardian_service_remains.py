@@ -12,9 +12,9 @@ from waiting import LIMIT_S
 from opensvc_hb.guardian.container_query import ContainerQuery, Found
 from opensvc_hb.guardian.processes import ServiceProcess
 from opensvc_hb.guardian.service_remains import RemainsScanner
-from opensvc_hb.linux.holdings import NodeHoldings
-from opensvc_hb.linux.processes import read_pid
-from opensvc_hb.ownership import Holding, HoldingKind
+from opensvc_hb.linux.process.table import read_pid
+from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.node.ownership import Holding, HoldingKind
 
 LAUNCHER = Holding(HoldingKind.LAUNCHER, "app#1")
 ROOT, ELSEWHERE = Holding(HoldingKind.MOUNT_POINT, "/"), Holding(HoldingKind.MOUNT_POINT, "/nowhere")

@@ -6,10 +6,10 @@ import pytest
 from agent_site import BASE, Site
 from fake_systemd import FakeSystemd
 
-from opensvc_hb.agent.holdings import all_holds_of
-from opensvc_hb.agent.preflight import node_findings
-from opensvc_hb.linux.belongings import Application, Belongings, container_list
-from opensvc_hb.ownership import Holding, HoldingKind
+from opensvc_hb.agent.adapters.preflight import node_findings
+from opensvc_hb.agent.service.holdings import all_holds_of
+from opensvc_hb.linux.tracking.belongings import Application, Belongings, container_list
+from opensvc_hb.node.ownership import Holding, HoldingKind
 
 
 def of_script(tmp_path, text, **declared):

@@ -10,10 +10,10 @@ from links_builders import KEYRING, NODES, make_beat, make_link, make_slot
 
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.decode import CannotDecode, decode_file, decoded_text
-from opensvc_hb.core.config import LinkType
-from opensvc_hb.links import keyring as keys
-from opensvc_hb.links.codec_native import Sealer
-from opensvc_hb.links.openha_packet import PACKET_BYTES, encode_slot
+from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.links.openha.packet import PACKET_BYTES, encode_slot
+from opensvc_hb.links.wire import keyring as keys
+from opensvc_hb.links.wire.codec import Sealer
 
 CAPTURES = Path(__file__).parent.parent / "data/openha/captures"
 EXPECTED = json.loads((CAPTURES / "expected.json").read_text())

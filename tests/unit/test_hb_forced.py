@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.agent.lock import service_lock
+from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.hbmgr.forced import persist_forced_state
 from opensvc_hb.daemon.control.server import ControlServer
-from opensvc_hb.linux import started_mark
-from opensvc_hb.paths import Root
-from opensvc_hb.services_table import services_path
+from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import services_path
 
 
 @pytest.fixture
@@ -46,7 +46,7 @@ def daemon(root):
 
 
 def marks(root):
-    return [name for name in ("one", "two", "web") if started_mark.is_started(root, name)]
+    return [name for name in ("one", "two", "web") if started_flag.is_started(root, name)]
 
 
 def test_started_flag_follows_forced_state(root, daemon):

@@ -7,14 +7,14 @@ from dataclasses import replace
 from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer, settled
 
 from opensvc_hb.cli.hbmgr.text import status_text
-from opensvc_hb.core.config import Monitored, Monitoring
-from opensvc_hb.core.events import ResourceReport, ResourcesReported
-from opensvc_hb.core.instance import Freeze
-from opensvc_hb.core.monitoring import BY_MONITOR
-from opensvc_hb.core.states import Avail, ProbeStatus, State
+from opensvc_hb.core.model.config import Monitored, Monitoring
+from opensvc_hb.core.model.events import ResourceReport, ResourcesReported
+from opensvc_hb.core.model.instance import Freeze
+from opensvc_hb.core.model.states import Avail, ProbeStatus, State
+from opensvc_hb.core.services.resource_monitor import BY_MONITOR
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
-from opensvc_hb.daemon.control.report import status_document
+from opensvc_hb.daemon.control.documents import status_document
 
 
 def page_of(state):

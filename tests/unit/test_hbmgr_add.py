@@ -5,16 +5,22 @@ import json
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.add import command, node
-from opensvc_hb.cli.hbmgr.add.plan import PROGRAMS, ServiceSpec, file_text, interfaces_of, shared_networks
+from opensvc_hb.cli.hbmgr.add import command
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.command import HANDLERS
 from opensvc_hb.cli.hbmgr.procedure import Incomplete, Procedure
-from opensvc_hb.cli.hbmgr.setup import node_steps
-from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
+from opensvc_hb.cli.hbmgr.provisioning import node_steps, service_steps
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
+from opensvc_hb.cli.hbmgr.provisioning.service_plan import (
+    PROGRAMS,
+    ServiceSpec,
+    file_text,
+    interfaces_of,
+    shared_networks,
+)
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 NODES = {"n1": [("eth0", "10.0.0.1", 24, False)], "n2": [("eth5", "10.0.0.2", 24, False)]}
 FILE = """\
@@ -142,9 +148,9 @@ def test_an_error_in_the_file_of_another_service_is_no_obstacle(cluster, monkeyp
     """The daemon answers each reload with that error; what counts is whether it has the new service."""
     services = {}
     monkeypatch.setattr(
-        node, "query_daemon", lambda *_: {"ok": False, "error": "old.env:3: fs#1.dev: is missing"}
+        service_steps, "query_daemon", lambda *_: {"ok": False, "error": "old.env:3: fs#1.dev: is missing"}
     )
-    monkeypatch.setattr(node, "query", lambda *_: {"status": {"services": services}})
+    monkeypatch.setattr(service_steps, "query", lambda *_: {"status": {"services": services}})
     with pytest.raises(Incomplete, match=r"the daemon does not take the service: old\.env:3"):
         cluster.add("--script", cluster.script)
     assert cluster.files() == {"n1": [], "n2": []}

@@ -7,11 +7,11 @@ import pytest
 from driver_loader import module
 from fake_engine import FakeContainer, FakeEngine, short_directory
 
-from opensvc_hb.cli.hbmgr.add import containers
-from opensvc_hb.cli.hbmgr.add.run_options import docker_keywords, podman_keywords
+from opensvc_hb.cli.hbmgr.provisioning import containers
+from opensvc_hb.cli.hbmgr.provisioning.run_options import docker_keywords, podman_keywords
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.compose import Compose
-from opensvc_hb.linux.limited import CommandResult
+from opensvc_hb.linux.containers.compose import Compose
+from opensvc_hb.linux.process.bounded_io import CommandResult
 
 
 class Node:

@@ -8,14 +8,15 @@ import pytest
 from test_hbmgr_add import EXT4, NODES, Cluster, Terminal
 
 from opensvc_hb.cli import before_stop
-from opensvc_hb.cli.hbmgr.add import data_disk, directories, inventory, node, remove
-from opensvc_hb.cli.hbmgr.add.directories import Contents
+from opensvc_hb.cli.hbmgr.add import data_disk, remove
 from opensvc_hb.cli.hbmgr.procedure import Incomplete, Procedure
-from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
+from opensvc_hb.cli.hbmgr.provisioning import directories, inventory, service_steps
+from opensvc_hb.cli.hbmgr.provisioning.directories import Contents
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.linux.limited import CommandResult
-from opensvc_hb.linux.unit_drop_ins import DropIns
-from opensvc_hb.ownership import Holding, HoldingKind
+from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.node.ownership import Holding, HoldingKind
 
 IDLE = {"mounted": [], "in_use_by": ""}
 ROWS = {"a": "1", "sub/b": "22", "sub/c": "333"}
@@ -201,8 +202,8 @@ def test_a_copy_whose_source_was_renamed_is_kept(cluster):
 def test_no_copy_is_made_again_once_the_cluster_may_start_the_service(monkeypatch, state, wish, rests):
     """The daemon goes on with a start that a killed command has ordered."""
     service = {"service": "web", "wish": wish, "instances": {"n1": {"state": state}}}
-    monkeypatch.setattr(node, "query", lambda *_: {"status": {"services": {"web": service}}})
-    assert node.is_at_rest(None, "web") is rests
+    monkeypatch.setattr(service_steps, "query", lambda *_: {"status": {"services": {"web": service}}})
+    assert service_steps.is_at_rest(None, "web") is rests
 
 
 def test_a_file_that_was_edited_since_an_interruption_stays(cluster):
@@ -350,7 +351,7 @@ def test_remove_checks_all_nodes_first_and_says_where_the_data_are(cluster, monk
     orders = []
     status = {"status": {"services": {"web": {"service": "web"}}}}
     monkeypatch.setattr(
-        node, "query", lambda _place, message, *_: orders.append(message.get("verb")) or status
+        service_steps, "query", lambda _place, message, *_: orders.append(message.get("verb")) or status
     )
     cluster.seen["n2"]["service parts"] = True
     with pytest.raises(SetupRefused, match="nothing was stopped or removed"):
@@ -364,7 +365,7 @@ def test_remove_checks_all_nodes_first_and_says_where_the_data_are(cluster, monk
 @pytest.fixture
 def daemon(monkeypatch):
     status = {"status": {"services": {"web": {"service": "web"}}}}
-    monkeypatch.setattr(node, "query", lambda *_: status)
+    monkeypatch.setattr(service_steps, "query", lambda *_: status)
 
 
 def test_after_remove_another_empty_disk_is_refused(cluster, daemon):
@@ -409,7 +410,7 @@ def test_remove_is_refused_in_a_shell_that_the_stop_would_end(cluster, daemon, m
 def test_remove_claims_no_stop_of_a_service_that_no_daemon_knows(cluster, monkeypatch):
     """Its application may run on, with its disk mounted."""
     cluster.add_all()
-    monkeypatch.setattr(node, "query", lambda *_: {"status": {"services": {}}})
+    monkeypatch.setattr(service_steps, "query", lambda *_: {"status": {"services": {}}})
     assert removed(cluster).output[-1].endswith("nothing was stopped: look whether it still runs")
 
 

@@ -13,10 +13,10 @@ from agents.trees import make_tree
 from test_hbmgr_add import Cluster
 from test_units import SYSTEMCTL
 
-from opensvc_hb.agent.adapter import NodeAdapter
+from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.drivers import DriverFinder
-from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
-from opensvc_hb.ownership import Holding, HoldingKind
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
+from opensvc_hb.node.ownership import Holding, HoldingKind
 
 
 @pytest.fixture

@@ -16,8 +16,8 @@ from agents.trees import make_tree
 from opensvc_hb.cli.hbmgr import agent_driver
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.installed_agent import LAST_AGENT_FILE
-from opensvc_hb.paths import Root
+from opensvc_hb.node.installed_agent import LAST_AGENT_FILE
+from opensvc_hb.node.paths import Root
 
 
 @pytest.fixture

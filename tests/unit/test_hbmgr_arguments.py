@@ -15,8 +15,8 @@ import pytest
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.control.answers import RequestHandler, Sources
 from opensvc_hb.daemon.control.server import ControlServer
-from opensvc_hb.links import keyring as keys
-from opensvc_hb.paths import Root
+from opensvc_hb.links.wire import keyring as keys
+from opensvc_hb.node.paths import Root
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 

@@ -8,14 +8,14 @@ from argparse import Namespace
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.preflight import node_findings
+from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.cli.hbmgr.asking import wrap_text
 from opensvc_hb.cli.hbmgr.check.command import Findings, caveats, takeover_obstacles
 from opensvc_hb.cli.hbmgr.command import _show_check
-from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
-from opensvc_hb.daemon.control.report import status_document
+from opensvc_hb.daemon.control.documents import status_document
 from tests.unit.test_daemon_alarms import NOW, pair
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"

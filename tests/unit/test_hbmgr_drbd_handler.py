@@ -9,15 +9,15 @@ from core_builders import NOW, make_config, make_entry, make_instance, make_node
 
 from opensvc_hb.cli.hbmgr.drbd_handler import NO_DAEMON_LIMIT_S, UNKNOWN_DISK_LIMIT_S, fence_peer
 from opensvc_hb.client import DaemonDown
-from opensvc_hb.core.events import ReplicaReported
-from opensvc_hb.core.instance import Replica
-from opensvc_hb.core.messages import COPY_IS_OLD
-from opensvc_hb.core.node_state import Liveness, PeerAck
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.events import ReplicaReported
+from opensvc_hb.core.model.instance import Replica
+from opensvc_hb.core.model.messages import COPY_IS_OLD
+from opensvc_hb.core.model.node_state import Liveness, PeerAck
+from opensvc_hb.core.model.states import State
+from opensvc_hb.daemon.access.connection import PeerCredentials
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.control.answers import RequestHandler, Sources
-from opensvc_hb.daemon.control.connection import PeerCredentials
 
 
 class Daemon:

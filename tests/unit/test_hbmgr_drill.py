@@ -9,9 +9,9 @@ import pytest
 from opensvc_hb.cli.hbmgr import drill
 from opensvc_hb.cli.hbmgr.drill import drill_outages, last_moves
 from opensvc_hb.cli.hbmgr.procedure import Procedure
-from opensvc_hb.core.config import Service
+from opensvc_hb.core.model.config import Service
 from opensvc_hb.errors import HbError
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 SERVICES = {
     "web": Service("web", "web", ("n1", "n2")),

@@ -18,10 +18,10 @@ from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdi
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.fencing.power import PowerState
 from opensvc_hb.guardian.watchdog import Facts
-from opensvc_hb.links import keyring as keys
 from opensvc_hb.links.cluster_files import read_monitor
-from opensvc_hb.links.slot import BLOCK_BYTES
-from opensvc_hb.paths import Root
+from opensvc_hb.links.wire import keyring as keys
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
+from opensvc_hb.node.paths import Root
 
 NETWORKS = "n1 unicast lo 127.0.0.1 5001 10\nn2 unicast lo 127.0.0.1 5002 10\n"
 NODES = ("n1", "n2")

@@ -6,13 +6,13 @@ from pathlib import Path
 import pytest
 from links_builders import make_link, make_slot
 
-from opensvc_hb.cli.hbmgr.check.heartbeat_disks import NotCleared, disk_obstacles
 from opensvc_hb.cli.hbmgr.command import run
-from opensvc_hb.core.config import LinkType
+from opensvc_hb.cli.hbmgr.provisioning.heartbeat_disks import NotCleared, disk_obstacles
+from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.errors import ConfigurationError, ExitCode
-from opensvc_hb.links import keyring
-from opensvc_hb.paths import Root
+from opensvc_hb.links.wire import keyring
+from opensvc_hb.node.paths import Root
 
 EXT_AT, EXT = 1080, b"\x53\xef"
 OTHERS_AT = 100 * 512

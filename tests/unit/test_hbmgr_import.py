@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from openha_field import MONITOR, Field
 
-from opensvc_hb.agent.adapter import NodeAdapter
+from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.cli.hbmgr import command as hbmgr
 from opensvc_hb.cli.hbmgr.importing import command as hb_import
 from opensvc_hb.cli.hbmgr.importing.convert import with_both_protocols
@@ -24,17 +24,17 @@ from opensvc_hb.cli.hbmgr.importing.source import (
     read_state,
     read_tunables,
 )
-from opensvc_hb.core.config import Protocol
-from opensvc_hb.core.events import Stored, StoredInstance, StoredPeer
-from opensvc_hb.core.states import State
-from opensvc_hb.daemon import boot_detection
+from opensvc_hb.core.model.config import Protocol
+from opensvc_hb.core.model.events import Stored, StoredInstance, StoredPeer
+from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.daemon.openha.beside import is_executable
+from opensvc_hb.daemon.process import boot_detection
 from opensvc_hb.daemon.store.spare import STORE_NAME
 from opensvc_hb.daemon.store.store_file import Store
 from opensvc_hb.errors import ConfigurationError, ExitCode
-from opensvc_hb.linux import started_mark
-from opensvc_hb.paths import Root
+from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.node.paths import Root
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 GOLDEN = REPOSITORY / "tests/golden/import"
@@ -331,7 +331,7 @@ def test_running_service_is_adopted_as_running(field):
     """STARTED is marked as started, STOPPED and FROZEN_STOP are not; an old mark does not stay."""
     field.state("registry", "n1", b"2\0")
     field.state("busybox", "n1", b"0\0")
-    started_mark.set_started(field.root, "busybox")
+    started_flag.set_started(field.root, "busybox")
     field.do()
     assert (field.avail("registry"), field.avail("busybox")) == ("up", "down")
 
@@ -396,7 +396,7 @@ def test_a_cluster_link_becomes_a_service_of_the_agent(field):
     (service,) = field.plan().services
     assert (service.agent, service.svcname, service.runs) == ("web", "web", True)
     field.do()
-    assert started_mark.is_started(field.root, "web")
+    assert started_flag.is_started(field.root, "web")
     (declared,) = NodeAdapter(field.root, "n1").declare().services
     assert (declared.name, declared.svcname) == ("websvc", "web")
 
@@ -657,7 +657,7 @@ def test_a_state_of_an_earlier_boot_is_not_believed(field):
     assert any("web is said to run here since 2001-09-09" in note for note in field.notes())
     field.state("registry", "n1", b"2\0")
     field.do()
-    assert not started_mark.is_started(field.root, "web")
+    assert not started_flag.is_started(field.root, "web")
 
 
 def test_active_one_of_two_installations_is_imported(field):

@@ -25,10 +25,10 @@ from opensvc_hb.cli.hbmgr.importing.migrate import (
 )
 from opensvc_hb.cli.hbmgr.importing.migrate_back import migrate_to_openha
 from opensvc_hb.cli.hbmgr.importing.source import find_source
-from opensvc_hb.daemon.directories import separate_from_agent
+from opensvc_hb.daemon.configuration.directories import separate_from_agent
 from opensvc_hb.daemon.openha.beside import is_executable
 from opensvc_hb.errors import HbError
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 INIT = """\
 #!/bin/sh

@@ -18,10 +18,10 @@ from opensvc_hb.cli.hbmgr.history.origin import add_origins
 from opensvc_hb.cli.hbmgr.status.live import truncate
 from opensvc_hb.cli.hbmgr.text import alarm_lines, links_lines, links_text, services_lines
 from opensvc_hb.cli.hbmgr.times import local_text, parse_since
-from opensvc_hb.core.effects import Journal
-from opensvc_hb.core.journal_entry import Facts
-from opensvc_hb.daemon.journal import JournalWriter
-from opensvc_hb.daemon.released_entries import facts_from_text
+from opensvc_hb.core.model.effects import Journal
+from opensvc_hb.core.model.journal_entry import Facts
+from opensvc_hb.daemon.journal.old_entries import facts_from_text
+from opensvc_hb.daemon.journal.writer import JournalWriter
 
 COMMANDS = ("status", "start", "stop", "switch", "on", "hold", "events")
 ZONE = timezone(timedelta(hours=2))

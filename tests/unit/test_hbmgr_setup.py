@@ -14,16 +14,16 @@ from waiting import wait_for
 from opensvc_hb.cli.hbmgr.arguments import make_parser
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.command import HANDLERS, run
-from opensvc_hb.cli.hbmgr.setup import node_steps, services
-from opensvc_hb.cli.hbmgr.setup.joining import CannotJoin, joined_files, parse_rows
-from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
-from opensvc_hb.cli.hbmgr.setup.plan import Address, DiskInfo, shared_disks, shared_nets
+from opensvc_hb.cli.hbmgr.provisioning import node_steps, service_files
+from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import Address, DiskInfo, shared_disks, shared_nets
+from opensvc_hb.cli.hbmgr.provisioning.joining import CannotJoin, joined_files, parse_rows
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 from opensvc_hb.cli.hbmgr.setup.run import Setup
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.installed_agent import Family, InstalledAgent
-from opensvc_hb.links.slot import BLOCK_BYTES
-from opensvc_hb.paths import Root
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
+from opensvc_hb.node.installed_agent import Family, InstalledAgent
+from opensvc_hb.node.paths import Root
 
 LOOPBACK = {"n1": "127.0.0.1", "n2": "127.0.0.2"}
 ALL = {**LOOPBACK, "n3": "127.0.0.3"}
@@ -394,7 +394,7 @@ def test_beside_an_installed_agent_a_rebuilt_node_gets_the_links_of_that_agent(r
     """Agent 1.5 knows a service by a link to its own command, and an application by numbered links."""
     place = rebuilt.roots["n2"]
     agent = InstalledAgent(Family.V1, "1.5", place.top, place.etc, place.var, place.top, place.top / "svcmgr")
-    monkeypatch.setattr(services, "choose_agent", lambda _place: SimpleNamespace(active=agent))
+    monkeypatch.setattr(service_files, "choose_agent", lambda _place: SimpleNamespace(active=agent))
     rebuilt.set_up()
     assert (place.etc / "web").readlink() == (place.etc / "web.cluster").readlink() == agent.command
     assert os.access(place.etc / "web.d/S10web.service", os.X_OK)
@@ -524,8 +524,8 @@ def test_unreachable_node_gets_one_line_with_remedy(monkeypatch, said, remedy):
 
 LONG_STEP = """
 import pathlib, signal, sys
-from opensvc_hb.cli.hbmgr.setup import node_steps
-from opensvc_hb.paths import Root
+from opensvc_hb.cli.hbmgr.provisioning import node_steps
+from opensvc_hb.node.paths import Root
 
 def step(place, node, request):
     try:

@@ -3,13 +3,13 @@
 import pytest
 
 from opensvc_hb.cli.hbmgr.check.slow_stops import slow_stops
-from opensvc_hb.core.config import Config, Service
-from opensvc_hb.core.effects import Journal
-from opensvc_hb.core.journal_entry import Facts
-from opensvc_hb.daemon.journal import JOURNAL_NAME, JournalWriter
-from opensvc_hb.linux.started_mark import set_started
-from opensvc_hb.ownership import Holding, HoldingKind
-from opensvc_hb.paths import Root
+from opensvc_hb.core.model.config import Config, Service
+from opensvc_hb.core.model.effects import Journal
+from opensvc_hb.core.model.journal_entry import Facts
+from opensvc_hb.daemon.journal.writer import JOURNAL_NAME, JournalWriter
+from opensvc_hb.linux.tracking.started_flag import set_started
+from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.node.paths import Root
 
 LAUNCHER = Holding(HoldingKind.LAUNCHER, "app#1")
 MOUNT = Holding(HoldingKind.MOUNT_POINT, "/srv/web")

@@ -6,10 +6,10 @@ import pytest
 from core_builders import NOW, TIMEOUT_S, make_config, make_entry, make_instance, make_node, make_peer
 
 from opensvc_hb.cli.hbmgr.check.timeout_advice import timeout_notes
-from opensvc_hb.core.node_state import Liveness, SlotWrite
-from opensvc_hb.core.records import replace
-from opensvc_hb.core.states import State
-from opensvc_hb.daemon.silence_history import (
+from opensvc_hb.core.model.node_state import Liveness, SlotWrite
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import State
+from opensvc_hb.daemon.watchers.silence_history import (
     KEPT_HOURS,
     Silence,
     Silences,
@@ -17,7 +17,7 @@ from opensvc_hb.daemon.silence_history import (
     read_silences,
     silences_path,
 )
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 
 def heard(state, at, **peer):

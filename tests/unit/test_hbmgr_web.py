@@ -14,7 +14,7 @@ from opensvc_hb.cli.hbmgr.web import server as web_server
 from opensvc_hb.cli.hbmgr.web.command import _move_row, _read_password, group_moves, parse_address
 from opensvc_hb.cli.hbmgr.web.page import Row, failure_page, status_page
 from opensvc_hb.cli.hbmgr.web.server import Page, WebServer
-from opensvc_hb.core.history import Cause, Outage, Span
+from opensvc_hb.core.reporting.history import Cause, Outage, Span
 from opensvc_hb.errors import ConfigurationError, HbError
 
 LOOPBACK = ("127.0.0.1", 0)

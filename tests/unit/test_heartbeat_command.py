@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.agent.service_file.names import make_heartbeat_command
-from opensvc_hb.paths import Root
+from opensvc_hb.agent.config.names import make_heartbeat_command
+from opensvc_hb.node.paths import Root
 
 PROGRAM = "/usr/bin/svcmgr"
 

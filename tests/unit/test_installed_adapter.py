@@ -14,26 +14,26 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "lab"))
 
 from agents.trees import make_tree
 
-from opensvc_hb.agent.adapter import NodeAdapter
-from opensvc_hb.agent.command import TimedOutError
-from opensvc_hb.agent.foreign_script import ScriptExit
-from opensvc_hb.agent.installed import commands
-from opensvc_hb.agent.installed.adapter import InstalledAdapter
-from opensvc_hb.agent.installed.commands import NoStatus, parse_status
-from opensvc_hb.agent.installed.sections import edit_config_errors
-from opensvc_hb.agent.installed.services import PING_S, AgentGone
+from opensvc_hb.agent.adapters import installed_commands
+from opensvc_hb.agent.adapters.installed import InstalledAdapter
+from opensvc_hb.agent.adapters.installed_commands import NoStatus, parse_status
+from opensvc_hb.agent.adapters.installed_sections import edit_config_errors
+from opensvc_hb.agent.adapters.installed_services import PING_S, AgentGone
+from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.resource import CommandResult
-from opensvc_hb.core.states import Avail, ProbeStatus
+from opensvc_hb.agent.run_tool import TimedOutError
+from opensvc_hb.agent.support.run_script import ScriptExit
+from opensvc_hb.core.model.states import Avail, ProbeStatus
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
 from opensvc_hb.daemon.alarms.node import degraded_nodes
-from opensvc_hb.daemon.node_agent import NodeAgent
-from opensvc_hb.installed_agent import find_agent
-from opensvc_hb.linux import started_mark
-from opensvc_hb.linux.holdings import NodeHoldings
+from opensvc_hb.daemon.watchers.node_agent import NodeAgent
 from opensvc_hb.linux.locks import try_lock
-from opensvc_hb.ownership import Holding, HoldingKind
-from opensvc_hb.paths import Root
-from opensvc_hb.runner.monitoring_wire import resource_reports
+from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.node.installed_agent import find_agent
+from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.node.paths import Root
+from opensvc_hb.runner.protocol.status_codec import resource_reports
 
 WEB = """[DEFAULT]
 nodes = n1 N2
@@ -126,9 +126,9 @@ def test_service_id_added_by_agent_is_no_file_difference(tmp_path):
 def test_agent_status_cached_before_reboot_is_not_trusted(tmp_path):
     """1.6 and 1.7 keep statuses on the disk; 1.5 keeps none, and knows no such option."""
     agent = Site(tmp_path, "1.5").agent
-    assert commands.status_argv(agent, "web")[1:] == ["-s", "web", "json", "status"]
+    assert installed_commands.status_argv(agent, "web")[1:] == ["-s", "web", "json", "status"]
     (agent.library / "rcDocker.py").touch()
-    assert commands.status_argv(agent, "web")[-1] == "--refresh"
+    assert installed_commands.status_argv(agent, "web")[-1] == "--refresh"
 
 
 def test_a_service_is_declared_by_its_file_alone(tmp_path):
@@ -397,13 +397,13 @@ def test_an_adopted_service_is_marked_as_started(tmp_path):
     site = _monitored(tmp_path)
     site.root.run.mkdir(parents=True, exist_ok=True)
     assert site.adapter.verify("web").avail is Avail.UP
-    assert started_mark.is_started(site.root, "web")
+    assert started_flag.is_started(site.root, "web")
 
 
 @pytest.mark.parametrize(("rid", "verbs"), [("ip#1", ["start"]), ("app#1", ["stop", "start"])])
 def test_a_resource_is_restarted_through_the_agent(tmp_path, monkeypatch, rid, verbs):
     """Only a program stops first. The agent's status decides on the result."""
-    monkeypatch.setattr("opensvc_hb.agent.installed.adapter.READY_S", 0.0)
+    monkeypatch.setattr("opensvc_hb.agent.adapters.installed.READY_S", 0.0)
     site = _monitored(tmp_path)
     site.status = {rid: "up"}
     assert site.adapter.restart("web", rid, "1/1") == 0

@@ -9,8 +9,8 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "lab"))
 
 from agents.trees import make_tree
 
-from opensvc_hb.installed_agent import Driver, Family, choose_agent, find_agent, record_choice
-from opensvc_hb.paths import Root
+from opensvc_hb.node.installed_agent import Driver, Family, choose_agent, find_agent, record_choice
+from opensvc_hb.node.paths import Root
 
 
 @pytest.mark.parametrize(

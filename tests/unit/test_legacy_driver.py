@@ -25,7 +25,7 @@ from agents.trees import make_tree
 from waiting import LIMIT_S
 
 from opensvc_hb.cli.hbmgr.agent_driver import BACKUP_SUFFIX
-from opensvc_hb.installed_agent import find_agent
+from opensvc_hb.node.installed_agent import find_agent
 
 DRIVER = Path(__file__).parents[2] / "drivers/legacy/resHbOpenHA.py"
 ACTIONS = DRIVER.with_name("opensvc_hb_actions.py")

@@ -6,8 +6,15 @@ from types import SimpleNamespace
 
 import pytest
 
-from opensvc_hb.links import cipher
-from opensvc_hb.links.cipher import CipherError, Cryptography, OpenSsl, cipher_factory, derive, load_openssl
+from opensvc_hb.links.wire import cipher
+from opensvc_hb.links.wire.cipher import (
+    CipherError,
+    Cryptography,
+    OpenSsl,
+    cipher_factory,
+    derive,
+    load_openssl,
+)
 
 KEY = bytes.fromhex("feffe9928665731c6d6a8f9467308308" * 2)
 NONCE = bytes.fromhex("cafebabefacedbaddecaf888")

@@ -10,8 +10,8 @@ from dataclasses import replace
 import pytest
 from links_builders import KEYRING, NODES, make_beat, make_link, make_table
 
-from opensvc_hb.core.messages import Ack, Beat, LinkAck
-from opensvc_hb.links.codec_native import (
+from opensvc_hb.core.model.messages import Ack, Beat, LinkAck
+from opensvc_hb.links.wire.codec import (
     DATAGRAM_MAX_BYTES,
     NONCE_HASH_BITS,
     BeatTooLargeError,
@@ -24,8 +24,8 @@ from opensvc_hb.links.codec_native import (
     open_captured,
     read_clear_header,
 )
-from opensvc_hb.links.keyring import ClusterKey, Keyring, accepted_key_ids, rotate
-from opensvc_hb.links.table_bytes import TableDecoder, TableEncoder
+from opensvc_hb.links.wire.keyring import ClusterKey, Keyring, accepted_key_ids, rotate
+from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
 
 LINK = make_link()
 

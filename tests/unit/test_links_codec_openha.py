@@ -8,21 +8,21 @@ import pytest
 from links_builders import KEYRING, NODES, make_beat, make_link
 from waiting import wait_for
 
-from opensvc_hb.core.config import LinkType
-from opensvc_hb.core.events import OpenHaBeatReceived
-from opensvc_hb.core.messages import Beat, Entry
-from opensvc_hb.core.states import State
-from opensvc_hb.links.codec_native import Opener, PartialTable, Rejected, RejectReason, Sealer
-from opensvc_hb.links.codec_openha import (
+from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.core.model.events import OpenHaBeatReceived
+from opensvc_hb.core.model.messages import Beat, Entry
+from opensvc_hb.core.model.states import State
+from opensvc_hb.links.openha.codec import (
     NATIVE_MAX_BYTES,
     NativeReader,
     OpenHaReader,
     OpenHaSealer,
     OpenHaWriter,
 )
-from opensvc_hb.links.keyring import ClusterKey, Keyring
-from opensvc_hb.links.openha_host import Host, hostid, this_host
-from opensvc_hb.links.openha_packet import PACKET_BYTES, OpenHaPacket, decode, encode
+from opensvc_hb.links.openha.host import Host, hostid, this_host
+from opensvc_hb.links.openha.packet import PACKET_BYTES, OpenHaPacket, decode, encode
+from opensvc_hb.links.wire.codec import Opener, PartialTable, Rejected, RejectReason, Sealer
+from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
 
 LINK = make_link()
 DIO = make_link(type=LinkType.DIO, device="/made/up", address="40", port=0)

@@ -8,11 +8,11 @@ import pytest
 from links_builders import KEYRING, NODES, make_beat, make_link, make_slot
 
 from opensvc_hb.cli.hbmgr.decode import CannotDecode, decode_file, decoded_text
-from opensvc_hb.core.config import LinkType
-from opensvc_hb.links import keyring as keys
-from opensvc_hb.links.codec_native import Sealer
-from opensvc_hb.links.keyring import ClusterKey, Keyring
-from opensvc_hb.links.slot import BLOCK_BYTES, SLOT_BYTES
+from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.links.wire import keyring as keys
+from opensvc_hb.links.wire.codec import Sealer
+from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, SLOT_BYTES
 
 LINK = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
 

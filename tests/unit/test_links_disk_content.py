@@ -6,13 +6,13 @@ import subprocess
 import pytest
 from links_builders import KEYRING, NODES, make_link, make_slot
 
-from opensvc_hb.core.config import LinkType
-from opensvc_hb.core.states import State
-from opensvc_hb.links.disk_content import foreign_data_at
-from opensvc_hb.links.keyring import generate
-from opensvc_hb.links.openha_packet import OpenHaPacket, encode, encode_slot
-from opensvc_hb.links.sectors import Extent
-from opensvc_hb.links.slot import SLOT_BLOCKS
+from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.core.model.states import State
+from opensvc_hb.links.disk.content_check import foreign_data_at
+from opensvc_hb.links.openha.packet import OpenHaPacket, encode, encode_slot
+from opensvc_hb.links.wire.keyring import generate
+from opensvc_hb.links.wire.sectors import Extent
+from opensvc_hb.links.wire.slot_format import SLOT_BLOCKS
 
 SERVICES = tuple((f"svc{n}", State.STARTED) for n in range(100))
 OURS = make_slot(make_link(type=LinkType.DIO))

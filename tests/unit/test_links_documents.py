@@ -8,9 +8,9 @@ import sys
 import pytest
 from links_builders import KEYRING, NODES, make_beat, make_link
 
-from opensvc_hb.core.messages import Beat
-from opensvc_hb.links.codec_native import DATAGRAM_MAX_BYTES, Opener, Rejected, Sealer
-from opensvc_hb.links.documents import COMPRESSED_MAX_BYTES, REPEAT_BEATS, Documents
+from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.links.wire.codec import DATAGRAM_MAX_BYTES, Opener, Rejected, Sealer
+from opensvc_hb.links.wire.documents import COMPRESSED_MAX_BYTES, REPEAT_BEATS, Documents
 
 LINK = make_link()
 DOCUMENT = {"text": random.Random(1).randbytes(30_000).hex()}
@@ -72,7 +72,7 @@ def test_a_document_has_a_size_limit(sent):
 
 OLDER = """
 import pickle, sys
-from opensvc_hb.links.codec_native import Opener
+from opensvc_hb.links.wire.codec import Opener
 keyring, link, datagrams = pickle.load(sys.stdin.buffer)
 opener = Opener(keyring, link, {}, "other")
 for result in map(opener.open, datagrams):

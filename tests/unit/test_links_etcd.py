@@ -22,14 +22,14 @@ from free_ports import free_port
 from links_builders import KEYRING, NODES, HandClock, make_config, make_link, make_slot
 from waiting import wait_for
 
-from opensvc_hb.core.config import LinkType
-from opensvc_hb.links.base import etcd_carriers
+from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.links.carrier import LinkRole
-from opensvc_hb.links.etcd import EtcdCarrier
-from opensvc_hb.links.etcd_access import NO_ACCESS, Access
-from opensvc_hb.links.etcd_check import check_etcd, placement_notes
-from opensvc_hb.links.etcd_memory import Endpoint, EtcdIdentities, EtcdIdentity
-from opensvc_hb.links.slot import SLOT_BYTES
+from opensvc_hb.links.etcd.carrier import EtcdCarrier
+from opensvc_hb.links.etcd.check import check_etcd, placement_notes
+from opensvc_hb.links.etcd.credentials import NO_ACCESS, Access
+from opensvc_hb.links.etcd.identity import Endpoint, EtcdIdentities, EtcdIdentity
+from opensvc_hb.links.manager import etcd_carriers
+from opensvc_hb.links.wire.slot_format import SLOT_BYTES
 
 pytestmark = pytest.mark.patient
 
@@ -550,7 +550,7 @@ def test_check_warns_about_etcd_on_cluster_node():
 
 def test_check_warns_about_etcd_without_compaction(monkeypatch):
     """Each beat stays in the database for ever, unless somebody has it compacted."""
-    monkeypatch.setattr("opensvc_hb.links.etcd_check.HISTORY_MAX_S", 1.0)
+    monkeypatch.setattr("opensvc_hb.links.etcd.check.HISTORY_MAX_S", 1.0)
     link = line()
     for value in (b"1", b"2", b"3"):
         etcd_bed.shared().put(link.address, value)

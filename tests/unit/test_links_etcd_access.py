@@ -8,14 +8,14 @@ from etcd_bed import Etcd
 from links_builders import KEYRING, make_link, make_slot
 from waiting import growing_limits
 
-from opensvc_hb.core.config import LinkType
+from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.links.carrier import LinkRole
-from opensvc_hb.links.etcd import EtcdCarrier
-from opensvc_hb.links.etcd_access import Access, AccessError
-from opensvc_hb.links.etcd_check import check_etcd
-from opensvc_hb.links.etcd_client import TIMEOUT_TEXT
+from opensvc_hb.links.etcd.carrier import EtcdCarrier
+from opensvc_hb.links.etcd.check import check_etcd
+from opensvc_hb.links.etcd.client import TIMEOUT_TEXT
+from opensvc_hb.links.etcd.credentials import Access, AccessError
 
 
 def settings_of(folder, text, **words):

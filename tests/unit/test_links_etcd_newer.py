@@ -9,8 +9,8 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 import pytest
 
-from opensvc_hb.links.etcd_access import NO_ACCESS, Access
-from opensvc_hb.links.etcd_client import EtcdClient
+from opensvc_hb.links.etcd.client import EtcdClient
+from opensvc_hb.links.etcd.credentials import NO_ACCESS, Access
 
 HEADER = {"header": {"cluster_id": "7", "revision": "1"}}
 NAMELESS = (400, 3, "etcdserver: user name is empty")

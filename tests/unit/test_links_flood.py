@@ -9,15 +9,15 @@ from free_ports import free_port
 from links_builders import KEYRING, NODES, make_beat, make_link
 from waiting import wait_for
 
-from opensvc_hb.core.config import LinkType
-from opensvc_hb.core.messages import link_tag
+from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.core.model.messages import link_tag
 from opensvc_hb.links.carrier import NATIVE_FORMAT, CarrierFormat, ForeignKind, LinkRole
-from opensvc_hb.links.codec_native import RejectReason, Sealer
-from opensvc_hb.links.flood import REFUSED_MAX, FloodGate
-from opensvc_hb.links.keyring import ClusterKey, Keyring
-from opensvc_hb.links.openha_packet import PACKET_BYTES, OpenHaPacket, encode
-from opensvc_hb.links.socket_filter import drop_count
-from opensvc_hb.links.unicast import UnicastCarrier
+from opensvc_hb.links.network.flood import REFUSED_MAX, FloodGate
+from opensvc_hb.links.network.socket_filter import drop_count
+from opensvc_hb.links.network.unicast import UnicastCarrier
+from opensvc_hb.links.openha.packet import PACKET_BYTES, OpenHaPacket, encode
+from opensvc_hb.links.wire.codec import RejectReason, Sealer
+from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
 
 ALL = ForeignKind.DUPLICATE_NODE | ForeignKind.OPENHA_PACKET
 OTHERS = Keyring(bytes(16), (ClusterKey(1, bytes(32)),))

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from links_builders import KEYRING, NODES, make_lease, make_link, make_seal
 
-from opensvc_hb.links.keyring import ClusterKey, Keyring
-from opensvc_hb.links.lease_block import LeaseSeal, NoLease, UnverifiedLease, parse_unverified
-from opensvc_hb.links.slot import BLOCK_BYTES
+from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
+from opensvc_hb.links.wire.lease_block import LeaseSeal, NoLease, UnverifiedLease, parse_unverified
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 
 LINK = make_link()
 SEAL = make_seal(LINK)

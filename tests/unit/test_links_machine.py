@@ -7,8 +7,8 @@ import os
 import pytest
 from links_builders import NODES, make_link
 
-from opensvc_hb.core.config import LinkType, Protocol
-from opensvc_hb.links.machine import (
+from opensvc_hb.core.model.config import LinkType, Protocol
+from opensvc_hb.links.host_check import (
     DeviceFacts,
     MachineFacts,
     check_machine,

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from links_builders import NODES, make_link
 
-from opensvc_hb.core.config import LinkType, Protocol
-from opensvc_hb.links.machine import DeviceFacts, MachineFacts, check_machine
-from opensvc_hb.links.openha_limits import check_links, check_services, has_native_slot, slot_blocks
+from opensvc_hb.core.model.config import LinkType, Protocol
+from opensvc_hb.links.host_check import DeviceFacts, MachineFacts, check_machine
+from opensvc_hb.links.openha.limits import check_links, check_services, has_native_slot, slot_blocks
 
 NOT_NATIVE = [Protocol.OPENHA, Protocol.BOTH]
 

@@ -10,9 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.core.states import State
-from opensvc_hb.links.codec_native import RejectReason
-from opensvc_hb.links.openha_packet import (
+from opensvc_hb.core.model.states import State
+from opensvc_hb.links.openha.packet import (
     PACKET_BYTES,
     SLOT_BYTES,
     OpenHaPacket,
@@ -23,6 +22,7 @@ from opensvc_hb.links.openha_packet import (
     native_part,
     split,
 )
+from opensvc_hb.links.wire.codec import RejectReason
 
 CAPTURES = Path(__file__).parent.parent / "data/openha/captures"
 EXPECTED = json.loads((CAPTURES / "expected.json").read_text())

@@ -22,8 +22,8 @@ from free_ports import free_port
 from links_builders import KEYRING, NODES, boot_clock, but_works, make_beat, make_link, take_until
 from waiting import LIMIT_S, wait_for
 
-from opensvc_hb.core.config import Config, LinkType, Protocol, Service
-from opensvc_hb.core.events import (
+from opensvc_hb.core.model.config import Config, LinkType, Protocol, Service
+from opensvc_hb.core.model.events import (
     BeatReceived,
     BeatRefused,
     LinkDrained,
@@ -32,11 +32,11 @@ from opensvc_hb.core.events import (
     SlotFound,
     SlotWritten,
 )
-from opensvc_hb.core.messages import Entry, table_digest
-from opensvc_hb.core.states import State
-from opensvc_hb.links.base import Links
-from opensvc_hb.links.codec_native import RejectReason
-from opensvc_hb.links.openha_host import Host
+from opensvc_hb.core.model.messages import Entry, table_digest
+from opensvc_hb.core.model.states import State
+from opensvc_hb.links.manager import Links
+from opensvc_hb.links.openha.host import Host
+from opensvc_hb.links.wire.codec import RejectReason
 
 BLOCK = 512
 NETWORKS = [LinkType.NET, LinkType.UNICAST]

@@ -19,15 +19,15 @@ from links_builders import (
 )
 from waiting import LIMIT_S, wait_for
 
-from opensvc_hb.core.config import LinkType
-from opensvc_hb.core.duplicate_check import name_query
-from opensvc_hb.core.events import DuplicateNodeDetected, OwnLinkListening, SlotWritten
-from opensvc_hb.links.base import Links
+from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.core.model.duplicate_check import name_query
+from opensvc_hb.core.model.events import DuplicateNodeDetected, OwnLinkListening, SlotWritten
 from opensvc_hb.links.carrier import Arrival
-from opensvc_hb.links.codec_native import Opener, Rejected, RejectReason, Sealer
-from opensvc_hb.links.codec_openha import NativeReader
-from opensvc_hb.links.own_lines import OwnNetworkListener
-from opensvc_hb.links.packets import line_filter
+from opensvc_hb.links.manager import Links
+from opensvc_hb.links.network.raw_socket import line_filter
+from opensvc_hb.links.openha.codec import NativeReader
+from opensvc_hb.links.threads.duplicate_listener import OwnNetworkListener
+from opensvc_hb.links.wire.codec import Opener, Rejected, RejectReason, Sealer
 
 DISK = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0, timeout_s=0.5)
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from links_builders import KEYRING, make_beat, make_link
 
-from opensvc_hb.links.codec_native import Opener, Sealer
-from opensvc_hb.links.slot import (
+from opensvc_hb.links.wire.codec import Opener, Sealer
+from opensvc_hb.links.wire.slot_format import (
     BLOCK_BYTES,
     DATA_BLOCK,
     DATA_BYTES,

@@ -21,15 +21,15 @@ from links_builders import (
 )
 from waiting import LIMIT_S
 
-from opensvc_hb.core.config import LinkType, Protocol
-from opensvc_hb.core.events import SlotFound, SlotWritten
-from opensvc_hb.links.base import CARRIERS, Links
+from opensvc_hb.core.model.config import LinkType, Protocol
+from opensvc_hb.core.model.events import SlotFound, SlotWritten
 from opensvc_hb.links.carrier import LinkRole
-from opensvc_hb.links.dio import DioCarrier
-from opensvc_hb.links.disk import BUFFERED_NOTE, DiskCarrier
-from opensvc_hb.links.link_ends import carrier_format
-from opensvc_hb.links.slot import SLOT_BYTES, decode_slot
-from opensvc_hb.linux.disk_file import DiskFile
+from opensvc_hb.links.disk.carrier import BUFFERED_NOTE, DiskCarrier
+from opensvc_hb.links.disk.dio import DioCarrier
+from opensvc_hb.links.manager import CARRIERS, Links
+from opensvc_hb.links.threads.factory import carrier_format
+from opensvc_hb.links.wire.slot_format import SLOT_BYTES, decode_slot
+from opensvc_hb.linux.storage.disk_file import DiskFile
 
 
 @pytest.fixture

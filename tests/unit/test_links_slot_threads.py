@@ -23,16 +23,23 @@ from links_builders import (
 )
 from waiting import LIMIT_S, wait_for
 
-from opensvc_hb.core.config import LinkType, Protocol
-from opensvc_hb.core.events import BeatReceived, LinkDrained, LinkFailed, PromiseFound, SlotFound, SlotWritten
-from opensvc_hb.core.messages import Beat
-from opensvc_hb.links.base import Links
-from opensvc_hb.links.codec_native import Opener, PartialTable, RejectReason
-from opensvc_hb.links.link_ends import LinkContext, make_listener
-from opensvc_hb.links.openha_host import Host
-from opensvc_hb.links.openha_packet import SLOT_BYTES as STRUCTURE_SLOT_BYTES
-from opensvc_hb.links.slot import SLOT_BYTES, decode_slot
-from opensvc_hb.links.table_bytes import TableDecoder, TableEncoder
+from opensvc_hb.core.model.config import LinkType, Protocol
+from opensvc_hb.core.model.events import (
+    BeatReceived,
+    LinkDrained,
+    LinkFailed,
+    PromiseFound,
+    SlotFound,
+    SlotWritten,
+)
+from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.links.manager import Links
+from opensvc_hb.links.openha.host import Host
+from opensvc_hb.links.openha.packet import SLOT_BYTES as STRUCTURE_SLOT_BYTES
+from opensvc_hb.links.threads.factory import LinkContext, make_listener
+from opensvc_hb.links.wire.codec import Opener, PartialTable, RejectReason
+from opensvc_hb.links.wire.slot_format import SLOT_BYTES, decode_slot
+from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
 
 SLOW = 3600.0
 """A timeout with which a piece of a table stands for half a second."""

@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 from links_builders import NODES, make_link
 
-from opensvc_hb.core.config import LinkType
-from opensvc_hb.core.events import OpenHaBeatReceived
-from opensvc_hb.core.states import State
-from opensvc_hb.links.codec_native import RejectReason
-from opensvc_hb.links.codec_openha import OpenHaReader
-from opensvc_hb.links.openha_packet import SLOT_BYTES, OpenHaPacket, encode, encode_slot
-from opensvc_hb.links.structure_watch import NEVER_WRITTEN, OpenHaSlotWatch
+from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.core.model.events import OpenHaBeatReceived
+from opensvc_hb.core.model.states import State
+from opensvc_hb.links.openha.codec import OpenHaReader
+from opensvc_hb.links.openha.packet import SLOT_BYTES, OpenHaPacket, encode, encode_slot
+from opensvc_hb.links.openha.slot_watch import NEVER_WRITTEN, OpenHaSlotWatch
+from opensvc_hb.links.wire.codec import RejectReason
 
 LINK = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0)
 

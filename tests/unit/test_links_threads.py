@@ -34,14 +34,15 @@ from links_builders import (
 )
 from waiting import LIMIT_S, growing_limits, wait_for
 
-from opensvc_hb.core.config import LinkType
-from opensvc_hb.core.events import BeatReceived, BeatRefused, LinkDrained, LinkFailed, LinkWorks
-from opensvc_hb.links import datagram, sender
-from opensvc_hb.links.base import CARRIERS, Links
+from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.core.model.events import BeatReceived, BeatRefused, LinkDrained, LinkFailed, LinkWorks
 from opensvc_hb.links.carrier import LinkRole
-from opensvc_hb.links.codec_native import Opener, RejectReason, Sealer
-from opensvc_hb.links.keyring import ClusterKey, Keyring
-from opensvc_hb.links.slot import SLOT_BYTES
+from opensvc_hb.links.manager import CARRIERS, Links
+from opensvc_hb.links.network import datagram
+from opensvc_hb.links.threads import sender
+from opensvc_hb.links.wire.codec import Opener, RejectReason, Sealer
+from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
+from opensvc_hb.links.wire.slot_format import SLOT_BYTES
 
 TYPES = list(LinkType)
 NETWORKS = [kind for kind in TYPES if not kind.is_slot]

@@ -2,8 +2,8 @@
 
 import pytest
 
-from opensvc_hb.linux import unit_groups
-from opensvc_hb.linux.belongings import Application, Belongings
+from opensvc_hb.linux.managers import unit_groups
+from opensvc_hb.linux.tracking.belongings import Application, Belongings
 
 UNITS = ("app.service", "queue.service")
 

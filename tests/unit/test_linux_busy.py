@@ -7,9 +7,9 @@ import sys
 import pytest
 
 from opensvc_hb.cli import before_stop
-from opensvc_hb.linux import busy
-from opensvc_hb.ownership import Holding, HoldingKind
-from opensvc_hb.paths import Root
+from opensvc_hb.linux.tracking import busy
+from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.node.paths import Root
 
 HOLDINGS = [Holding(HoldingKind.MOUNT_POINT, "/srv/web"), Holding(HoldingKind.VOLUME_GROUP, "web-vg")]
 TABLE = "22 1 254:0 / / rw - ext4 /dev/vda rw\n30 22 253:0 / /srv/web rw - ext4 /dev/mapper/web--vg-data rw\n"
@@ -77,7 +77,7 @@ def test_bystanders_and_what_the_stop_releases_are_no_obstacles(tmp_path, files)
 def test_only_a_parent_process_counts_as_the_shell(shell, command, found):
     """The command itself can leave the directory."""
     code = (
-        f"import os; from opensvc_hb.linux.busy import *; os.chdir({command!r}); "
+        f"import os; from opensvc_hb.linux.tracking.busy import *; os.chdir({command!r}); "
         "print(shell_in([Holding(HoldingKind.MOUNT_POINT, '/sys')]))"
     )
     environment = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}

@@ -6,8 +6,8 @@ import os
 
 import pytest
 
-from opensvc_hb.linux import cgroups
-from opensvc_hb.linux.cgroups import ScopePerAction, ServiceGroups, setup_service_groups
+from opensvc_hb.linux.process import cgroups
+from opensvc_hb.linux.process.cgroups import ScopePerAction, ServiceGroups, setup_service_groups
 
 PID = os.getpid()
 SCOPE = f"opensvc.slice/opensvc_runner-{PID}.scope"

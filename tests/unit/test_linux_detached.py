@@ -3,8 +3,8 @@
 import os
 from pathlib import Path
 
-from opensvc_hb.linux.detached import package_folder, spawn_detached
-from opensvc_hb.ownership import action_tags
+from opensvc_hb.linux.process.detached import package_folder, spawn_detached
+from opensvc_hb.node.ownership import action_tags
 
 TELLS = """
 import os, sys

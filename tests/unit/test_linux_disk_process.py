@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.linux.child import start_program
-from opensvc_hb.linux.disk_process import DiskProcess
+from opensvc_hb.linux.process.child import start_program
+from opensvc_hb.linux.storage.disk_process import DiskProcess
 
 
 @pytest.fixture

@@ -8,8 +8,8 @@ import subprocess
 
 import pytest
 
-from opensvc_hb.linux.ending import end_after
-from opensvc_hb.linux.processes import list_processes
+from opensvc_hb.linux.process.table import list_processes
+from opensvc_hb.linux.process.terminate import end_after
 
 pytestmark = pytest.mark.patient
 

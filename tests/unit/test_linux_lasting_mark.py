@@ -9,10 +9,10 @@ import pytest
 from waiting import wait_for
 
 from opensvc_hb.guardian.processes import ServiceProcesses
-from opensvc_hb.linux import lasting_mark
-from opensvc_hb.linux.lasting_mark import TagReader, started_by
-from opensvc_hb.linux.launching import launch
-from opensvc_hb.ownership import RESOURCE_TAG, TOKEN_TAG, action_tags
+from opensvc_hb.linux.tracking import process_tags
+from opensvc_hb.linux.tracking.launching import launch
+from opensvc_hb.linux.tracking.process_tags import TagReader, started_by
+from opensvc_hb.node.ownership import RESOURCE_TAG, TOKEN_TAG, action_tags
 
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="the kernel tells root alone")
 
@@ -25,10 +25,10 @@ def start(tmp_path):
     def start_it(svcname, verb="start", rid="app#1"):
         told = tmp_path / "pid"
         script = f"echo $$ > {told}.new; mv {told}.new {told}; exec sleep 1000"
-        lasting_mark.set_tag(str(tmp_path), svcname, verb, rid)
+        process_tags.set_tag(str(tmp_path), svcname, verb, rid)
         argv = ["/usr/bin/env", "-i", "/usr/bin/setsid", "-f", "/bin/sh", "-c", script]
         os.waitpid(launch(argv, None, {}), 0)
-        lasting_mark.stop_tagging()
+        process_tags.stop_tagging()
         wait_for(told.exists, "the program has begun")
         begun.append(int(told.read_text()))
         told.unlink()
@@ -56,7 +56,7 @@ def test_a_program_with_a_new_environment_is_still_known(start, tmp_path):
 def test_two_resources_never_have_one_number(start, tmp_path, monkeypatch):
     """Whoever comes second where two would have the same draws again."""
     drawn = [bytes(4), bytes(16), bytes(4), bytes([1] * 4), bytes(16)]
-    monkeypatch.setattr(lasting_mark.os, "urandom", lambda _count: drawn.pop(0))
+    monkeypatch.setattr(process_tags.os, "urandom", lambda _count: drawn.pop(0))
     web, db = start("web"), start("db")
     marks = TagReader(str(tmp_path))
     marks.reload()
@@ -67,10 +67,10 @@ def test_two_resources_never_have_one_number(start, tmp_path, monkeypatch):
 def test_other_users_cannot_forge_service_tags(tmp_path):
     """Its stop would fail for ever, or end what is another user's."""
     runtime = tmp_path / "run/opensvc"
-    word = lasting_mark.set_tag(str(runtime), "web", "start", "app#1")
-    lasting_mark.stop_tagging()
-    (number,) = (int(name) for name in os.listdir(runtime / lasting_mark.FOLDER) if name.isdigit())
-    assert (runtime / lasting_mark.FOLDER).stat().st_mode & 0o777 == 0o700
+    word = process_tags.set_tag(str(runtime), "web", "start", "app#1")
+    process_tags.stop_tagging()
+    (number,) = (int(name) for name in os.listdir(runtime / process_tags.FOLDER) if name.isdigit())
+    assert (runtime / process_tags.FOLDER).stat().st_mode & 0o777 == 0o700
     known = {**action_tags(tmp_path, "web", "start"), RESOURCE_TAG: "app#1"}
 
     def looks_so(user, session, **more):
@@ -81,7 +81,7 @@ def test_other_users_cannot_forge_service_tags(tmp_path):
         try:
             comm = Path(f"/proc/{pid}/comm")
             wait_for(lambda: comm.read_text() == "sleep\n", "the program has begun")
-            lasting_mark._write_slack(str(pid), number)
+            process_tags._write_slack(str(pid), number)
             marks = TagReader(str(runtime))
             marks.reload()
             told = marks.from_environment(pid, Path(f"/proc/{pid}/environ").read_bytes().split(b"\0"))
@@ -96,9 +96,9 @@ def test_other_users_cannot_forge_service_tags(tmp_path):
     assert looks_so(65534, "", **{TOKEN_TAG: "0" * 32}) == (False, True)
     if Path("/proc/self/loginuid").exists():
         assert looks_so(65534, "65534") == (False, False)
-    lasting_mark.forget(str(runtime), "web", ["app#1"])
-    assert lasting_mark.set_tag(str(runtime), "web", "start", "app#1") != word
-    lasting_mark.stop_tagging()
+    process_tags.forget(str(runtime), "web", ["app#1"])
+    assert process_tags.set_tag(str(runtime), "web", "start", "app#1") != word
+    process_tags.stop_tagging()
 
 
 @as_root
@@ -107,14 +107,14 @@ def test_node_helper_never_belongs_to_service(tmp_path, name):
     """Other services and the administrator use it too. Its children inherit the tag as well."""
     helper, runtime = tmp_path / name, str(tmp_path)
     helper.symlink_to("/bin/sh")
-    lasting_mark.set_tag(runtime, "web", "start", "app#1")
+    process_tags.set_tag(runtime, "web", "start", "app#1")
     begun = [
         subprocess.Popen(
             [program, "-c", "sleep 1000 & echo $!; wait"], stdout=subprocess.PIPE, start_new_session=True
         )
         for program in (helper, "/bin/sh")
     ]
-    lasting_mark.stop_tagging()
+    process_tags.stop_tagging()
     try:
         children = [int(each.stdout.readline()) for each in begun]
         own = {begun[1].pid, children[1]}

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from opensvc_hb.linux.launching import exit_code, launch, own_environment
+from opensvc_hb.linux.tracking.launching import exit_code, launch, own_environment
 
 ASK = """#!{python}
 import os, sys
@@ -116,7 +116,7 @@ def test_a_starter_without_streams_loses_no_output(tmp_path):
     """Its output file may then have the number of a stream."""
     path = tmp_path / "out"
     code = (
-        "import os\nfrom opensvc_hb.linux.launching import *\n"
+        "import os\nfrom opensvc_hb.linux.tracking.launching import *\n"
         "for n in (0, 1, 2): os.close(n)\n"
         f"out = os.open({str(path)!r}, os.O_CREAT | os.O_WRONLY)\nassert out == 0\n"
         "os._exit(exit_code(launch(['/bin/sh', '-c', 'echo a; echo b >&2'], out, {})))\n"
@@ -129,7 +129,7 @@ def test_a_starter_without_streams_loses_no_output(tmp_path):
 def test_launch_works_from_inaccessible_working_directory(tmp_path):
     """As in a shell that he was given by root, in root's home."""
     code = (
-        "import os, subprocess\nfrom opensvc_hb.linux.launching import *\nos.chmod('.', 0)\n"
+        "import os, subprocess\nfrom opensvc_hb.linux.tracking.launching import *\nos.chmod('.', 0)\n"
         "if os.getuid() == 0: os.setgid(65534); os.setuid(65534)\n"
         "os._exit(exit_code(launch(['/bin/sh', '-c', 'pwd >&2; exit 7'], os.dup(2), {})))\n"
     )

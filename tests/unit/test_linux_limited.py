@@ -13,10 +13,10 @@ import pytest
 from fake_engine import short_directory
 
 from opensvc_hb.errors import ActionError
-from opensvc_hb.links.etcd_access import NO_ACCESS
-from opensvc_hb.links.etcd_client import EtcdClient
-from opensvc_hb.linux.docker_api import Conversation
-from opensvc_hb.linux.limited import TooLongError, run_bounded
+from opensvc_hb.links.etcd.client import EtcdClient
+from opensvc_hb.links.etcd.credentials import NO_ACCESS
+from opensvc_hb.linux.containers.docker_api import Conversation
+from opensvc_hb.linux.process.bounded_io import TooLongError, run_bounded
 
 HEAD = b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n%s\r\n\r\n"
 SIZED, CHUNKED = b"Content-Length: 4000000", b"Transfer-Encoding: chunked"

@@ -12,7 +12,7 @@ import pytest
 from waiting import LIMIT_S
 
 from opensvc_hb import client
-from opensvc_hb.agent.lock import LockHeldError, last_use, service_lock, take_unused
+from opensvc_hb.agent.support.lock import LockHeldError, last_use, service_lock, take_unused
 from opensvc_hb.linux.locks import (
     is_held_by_ours,
     lock_singleton,
@@ -20,8 +20,8 @@ from opensvc_hb.linux.locks import (
     open_lock_in_new_folder,
     try_lock,
 )
-from opensvc_hb.paths import Root
-from opensvc_hb.runner.action import wait_for_action
+from opensvc_hb.node.paths import Root
+from opensvc_hb.runner.worker.action import wait_for_action
 
 HOLDS = """
 import fcntl, sys
@@ -98,7 +98,7 @@ def test_a_verification_waits_for_an_action_of_an_earlier_release(tmp_path, hold
     root = Root(tmp_path)
     holder = holding(earlier_lock(root, ".web.begun"))
     code = (
-        "import sys; from pathlib import Path; from opensvc_hb.runner.action import wait_for_action; "
+        "import sys; from pathlib import Path; from opensvc_hb.runner.worker.action import wait_for_action; "
         "wait_for_action([Path(p) for p in sys.argv[1:]], 'web')"
     )
     argv = [sys.executable, "-c", code, str(root.locks), str(root.legacy_locks)]

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from opensvc_hb.core.config import MonitorAction, Monitored, Monitoring, Service
-from opensvc_hb.linux.records import read_record, to_json_value
-from opensvc_hb.ownership import Holding, HoldingKind
+from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring, Service
+from opensvc_hb.linux.json_records import read_record, to_json_value
+from opensvc_hb.node.ownership import Holding, HoldingKind
 
 MONITORING = Monitoring((Monitored("fs#1"), Monitored("app#1", 2)), MonitorAction.SWITCH, 60.0, prepares=True)
 SERVICE = Service("hb1", "svc1", ("n1", "n2"), monitoring=MONITORING, fences=(("fence", "n2"),), file="a")

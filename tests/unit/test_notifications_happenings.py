@@ -13,12 +13,14 @@ from pathlib import Path
 import pytest
 from waiting import wait_for
 
-from opensvc_hb.core.journal_entry import JournalRecord
+from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.notifications import undelivered
 from opensvc_hb.daemon.configuration.settings import Settings
-from opensvc_hb.daemon.control.report import alarm_document
-from opensvc_hb.daemon.notifications.happenings import (
+from opensvc_hb.daemon.control.documents import alarm_document
+from opensvc_hb.daemon.journal.old_entries import facts_from_text
+from opensvc_hb.daemon.notifications.check import notification_problems
+from opensvc_hb.daemon.notifications.events import (
     ALARM,
     ALARM_OVER,
     STATE,
@@ -27,8 +29,6 @@ from opensvc_hb.daemon.notifications.happenings import (
     EventFilter,
 )
 from opensvc_hb.daemon.notifications.observer import Observer
-from opensvc_hb.daemon.notifications.obstacles import notification_problems
-from opensvc_hb.daemon.released_entries import facts_from_text
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "conf.d/examples"
 SILENT = (

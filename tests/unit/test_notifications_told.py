@@ -12,13 +12,13 @@ import pytest
 from runner_site import World, is_gone, parent_of, request_of
 from waiting import wait_for
 
-from opensvc_hb.core.events import ActionResult
-from opensvc_hb.core.journal_entry import Facts, JournalRecord
-from opensvc_hb.core.states import ActionVerb
-from opensvc_hb.daemon.notifications.happenings import STATE, TAKEOVER, make_event
+from opensvc_hb.core.model.events import ActionResult
+from opensvc_hb.core.model.journal_entry import Facts, JournalRecord
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.daemon.notifications.events import STATE, TAKEOVER, make_event
 from opensvc_hb.daemon.notifications.queue import IN_FLIGHT_MAX, NotificationQueue
-from opensvc_hb.runner.notices import DRAIN_S, EXCLUSIVE_S, NotifyQueue
-from opensvc_hb.runner.wire import Finished
+from opensvc_hb.runner.protocol.messages import Finished
+from opensvc_hb.runner.worker.notifications import DRAIN_S, EXCLUSIVE_S, NotifyQueue
 
 pytestmark = pytest.mark.patient
 

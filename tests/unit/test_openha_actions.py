@@ -12,8 +12,8 @@ from opensvc_hb.cli.openha.actions import Action, ActionTarget, refusal_text, sc
 from opensvc_hb.cli.openha.console import Console
 from opensvc_hb.cli.openha.service import ServiceCommand
 from opensvc_hb.cli.openha.view import ServiceView
-from opensvc_hb.core.states import State
-from opensvc_hb.paths import Root
+from opensvc_hb.core.model.states import State
+from opensvc_hb.node.paths import Root
 
 ALL = [state for state in State if state is not State.FROZEN_START]
 

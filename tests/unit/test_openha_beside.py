@@ -6,7 +6,7 @@ import pytest
 from core_builders import make_config
 
 from opensvc_hb.cli.hbmgr.importing.switch import disable_openha, enable_openha
-from opensvc_hb.core.node_state import new_node
+from opensvc_hb.core.model.node_state import new_node
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, DaemonProblems
 from opensvc_hb.daemon.openha.beside import (
@@ -16,7 +16,7 @@ from opensvc_hb.daemon.openha.beside import (
     program_directories,
     running_programs,
 )
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 UNIT_LINK = "etc/systemd/system/multi-user.target.wants/opensvc-openha.service"
 

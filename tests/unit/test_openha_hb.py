@@ -7,7 +7,7 @@ from openha_fakes import FakeDaemon, fake_console, write_cluster
 
 from opensvc_hb.cli.openha.hb import HbCommand
 from opensvc_hb.cli.openha.monitor_file import THIS_MACHINE, Machine
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 MONITOR = """\
 # the paths of n1

@@ -15,7 +15,7 @@ from opensvc_hb.cli.openha.init import (
     read_tunables,
 )
 from opensvc_hb.cli.openha.wrapper import OpenhaCommand, end_daemon
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 
 class Site:

@@ -20,7 +20,7 @@ from opensvc_hb.cli.openha.ps import (
     user_lines,
 )
 from opensvc_hb.cli.openha.view import LinkView
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 
 def link(kind, role, device, address, port=0, timeout_s=10.0):

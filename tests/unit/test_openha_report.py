@@ -7,12 +7,12 @@ from dataclasses import replace
 import pytest
 from core_builders import NOW, make_config, make_entry, make_instance, make_node, make_peer
 
-from opensvc_hb.core.events import OpenHaBeatReceived
-from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.events import OpenHaBeatReceived
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.states import State
 from opensvc_hb.core.step import step
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
-from opensvc_hb.daemon.control.report import shown_state, status_document
+from opensvc_hb.daemon.control.documents import shown_state, status_document
 
 
 def node(liveness=Liveness.ALIVE):

@@ -8,7 +8,7 @@ from openha_fakes import FakeDaemon, FakeService, fake_console, write_cluster
 from opensvc_hb.cli.openha.service import ServiceCommand
 from opensvc_hb.cli.openha.services_file import add_service
 from opensvc_hb.client import DaemonDown
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 
 @pytest.fixture

@@ -10,8 +10,8 @@ from core_builders import make_config, make_entry, make_instance, make_node, mak
 from left_open import nothing_left_open
 from waiting import wait_for
 
-from opensvc_hb.core.node_state import Liveness
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.openha.state_file_format import (
     content_of,
     make_new_state_files,

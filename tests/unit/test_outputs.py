@@ -6,10 +6,10 @@ import os
 
 import pytest
 
-from opensvc_hb import outputs
-from opensvc_hb.agent.log import ServiceLog
-from opensvc_hb.outputs import NotOursError, open_output, own_folder, restrict_old_outputs
-from opensvc_hb.paths import Root
+from opensvc_hb.agent.support.log import ServiceLog
+from opensvc_hb.node import log_permissions
+from opensvc_hb.node.log_permissions import NotOursError, open_output, own_folder, restrict_old_outputs
+from opensvc_hb.node.paths import Root
 
 APPEND = os.O_WRONLY | os.O_APPEND
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a folder to somebody else")
@@ -121,6 +121,6 @@ def test_repeatedly_recreated_foreign_folder_gets_no_output(tmp_path, monkeypatc
                 os.chown(self, 65534, 65534)
             raise FileExistsError
 
-    monkeypatch.setattr(outputs, "_ATTEMPTS", 3)
+    monkeypatch.setattr(log_permissions, "_ATTEMPTS", 3)
     with pytest.raises(NotOursError, match="somebody else makes it again and again"):
         own_folder(Quicker(path))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
-from opensvc_hb.printable import escape_document, limit_per_file, printable, sanitize
+from opensvc_hb.parsing.printable import escape_document, limit_per_file, printable, sanitize
 
 
 def test_control_characters_are_escaped():

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from opensvc_hb.cli.hbmgr.command import run
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.store.store_file import Store
 from opensvc_hb.errors import ExitCode
 

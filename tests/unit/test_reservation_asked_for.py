@@ -4,10 +4,10 @@ import pytest
 from disk_of_two_nodes import Node, SharedDisk
 from driver_loader import Recorder, context, converted, driver
 
-from opensvc_hb.agent.loader import Loader
 from opensvc_hb.agent.resource import ActionError, CommandResult
+from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.errors import ConfigurationErrors
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 UUID = "3aaa0122:29827cfa:5331ad66:ca767371"
 EXAMINED = f"""\

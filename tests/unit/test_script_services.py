@@ -14,22 +14,22 @@ import pytest
 from agent_site import BASE, Site
 from waiting import LIMIT_S, growing_limits
 
-from opensvc_hb.agent.adapter import NodeAdapter
-from opensvc_hb.agent.foreign_script import run_script
-from opensvc_hb.agent.lock import LockHeldError, service_lock
-from opensvc_hb.agent.script_services import ScriptService, declare_states, script_line
+from opensvc_hb.agent.adapters.node import NodeAdapter
+from opensvc_hb.agent.adapters.script_services import ScriptService, declare_states, script_line
+from opensvc_hb.agent.support.lock import LockHeldError, service_lock
+from opensvc_hb.agent.support.run_script import run_script
 from opensvc_hb.cli import svcmgr
-from opensvc_hb.core.config import Config, Service
-from opensvc_hb.core.effects import RunAction
-from opensvc_hb.core.events import ActionFinished, ActionResult
-from opensvc_hb.core.states import ActionVerb, Avail
+from opensvc_hb.core.model.config import Config, Service
+from opensvc_hb.core.model.effects import RunAction
+from opensvc_hb.core.model.events import ActionFinished, ActionResult
+from opensvc_hb.core.model.states import ActionVerb, Avail
 from opensvc_hb.daemon.configuration.composing import Loaded, combine
 from opensvc_hb.daemon.configuration.files import ClusterFiles
-from opensvc_hb.daemon.configuration.keeping import FORGET_S
+from opensvc_hb.daemon.configuration.retained_services import FORGET_S
 from opensvc_hb.daemon.configuration.settings import Settings
-from opensvc_hb.linux import started_mark
-from opensvc_hb.runner.client import Declared, Runner
-from opensvc_hb.services_table import read_checked, services_path
+from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.node.services_table import read_checked, services_path
+from opensvc_hb.runner.client.api import Declared, Runner
 
 pytestmark = pytest.mark.patient
 
@@ -369,7 +369,7 @@ def test_force_start_and_force_stop_are_recorded(site, adapter):
     site.service("web", BASE + HEARTBEAT)
     declare_states(site.root, {"registry": "STARTED", "web": "STARTED"})
     assert adapter.verify("registry").avail.value == "up"
-    assert not started_mark.is_started(site.root, "web")
+    assert not started_flag.is_started(site.root, "web")
     declare_states(site.root, {"registry": "FROZEN_STOP"})
     assert adapter.verify("registry").avail.value == "up"
     declare_states(site.root, {"registry": "STOPPED"})
@@ -381,14 +381,14 @@ def test_by_hand_a_foreign_service_needs_cluster(site, capsys, monkeypatch):
     registry(site)
     monkeypatch.setenv("OSVC_ROOT", str(site.top))
     monkeypatch.setenv("OSVC_NODENAME", "n1")
-    started_mark.set_started(site.root, "registry")
+    started_flag.set_started(site.root, "registry")
     assert svcmgr.main(["-s", "registry", "stop"], "svcmgr") == 1
     assert "managed by a clusterware" in capsys.readouterr().err
     assert svcmgr.main(["-s", "registry", "--cluster", "startip"], "svcmgr") == 1
     assert calls(site) == []
     assert svcmgr.main(["-s", "registry", "--cluster", "stop"], "svcmgr") == 0
     assert calls(site) == ["registry.sh stop"]
-    assert not started_mark.is_started(site.root, "registry")
+    assert not started_flag.is_started(site.root, "registry")
 
 
 def test_second_concurrent_action_is_refused(site):

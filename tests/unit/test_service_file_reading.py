@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.service_file.keywords import Keyword
-from opensvc_hb.agent.service_file.reading import ResolvedConfig, UnresolvedError
-from opensvc_hb.agent.service_file.sections import KEYS
+from opensvc_hb.agent.config.keywords import Keyword
+from opensvc_hb.agent.config.resolve import ResolvedConfig, UnresolvedError
+from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.errors import ConfigurationErrors
-from opensvc_hb.ini import parse
-from opensvc_hb.values import Kind
+from opensvc_hb.parsing.ini import parse
+from opensvc_hb.parsing.values import Kind
 
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
 FS = "[fs#1]\ntype = ext4\ndev = /dev/a\nmnt = /a\n"

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb.agent.service_file.change import split_parameter
-from opensvc_hb.agent.service_file.names import is_service_name
-from opensvc_hb.agent.service_file.text import (
+from opensvc_hb.agent.config.edit_text import (
     MissingKeyError,
     MissingSectionError,
     UnwritableError,
@@ -14,6 +12,8 @@ from opensvc_hb.agent.service_file.text import (
     set_value,
     unset,
 )
+from opensvc_hb.agent.config.names import is_service_name
+from opensvc_hb.agent.service.change import split_parameter
 
 TEXT = """\
 # the web server

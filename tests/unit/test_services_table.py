@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb import services_table
 from opensvc_hb.cli.openha import services_file as edit
 from opensvc_hb.errors import ConfigurationErrors
-from opensvc_hb.paths import Root
-from opensvc_hb.services_table import (
+from opensvc_hb.node import services_table
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import (
     ServiceLine,
     find_agent_service,
     find_service,

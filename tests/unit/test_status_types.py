@@ -2,15 +2,15 @@
 
 import json
 
-from opensvc_hb import status_types as st
 from opensvc_hb.cli.hbmgr.status.command import _filter_services
 from opensvc_hb.cli.hbmgr.text import status_text
 from opensvc_hb.cli.hbmgr.web.page import status_page
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
-from opensvc_hb.daemon.control.report import status_document
+from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.daemon.notifications.metrics import metrics_text
 from opensvc_hb.daemon.notifications.queue import NotificationStats
+from opensvc_hb.node import status_types as st
 from tests.unit.test_daemon_alarms import NOW, pair
 
 ERRORS = DaemonProblems(

@@ -13,7 +13,7 @@ import pytest
 from agent_site import BASE, Site
 from waiting import LIMIT_S
 
-from opensvc_hb.agent.service_file import change as file_change
+from opensvc_hb.agent.service import change as file_change
 from opensvc_hb.cli import configure
 from opensvc_hb.cli.svcmgr_options import read_command_line
 from opensvc_hb.errors import ConfigurationErrors

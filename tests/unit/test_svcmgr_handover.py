@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent import frozen
+from opensvc_hb.agent.actions.sequences import Options
 from opensvc_hb.agent.resource import CommandResult
-from opensvc_hb.agent.sequences import Options
-from opensvc_hb.agent.sync.remote import ssh_argv
+from opensvc_hb.agent.support import frozen
+from opensvc_hb.agent.support.remote import ssh_argv
 from opensvc_hb.cli.handover import Handover
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux import busy
-from opensvc_hb.linux.started_mark import set_started
+from opensvc_hb.linux.tracking import busy
+from opensvc_hb.linux.tracking.started_flag import set_started
 
 FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
 HEARTBEAT = "[hb#0]\ntype = OpenHA\n"

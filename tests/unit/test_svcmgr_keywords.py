@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from opensvc_hb.agent.config.keywords import Keyword, integer
 from opensvc_hb.agent.drivers import DriverFinder
-from opensvc_hb.agent.service_file.keywords import Keyword, integer
 from opensvc_hb.cli.keywords_text import (
     Table,
     all_tables,

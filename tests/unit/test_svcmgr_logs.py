@@ -13,7 +13,7 @@ import pytest
 from agent_site import BASE, Site
 from waiting import LIMIT_S
 
-from opensvc_hb.agent.service_file.names import NoSuchServiceError
+from opensvc_hb.agent.config.names import NoSuchServiceError
 from opensvc_hb.cli import service_log
 from opensvc_hb.cli.service_log import last_lines, log_files
 from opensvc_hb.cli.svcmgr_options import UsageError, read_command_line

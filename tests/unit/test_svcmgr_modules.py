@@ -4,10 +4,10 @@ import importlib
 
 import pytest
 
-from opensvc_hb.agent.loader import Loader
+from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.cli.svcmgr import HANDLER_MODULES
 from opensvc_hb.cli.svcmgr_options import ACTION_HELP, CommandLine
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 
 @pytest.mark.parametrize("module", sorted(set(HANDLER_MODULES.values())))

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from agent_site import BASE, Site
 
-from opensvc_hb.agent.declare import declare
-from opensvc_hb.agent.service_file.names import parse_command_name
+from opensvc_hb.agent.adapters.declare import declare
+from opensvc_hb.agent.config.names import parse_command_name
 from opensvc_hb.cli import stonith
 from opensvc_hb.cli.svcmgr_options import read_command_line
 from opensvc_hb.errors import ConfigurationErrors

@@ -15,7 +15,7 @@ import pytest
 from agent_site import BASE, Site
 from waiting import LIMIT_S, wait_for
 
-from opensvc_hb.agent.sync.schedule import DAY_NAMES
+from opensvc_hb.agent.config.sync_schedule import DAY_NAMES
 
 # pytest's own threads are none of ours: commands fork without any
 pytestmark = [

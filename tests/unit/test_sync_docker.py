@@ -7,8 +7,8 @@ import os
 import pytest
 from driver_loader import Recorder, context, converted, driver
 
-from opensvc_hb.agent.command import run
 from opensvc_hb.agent.resource import ActionError, Peer, Status
+from opensvc_hb.agent.run_tool import run
 
 DOCKER = """#!/bin/sh
 # docker [-H URL] image inspect --format F IMAGE | save IMAGE | load

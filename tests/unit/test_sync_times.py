@@ -7,8 +7,9 @@ import time
 
 import pytest
 
-from opensvc_hb.agent.sync import remote, schedule
-from opensvc_hb.agent.sync.schedule import Window, held_back
+from opensvc_hb.agent.config import sync_schedule
+from opensvc_hb.agent.config.sync_schedule import Window, held_back
+from opensvc_hb.agent.support import remote
 
 
 def at(text):
@@ -57,46 +58,46 @@ def test_a_copy_is_sent_in_its_hours_on_its_days_and_not_too_often(schedule, now
 def test_a_copy_is_late_after_its_delay_or_when_it_was_never_sent():
     """Minutes; exactly at the limit it is not yet late."""
     now_s = at(f"{MONDAY} 12:00")
-    assert schedule.is_late(None, now_s, 10)
-    assert schedule.is_late(now_s - 601, now_s, 10)
-    assert not schedule.is_late(now_s - 600, now_s, 10)
-    assert not schedule.is_late(now_s + 5, now_s, 10), "the other node's clock is a little ahead"
-    assert schedule.is_late(now_s + 601, now_s, 10), "a clock was wrong: nobody knows when"
+    assert sync_schedule.is_late(None, now_s, 10)
+    assert sync_schedule.is_late(now_s - 601, now_s, 10)
+    assert not sync_schedule.is_late(now_s - 600, now_s, 10)
+    assert not sync_schedule.is_late(now_s + 5, now_s, 10), "the other node's clock is a little ahead"
+    assert sync_schedule.is_late(now_s + 601, now_s, 10), "a clock was wrong: nobody knows when"
 
 
 def test_a_stamp_is_a_date_with_microseconds():
     """As the agents write it, and its zone; what is no date is no stamp."""
     sent_s = at(f"{MONDAY} 11:48") + 0.595249
-    text = schedule.stamp_text(sent_s)
+    text = sync_schedule.stamp_text(sent_s)
     assert (len(text), text[:17], text[19]) == (33, f"{MONDAY} 11:48:", ".")
-    assert schedule.stamp_time(text) == int(sent_s)
-    assert schedule.stamp_time(text[:26]) == int(sent_s), "as an earlier release wrote it"
-    assert schedule.stamp_time("yesterday") is None
+    assert sync_schedule.stamp_time(text) == int(sent_s)
+    assert sync_schedule.stamp_time(text[:26]) == int(sent_s), "as an earlier release wrote it"
+    assert sync_schedule.stamp_time("yesterday") is None
 
 
 def test_a_stamp_means_the_same_in_each_time_zone():
     """The nodes may have different zones, and one hour occurs twice when summer time ends."""
-    assert schedule.stamp_time("1970-01-02 01:00:00.000000 +0100\n") == 86400
-    assert schedule.stamp_time("1970-01-01 19:00:00.000000 -0500\n") == 86400
+    assert sync_schedule.stamp_time("1970-01-02 01:00:00.000000 +0100\n") == 86400
+    assert sync_schedule.stamp_time("1970-01-01 19:00:00.000000 -0500\n") == 86400
 
 
 @pytest.mark.parametrize(
     ("convert", "text", "expected"),
     [
-        (schedule.periods, '["03:59", "05:59"]', (("03:59", "05:59"),)),
+        (sync_schedule.periods, '["03:59", "05:59"]', (("03:59", "05:59"),)),
         (
-            schedule.periods,
+            sync_schedule.periods,
             '[["01:00", "02:00"], ["3:00", "4:00"]]',
             (("01:00", "02:00"), ("3:00", "4:00")),
         ),
-        (schedule.periods, "03:59-05:59, 22:00 23:00", (("03:59", "05:59"), ("22:00", "23:00"))),
-        (schedule.days, '["monday", "Friday", "sun"]', (0, 4, 6)),
-        (schedule.days, "monday, fri", (0, 4)),
-        (schedule.schedule, "04:00-06:00@121", (Window((("04:00", "06:00"),), (), 121.0),)),
-        (schedule.schedule, "@60", (Window((), (), 60.0),)),
-        (schedule.schedule, "* sat-mon", (Window((), (0, 5, 6)),)),
+        (sync_schedule.periods, "03:59-05:59, 22:00 23:00", (("03:59", "05:59"), ("22:00", "23:00"))),
+        (sync_schedule.days, '["monday", "Friday", "sun"]', (0, 4, 6)),
+        (sync_schedule.days, "monday, fri", (0, 4)),
+        (sync_schedule.schedule, "04:00-06:00@121", (Window((("04:00", "06:00"),), (), 121.0),)),
+        (sync_schedule.schedule, "@60", (Window((), (), 60.0),)),
+        (sync_schedule.schedule, "* sat-mon", (Window((), (0, 5, 6)),)),
         (
-            schedule.schedule,
+            sync_schedule.schedule,
             '["04:00-06:00@30 mon-wed", "*@600 sunday"]',
             (Window((("04:00", "06:00"),), (0, 1, 2), 30.0), Window((), (6,), 600.0)),
         ),
@@ -110,18 +111,18 @@ def test_a_schedule_is_read(convert, text, expected):
 @pytest.mark.parametrize(
     ("convert", "text", "complaint"),
     [
-        (schedule.periods, "12:00-13", "malformed parameter value '12:00-13'"),
-        (schedule.periods, '["12:00"]', "malformed"),
-        (schedule.periods, '["12:00", "25:00"]', "malformed"),
-        (schedule.periods, "[]", "malformed"),
-        (schedule.days, '["someday"]', "malformed"),
-        (schedule.days, "[1]", "malformed"),
-        (schedule.minutes, "soon", "is not a number of minutes"),
-        (schedule.schedule, "now", "'now' is no range of hours"),
-        (schedule.schedule, "04:00-06:00@never", "'never' is not a positive number of minutes"),
-        (schedule.schedule, "04:00-06:00@10 mon 1-5 jan", "weeks and months are not available"),
-        (schedule.schedule, "* someday", "'someday' is no day of the week"),
-        (schedule.schedule, "", "a schedule is"),
+        (sync_schedule.periods, "12:00-13", "malformed parameter value '12:00-13'"),
+        (sync_schedule.periods, '["12:00"]', "malformed"),
+        (sync_schedule.periods, '["12:00", "25:00"]', "malformed"),
+        (sync_schedule.periods, "[]", "malformed"),
+        (sync_schedule.days, '["someday"]', "malformed"),
+        (sync_schedule.days, "[1]", "malformed"),
+        (sync_schedule.minutes, "soon", "is not a number of minutes"),
+        (sync_schedule.schedule, "now", "'now' is no range of hours"),
+        (sync_schedule.schedule, "04:00-06:00@never", "'never' is not a positive number of minutes"),
+        (sync_schedule.schedule, "04:00-06:00@10 mon 1-5 jan", "weeks and months are not available"),
+        (sync_schedule.schedule, "* someday", "'someday' is no day of the week"),
+        (sync_schedule.schedule, "", "a schedule is"),
     ],
 )
 def test_invalid_schedule_is_refused(convert, text, complaint):

@@ -7,7 +7,7 @@ import os
 import pytest
 
 from opensvc_hb.errors import ConfigurationError
-from opensvc_hb.text_file import (
+from opensvc_hb.parsing.text_file import (
     MAX_BYTES,
     character_error,
     decode,

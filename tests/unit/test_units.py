@@ -18,12 +18,16 @@ from waiting import LIMIT_S
 from opensvc_hb.agent.drivers import DriverFinder
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.cli import unit_launcher
-from opensvc_hb.core.states import ProbeStatus as Answers
-from opensvc_hb.linux import external_manager, package_manager, unit_groups
-from opensvc_hb.linux.external_manager import ExternallyManaged, ManagerError, ManagerReply, ReportedState
-from opensvc_hb.linux.package_manager import busy_packager
-from opensvc_hb.linux.processes import boottime, read_pid, signal_process
-from opensvc_hb.linux.systemd_unit import (
+from opensvc_hb.core.model.states import ProbeStatus as Answers
+from opensvc_hb.linux.managers import external_manager, package_manager, unit_groups
+from opensvc_hb.linux.managers.external_manager import (
+    ExternallyManaged,
+    ManagerError,
+    ManagerReply,
+    ReportedState,
+)
+from opensvc_hb.linux.managers.package_manager import busy_packager
+from opensvc_hb.linux.managers.systemd_unit import (
     Unit,
     file_error,
     reply_from,
@@ -33,12 +37,13 @@ from opensvc_hb.linux.systemd_unit import (
     unit_name,
     was_stopped,
 )
-from opensvc_hb.linux.unit_drop_ins import DropIns
-from opensvc_hb.linux.unit_graph import UnitGraph
-from opensvc_hb.linux.unit_groups import unit_of_group
-from opensvc_hb.linux.unit_order import ordering_cycle
-from opensvc_hb.ownership import Holding, HoldingKind
-from opensvc_hb.runner.monitoring_wire import resource_reports
+from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.managers.unit_graph import UnitGraph
+from opensvc_hb.linux.managers.unit_groups import unit_of_group
+from opensvc_hb.linux.managers.unit_order import ordering_cycle
+from opensvc_hb.linux.process.table import boottime, read_pid, signal_process
+from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.runner.protocol.status_codec import resource_reports
 
 
 @pytest.mark.parametrize(

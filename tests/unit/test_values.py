@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb.values import Kind, one_word, parse_number, parse_value, quote_for_file, value_error
+from opensvc_hb.parsing.values import Kind, one_word, parse_number, parse_value, quote_for_file, value_error
 
 
 @pytest.mark.parametrize(

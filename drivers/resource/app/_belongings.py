@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Callable, Iterator
 
 from opensvc_hb.agent.resource import ActionError, Holding, Kind, Resource, Status, scoped, words
-from opensvc_hb.linux.belongings import Application, Belongings, container_list, unit_list
-from opensvc_hb.linux.package_manager import busy_packager
+from opensvc_hb.linux.managers.package_manager import busy_packager
+from opensvc_hb.linux.tracking.belongings import Application, Belongings, container_list, unit_list
 
 KEYWORDS = (
     scoped(

@@ -1,7 +1,7 @@
 """An application that systemd runs: `[app#N] unit = NAME.service`.
 
 The unit stays as its package made it: systemd decides how it is started, stopped and confined. Only the
-cluster decides when and on which node it runs (`linux/unit_drop_ins`).
+cluster decides when and on which node it runs (`linux/managers/unit_drop_ins`).
 """
 
 from __future__ import annotations
@@ -22,11 +22,18 @@ from opensvc_hb.agent.resource import (
     scoped,
     seconds,
 )
-from opensvc_hb.linux import unit_groups
-from opensvc_hb.linux.belongings import Belongings
-from opensvc_hb.linux.package_manager import busy_packager
-from opensvc_hb.linux.systemd_unit import QUERIES_S, Unit, file_error, load_error, timespan_s, unit_name
-from opensvc_hb.linux.unit_drop_ins import DropIns
+from opensvc_hb.linux.managers import unit_groups
+from opensvc_hb.linux.managers.package_manager import busy_packager
+from opensvc_hb.linux.managers.systemd_unit import (
+    QUERIES_S,
+    Unit,
+    file_error,
+    load_error,
+    timespan_s,
+    unit_name,
+)
+from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.tracking.belongings import Belongings
 
 from .._external_manager import CHECK, ExternallyManagedResource
 from ._belongings import KEYWORDS, active_of, belongings_of, dangers_of, service_holdings, with_containers

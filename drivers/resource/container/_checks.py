@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Iterator, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Concern, ResourceContext
-from opensvc_hb.linux.docker_api import EngineDownError
-from opensvc_hb.linux.docker_engine import Engine
+from opensvc_hb.linux.containers.docker_api import EngineDownError
+from opensvc_hb.linux.containers.docker_engine import Engine
 
 from ._daemon import PrivateDaemon, program_path
 from ._making import ContainerSpec

@@ -20,17 +20,17 @@ from pathlib import Path
 from typing import Callable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Resource, ResourceContext
-from opensvc_hb.linux.docker_api import (
+from opensvc_hb.linux.containers.docker_api import (
     SOCKET_PATH_BYTES_MAX,
     EngineDownError,
     is_listening,
     socket_path_excess,
 )
-from opensvc_hb.linux.docker_engine import Engine, Snapshot
-from opensvc_hb.linux.holdings import describe
+from opensvc_hb.linux.containers.docker_engine import Engine, Snapshot
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.locks import open_lock_in_new_folder, try_lock
-from opensvc_hb.linux.processes import SYSTEM_PATH, boottime
+from opensvc_hb.linux.process.table import SYSTEM_PATH, boottime
+from opensvc_hb.linux.tracking.holdings import describe
 
 from ._containerd import PROGRAM, configuration_path, socket_path, write_configuration
 from ._network import PACKET_FILTER, filter_environment, has_remains, make_bridge, net_names, remove_network

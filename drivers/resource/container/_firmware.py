@@ -16,8 +16,8 @@ from typing import Callable, Sequence
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext, remote
 from opensvc_hb.linux.kernel_files import bytes_of
-from opensvc_hb.linux.mounts import read_mounts
-from opensvc_hb.linux.processes import boottime
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.storage.mounts import read_mounts
 
 from .._places import locate
 from ..sync._rsync import BACKUP_FOLDER, FLAGS

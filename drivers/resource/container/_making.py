@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Mapping, Optional
 
 from opensvc_hb.agent.resource import ActionError
-from opensvc_hb.linux.docker_engine import Container, Snapshot
+from opensvc_hb.linux.containers.docker_engine import Container, Snapshot
 
 from ._run_options import RunOptions, split_env_values
 

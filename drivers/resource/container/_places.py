@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from opensvc_hb.agent.resource import ResourceContext, container_notes
-from opensvc_hb.linux.docker_api import is_listening, socket_path_excess
+from opensvc_hb.linux.containers.docker_api import is_listening, socket_path_excess
 
 _SOCKET = "docker.sock"
 _LONGEST_SOCKET = "/containerd/containerd-debug.sock"  # the longest socket path below the exec root

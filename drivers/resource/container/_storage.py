@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Iterator, Sequence
 
 from opensvc_hb.agent.resource import Resource, Status
-from opensvc_hb.linux.mounts import read_mounts
+from opensvc_hb.linux.storage.mounts import read_mounts
 
 from ._places import DaemonPaths
 

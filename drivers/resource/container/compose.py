@@ -27,12 +27,18 @@ from opensvc_hb.agent.resource import (
     seconds,
     words,
 )
-from opensvc_hb.linux.compose import LIMIT_S, Compose, paths_of
-from opensvc_hb.linux.containers import DEFAULT_GRACE_S, PROJECT, SYSTEM_SOCKET, Containers, service_of
-from opensvc_hb.linux.docker_api import EngineDownError
-from opensvc_hb.linux.docker_engine import QUERY_S, Container, Engine, restart_warnings
-from opensvc_hb.linux.external_manager import ManagerError
-from opensvc_hb.linux.package_manager import busy_packager
+from opensvc_hb.linux.containers.compose import LIMIT_S, Compose, paths_of
+from opensvc_hb.linux.containers.declared import (
+    DEFAULT_GRACE_S,
+    PROJECT,
+    SYSTEM_SOCKET,
+    Containers,
+    service_of,
+)
+from opensvc_hb.linux.containers.docker_api import EngineDownError
+from opensvc_hb.linux.containers.docker_engine import QUERY_S, Container, Engine, restart_warnings
+from opensvc_hb.linux.managers.external_manager import ManagerError
+from opensvc_hb.linux.managers.package_manager import busy_packager
 
 from .._commands import check_status, run_logged
 from .._external_manager import CHECK, ExternallyManagedResource

@@ -31,15 +31,15 @@ from opensvc_hb.agent.resource import (
     scoped,
     seconds,
 )
-from opensvc_hb.linux.external_manager import (
+from opensvc_hb.linux.managers.external_manager import (
     CannotStartError,
     ExternallyManaged,
     ManagerError,
     ManagerReply,
     ReportedState,
 )
-from opensvc_hb.linux.machine_files import disk_files, firmware_files, machine_processes
-from opensvc_hb.linux.processes import Process, boottime
+from opensvc_hb.linux.managers.libvirt_files import disk_files, firmware_files, machine_processes
+from opensvc_hb.linux.process.table import Process, boottime
 
 from .._external_manager import CHECK, ExternallyManagedResource
 from .._places import file_error

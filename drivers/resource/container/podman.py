@@ -31,14 +31,14 @@ from opensvc_hb.agent.resource import (
     scoped,
     seconds,
 )
-from opensvc_hb.linux.external_manager import (
+from opensvc_hb.linux.managers.external_manager import (
     CannotStartError,
     ExternallyManaged,
     ManagerError,
     ManagerReply,
     ReportedState,
 )
-from opensvc_hb.linux.processes import Process
+from opensvc_hb.linux.process.table import Process
 
 from .._commands import run_ok
 from .._external_manager import CHECK, ExternallyManagedResource

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import Collection, Iterator, Mapping, Sequence
 
-from opensvc_hb.linux.systemd_unit import parse_units
+from opensvc_hb.linux.managers.systemd_unit import parse_units
 
 HANDLER = "hbmgr replica"
 _DEFAULTS: Mapping[str, str] = {

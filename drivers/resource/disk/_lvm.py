@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, ResourceContext
-from opensvc_hb.linux.holdings import volume_group as group_with
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.tracking.holdings import volume_group as group_with
 
 # A report reads the labels of all disks; a hung disk must not delay a status for long.
 REPORT_TIMEOUT_S = 10.0

@@ -25,7 +25,7 @@ from opensvc_hb.agent.resource import (
     Status,
     scoped,
 )
-from opensvc_hb.linux.holdings import drbd_primaries
+from opensvc_hb.linux.tracking.holdings import drbd_primaries
 
 from .._commands import run_logged
 from .._needs import is_installed

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Callable, ClassVar, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Concern, Keyword, Resource, Status
-from opensvc_hb.linux.processes import SYSTEM_PATH
+from opensvc_hb.linux.process.table import SYSTEM_PATH
 
 from ._keeping import Poll, ReservationPoller
 from ._reservations import OUR_TYPE_TEXT, DiskView, Reservations, key_of_node, key_text

@@ -24,7 +24,7 @@ from opensvc_hb.agent.resource import (
     Status,
     scoped,
 )
-from opensvc_hb.linux.processes import SYSTEM_PATH
+from opensvc_hb.linux.process.table import SYSTEM_PATH
 
 from .._commands import run_logged, run_ok, run_retrying
 from .._reserved import disks_of_arrays, require_reservation

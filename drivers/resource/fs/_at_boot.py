@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Iterator, NamedTuple
 
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.mounts import unescaped
+from opensvc_hb.linux.storage.mounts import unescaped
 
 ENABLE_FOLDERS = ("etc/systemd/system", "run/systemd/system")
 # The unit directories, in order of precedence. The units that are generated from fstab are elsewhere.

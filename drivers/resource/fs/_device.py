@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Callable, ClassVar, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Concern, Fact, Status
-from opensvc_hb.linux.busy import THAW_WAIT_S, frozen
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.mounts import Mount, mount_points_of, mounts_at, real_path
-from opensvc_hb.linux.processes import boottime
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.storage.mounts import Mount, mount_points_of, mounts_at, real_path
+from opensvc_hb.linux.tracking.busy import THAW_WAIT_S, frozen
 
 from .._commands import run_logged, wait_for_release
 from .._disk_names import device_number, disk_name, disks_with

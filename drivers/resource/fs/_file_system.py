@@ -24,7 +24,7 @@ from opensvc_hb.agent.resource import (
     Status,
     scoped,
 )
-from opensvc_hb.linux.mounts import (
+from opensvc_hb.linux.storage.mounts import (
     READ_ONLY_TYPES,
     Mount,
     hidden_by,
@@ -34,7 +34,7 @@ from opensvc_hb.linux.mounts import (
     real_path,
     unmount_order,
 )
-from opensvc_hb.linux.writable import is_given_up
+from opensvc_hb.linux.storage.writable import is_given_up
 
 from .._commands import run_logged, run_ok, start_logged, wait_checked
 from .._needs import is_installed

@@ -18,10 +18,10 @@ import struct
 from pathlib import Path
 from typing import Callable, Iterable, NamedTuple, Optional, Sequence
 
-from opensvc_hb.linux.ending import is_our_cmd, program_name, signal_pidfds, still_running
 from opensvc_hb.linux.kernel_files import command_line, names_in, text_of
 from opensvc_hb.linux.libc import libc
-from opensvc_hb.linux.processes import with_ancestors
+from opensvc_hb.linux.process.table import with_ancestors
+from opensvc_hb.linux.process.terminate import is_our_cmd, program_name, signal_pidfds, still_running
 
 LINKS = ("cwd", "root", "exe")
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple, Sequence
 
 from opensvc_hb.agent.resource import CommandResult, ResourceContext
-from opensvc_hb.linux.mounts import Mount, parse_mountinfo
+from opensvc_hb.linux.storage.mounts import Mount, parse_mountinfo
 
 PROGRAM = (sys.executable, "-IS", str(Path(__file__).with_name("_enter_namespace.py")))
 QUERY_TIMEOUT_S = 60.0

@@ -7,7 +7,7 @@ by force. Others may legitimately mount the same source elsewhere.
 from __future__ import annotations
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status
-from opensvc_hb.linux.mounts import Mount
+from opensvc_hb.linux.storage.mounts import Mount
 
 from .._commands import run_logged
 from ._file_system import PROBE_TIMEOUT_S, FileSystem

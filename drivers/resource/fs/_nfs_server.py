@@ -12,7 +12,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from opensvc_hb.agent.resource import ResourceContext
-from opensvc_hb.linux.mounts import Mount
+from opensvc_hb.linux.storage.mounts import Mount
 
 from ..share._exports import read_etab, unexport
 

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Holding, HoldingKind, ResourceContext
-from opensvc_hb.linux.busy import stop_obstacles
-from opensvc_hb.linux.mounts import Mount, hidden_by, read_mounts, unmount_order
+from opensvc_hb.linux.storage.mounts import Mount, hidden_by, read_mounts, unmount_order
+from opensvc_hb.linux.tracking.busy import stop_obstacles
 
 from .._commands import run_logged
 from ..share._exports import ETAB

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Callable, Iterator, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Concern, absolute_path
-from opensvc_hb.linux.mounts import Mount, locate_path, real_path
-from opensvc_hb.linux.written_places import is_below, volume_of
+from opensvc_hb.linux.storage.mounts import Mount, locate_path, real_path
+from opensvc_hb.linux.tracking.data_paths import is_below, volume_of
 
 from .._commands import run_ok
 from .._places import locate

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from typing import Callable, Sequence
 
-from opensvc_hb.linux.mounts import Mount
+from opensvc_hb.linux.storage.mounts import Mount
 
 from .._disk_names import device_number
 from .._places import other_mnts

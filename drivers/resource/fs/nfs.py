@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from opensvc_hb.linux.mounts import Mount
+from opensvc_hb.linux.storage.mounts import Mount
 
 from ._file_system import fs_keywords
 from ._network import NetworkFileSystem

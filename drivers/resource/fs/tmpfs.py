@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Sequence
 
-from opensvc_hb.linux.mounts import Mount
+from opensvc_hb.linux.storage.mounts import Mount
 
 from ._file_system import FileSystem, fs_keywords
 

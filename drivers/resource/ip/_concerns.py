@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any, Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import Concern
-from opensvc_hb.linux.addresses import Address, Interface, NetState
 from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.network.addresses import Address, Interface, NetState
 
 # systemd-networkd's state file for each interface, named by the interface's index.
 NETWORKD_LINKS = Path("/run/systemd/netif/links")

@@ -13,7 +13,7 @@ import socket
 import struct
 from typing import NamedTuple, Optional
 
-from opensvc_hb.linux.addresses import Address, Interface
+from opensvc_hb.linux.network.addresses import Address, Interface
 
 from . import _frames as frames
 

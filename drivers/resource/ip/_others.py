@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import NamedTuple, Optional, Sequence
 
 from opensvc_hb.agent.resource import ResourceContext
-from opensvc_hb.linux.addresses import Address, Interface, NetState, subnet_of
+from opensvc_hb.linux.network.addresses import Address, Interface, NetState, subnet_of
 
 from ._network import KernelNetwork
 from ._probe import PING, OtherHost, Probe

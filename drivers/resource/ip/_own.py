@@ -14,8 +14,8 @@ import ipaddress
 from pathlib import Path
 from typing import Optional
 
-from opensvc_hb.linux.addresses import Address, InterfaceAddress, NetState, in_subnet
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.network.addresses import Address, InterfaceAddress, NetState, in_subnet
 
 
 def node_address_reason(

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Iterator, NamedTuple, Sequence
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext
-from opensvc_hb.linux.mounts import unescaped
-from opensvc_hb.linux.processes import boottime
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.storage.mounts import unescaped
 
 ETAB = Path("/var/lib/nfs/etab")
 LOCK_NAME = ".etab.lock"  # next to etab; the tools take it with lockf while they read or write etab

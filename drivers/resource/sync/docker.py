@@ -11,7 +11,7 @@ import subprocess
 from typing import TYPE_CHECKING, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Peer, Status, remote, scoped
-from opensvc_hb.linux.limited import run_bounded
+from opensvc_hb.linux.process.bounded_io import run_bounded
 
 from .rsync import Rsync
 

@@ -1,1 +1,1 @@
-"""The status of services: resources are asked, the answers summed up, kept for later, and printed."""
+"""The status of a service: its resources are probed, and the results are summed up and printed."""

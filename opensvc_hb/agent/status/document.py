@@ -1,8 +1,8 @@
 """The JSON documents of a status: what is written, and what is read back.
 
 `status_document` is the shape of `print status --format json`, of the daemon's kept results and of what
-`svcmon` reads; `json_status_document` that of `json status`. The keys are those of the agents, but for `service`
-(type, mode, nodes that svcmon prints) and `unknown` (resources that could not tell). Pure.
+`svcmon` reads; `json_status_document` that of `json status`. The keys are those of the agents, but for
+`service` (type, mode, nodes that svcmon prints) and `unknown` (resources that could not tell). Pure.
 """
 
 from __future__ import annotations

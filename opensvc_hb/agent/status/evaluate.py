@@ -11,15 +11,20 @@ from functools import partial
 from typing import Any, Callable, Iterable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, fault_text
-from opensvc_hb.agent.early_processes import has_storage, hidden_data_warning, is_probe_due, record_probe
-from opensvc_hb.agent.frozen import is_frozen
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.log import ServiceLog
 from opensvc_hb.agent.resource import UNREACHED, Resource, Status
-from opensvc_hb.agent.service_file.service import Service, ServiceResource
+from opensvc_hb.agent.service.early_processes import (
+    has_storage,
+    hidden_data_warning,
+    is_probe_due,
+    record_probe,
+)
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus, aggregate, base_status
-from opensvc_hb.agent.status.parallel import TaskResult, run_forked
-from opensvc_hb.linux.started_mark import is_started
+from opensvc_hb.agent.support.frozen import is_frozen
+from opensvc_hb.agent.support.log import ServiceLog
+from opensvc_hb.agent.support.parallel import TaskResult, run_forked
+from opensvc_hb.linux.tracking.started_flag import is_started
 
 STATUS_LIMIT_S = 30.0  # time limit of one resource's probe
 
@@ -197,7 +202,7 @@ def _probe(member: ServiceResource) -> Status:
     resource.messages.clear()  # left over from an earlier action
     status = resource.status()
     for danger in () if member.standby else _dangers(member):
-        from opensvc_hb.core.health import ALARM_PREFIX
+        from opensvc_hb.core.queries.health import ALARM_PREFIX
 
         resource.say(f"{ALARM_PREFIX}{danger}")
     return status
@@ -206,7 +211,7 @@ def _probe(member: ServiceResource) -> Status:
 def _alarms(probed: Optional[ResourceStatus]) -> Iterator[str]:
     """Yield the alarms of an application that is shown as n/a, as its service does not run here."""
     for message in probed.messages if probed is not None else ():
-        from opensvc_hb.core.health import ALARM_PREFIX
+        from opensvc_hb.core.queries.health import ALARM_PREFIX
 
         yield from [message] if message.startswith(ALARM_PREFIX) else []
 

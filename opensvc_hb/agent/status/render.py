@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Sequence
 
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.status.aggregate import AVAIL_GROUPS, GROUPS, ResourceStatus, ServiceStatus
-from opensvc_hb.printable import sanitize
+from opensvc_hb.parsing.printable import sanitize
 
 if TYPE_CHECKING:
     from opensvc_hb.agent.status.document import ServiceRow

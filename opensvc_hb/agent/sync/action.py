@@ -18,24 +18,24 @@ from pathlib import Path
 from types import FrameType
 from typing import Any, Callable, Iterator, Mapping, Optional, Sequence, Union
 
-from opensvc_hb.agent.acting import os_error_text
-from opensvc_hb.agent.actions import is_refused
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.lock import LockHeldError, service_lock
-from opensvc_hb.agent.log import ServiceLog
-from opensvc_hb.agent.marking import tagged
-from opensvc_hb.agent.progress import Progress
+from opensvc_hb.agent.actions.executor import os_error_text
+from opensvc_hb.agent.actions.run import is_refused
+from opensvc_hb.agent.actions.sequences import START, Options
+from opensvc_hb.agent.actions.triggers import run_triggers
+from opensvc_hb.agent.config.sections import INTERNAL_SYNCS
+from opensvc_hb.agent.config.sync_schedule import TOO_SOON, last_sent_name, stamp_name
 from opensvc_hb.agent.resource import ActionError, CommandResult, Peer, Status, SyncResource
-from opensvc_hb.agent.sequences import START, Options
-from opensvc_hb.agent.service_file.sections import INTERNAL_SYNCS
-from opensvc_hb.agent.service_file.service import Service, ServiceResource
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.status.evaluate import evaluate
-from opensvc_hb.agent.status.parallel import TaskResult, run_forked
-from opensvc_hb.agent.sync import remote
-from opensvc_hb.agent.sync.schedule import TOO_SOON, last_sent_name, stamp_name
-from opensvc_hb.agent.triggers import run_triggers
+from opensvc_hb.agent.support import remote
+from opensvc_hb.agent.support.lock import LockHeldError, service_lock
+from opensvc_hb.agent.support.log import ServiceLog
+from opensvc_hb.agent.support.parallel import TaskResult, run_forked
+from opensvc_hb.agent.support.progress import Progress
+from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.errors import HbError
-from opensvc_hb.files import replace_file
+from opensvc_hb.node.atomic_file import replace_file
 
 # Each action: the kinds of nodes that get copies, in this order.
 KINDS_OF_ACTION: Mapping[str, tuple[str, ...]] = {

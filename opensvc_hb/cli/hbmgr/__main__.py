@@ -12,7 +12,7 @@ from typing import NoReturn
 
 from opensvc_hb.cli.command_end import run_and_exit
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.ownership import LAUNCHER_VARIABLE, UNIT_SUFFIXES
+from opensvc_hb.node.ownership import LAUNCHER_VARIABLE, UNIT_SUFFIXES
 
 
 def main() -> NoReturn:

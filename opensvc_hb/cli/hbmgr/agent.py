@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from opensvc_hb.cli.hbmgr import agent_driver
-from opensvc_hb.installed_agent import Driver, choose_agent
-from opensvc_hb.paths import Root
+from opensvc_hb.node.installed_agent import Driver, choose_agent
+from opensvc_hb.node.paths import Root
 
 
 def agent_document(root: Root) -> dict[str, Any]:

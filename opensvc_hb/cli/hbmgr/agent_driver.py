@@ -24,8 +24,9 @@ from typing import Mapping, Optional, Sequence
 import opensvc_hb
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.files import replace_file
-from opensvc_hb.installed_agent import (
+from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.installed_agent import (
     AGENT_DIRS,
     AUTO_FROZEN,
     Family,
@@ -33,8 +34,7 @@ from opensvc_hb.installed_agent import (
     find_agent,
     last_driver,
 )
-from opensvc_hb.linux.limited import run_bounded
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 LEGACY = Path(opensvc_hb.__file__).parent / "drivers/legacy"
 DRIVER = "resHbOpenHA.py"

@@ -14,7 +14,7 @@ from typing import Any, Callable, Collection, Mapping, Sequence
 from opensvc_hb import __version__
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 Run = Callable[[argparse.Namespace, Root], ExitCode]
 AddCommandParser = Callable[[str, str], Any]  # adds a command with its text, and returns its parser

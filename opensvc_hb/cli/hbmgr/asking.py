@@ -9,7 +9,7 @@ import sys
 from typing import Any, Mapping, TextIO
 
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 # Commands wait for the end of the actions that they cause, which have limits of their own.
 COMMAND_LIMIT_S = 7 * 86400.0
@@ -92,7 +92,7 @@ def line_width(stream: TextIO) -> int:
     """Return the line width to use: the terminal's width, up to a limit."""
     if not stream.isatty():
         return WIDTH
-    from opensvc_hb.agent.progress import width_getter
+    from opensvc_hb.agent.support.progress import width_getter
 
     return max(MIN_WIDTH, min(WIDTH, width_getter(stream.fileno())()))
 

@@ -33,7 +33,7 @@ from opensvc_hb.cli.hbmgr.history.events import show_events
 from opensvc_hb.cli.hbmgr.keygen import make_key
 from opensvc_hb.cli.hbmgr.status.command import show_links, show_metrics, show_status
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.paths import Root, node_name, root
+from opensvc_hb.node.paths import Root, node_name, root
 
 # Commands that would complain of each missing file on a new node; the others query the daemon first.
 _NEED_A_CLUSTER = ("add", "check", "guard", "remove")
@@ -215,7 +215,7 @@ def _decode(options: argparse.Namespace, node_root: Root) -> ExitCode:
 
 def _simulate(options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.simulate import simulate, simulated_text
-    from opensvc_hb.sim.faults import Profile
+    from opensvc_hb.sim.scenarios.profiles import Profile
 
     report = None if options.format == "json" else lambda text: print(text, file=sys.stderr)
     faults = Profile(options.faults)

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.linux import lasting_mark
-from opensvc_hb.linux.priority import renice_threads
-from opensvc_hb.paths import Root, node_name, root
+from opensvc_hb.linux.process.priority import renice_threads
+from opensvc_hb.linux.tracking import process_tags
+from opensvc_hb.node.paths import Root, node_name, root
 
 
 def run_here() -> int:
@@ -15,7 +15,7 @@ def run_here() -> int:
 def run_daemon(node_root: Root) -> ExitCode:
     # Before all imports: services that the previous daemon left running are stopped if this one is late.
     thread_grant = renice_threads()
-    lasting_mark.reset_timer_slack()
+    process_tags.reset_timer_slack()
     from opensvc_hb.daemon.main import run
 
     run(node_root, node_name(), thread_grant)

@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import Any, Optional, Union
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.links import keyring as keys
-from opensvc_hb.links import openha_packet
-from opensvc_hb.links.codec_native import MAGIC, ClearHeader, Rejected, open_captured, read_clear_header
-from opensvc_hb.links.keyring import Keyring
-from opensvc_hb.links.lease_block import LeaseSeal, NoLease, parse_unverified
-from opensvc_hb.links.openha_packet import PACKET_BYTES, OpenHaPacket
-from opensvc_hb.links.slot import BLOCK_BYTES, SLOT_BYTES, SLOT_MAGIC, SlotBeat, decode_slot
+from opensvc_hb.links.openha import packet as openha_packet
+from opensvc_hb.links.openha.packet import PACKET_BYTES, OpenHaPacket
+from opensvc_hb.links.wire import keyring as keys
+from opensvc_hb.links.wire.codec import MAGIC, ClearHeader, Rejected, open_captured, read_clear_header
+from opensvc_hb.links.wire.keyring import Keyring
+from opensvc_hb.links.wire.lease_block import LeaseSeal, NoLease, parse_unverified
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, SLOT_BYTES, SLOT_MAGIC, SlotBeat, decode_slot
 
 READ_MAX_BYTES = 1 << 24  # the most that is read of a file, or of a whole disk
 

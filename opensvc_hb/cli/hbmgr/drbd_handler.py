@@ -8,7 +8,7 @@
 Writes are suspended while `fence-peer` runs. If it exits without a proof they stay suspended, because DRBD
 does not ask again until the other replica is back. So the handler polls this node's daemon until there is a
 verdict; without a proof, the expiry of this node's lease stops the service. DRBD reads the exit status, see
-`core/replica`.
+`core/storage/replica`.
 
 Run by hand, `hbmgr replica split-brain` prints how to recover.
 
@@ -26,8 +26,8 @@ from typing import Any, Callable
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query, query_daemon
 from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.linux.processes import boottime
-from opensvc_hb.paths import Root
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.node.paths import Root
 
 POLL_S = 0.2
 # If no daemon runs for this long, no service waits for the verdict: the guardian has stopped it.

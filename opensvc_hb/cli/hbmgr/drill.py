@@ -13,21 +13,21 @@ import time
 from datetime import datetime
 from typing import Mapping, Sequence
 
-from opensvc_hb.agent.daemon_link import compare_nodes
+from opensvc_hb.agent.support.daemon_link import compare_nodes
 from opensvc_hb.cli.before_stop import check_stop
-from opensvc_hb.cli.hbmgr.add.node import service_status
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, query
 from opensvc_hb.cli.hbmgr.history.events import flush_journal
 from opensvc_hb.cli.hbmgr.history.origin import local_histories
 from opensvc_hb.cli.hbmgr.procedure import Incomplete, Procedure, Step
-from opensvc_hb.cli.hbmgr.setup import node_steps, questions
-from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
+from opensvc_hb.cli.hbmgr.provisioning import node_steps, questions
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
+from opensvc_hb.cli.hbmgr.provisioning.service_steps import service_status
 from opensvc_hb.cli.hbmgr.text import duration_text
-from opensvc_hb.core.config import Service
-from opensvc_hb.core.history import Outage
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.reporting.history import Outage
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.paths import Root
-from opensvc_hb.status_types import NodeStatus, states_of
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import NodeStatus, states_of
 
 REASON = "hbmgr drill"
 BACK_WITHIN_S = 30.0  # a drill moves the service back as soon as it is up

@@ -10,8 +10,8 @@ import subprocess
 from pathlib import Path
 
 from opensvc_hb.errors import ConfigurationError
-from opensvc_hb.files import replace_file
-from opensvc_hb.paths import Root
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.paths import Root
 
 
 def install(root: Root, unit: str, text: str) -> None:

@@ -12,7 +12,7 @@ from dataclasses import asdict, replace
 from functools import partial
 from typing import Any, Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.daemon_link import ask_daemon
+from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_text
 from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.errors import ExitCode, HbError
@@ -21,10 +21,10 @@ from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.power import PowerState, with_limits
 from opensvc_hb.fencing.tried import HEARD_WITHIN_S, FenceLog, is_still_heard
 from opensvc_hb.fencing.worker import perform
-from opensvc_hb.installed_agent import Driver, choose_agent
-from opensvc_hb.linux.processes import boottime
-from opensvc_hb.paths import Root, node_name
-from opensvc_hb.status_types import NodeStatus
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.node.installed_agent import Driver, choose_agent
+from opensvc_hb.node.paths import Root, node_name
+from opensvc_hb.node.status_types import NodeStatus
 
 
 class NoDevice(HbError):
@@ -126,9 +126,9 @@ def service_devices(root: Root) -> Sequence[Device]:
     """Return the fence devices in the services' files, if the embedded agent drives the services."""
     if choose_agent(root).driver is not Driver.EMBEDDED:
         return ()
-    from opensvc_hb.agent.declare import declare
-    from opensvc_hb.agent.loader import Loader
-    from opensvc_hb.daemon.fences import devices_of
+    from opensvc_hb.agent.adapters.declare import declare
+    from opensvc_hb.agent.service.loader import Loader
+    from opensvc_hb.daemon.watchers.fences import devices_of
 
     return devices_of(node_name(), (), declare(Loader(root, node_name())).services)
 

@@ -12,7 +12,7 @@ from typing import Any, Optional, Sequence
 
 from opensvc_hb.client import request
 from opensvc_hb.errors import HbError
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 FORCED_VERBS = ("force-start", "force-stop")
 
@@ -26,8 +26,8 @@ def persist_forced_state(root: Root, verb: str, services: Optional[Sequence[str]
     # Raises NotPersistedError if this user may not write the flag, HbError if the daemon no longer answers.
     if verb not in FORCED_VERBS:
         return
-    from opensvc_hb.agent.lock import LockHeldError, service_lock
-    from opensvc_hb.agent.script_services import declare_states, script_line
+    from opensvc_hb.agent.adapters.script_services import declare_states, script_line
+    from opensvc_hb.agent.support.lock import LockHeldError, service_lock
 
     def query(message: dict[str, Any]) -> dict[str, Any]:
         return request(str(root.socket), message, lock_path=str(root.lock))

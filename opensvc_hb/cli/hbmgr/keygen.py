@@ -8,8 +8,8 @@ from typing import Any
 
 from opensvc_hb.cli.hbmgr.asking import print_result, query
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.paths import Root
-from opensvc_hb.status_types import NodeStatus
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import NodeStatus
 
 
 class KeyRefused(HbError):
@@ -20,7 +20,7 @@ class KeyRefused(HbError):
 
 def make_key(options: argparse.Namespace, root: Root) -> ExitCode:
     """Make a key, or take the next step of its rotation."""
-    from opensvc_hb.links import keyring as keys
+    from opensvc_hb.links.wire import keyring as keys
 
     path = root.hb / "key"
     if options.rotate:
@@ -47,7 +47,7 @@ def _refuse_if_node_lags(root: Root, path: Path, ring: Any) -> None:
     # Such a node would no longer understand the others, or be understood. Its beats list its keys; an older
     # release shows only the key with which it seals.
     from opensvc_hb.client import DaemonDown
-    from opensvc_hb.links.keyring import Rotation
+    from opensvc_hb.links.wire.keyring import Rotation
 
     try:
         status: NodeStatus = query(root, {"request": "status"})["status"]

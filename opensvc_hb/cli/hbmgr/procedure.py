@@ -15,7 +15,7 @@ from typing import Callable, Iterator, NamedTuple, Optional, Sequence
 from opensvc_hb.cli.command_end import os_error_text
 from opensvc_hb.cli.hbmgr.asking import print_json, print_text
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.printable import sanitize
+from opensvc_hb.parsing.printable import sanitize
 
 _SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 

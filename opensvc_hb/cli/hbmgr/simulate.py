@@ -14,7 +14,7 @@ from typing import Any, Callable, Optional
 from opensvc_hb.errors import HbError
 from opensvc_hb.sim.campaign import Run, run
 from opensvc_hb.sim.conversation import conversation
-from opensvc_hb.sim.faults import Profile
+from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.shrink import Shrinker
 from opensvc_hb.sim.trial import TrialResult
 

@@ -7,14 +7,14 @@ import textwrap
 from datetime import tzinfo
 from typing import TYPE_CHECKING, Optional, Sequence
 
-from opensvc_hb import status_types as st
-from opensvc_hb.cli.hbmgr.status.peer_words import peer_text, readable_record
+from opensvc_hb.cli.hbmgr.peer_text import peer_text, readable_record
 from opensvc_hb.cli.hbmgr.times import local_text
-from opensvc_hb.core.watching import RESOURCE_UP_RULE
-from opensvc_hb.printable import escape_document
+from opensvc_hb.core.model.monitored_resources import RESOURCE_UP_RULE
+from opensvc_hb.node import status_types as st
+from opensvc_hb.parsing.printable import escape_document
 
 if TYPE_CHECKING:  # the daemon's modules would be most of what a status has to import
-    from opensvc_hb.core.journal_entry import JournalRecord
+    from opensvc_hb.core.model.journal_entry import JournalRecord
 
 WIDTH = 80
 # A node's first message after a boot. It counts as rejected (`RejectReason.NAME_QUERY`), but is no problem.

@@ -18,7 +18,7 @@ from typing import Callable, Optional, Sequence
 from opensvc_hb.cli.openha.console import FAILED, Console, Query, send_order
 from opensvc_hb.cli.openha.view import ServiceView, openha_state_name
 from opensvc_hb.client import DaemonError
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.states import State
 from opensvc_hb.errors import ExitCode
 
 

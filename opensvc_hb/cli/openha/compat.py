@@ -23,8 +23,8 @@ from typing import Any, Optional, Sequence
 import opensvc_hb
 from opensvc_hb.daemon.openha.state_file_format import remove_state_files
 from opensvc_hb.errors import HbError
-from opensvc_hb.files import WriteError, replace_file
-from opensvc_hb.paths import Root
+from opensvc_hb.node.atomic_file import WriteError, replace_file
+from opensvc_hb.node.paths import Root
 
 PREFIX = "usr/local/cluster"  # OpenHA's usual directory, below the root
 RECORD_NAME = "openha_tree.json"

@@ -16,7 +16,7 @@ from typing import Any, Callable, Mapping, NoReturn, Optional, Sequence, TextIO
 
 from opensvc_hb.cli.command_end import run_and_exit
 from opensvc_hb.client import DaemonDown, DaemonError, request
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 FAILED = 255  # OpenHA's exit code for every failure
 # Commands wait for the end of the actions that they cause, which have limits of their own.

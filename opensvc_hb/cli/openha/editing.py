@@ -13,10 +13,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Iterator, Sequence
 
-from opensvc_hb.files import replace_file
 from opensvc_hb.linux.locks import open_lock_in_new_folder
-from opensvc_hb.paths import Root
-from opensvc_hb.text_file import TextFile, read
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.text_file import TextFile, read
 
 
 @dataclass(frozen=True)

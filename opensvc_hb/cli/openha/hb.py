@@ -35,7 +35,7 @@ from opensvc_hb.cli.openha.usage import hb_usage
 from opensvc_hb.cli.openha.view import links_view
 from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import HbError
-from opensvc_hb.paths import root
+from opensvc_hb.node.paths import root
 
 _FIELDS: dict[str, str] = {
     "-n": "node",

@@ -40,12 +40,12 @@ from opensvc_hb.cli.openha.ps import daemon_pid
 from opensvc_hb.cli.openha.view import services_view
 from opensvc_hb.cli.openha.wrapper import end_daemon
 from opensvc_hb.client import DaemonDown, DaemonError
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.states import State
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import bytes_of
-from opensvc_hb.outputs import open_output
-from opensvc_hb.paths import Root, root
-from opensvc_hb.status_types import NodeStatus
+from opensvc_hb.node.log_permissions import open_output
+from opensvc_hb.node.paths import Root, root
+from opensvc_hb.node.status_types import NodeStatus
 
 ERROR = 1
 START_LIMIT_S = 60.0

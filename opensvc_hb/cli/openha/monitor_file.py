@@ -16,12 +16,12 @@ from pathlib import Path
 from typing import Callable, Optional, Sequence
 
 from opensvc_hb.cli.openha.editing import locked_for_editing
-from opensvc_hb.core.config import LinkType
+from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.links.cluster_files import read_monitor, read_nodes
-from opensvc_hb.linux.addresses import read_network
-from opensvc_hb.paths import Root
-from opensvc_hb.text_file import split_columns
+from opensvc_hb.linux.network.addresses import read_network
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.text_file import split_columns
 
 TIMEOUT_MIN_S, TIMEOUT_MAX_S = 2, 120
 PORT_MIN, PORT_MAX = 1026, 65534

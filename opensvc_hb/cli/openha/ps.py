@@ -17,8 +17,8 @@ from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.cli.openha.view import LinkView, links_view
 from opensvc_hb.client import DaemonError, is_locked
-from opensvc_hb.linux.processes import boottime
-from opensvc_hb.paths import Root
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.node.paths import Root
 
 HEADER = "UID          PID    PPID  C STIME TTY          TIME CMD"
 BINARIES = "/usr/lib/openha/bin"  # where the later layout has its programs; `EZ_BIN` says otherwise

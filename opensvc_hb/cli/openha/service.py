@@ -34,10 +34,10 @@ from opensvc_hb.cli.openha.tables import column_table, info_lines, long_table
 from opensvc_hb.cli.openha.usage import service_usage
 from opensvc_hb.cli.openha.view import ServiceView, service_lines, services_view
 from opensvc_hb.client import DaemonDown, DaemonError
-from opensvc_hb.core.states import RUNNING
+from opensvc_hb.core.model.states import RUNNING
 from opensvc_hb.daemon.openha.state_file_format import make_new_state_files, remove_state_files, state_file
 from opensvc_hb.errors import HbError
-from opensvc_hb.paths import Root, node_name, root
+from opensvc_hb.node.paths import Root, node_name, root
 
 NO_DAEMON = 1  # exit code of `-s` without a daemon
 

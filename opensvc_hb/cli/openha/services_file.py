@@ -15,9 +15,9 @@ from typing import Callable
 
 from opensvc_hb.cli.openha.editing import locked_for_editing
 from opensvc_hb.errors import ConfigurationError, HbError
-from opensvc_hb.paths import Root
-from opensvc_hb.services_table import SERVICE_NAME_MAX_BYTES, name_problem, services_path
-from opensvc_hb.text_file import split_columns
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import SERVICE_NAME_MAX_BYTES, name_problem, services_path
+from opensvc_hb.parsing.text_file import split_columns
 
 SERVICES_MAX = 128  # OpenHA's packet has room for no more
 

@@ -11,10 +11,10 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Optional
 
-from opensvc_hb.core.states import State
-from opensvc_hb.paths import Root
-from opensvc_hb.services_table import ServiceLine, linked_service, read_services, services_path
-from opensvc_hb.status_types import NodeStatus
+from opensvc_hb.core.model.states import State
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import ServiceLine, linked_service, read_services, services_path
+from opensvc_hb.node.status_types import NodeStatus
 
 
 @dataclass(frozen=True)

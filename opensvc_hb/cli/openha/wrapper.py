@@ -36,7 +36,7 @@ from opensvc_hb.cli.openha.ps import (
     user_lines,
 )
 from opensvc_hb.cli.openha.service import service
-from opensvc_hb.paths import Root, root
+from opensvc_hb.node.paths import Root, root
 
 ERROR = 1  # for a wrong command line, and if no daemon runs
 EXIT_LIMIT_S = 30.0

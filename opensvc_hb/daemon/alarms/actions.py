@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Iterator
 
 from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
-from opensvc_hb.daemon.slow_actions import long_actions
+from opensvc_hb.daemon.alarms.slow_actions import long_actions
 
 
 def slow_action_alarms(inputs: AlarmInput) -> Iterator[Alarm]:

@@ -10,12 +10,12 @@ from enum import Enum
 from functools import cached_property
 from typing import Mapping, NamedTuple, Optional, Sequence
 
-from opensvc_hb.core.config import Link
-from opensvc_hb.core.negotiation import matching_rule
-from opensvc_hb.core.node_state import NodeState
-from opensvc_hb.core.situation import Rule
-from opensvc_hb.links.base import LinkCounters
-from opensvc_hb.status_types import NotifyStatus
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.rules.situation import Rule
+from opensvc_hb.core.services.negotiation import matching_rule
+from opensvc_hb.links.manager import LinkCounters
+from opensvc_hb.node.status_types import NotifyStatus
 
 
 class Severity(Enum):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from opensvc_hb.core.owners import rivals
-from opensvc_hb.core.reservations_lost import BY_FOREIGN, BY_WATCH, has_died
+from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.storage.reservations import BY_FOREIGN, BY_WATCH, has_died
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 from opensvc_hb.daemon.alarms.commands import or_confirm_dead
 

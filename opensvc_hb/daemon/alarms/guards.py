@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from opensvc_hb.core.config import LinkType
-from opensvc_hb.core.node_state import Liveness
+from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.core.model.node_state import Liveness
 from opensvc_hb.daemon.alarms.alarm_input import ERROR, WARNING, Alarm, AlarmInput
-from opensvc_hb.links.slot import SlotProblem
+from opensvc_hb.links.wire.slot_format import SlotProblem
 
 
 def failing_fence_devices(inputs: AlarmInput) -> Iterator[Alarm]:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from opensvc_hb.core.config import Link
-from opensvc_hb.core.node_state import Liveness, NodeState
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.core.model.node_state import Liveness, NodeState
 from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
 
 HEARD_STATES = (Liveness.ALIVE, Liveness.ONE_WAY)

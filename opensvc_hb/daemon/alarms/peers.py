@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import Iterator, Optional, Sequence
 
-from opensvc_hb.core.config import Link
-from opensvc_hb.core.fencing import proof_state
-from opensvc_hb.core.lease import uses_lease
-from opensvc_hb.core.node_state import Liveness, NodeState, Peer, PeerLink
-from opensvc_hb.core.silence_times import unreadable_until
-from opensvc_hb.core.situation import ProofState
-from opensvc_hb.core.states import State
+from opensvc_hb.core.lease.renewal import uses_lease
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, PeerLink
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.peers.fencing import proof_state
+from opensvc_hb.core.queries.silence_times import unreadable_until
+from opensvc_hb.core.rules.situation import ProofState
 from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
 from opensvc_hb.daemon.alarms.service_files import has_other_config, missing_services
-from opensvc_hb.links.base import LinkCounters
-from opensvc_hb.links.keyring import accepted_key_ids
+from opensvc_hb.links.manager import LinkCounters
+from opensvc_hb.links.wire.keyring import accepted_key_ids
 
 _START_DAEMON = "systemctl start opensvc-hb"
 

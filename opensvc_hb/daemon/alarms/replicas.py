@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from opensvc_hb.core.instance import Instance, Replica
-from opensvc_hb.core.node_state import NodeState
-from opensvc_hb.core.replica import Proof, copy_peers, write_proof
-from opensvc_hb.core.states import RUNNING
+from opensvc_hb.core.model.instance import Instance, Replica
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.states import RUNNING
+from opensvc_hb.core.storage.replica import Proof, copy_peers, write_proof
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 from opensvc_hb.daemon.alarms.commands import or_confirm_dead
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 import time
 from typing import Iterator, Optional
 
-from opensvc_hb.core.config import Service
-from opensvc_hb.core.instance import Instance
-from opensvc_hb.core.messages import CANNOT_START, COPY_IS_OLD, NO_FILE_PREFIX, UNABLE_MARKS
-from opensvc_hb.core.node_state import Liveness, NodeState, Peer
-from opensvc_hb.core.owners import unlisted_owners
-from opensvc_hb.core.remedy import command_for_peer, retry_verb
-from opensvc_hb.core.states import State
-from opensvc_hb.core.takeover_candidates import may_report, reason_of
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.messages import CANNOT_START, COPY_IS_OLD, NO_FILE_PREFIX, UNABLE_MARKS
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.queries.owners import unlisted_owners
+from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb
+from opensvc_hb.core.queries.takeover_candidates import may_report, reason_of
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 
 _HEARD = frozenset({Liveness.ALIVE, Liveness.ONE_WAY})

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import Any, Iterator, Mapping
 
-from opensvc_hb.core.config import Service
-from opensvc_hb.core.health import AgentStatus, alarms_of, probes_of, summary
-from opensvc_hb.core.instance import Instance
-from opensvc_hb.core.monitoring import BY_MONITOR, monitor_rows
-from opensvc_hb.core.negotiation import retry_blocker, unmonitored_problems
-from opensvc_hb.core.node_state import NodeState, Phase
-from opensvc_hb.core.owners import listed_peers
-from opensvc_hb.core.retrying import is_consecutive
-from opensvc_hb.core.rows.running import RETRY_LATER
-from opensvc_hb.core.situation import Rule
-from opensvc_hb.core.split_brain import BY_HEALING
-from opensvc_hb.core.states import Avail, State
-from opensvc_hb.core.takeover_candidates import candidates
-from opensvc_hb.core.target import TargetState
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.node_state import NodeState, Phase
+from opensvc_hb.core.model.states import Avail, State
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.queries.health import AgentStatus, alarms_of, probes_of, summary
+from opensvc_hb.core.queries.owners import listed_peers
+from opensvc_hb.core.queries.takeover_candidates import candidates
+from opensvc_hb.core.rules.retry import is_consecutive
+from opensvc_hb.core.rules.running import RETRY_LATER
+from opensvc_hb.core.rules.situation import Rule
+from opensvc_hb.core.services.negotiation import retry_blocker, unmonitored_problems
+from opensvc_hb.core.services.resource_monitor import BY_MONITOR, monitor_rows
+from opensvc_hb.core.services.split_brain import BY_HEALING
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 from opensvc_hb.daemon.alarms.causes import failure_cause
 from opensvc_hb.daemon.alarms.commands import rule_advice

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Iterator
 
-from opensvc_hb.core.pill import DID_NOT_NOTICE
+from opensvc_hb.core.lease.poison_pill import DID_NOT_NOTICE
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 
 SHOWN_S = 3600.0  # long enough for the operator on call

@@ -13,21 +13,21 @@ import zlib
 from dataclasses import dataclass, field
 from typing import Callable, Mapping, Optional
 
-from opensvc_hb.core.config import Config, LeasePolicy, Policies, Protocol, Service
-from opensvc_hb.core.messages import NO_FILE_PREFIX
-from opensvc_hb.core.records import replace
+from opensvc_hb.core.model.config import Config, LeasePolicy, Policies, Protocol, Service
+from opensvc_hb.core.model.messages import NO_FILE_PREFIX
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.daemon.configuration.directories import unread_notes
 from opensvc_hb.daemon.configuration.files import ClusterFiles
-from opensvc_hb.daemon.configuration.keeping import FileFacts, merge_services
-from opensvc_hb.daemon.configuration.watch import DirectoryState
-from opensvc_hb.daemon.directories import unread_notes
-from opensvc_hb.daemon.fences import devices_of
+from opensvc_hb.daemon.configuration.retained_services import FileFacts, merge_services
+from opensvc_hb.daemon.watchers.fences import devices_of
+from opensvc_hb.daemon.watchers.inotify import DirectoryState
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.links.cluster_files import shared_digest
-from opensvc_hb.links.openha_limits import check_services
-from opensvc_hb.ownership import Holding
-from opensvc_hb.paths import Root
-from opensvc_hb.printable import limit_per_file
-from opensvc_hb.runner.client import DeclareAnswer, Declared, NotEvaluated
+from opensvc_hb.links.openha.limits import check_services
+from opensvc_hb.node.ownership import Holding
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.printable import limit_per_file
+from opensvc_hb.runner.client.api import DeclareAnswer, Declared, NotEvaluated
 
 
 @dataclass(frozen=True)

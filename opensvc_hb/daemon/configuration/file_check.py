@@ -13,9 +13,9 @@ from opensvc_hb.daemon.configuration.composing import compose
 from opensvc_hb.daemon.configuration.files import read_cluster_files
 from opensvc_hb.daemon.configuration.protection import lost_protections
 from opensvc_hb.daemon.configuration.reloading import Configuration, LostProtectionError
-from opensvc_hb.daemon.configuration.watch import directory_state
+from opensvc_hb.daemon.watchers.inotify import directory_state
 from opensvc_hb.errors import HbError
-from opensvc_hb.printable import limit_per_file
+from opensvc_hb.parsing.printable import limit_per_file
 
 INTERVAL_S = 10.0
 

@@ -11,16 +11,16 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Callable, Optional, TypeVar
 
-from opensvc_hb.core.config import LeasePolicy, Link, Protocol
+from opensvc_hb.core.model.config import LeasePolicy, Link, Protocol
 from opensvc_hb.daemon.configuration.settings import Settings, read_settings
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from opensvc_hb.fencing.device import unknown_node_errors
-from opensvc_hb.links import keyring as keys
 from opensvc_hb.links.cluster_files import read_monitor, read_nodes
-from opensvc_hb.links.machine import check_machine
-from opensvc_hb.links.openha_limits import check_links
-from opensvc_hb.paths import Root
-from opensvc_hb.services_table import NO_SERVICES, ServiceLine, ServicesFile, read_checked, services_path
+from opensvc_hb.links.host_check import check_machine
+from opensvc_hb.links.openha.limits import check_links
+from opensvc_hb.links.wire import keyring as keys
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import NO_SERVICES, ServiceLine, ServicesFile, read_checked, services_path
 
 T = TypeVar("T")
 

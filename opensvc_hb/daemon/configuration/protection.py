@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from typing import Sequence
 
-from opensvc_hb.core.config import Config, TakeoverPolicy
-from opensvc_hb.links.keyring import Keyring
+from opensvc_hb.core.model.config import Config, TakeoverPolicy
+from opensvc_hb.links.wire.keyring import Keyring
 
 
 def lost_protections(

@@ -16,25 +16,25 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Callable, NamedTuple, Optional, Sequence
 
-from opensvc_hb import service_history
-from opensvc_hb.core.config import Config
-from opensvc_hb.core.events import ConfigurationChanged
+from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.events import ConfigurationChanged
 from opensvc_hb.daemon.configuration.composing import Loaded, combine, protocol_errors
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
-from opensvc_hb.daemon.configuration.keeping import FORGET_S
 from opensvc_hb.daemon.configuration.protection import lost_protections
+from opensvc_hb.daemon.configuration.retained_services import FORGET_S
 from opensvc_hb.daemon.configuration.settings import waiting_for_restart
-from opensvc_hb.daemon.configuration.watch import directory_state
-from opensvc_hb.daemon.fences import validate_devices
 from opensvc_hb.daemon.inbox import Inbox, Reconfigured
+from opensvc_hb.daemon.watchers.fences import validate_devices
+from opensvc_hb.daemon.watchers.inotify import directory_state
 from opensvc_hb.errors import ConfigurationErrors, HbError
 from opensvc_hb.fencing.device import Device
-from opensvc_hb.links.base import Links
+from opensvc_hb.links.manager import Links
 from opensvc_hb.linux.wakeup import TimedQueue
-from opensvc_hb.ownership import comparable_names
-from opensvc_hb.paths import Root
-from opensvc_hb.printable import limit_per_file
-from opensvc_hb.runner.client import DeclareAnswer, NotEvaluated, Runner
+from opensvc_hb.node import run_history
+from opensvc_hb.node.ownership import comparable_names
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.printable import limit_per_file
+from opensvc_hb.runner.client.api import DeclareAnswer, NotEvaluated, Runner
 
 log = logging.getLogger("configuration")
 
@@ -60,11 +60,11 @@ def save_run_history(root: Root, config: Config, has_run: Callable[[str], bool])
     """Save which services have run, and the files that they may be started from."""
     services = config.services
     startable = {
-        name: service_history.RunRecord(service.svcname, service.file, _suffix(root, service.svcname))
+        name: run_history.RunRecord(service.svcname, service.file, _suffix(root, service.svcname))
         for name, service in services.items()
         if not service.obstacle
     }
-    service_history.update(root, startable, services.keys() - startable.keys(), has_run)
+    run_history.update(root, startable, services.keys() - startable.keys(), has_run)
 
 
 def _suffix(root: Root, svcname: str) -> str:

@@ -13,17 +13,24 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Callable, Mapping, Optional, TypeVar
 
-from opensvc_hb.core.config import HealPolicy, LeasePolicy, Policies, Protocol, ResetKind, TakeoverPolicy
+from opensvc_hb.core.model.config import (
+    HealPolicy,
+    LeasePolicy,
+    Policies,
+    Protocol,
+    ResetKind,
+    TakeoverPolicy,
+)
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from opensvc_hb.fencing.device import Device, is_device_section, read_device, reject_shared_devices
-from opensvc_hb.ini import Keywords, read
-from opensvc_hb.installed_agent import AUTO, Driver
-from opensvc_hb.links import etcd_access
-from opensvc_hb.links.etcd_access import NO_ACCESS, Access, read_access
-from opensvc_hb.linux.names import LookupTimedOutError, gid_of, uid_of
-from opensvc_hb.refused_guards import tie_breaker_refusal
-from opensvc_hb.text_file import non_ascii_hint
-from opensvc_hb.values import Kind, one_word, parse_number, parse_value
+from opensvc_hb.links.etcd import credentials
+from opensvc_hb.links.etcd.credentials import NO_ACCESS, Access, read_access
+from opensvc_hb.linux.user_lookup import LookupTimedOutError, gid_of, uid_of
+from opensvc_hb.node.installed_agent import AUTO, Driver
+from opensvc_hb.parsing.ini import Keywords, read
+from opensvc_hb.parsing.text_file import non_ascii_hint
+from opensvc_hb.parsing.unsafe_methods import tie_breaker_refusal
+from opensvc_hb.parsing.values import Kind, one_word, parse_number, parse_value
 
 SECTION = "hb"
 
@@ -333,7 +340,7 @@ def _read_file(
             errors.extend(section_errors)
             values["fences"] += () if device is None else (device,)
             continue
-        if section == etcd_access.SECTION:
+        if section == credentials.SECTION:
             values[section], section_errors, unusable = read_access(configuration)
             errors.extend(section_errors)
             late.extend(unusable)

@@ -12,33 +12,33 @@ import itertools
 from dataclasses import dataclass
 from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
 
-from opensvc_hb.core import events as ev
-from opensvc_hb.core.config import Service
-from opensvc_hb.core.effects import Reply
-from opensvc_hb.core.instance import Instance
-from opensvc_hb.core.node_state import NodeState
-from opensvc_hb.core.replica import EXIT_STATUS, write_proof
-from opensvc_hb.core.states import Avail, ProbeStatus, Verb
+from opensvc_hb.core.model import events as ev
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.effects import Reply
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.states import Avail, ProbeStatus, Verb
+from opensvc_hb.core.storage.replica import EXIT_STATUS, write_proof
+from opensvc_hb.daemon.access.connection import PeerCredentials, error_answer
+from opensvc_hb.daemon.access.rights import ROOT_ONLY, Rights
+from opensvc_hb.daemon.advice.instance_warnings import may_run_on
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.peers import openha_peers
 from opensvc_hb.daemon.alarms.replicas import recovery_commands
 from opensvc_hb.daemon.configuration.composing import Loaded
-from opensvc_hb.daemon.control.connection import PeerCredentials, error_answer
-from opensvc_hb.daemon.control.report import (
+from opensvc_hb.daemon.control.documents import (
     instance_document,
     shown_state,
     status_document,
 )
-from opensvc_hb.daemon.control.rights import ROOT_ONLY, Rights
 from opensvc_hb.daemon.inbox import Inbox, JournalDue, OperatorRequest
-from opensvc_hb.daemon.instance_warnings import may_run_on
-from opensvc_hb.daemon.journal import wall_text
-from opensvc_hb.daemon.statuses import FreshStatus
+from opensvc_hb.daemon.journal.writer import wall_text
+from opensvc_hb.daemon.watchers.status_cache import FreshStatus
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.links.base import LinkCounters
-from opensvc_hb.linux.names import user_name
-from opensvc_hb.printable import printable
-from opensvc_hb.status_types import NodeStatus
+from opensvc_hb.links.manager import LinkCounters
+from opensvc_hb.linux.user_lookup import user_name
+from opensvc_hb.node.status_types import NodeStatus
+from opensvc_hb.parsing.printable import printable
 
 JOURNAL = "journal"  # sent before reading the journal; answered when all entries are written
 

@@ -29,14 +29,14 @@ from pathlib import Path
 from typing import Callable, Mapping, Optional
 
 from opensvc_hb.client import with_address
-from opensvc_hb.daemon.control.connection import (
+from opensvc_hb.daemon.access.connection import (
     ClientConnection,
     PeerCredentials,
     encode_answer,
     error_answer,
     read_request,
 )
-from opensvc_hb.daemon.control.rights import READ_AND_WRITE, ROOT_ONLY, Rights, restrict_access
+from opensvc_hb.daemon.access.rights import READ_AND_WRITE, ROOT_ONLY, Rights, restrict_access
 from opensvc_hb.errors import ExitCode, HbError
 
 log = logging.getLogger(__name__)

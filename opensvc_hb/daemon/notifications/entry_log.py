@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import logging
 
-from opensvc_hb.core.journal_entry import JournalRecord
+from opensvc_hb.core.model.journal_entry import JournalRecord
 
 log = logging.getLogger("monitor")
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Iterable, Mapping, Sequence
 
 from opensvc_hb import __version__
-from opensvc_hb.status_types import UP, LinkStatus, NodeStatus, ServiceStatus
+from opensvc_hb.node.status_types import UP, LinkStatus, NodeStatus, ServiceStatus
 
 FILE_NAME = "opensvc_hb.prom"
 

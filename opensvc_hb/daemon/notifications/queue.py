@@ -1,8 +1,8 @@
 """Sends events to the site's command: `notify` in hb.conf.
 
 `put` adds an event to a bounded queue and returns. The runner gets a few events in advance, and runs the
-command for one after the other (`runner/notices`). If the queue is full, the oldest events are dropped and
-counted: the next event says how many, and so does `hbmgr status`.
+command for one after the other (`runner/worker/notifications`). If the queue is full, the oldest events are
+dropped and counted: the next event says how many, and so does `hbmgr status`.
 
 Runs in: any thread; the command's result arrives in the runner thread.
 """
@@ -17,11 +17,11 @@ from functools import partial
 from pathlib import Path
 from typing import Callable, Optional, Sequence
 
-from opensvc_hb.core.events import ActionResult
-from opensvc_hb.core.states import ActionVerb
-from opensvc_hb.daemon.notifications.happenings import Event
-from opensvc_hb.linux.processes import boottime
-from opensvc_hb.runner.wire import Finished, Request
+from opensvc_hb.core.model.events import ActionResult
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.daemon.notifications.events import Event
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.runner.protocol.messages import Finished, Request
 
 log = logging.getLogger("notify")
 

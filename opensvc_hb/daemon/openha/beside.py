@@ -18,7 +18,7 @@ from typing import Callable, Sequence
 
 from opensvc_hb.daemon.alarms.alarm_input import Alarm
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 log = logging.getLogger("daemon")
 

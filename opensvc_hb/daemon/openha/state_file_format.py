@@ -14,7 +14,7 @@ import os
 from pathlib import Path
 from typing import Sequence
 
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.states import State
 
 FILE_MODE = 0o644
 DIRECTORY_MODE = 0o755

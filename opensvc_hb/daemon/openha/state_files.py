@@ -14,11 +14,11 @@ import threading
 from pathlib import Path
 from typing import Callable, Mapping, Optional
 
-from opensvc_hb.core.node_state import NodeState
-from opensvc_hb.core.states import State
-from opensvc_hb.daemon.control.report import shown_state
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.states import State
+from opensvc_hb.daemon.control.documents import shown_state
 from opensvc_hb.daemon.openha.state_file_format import remove_state_files, state_file, write_state
-from opensvc_hb.linux.processes import boottime
+from opensvc_hb.linux.process.table import boottime
 
 log = logging.getLogger("state-files")
 

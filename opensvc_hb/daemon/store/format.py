@@ -16,9 +16,9 @@ from itertools import compress
 from operator import is_not
 from typing import Any, Iterable, Mapping, Optional, Union
 
-from opensvc_hb.core.states import State
-from opensvc_hb.core.stored_state import Stored, StoredInstance, StoredPeer
-from opensvc_hb.core.target import TargetOrder, TargetState
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.stored_state import Stored, StoredInstance, StoredPeer
+from opensvc_hb.core.model.target import TargetOrder, TargetState
 
 MAGIC = b"OSVCHBst"
 FORMAT = 1

@@ -19,12 +19,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Optional
 
-from opensvc_hb.core.stored_state import Stored
-from opensvc_hb.core.write_barrier import can_lose
+from opensvc_hb.core.lifecycle.write_barrier import can_lose
+from opensvc_hb.core.model.stored_state import Stored
 from opensvc_hb.daemon.store.format import Copy, copy_bytes_for, decode_copy, encode_copy, valid_copies
 from opensvc_hb.daemon.store.store_file import Store, StoreError
-from opensvc_hb.files import WriteError, replace_file
 from opensvc_hb.linux.kernel_files import bytes_of
+from opensvc_hb.node.atomic_file import WriteError, replace_file
 
 log = logging.getLogger("store")
 

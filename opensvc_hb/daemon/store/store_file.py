@@ -17,10 +17,10 @@ import os
 from pathlib import Path
 from typing import Callable, Optional
 
-from opensvc_hb.core.stored_state import Stored
+from opensvc_hb.core.model.stored_state import Stored
 from opensvc_hb.daemon.store.format import RecordCache, StoreContent, copy_bytes_for, encode_copy, parse_store
 from opensvc_hb.errors import HbError
-from opensvc_hb.files import WriteError, replace_file, sync_directory
+from opensvc_hb.node.atomic_file import WriteError, replace_file, sync_directory
 
 log = logging.getLogger(__name__)
 

@@ -14,9 +14,9 @@ import time
 from dataclasses import dataclass
 from typing import Callable, Optional
 
-from opensvc_hb.core.events import Event, StatesStored
-from opensvc_hb.core.stored_state import Stored
-from opensvc_hb.core.write_barrier import STORE_WAIT_S
+from opensvc_hb.core.lifecycle.write_barrier import STORE_WAIT_S
+from opensvc_hb.core.model.events import Event, StatesStored
+from opensvc_hb.core.model.stored_state import Stored
 from opensvc_hb.daemon.store.spare import SpareStore
 from opensvc_hb.daemon.store.store_file import StoreError
 

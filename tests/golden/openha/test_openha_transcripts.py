@@ -30,7 +30,7 @@ from opensvc_hb.cli.openha.services_file import add_service
 from opensvc_hb.cli.openha.usage import hb_usage, service_usage
 from opensvc_hb.cli.openha.view import links_view
 from opensvc_hb.cli.openha.wrapper import OpenhaCommand
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 NO_DAEMON = "the hb daemon of this node is not running (/run/opensvc/hb.sock): start it with: "
 BIN = "/usr/local/cluster/bin"

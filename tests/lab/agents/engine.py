@@ -1,7 +1,8 @@
 """What the stand-ins for OpenSVC agents have in common: a service's file, its address and its launcher, flags.
 
-Written from what the agents were seen to do. It knows `[ip#N]` with ipname, ipdev and netmask, and `[app#N]` with
-script: enough for a service that a heartbeat can move. Runs on Python 2.7 and 3, copied into the agent's tree.
+Written from what the agents were seen to do. It knows `[ip#N]` with ipname, ipdev and netmask, and `[app#N]`
+with script: enough for a service that a heartbeat can move. Runs on Python 2.7 and 3, copied into the agent's
+tree.
 """
 
 import fcntl

@@ -17,22 +17,22 @@ from dataclasses import asdict, dataclass, field
 from functools import partial
 from typing import Any, Container, Mapping, Sequence
 
-from opensvc_hb.agent.daemon_link import compare_nodes
-from opensvc_hb.agent.lock import service_lock
+from opensvc_hb.agent.support.daemon_link import compare_nodes
+from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.hbmgr.add import data_disk, dialogue
 from opensvc_hb.cli.hbmgr.add.data import DISK, Holders, content_text, total_content
 from opensvc_hb.cli.hbmgr.add.data_disk import DataDisk, Survey
-from opensvc_hb.cli.hbmgr.add.directories import Contents, run_ok, state_file
-from opensvc_hb.cli.hbmgr.add.node import is_at_rest, nodes_running
 from opensvc_hb.cli.hbmgr.add.wanted import AddRequest
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, print_text, query
 from opensvc_hb.cli.hbmgr.procedure import Incomplete, Procedure, Step
-from opensvc_hb.cli.hbmgr.setup.node_steps import Client, SetupRefused, node_clients
-from opensvc_hb.cli.hbmgr.setup.questions import size_text
+from opensvc_hb.cli.hbmgr.provisioning.directories import Contents, run_ok, state_file
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused, node_clients
+from opensvc_hb.cli.hbmgr.provisioning.questions import size_text
+from opensvc_hb.cli.hbmgr.provisioning.service_steps import is_at_rest, nodes_running
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.files import replace_file
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.paths import Root
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.paths import Root
 
 
 @dataclass

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import Collection, Mapping, NamedTuple
 
-from opensvc_hb.cli.hbmgr.add.directories import Contents
-from opensvc_hb.cli.hbmgr.setup.node_steps import SetupRefused
-from opensvc_hb.cli.hbmgr.setup.questions import size_text
+from opensvc_hb.cli.hbmgr.provisioning.directories import Contents
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
+from opensvc_hb.cli.hbmgr.provisioning.questions import size_text
 from opensvc_hb.cli.hbmgr.text import duration_text
 
 DISK = "disk"  # stands for the shared disk among the holders, next to the nodes' names

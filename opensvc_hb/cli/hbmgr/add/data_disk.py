@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Iterator, NamedTuple, Sequence
 
-from opensvc_hb.cli.hbmgr.add.directories import (
+from opensvc_hb.cli.hbmgr.provisioning.directories import (
     IGNORED,
     OWN_DIR,
     Contents,
@@ -25,14 +25,14 @@ from opensvc_hb.cli.hbmgr.add.directories import (
     run_ok,
     state_file,
 )
-from opensvc_hb.cli.hbmgr.setup.questions import size_text
-from opensvc_hb.files import replace_file
-from opensvc_hb.linux.external_manager import pid_list
+from opensvc_hb.cli.hbmgr.provisioning.questions import size_text
 from opensvc_hb.linux.kernel_files import all_pids, names_in, text_of
-from opensvc_hb.linux.mounts import mounts_at, read_mounts
-from opensvc_hb.linux.processes import read_pid
-from opensvc_hb.linux.written_places import is_below, written_files
-from opensvc_hb.paths import Root
+from opensvc_hb.linux.managers.external_manager import pid_list
+from opensvc_hb.linux.process.table import read_pid
+from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
+from opensvc_hb.linux.tracking.data_paths import is_below, written_files
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.paths import Root
 
 _UNFINISHED = f"{OWN_DIR}/unfinished"  # the node, the mount point, and the directories being copied
 _EXTRA_LIST = f"{OWN_DIR}/directories"  # one line for each directory besides the mount point

@@ -6,9 +6,9 @@ import os
 import re
 from typing import Any, Mapping, Sequence
 
-from opensvc_hb.cli.hbmgr.add.plan import PROGRAMS, parse_mount, shared_networks
-from opensvc_hb.cli.hbmgr.setup import questions
-from opensvc_hb.linux.written_places import DataPlace, is_node_folder, volume_of
+from opensvc_hb.cli.hbmgr.provisioning import questions
+from opensvc_hb.cli.hbmgr.provisioning.service_plan import PROGRAMS, parse_mount, shared_networks
+from opensvc_hb.linux.tracking.data_paths import DataPlace, is_node_folder, volume_of
 
 NodeFacts = Mapping[str, Mapping[str, Any]]  # the facts of each node, this node first
 

@@ -6,14 +6,14 @@ import argparse
 from functools import partial
 from typing import Any, Iterator, Mapping
 
-from opensvc_hb.agent.service_file.change import BadNameError
-from opensvc_hb.agent.service_file.names import is_service_name
+from opensvc_hb.agent.config.names import is_service_name
+from opensvc_hb.agent.service.change import BadNameError
 from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
-from opensvc_hb.cli.hbmgr.setup.node_steps import Client, SetupRefused, node_clients
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused, node_clients
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.paths import Root, root
+from opensvc_hb.node.paths import Root, root
 
 
 def remove(options: argparse.Namespace, root: Root) -> ExitCode:

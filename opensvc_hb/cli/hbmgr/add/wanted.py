@@ -7,16 +7,23 @@ import os
 import re
 from typing import Any, Mapping, Sequence
 
-from opensvc_hb.agent.service_file.change import split_parameter
-from opensvc_hb.agent.service_file.sections import KEYS
-from opensvc_hb.agent.service_file.text import set_value
+from opensvc_hb.agent.config.edit_text import set_value
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.service.change import split_parameter
 from opensvc_hb.cli.hbmgr.add import dialogue
-from opensvc_hb.cli.hbmgr.add.plan import PROGRAMS, ServiceSpec, file_text, interfaces_of, parse_mount, quoted
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.procedure import Procedure
-from opensvc_hb.cli.hbmgr.setup.node_steps import Client, SetupRefused
-from opensvc_hb.ini import parse
-from opensvc_hb.linux.written_places import DataPlace, is_below
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
+from opensvc_hb.cli.hbmgr.provisioning.service_plan import (
+    PROGRAMS,
+    ServiceSpec,
+    file_text,
+    interfaces_of,
+    parse_mount,
+    quoted,
+)
+from opensvc_hb.linux.tracking.data_paths import DataPlace, is_below
+from opensvc_hb.parsing.ini import parse
 
 
 class AddRequest:

@@ -6,41 +6,41 @@ import contextlib
 from dataclasses import dataclass, field
 from typing import Iterable, Iterator, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.daemon_link import ask_daemon, compare_nodes
-from opensvc_hb.agent.declared import Declaration, Declarations
-from opensvc_hb.agent.service_file.names import misnamed_files
-from opensvc_hb.agent.unobeyed import unused_keys
+from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
+from opensvc_hb.agent.adapters.unobeyed_keywords import unused_keys
+from opensvc_hb.agent.config.names import misnamed_files
+from opensvc_hb.agent.support.daemon_link import ask_daemon, compare_nodes
 from opensvc_hb.cli.hbmgr.agent_driver import has_our_driver
 from opensvc_hb.cli.hbmgr.check.exposure import exposures
-from opensvc_hb.cli.hbmgr.check.heartbeat_disks import disk_obstacles
 from opensvc_hb.cli.hbmgr.check.slow_stops import slow_stops
 from opensvc_hb.cli.hbmgr.check.timeout_advice import timeout_notes
 from opensvc_hb.cli.hbmgr.drill import last_moves
 from opensvc_hb.cli.hbmgr.drop_in import has_systemd
+from opensvc_hb.cli.hbmgr.provisioning.heartbeat_disks import disk_obstacles
 from opensvc_hb.cli.hbmgr.text import takeover_notes, verdict
 from opensvc_hb.client import is_locked
-from opensvc_hb.core.config import Config, LinkType, ResetKind, Service
-from opensvc_hb.daemon.advice import standing_notes
+from opensvc_hb.core.model.config import Config, LinkType, ResetKind, Service
+from opensvc_hb.daemon.advice.failure_forecast import Outlook, forecast
+from opensvc_hb.daemon.advice.pause_cost import pause_notes
+from opensvc_hb.daemon.advice.settings import standing_notes
 from opensvc_hb.daemon.configuration.composing import compose, protocol_errors, unmanaged_service_notes
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
 from opensvc_hb.daemon.configuration.settings import Settings
-from opensvc_hb.daemon.failure_forecast import Outlook, forecast
-from opensvc_hb.daemon.fences import devices_of
-from opensvc_hb.daemon.node_health import folder_problem
-from opensvc_hb.daemon.notifications.obstacles import notification_problems
+from opensvc_hb.daemon.notifications.check import notification_problems
 from opensvc_hb.daemon.openha.beside import openha_warnings, running_programs
-from opensvc_hb.daemon.pause_cost import pause_notes
+from opensvc_hb.daemon.watchers.fences import devices_of
+from opensvc_hb.daemon.watchers.node_health import folder_problem
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.fencing.agent_metadata import config_errors
 from opensvc_hb.fencing.device import can_report_power
 from opensvc_hb.fencing.tried import FenceLog, first_level_devices
 from opensvc_hb.guardian.watchdog import read_facts, resets_in_time, watchdog_notes
-from opensvc_hb.installed_agent import Driver, choose_agent
-from opensvc_hb.ownership import WHOLE_SCRIPT
-from opensvc_hb.paths import Root
-from opensvc_hb.printable import limit_per_file
-from opensvc_hb.services_table import ServiceLine, services_path
-from opensvc_hb.status_types import NodeStatus, runs_on
+from opensvc_hb.node.installed_agent import Driver, choose_agent
+from opensvc_hb.node.ownership import WHOLE_SCRIPT
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import ServiceLine, services_path
+from opensvc_hb.node.status_types import NodeStatus, runs_on
+from opensvc_hb.parsing.printable import limit_per_file
 
 # Errors shown per file: whoever fixes the file needs several, but a web page saved by mistake has hundreds.
 ERRORS_PER_FILE = 10
@@ -162,7 +162,7 @@ class _Checker:
 
     def _check_etcd(self, files: ClusterFiles) -> None:
         if any(link.type is LinkType.ETCD for link in files.links):
-            from opensvc_hb.links.etcd_check import check_etcd, local_addresses
+            from opensvc_hb.links.etcd.check import check_etcd, local_addresses
 
             etcd = check_etcd(files.links, self._node, files.settings.etcd, local_addresses())
             self._obstacles += etcd.obstacles
@@ -184,8 +184,8 @@ class _Checker:
     def _check_node(self, disabled: Iterable[str]) -> None:
         """Report missing prerequisites, problems known to the daemon, and programs that interfere."""
         if self._choice.driver is Driver.EMBEDDED:
-            from opensvc_hb.agent.loader import Loader
-            from opensvc_hb.agent.preflight import node_findings
+            from opensvc_hb.agent.adapters.preflight import node_findings
+            from opensvc_hb.agent.service.loader import Loader
 
             for finding in node_findings(Loader(self._root, self._node)):
                 (self._obstacles if finding.prevents else self._notes).append(finding.text)
@@ -217,7 +217,7 @@ class _Checker:
         driving = self._choice.active
         if driving is None:
             return ()
-        from opensvc_hb.agent.installed.sections import edit_config_errors
+        from opensvc_hb.agent.adapters.installed_sections import edit_config_errors
 
         hints = tuple(edit_config_errors(self._root, driving))
         self._notes += hints
@@ -249,8 +249,8 @@ def boot_cycle_problems(root: Root) -> list[str]:
     """Report an ordering cycle of units, because of which systemd may skip the daemon at boot."""
     if not has_systemd(root):
         return []
-    from opensvc_hb.agent.command import run
-    from opensvc_hb.linux.unit_order import ordering_cycle
+    from opensvc_hb.agent.run_tool import run
+    from opensvc_hb.linux.managers.unit_order import ordering_cycle
 
     try:
         return [text for text in (ordering_cycle(run),) if text]
@@ -266,8 +266,8 @@ def fed_watchdog(settings: Settings) -> str:
 
 def missing_scripts(root: Root, lines: Sequence[ServiceLine], svcnames: Mapping[str, str]) -> list[str]:
     """Report scripts of the services file that cannot be run; `svcnames` maps hb names to the agent's."""
-    from opensvc_hb.agent.preflight import program_problem
-    from opensvc_hb.agent.script_services import script_line
+    from opensvc_hb.agent.adapters.preflight import program_problem
+    from opensvc_hb.agent.adapters.script_services import script_line
 
     problems = []
     for line in lines:
@@ -284,7 +284,7 @@ def missing_scripts(root: Root, lines: Sequence[ServiceLine], svcnames: Mapping[
 
 def undeclared_work_alarms(root: Root, node: str, services: Sequence[Declaration]) -> Iterator[str]:
     """Yield the alarms of the start scripts and units that the embedded agent does not run."""
-    from opensvc_hb.agent.adapter import NodeAdapter
+    from opensvc_hb.agent.adapters.node import NodeAdapter
 
     for svc in (svc for svc in services if WHOLE_SCRIPT in svc.holds):
         with contextlib.suppress(HbError):  # the agent's own problem is reported elsewhere
@@ -294,8 +294,8 @@ def undeclared_work_alarms(root: Root, node: str, services: Sequence[Declaration
 
 def cannot_stop(root: Root, node: str, services: Sequence[Declaration]) -> Iterator[str]:
     """Yield a warning for each service that runs here, and cannot stop."""
-    from opensvc_hb.agent.adapter import NodeAdapter
-    from opensvc_hb.agent.script_services import script_line
+    from opensvc_hb.agent.adapters.node import NodeAdapter
+    from opensvc_hb.agent.adapters.script_services import script_line
 
     adapter = NodeAdapter(root, node)
     for svc in (svc for svc in services if script_line(root, svc.svcname) is None):
@@ -304,7 +304,7 @@ def cannot_stop(root: Root, node: str, services: Sequence[Declaration]) -> Itera
 
 def declared_here(root: Root, node: str) -> Declarations:
     """Return the services of this node; a missing agent is reported."""
-    from opensvc_hb.agent.adapter import NodeAdapter
+    from opensvc_hb.agent.adapters.node import NodeAdapter
 
     try:
         return NodeAdapter(root, node).declare()

@@ -10,10 +10,10 @@ import re
 from pathlib import Path
 from typing import Iterator, Sequence
 
-from opensvc_hb.agent.writable_programs import other_reader, writable_warning
+from opensvc_hb.agent.service.writable_programs import other_reader, writable_warning
 from opensvc_hb.daemon.configuration.settings import Settings
-from opensvc_hb.paths import Root
-from opensvc_hb.services_table import ServiceLine, services_path
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import ServiceLine, services_path
 
 # Options of fence agents that name the file of a password or a key.
 _SECRET_FILE_OPTION = re.compile(r"(identity|passw|secret|key|token).*_file$")

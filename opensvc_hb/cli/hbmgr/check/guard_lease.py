@@ -15,20 +15,20 @@ import time
 from typing import NamedTuple, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.text import duration_text
-from opensvc_hb.core.claim import CLAIM_ANSWER_MIN_S, CLAIM_ANSWER_SHARE
-from opensvc_hb.core.config import Config, Link
-from opensvc_hb.core.messages import link_tag
-from opensvc_hb.links.base import CARRIERS, etcd_carriers
+from opensvc_hb.core.lease.claim import CLAIM_ANSWER_MIN_S, CLAIM_ANSWER_SHARE
+from opensvc_hb.core.model.config import Config, Link
+from opensvc_hb.core.model.messages import link_tag
 from opensvc_hb.links.carrier import LinkRole, SlotCarrier
-from opensvc_hb.links.etcd_access import Access
-from opensvc_hb.links.keyring import Keyring
-from opensvc_hb.links.lease_block import LeaseSeal
-from opensvc_hb.links.link_ends import carrier_format
-from opensvc_hb.links.link_thread import error_text
-from opensvc_hb.links.machine import objection
-from opensvc_hb.links.slot import SlotProblem
-from opensvc_hb.links.slot_watch import SlotWatch
-from opensvc_hb.status_types import LinkStatus, NodeStatus
+from opensvc_hb.links.etcd.credentials import Access
+from opensvc_hb.links.host_check import objection
+from opensvc_hb.links.manager import CARRIERS, etcd_carriers
+from opensvc_hb.links.threads.base import error_text
+from opensvc_hb.links.threads.factory import carrier_format
+from opensvc_hb.links.threads.slot_watch import SlotWatch
+from opensvc_hb.links.wire.keyring import Keyring
+from opensvc_hb.links.wire.lease_block import LeaseSeal
+from opensvc_hb.links.wire.slot_format import SlotProblem
+from opensvc_hb.node.status_types import LinkStatus, NodeStatus
 
 _BLKROGET = 0x125E  # from linux/fs.h: an ioctl that tells whether a device is read-only
 

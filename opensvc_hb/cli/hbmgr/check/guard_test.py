@@ -15,12 +15,12 @@ import textwrap
 import time
 from typing import Any, Iterator
 
-from opensvc_hb.agent.progress import ERASE, is_terminal, raw_writer, width_getter
+from opensvc_hb.agent.support.progress import ERASE, is_terminal, raw_writer, width_getter
 from opensvc_hb.cli.hbmgr.asking import WIDTH, line_width, print_json, print_text, service_names
 from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdict, guard_steps, read_context
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.paths import Root, node_name
-from opensvc_hb.printable import sanitize
+from opensvc_hb.node.paths import Root, node_name
+from opensvc_hb.parsing.printable import sanitize
 
 INDENT = 16
 _NO_BREAK = "\N{NO-BREAK SPACE}"

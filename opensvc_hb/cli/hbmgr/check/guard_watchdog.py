@@ -10,8 +10,8 @@ from opensvc_hb.cli.hbmgr.check.guard_lease import LeaseCheck
 from opensvc_hb.guardian.supervisor import ARGV_TAG
 from opensvc_hb.guardian.watchdog import Facts, read_facts, resets_in_time, watchdog_notes
 from opensvc_hb.linux.kernel_files import bytes_of, open_files
-from opensvc_hb.linux.processes import list_processes
-from opensvc_hb.paths import Root
+from opensvc_hb.linux.process.table import list_processes
+from opensvc_hb.node.paths import Root
 
 _FIRST_DEVICE_NAMES = ("/dev/watchdog", "/dev/watchdog0")  # two names of one device
 

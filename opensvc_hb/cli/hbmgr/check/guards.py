@@ -12,31 +12,31 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Callable, Optional, Sequence
 
-from opensvc_hb.agent.check_script import check_of_line
-from opensvc_hb.agent.daemon_link import ask_daemon
+from opensvc_hb.agent.adapters.check_script import check_of_line
+from opensvc_hb.agent.adapters.preflight import program_problem
 from opensvc_hb.agent.disk_watch import HUNG_AFTER_S
-from opensvc_hb.agent.loader import Loader
-from opensvc_hb.agent.preflight import program_problem
 from opensvc_hb.agent.resource import Concern, Status
-from opensvc_hb.agent.status.parallel import run_forked
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.support.daemon_link import ask_daemon
+from opensvc_hb.agent.support.parallel import run_forked
 from opensvc_hb.cli.hbmgr.check.command import declared_here, fed_watchdog
 from opensvc_hb.cli.hbmgr.check.guard_lease import LeaseCheck, check_lease, time_limit_s
 from opensvc_hb.cli.hbmgr.check.guard_watchdog import check_watchdog
 from opensvc_hb.cli.hbmgr.fence import last_heard_at
 from opensvc_hb.cli.hbmgr.status.command import NoSuchService
-from opensvc_hb.core.config import Config, LeasePolicy, LinkType, Protocol, Service, TakeoverPolicy
-from opensvc_hb.core.states import State
-from opensvc_hb.daemon.advice import guard_notes, has_guard
+from opensvc_hb.core.model.config import Config, LeasePolicy, LinkType, Protocol, Service, TakeoverPolicy
+from opensvc_hb.core.model.states import State
+from opensvc_hb.daemon.advice.settings import guard_notes, has_guard
 from opensvc_hb.daemon.configuration.composing import compose
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
-from opensvc_hb.daemon.fences import devices_of
+from opensvc_hb.daemon.watchers.fences import devices_of
 from opensvc_hb.errors import HbError
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.tried import DeviceWarning, FenceLog, first_level_devices, is_still_heard
 from opensvc_hb.fencing.worker import perform
-from opensvc_hb.paths import Root
-from opensvc_hb.services_table import find_agent_service, services_path
-from opensvc_hb.status_types import NodeStatus
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import find_agent_service, services_path
+from opensvc_hb.node.status_types import NodeStatus
 
 SLACK_S = 2.0  # extra time for the checking process, beyond the guard's limit: this machine may be busy
 

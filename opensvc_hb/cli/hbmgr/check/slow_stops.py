@@ -10,14 +10,14 @@ from __future__ import annotations
 import math
 from typing import Mapping, Sequence
 
-from opensvc_hb.core.config import Config
-from opensvc_hb.core.guardian import ABORT_SHARE, STOP_SHARE
-from opensvc_hb.daemon.journal import JOURNAL_NAME, read_entries
+from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, STOP_SHARE
+from opensvc_hb.daemon.journal.writer import JOURNAL_NAME, read_entries
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.lasting_mark import running_resources
-from opensvc_hb.linux.started_mark import is_started
-from opensvc_hb.ownership import Holding, HoldingKind
-from opensvc_hb.paths import Root
+from opensvc_hb.linux.tracking.process_tags import running_resources
+from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.node.paths import Root
 
 _TIME_SHARE = ABORT_SHARE - STOP_SHARE  # the share of the timeout that a stop has after the lease has expired
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 import time
 
 from opensvc_hb.cli.hbmgr.check.slow_stops import longest_stops
-from opensvc_hb.core.config import Config
-from opensvc_hb.daemon.silence_history import DISK, HOUR_S, read_silences, silences_path
-from opensvc_hb.paths import Root
+from opensvc_hb.core.model.config import Config
+from opensvc_hb.daemon.watchers.silence_history import DISK, HOUR_S, read_silences, silences_path
+from opensvc_hb.node.paths import Root
 
 # The shortest timeout that is proposed, and the shortest before a week of silences is recorded.
 MIN_TIMEOUT_S, EARLY_MIN_TIMEOUT_S = 2.0, 5.0

@@ -8,7 +8,7 @@ from __future__ import annotations
 from pathlib import PurePath
 from typing import TYPE_CHECKING, Sequence
 
-from opensvc_hb.agent.service_file.names import SUFFIXES, is_service_name
+from opensvc_hb.agent.config.names import SUFFIXES, is_service_name
 
 if TYPE_CHECKING:
     from opensvc_hb.cli.hbmgr.check.command import Findings

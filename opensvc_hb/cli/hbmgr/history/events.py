@@ -14,10 +14,10 @@ from opensvc_hb.cli.hbmgr.history.following import JournalFollower
 from opensvc_hb.cli.hbmgr.text import events_text
 from opensvc_hb.cli.hbmgr.times import parse_since, parse_timestamp
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 if TYPE_CHECKING:
-    from opensvc_hb.core.journal_entry import JournalRecord
+    from opensvc_hb.core.model.journal_entry import JournalRecord
 
 # A flush of the journal takes milliseconds; a hung daemon or disk is not waited for longer.
 WRITE_WAIT_S = 2.0
@@ -32,7 +32,7 @@ class NoEntry(HbError):
 
 def show_events(options: argparse.Namespace, root: Root) -> ExitCode:
     """Show entries of this node's journal."""
-    from opensvc_hb.daemon.journal import read_entries
+    from opensvc_hb.daemon.journal.writer import read_entries
 
     if options.service is not None and not options.service.strip():
         raise WrongInvocation(f"events: '{options.service}': is empty; without a name all are shown")
@@ -79,7 +79,7 @@ def _wants_moves(options: argparse.Namespace) -> bool:
 def _print_moves(entries: Sequence[JournalRecord], names: Sequence[str]) -> bool:
     """Print a line for each start and stop of the services; tell whether any line was printed."""
     from opensvc_hb.cli.hbmgr.history.lines import history_lines
-    from opensvc_hb.core.history import histories
+    from opensvc_hb.core.reporting.history import histories
 
     past = histories([entries])
     lines = [line for name in names if name in past for line in history_lines(past[name], LAST_COUNT)]

@@ -14,16 +14,16 @@ from datetime import datetime, tzinfo
 from pathlib import Path
 from typing import Callable, NamedTuple, Optional, Sequence, Union
 
-from opensvc_hb.agent.sync.remote import SSH_FAILED, reason_of, ssh_argv
+from opensvc_hb.agent.support.remote import SSH_FAILED, reason_of, ssh_argv
 from opensvc_hb.cli.hbmgr.history.lines import away_text, clock_text, local_moment
 from opensvc_hb.cli.hbmgr.history.story import Story, last_move
 from opensvc_hb.cli.hbmgr.text import WIDTH
-from opensvc_hb.core.journal_entry import JournalRecord
-from opensvc_hb.daemon.journal import JournalUnreadable, decode_record, read_entries
+from opensvc_hb.core.model.journal_entry import JournalRecord
+from opensvc_hb.daemon.journal.writer import JournalUnreadable, decode_record, read_entries
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.linux.limited import run_bounded
-from opensvc_hb.printable import sanitize
-from opensvc_hb.status_types import NodeStatus
+from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.node.status_types import NodeStatus
+from opensvc_hb.parsing.printable import sanitize
 
 ENTRIES_MAX = 5000  # entries requested from another node: enough for the last move
 SSH_LIMIT_S = 20.0

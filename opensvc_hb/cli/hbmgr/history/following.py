@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, BinaryIO, Iterator, Optional, Sequence
 from opensvc_hb.linux.wakeup import TimedQueue
 
 if TYPE_CHECKING:
-    from opensvc_hb.core.journal_entry import JournalRecord
+    from opensvc_hb.core.model.journal_entry import JournalRecord
 
 POLL_S = 5.0  # the longest delay of a change that inotify did not report
 
@@ -24,7 +24,7 @@ class JournalFollower:
 
     # `path`: the journal's newest file, which need not exist yet.
     def __init__(self, path: Path) -> None:
-        from opensvc_hb.daemon.configuration.watch import DirectoryWatch
+        from opensvc_hb.daemon.watchers.inotify import DirectoryWatch
 
         self._path = path
         self._changed: TimedQueue[None] = TimedQueue()
@@ -49,7 +49,7 @@ class JournalFollower:
                 self._changed.get(timeout=POLL_S)
 
     def _read_new(self) -> list[JournalRecord]:
-        from opensvc_hb.daemon.journal import decode_record
+        from opensvc_hb.daemon.journal.writer import decode_record
 
         records: list[JournalRecord] = []
         while True:

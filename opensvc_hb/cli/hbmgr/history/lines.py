@@ -10,8 +10,8 @@ from datetime import datetime, timezone, tzinfo
 from typing import NamedTuple, Optional
 
 from opensvc_hb.cli.hbmgr.text import WIDTH, duration_text
-from opensvc_hb.core.history import History, Outage, Span
-from opensvc_hb.printable import sanitize
+from opensvc_hb.core.reporting.history import History, Outage, Span
+from opensvc_hb.parsing.printable import sanitize
 
 _MIN_TEXT_WIDTH = 20
 

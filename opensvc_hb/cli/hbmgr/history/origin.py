@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Mapping, Optional
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.status_types import NodeStatus, Origin, runs_on
+from opensvc_hb.node.status_types import NodeStatus, Origin, runs_on
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # importing it would be most of the import time of a status
-    from opensvc_hb.core.history import History
+    from opensvc_hb.core.reporting.history import History
 
 # Matches the journal entries that tell where services run.
 _RELEVANT_KINDS = rb'"kind":"(?!hold|link|action|resources|configuration)'
@@ -29,8 +29,8 @@ def local_histories(journal: Path) -> Mapping[str, History]:
 
 @functools.lru_cache(maxsize=1)
 def _read_histories(journal: Path, _inode: int, _size: int) -> Mapping[str, History]:
-    from opensvc_hb.core.history import histories
-    from opensvc_hb.daemon.journal import read_entries
+    from opensvc_hb.core.reporting.history import histories
+    from opensvc_hb.daemon.journal.writer import read_entries
 
     return histories([read_entries(journal, pattern=_RELEVANT_KINDS)])
 
@@ -45,7 +45,7 @@ def add_origins(document: NodeStatus, journal: Path) -> None:
 
 
 def _origin(history: History, node: str) -> Optional[Origin]:
-    from opensvc_hb.daemon.journal import wall_text
+    from opensvc_hb.daemon.journal.writer import wall_text
 
     run = next((run for run in reversed(history.runs) if run.node == node and run.end is None), None)
     if run is None or not run.start.why:

@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Collection, Optional
 
 from opensvc_hb.cli.hbmgr.text import alarm_lines, services_lines
-from opensvc_hb.printable import escape_document
-from opensvc_hb.status_types import NodeStatus, states_of
+from opensvc_hb.node.status_types import NodeStatus, states_of
+from opensvc_hb.parsing.printable import escape_document
 
 if TYPE_CHECKING:
     from opensvc_hb.cli.hbmgr.history.story import Story

@@ -9,10 +9,10 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Any, Iterable, NamedTuple, Optional, Sequence
 
-from opensvc_hb.cli.hbmgr.status.peer_words import readable_record
-from opensvc_hb.core.clocks import TimedRecord, merge_journals
-from opensvc_hb.core.history import Outage, Span, build_histories
-from opensvc_hb.core.journal_entry import BOOTED, HEARD, RESTARTED, SILENT, JournalRecord
+from opensvc_hb.cli.hbmgr.peer_text import readable_record
+from opensvc_hb.core.model.journal_entry import BOOTED, HEARD, RESTARTED, SILENT, JournalRecord
+from opensvc_hb.core.reporting.history import Outage, Span, build_histories
+from opensvc_hb.core.reporting.journal_merge import TimedRecord, merge_journals
 
 _CAUSE_WITHIN_S = 5.0  # the cause of a move is at most this much older than the move
 _CAUSE_KINDS = frozenset({"operator", "wish", "monitor", "alarm"})  # kinds of entries that give a cause

@@ -31,16 +31,16 @@ from opensvc_hb.cli.hbmgr.importing.source import find_source
 from opensvc_hb.cli.hbmgr.importing.switch import disable_openha
 from opensvc_hb.cli.hbmgr.importing.text import plan_document, plan_text
 from opensvc_hb.client import is_locked
-from opensvc_hb.core.events import StoredInstance
-from opensvc_hb.core.node_state import Phase
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.events import StoredInstance
+from opensvc_hb.core.model.node_state import Phase
+from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.openha.beside import Programs
 from opensvc_hb.daemon.store.spare import STORE_NAME, SpareStore
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
-from opensvc_hb.files import replace_file
-from opensvc_hb.linux import started_mark
-from opensvc_hb.paths import Root
-from opensvc_hb.status_types import NodeStatus
+from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import NodeStatus
 
 RECORD_NAME = "hb.imported"  # below `var/lib/opensvc`: which states were imported, for `--unfreeze`
 RECORD_VERSION = 1
@@ -179,15 +179,15 @@ def _reset_stored_states(root: Root, services: int) -> None:
 def _set_started_flag(root: Root, service: PlannedService) -> None:
     """Set or remove a service's started mark according to its state in OpenHA."""
     # An agent's service is flagged only if it runs: its resources tell the rest.
-    path = started_mark.flag_path(root, service.svcname)
+    path = started_flag.flag_path(root, service.svcname)
     if service.runs:
-        started_mark.set_started(root, service.svcname)
-        if not started_mark.is_started(root, service.svcname):
+        started_flag.set_started(root, service.svcname)
+        if not started_flag.is_started(root, service.svcname):
             text = f"cannot be written: {service.line.name}, which runs here, would be taken for stopped"
             raise ConfigurationError(str(path), 0, "", text)
     elif service.agent is None:
         with _as_configuration_error(path):
-            started_mark.clear_started(root, service.svcname)
+            started_flag.clear_started(root, service.svcname)
 
 
 @contextlib.contextmanager

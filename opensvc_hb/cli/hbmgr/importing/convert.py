@@ -9,12 +9,12 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Callable, Optional
 
-from opensvc_hb.agent.service_file.text import set_value
-from opensvc_hb.core.config import LinkType
+from opensvc_hb.agent.config.edit_text import set_value
+from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.daemon.configuration.settings import SECTION
 from opensvc_hb.errors import ConfigurationError, HbError
-from opensvc_hb.services_table import COLUMNS
-from opensvc_hb.text_file import decode
+from opensvc_hb.node.services_table import COLUMNS
+from opensvc_hb.parsing.text_file import decode
 
 _COLUMN_COUNTS = {
     kind.value: 5 if kind.is_disk else 6

@@ -27,8 +27,8 @@ from opensvc_hb.cli.openha.wrapper import end_daemon
 from opensvc_hb.client import is_locked
 from opensvc_hb.daemon.openha.beside import Programs, is_executable, running_programs
 from opensvc_hb.errors import ConfigurationErrors, ExitCode, HbError
-from opensvc_hb.paths import Root
-from opensvc_hb.status_types import NodeStatus
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import NodeStatus
 
 STOP_LIMIT_S = 60.0  # OpenHA's monitor exits at its next poll, after the scripts that it runs
 HEARD_LIMIT_S = 60.0

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.embedded import EmbeddedAgent
+from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.cli.hbmgr.importing.convert import (
     ImportFindings,
     convert_file,
@@ -24,15 +24,15 @@ from opensvc_hb.cli.hbmgr.importing.convert import (
 )
 from opensvc_hb.cli.hbmgr.importing.services import PlannedService, planned_service
 from opensvc_hb.cli.hbmgr.importing.source import OpenHaSetup, date_text, last_written, usual_sources
-from opensvc_hb.core.config import Protocol
+from opensvc_hb.core.model.config import Protocol
 from opensvc_hb.daemon.configuration.settings import Settings, read_settings
 from opensvc_hb.daemon.openha.beside import MONITOR, program_directories
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from opensvc_hb.links.cluster_files import read_monitor, read_nodes
-from opensvc_hb.links.openha_limits import check_links
-from opensvc_hb.links.openha_packet import SERVICES_MAX
-from opensvc_hb.paths import Root
-from opensvc_hb.services_table import ServiceLine, read_services
+from opensvc_hb.links.openha.limits import check_links
+from opensvc_hb.links.openha.packet import SERVICES_MAX
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import ServiceLine, read_services
 
 
 @dataclass(frozen=True)

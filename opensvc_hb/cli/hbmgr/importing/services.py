@@ -13,9 +13,9 @@ from typing import Mapping, Optional
 
 from opensvc_hb.cli.hbmgr.importing.convert import ImportFindings
 from opensvc_hb.cli.hbmgr.importing.source import BadState, OpenHaSetup, booted_at, date_text, read_state
-from opensvc_hb.core.states import State
-from opensvc_hb.paths import Root
-from opensvc_hb.services_table import ServiceLine, linked_service
+from opensvc_hb.core.model.states import State
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import ServiceLine, linked_service
 
 # States in which an instance runs here, or may run.
 COUNTED_AS_RUNNING = frozenset({State.STARTED, State.START_READY, State.START_FAILED, State.STOP_FAILED})

@@ -17,11 +17,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Mapping, Optional, Union
 
-from opensvc_hb import text_file
 from opensvc_hb.cli.openha.init import parse_assignment
-from opensvc_hb.core.states import State
+from opensvc_hb.core.model.states import State
 from opensvc_hb.errors import ConfigurationError, HbError
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing import text_file
 
 # Searched in this order; the first that exists counts.
 TUNABLE_FILES = (

@@ -18,7 +18,7 @@ from typing import Sequence
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.daemon.openha.beside import MONITOR, PROGRAMS
 from opensvc_hb.errors import ConfigurationError
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 UNIT = "opensvc-openha.service"
 UNIT_DIRECTORIES = ("etc/systemd/system", "usr/lib/systemd/system", "lib/systemd/system")

@@ -7,7 +7,7 @@ from typing import Any, Optional
 
 from opensvc_hb.cli.hbmgr.importing.plan import ImportPlan, PlannedFile
 from opensvc_hb.cli.hbmgr.importing.services import PlannedService
-from opensvc_hb.paths import Root
+from opensvc_hb.node.paths import Root
 
 
 def next_steps(plan: ImportPlan, root: Root) -> tuple[str, ...]:

@@ -11,12 +11,12 @@ from opensvc_hb.cli.hbmgr.history.events import NoEntry, flush_journal, parse_si
 from opensvc_hb.cli.hbmgr.history.explain import read_journals
 from opensvc_hb.cli.hbmgr.report.facts import build
 from opensvc_hb.cli.hbmgr.report.page import page_text
-from opensvc_hb.core.config import Link
-from opensvc_hb.daemon.journal import read_entries, wall_s
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.daemon.journal.writer import read_entries, wall_s
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_monitor, read_nodes
-from opensvc_hb.paths import Root
-from opensvc_hb.status_types import NodeStatus, runs_on
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import NodeStatus, runs_on
 
 ENTRIES_MAX = 100_000  # entries requested from another node: all that a journal of today's size holds
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 from typing import Any, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.history.lines import cause_text
-from opensvc_hb.core.clocks import TimedRecord, merge_journals
-from opensvc_hb.core.config import Link
-from opensvc_hb.core.history import History, Outage, Run, Span, build_histories
-from opensvc_hb.core.journal_entry import HEARD, JournalRecord
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.core.model.journal_entry import HEARD, JournalRecord
+from opensvc_hb.core.reporting.history import History, Outage, Run, Span, build_histories
+from opensvc_hb.core.reporting.journal_merge import TimedRecord, merge_journals
 
 
 class PathSilence(NamedTuple):

@@ -13,9 +13,9 @@ from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_mome
 from opensvc_hb.cli.hbmgr.report.facts import PathSilence, Report
 from opensvc_hb.cli.hbmgr.report.style import STYLE
 from opensvc_hb.cli.hbmgr.text import duration_text
-from opensvc_hb.core.clocks import TimedRecord
-from opensvc_hb.core.history import History, Outage, Run
-from opensvc_hb.printable import printable
+from opensvc_hb.core.reporting.history import History, Outage, Run
+from opensvc_hb.core.reporting.journal_merge import TimedRecord
+from opensvc_hb.parsing.printable import printable
 
 ROWS_MAX = 200  # a table shows only the newest so many rows: people read this page
 _TICK_STEPS_S = (

@@ -13,9 +13,8 @@ from pathlib import Path
 from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
-from opensvc_hb.cli.hbmgr.setup import questions
-from opensvc_hb.cli.hbmgr.setup.joining import NETWORK_TYPES, parse_rows
-from opensvc_hb.cli.hbmgr.setup.plan import (
+from opensvc_hb.cli.hbmgr.provisioning import questions
+from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import (
     SECRET_MODE,
     TIMEOUT_S,
     Address,
@@ -29,8 +28,9 @@ from opensvc_hb.cli.hbmgr.setup.plan import (
     shared_disks,
     shared_nets,
 )
+from opensvc_hb.cli.hbmgr.provisioning.joining import NETWORK_TYPES, parse_rows
 from opensvc_hb.errors import ConfigurationError
-from opensvc_hb.text_file import MAX_BYTES
+from opensvc_hb.parsing.text_file import MAX_BYTES
 
 GUARD_OPTIONS = ("disk", "etcd", "card", "networks_alone")
 _NO_GUARD = (

@@ -14,21 +14,27 @@ import time
 from functools import partial
 from typing import Any, Callable, Mapping, Sequence
 
-from opensvc_hb.agent.service_file.names import cluster_nodes
+from opensvc_hb.agent.config.names import cluster_nodes
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
-from opensvc_hb.cli.hbmgr.setup import node_steps, questions
-from opensvc_hb.cli.hbmgr.setup.joining import DISK_TYPES, joined_files, parse_rows
-from opensvc_hb.cli.hbmgr.setup.node_steps import Client, SetupRefused
+from opensvc_hb.cli.hbmgr.provisioning import node_steps, questions
+from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import (
+    SECRET_MODE,
+    Address,
+    File,
+    cluster_files,
+    significant_lines,
+)
+from opensvc_hb.cli.hbmgr.provisioning.joining import DISK_TYPES, joined_files, parse_rows
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
 from opensvc_hb.cli.hbmgr.setup.options import can_prompt, cluster_spec, conflict, fence_files, fence_names
-from opensvc_hb.cli.hbmgr.setup.plan import SECRET_MODE, Address, File, cluster_files, significant_lines
-from opensvc_hb.core.config import LinkType
+from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.links import keyring
 from opensvc_hb.links.cluster_files import read_monitor
-from opensvc_hb.linux.processes import boottime
-from opensvc_hb.paths import Root, node_name
-from opensvc_hb.status_types import NodeStatus
+from opensvc_hb.links.wire import keyring
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.node.paths import Root, node_name
+from opensvc_hb.node.status_types import NodeStatus
 
 POLL_S = 0.5
 FIRST_BEATS_S = 10.0  # how much longer than the timeout the links may take to come up

@@ -18,8 +18,8 @@ from opensvc_hb.cli.hbmgr.asking import (
     service_names,
 )
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.paths import Root
-from opensvc_hb.status_types import AlarmStatus, NodeStatus
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import AlarmStatus, NodeStatus
 
 
 class NoSuchService(HbError):
@@ -112,7 +112,7 @@ def show_links(options: argparse.Namespace, root: Root) -> ExitCode:
 def show_metrics(options: argparse.Namespace, root: Root) -> ExitCode:
     """Print what Prometheus reads; without a daemon, `opensvc_hb_up 0` precedes the usual error."""
     from opensvc_hb.client import DaemonDown
-    from opensvc_hb.daemon.journal import wall_s
+    from opensvc_hb.daemon.journal.writer import wall_s
     from opensvc_hb.daemon.notifications.metrics import daemon_down_text, metrics_text
 
     def show(text: str) -> None:

@@ -14,8 +14,8 @@ from typing import Callable
 
 from opensvc_hb.cli.hbmgr.text import alarm_lines, links_lines, node_lines, services_lines
 from opensvc_hb.errors import HbError
-from opensvc_hb.printable import escape_document, sanitize
-from opensvc_hb.status_types import NodeStatus
+from opensvc_hb.node.status_types import NodeStatus
+from opensvc_hb.parsing.printable import escape_document, sanitize
 
 _COLOUR = re.compile(r"(\x1b\[\d+m)")
 _HOME, _ERASE_LINE, _ERASE_BELOW = "\x1b[H", "\x1b[K", "\x1b[J"

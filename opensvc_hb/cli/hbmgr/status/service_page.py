@@ -15,8 +15,8 @@ from opensvc_hb.cli.hbmgr.text import (
     state_colour,
     wrapped,
 )
-from opensvc_hb.printable import escape_document
-from opensvc_hb.status_types import NodeStatus
+from opensvc_hb.node.status_types import NodeStatus
+from opensvc_hb.parsing.printable import escape_document
 
 MAX_EVENTS = 5
 

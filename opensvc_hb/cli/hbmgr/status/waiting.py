@@ -13,9 +13,9 @@ import sys
 import threading
 from typing import Callable, Iterator, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.progress import ERASE, is_terminal, raw_writer, width_getter
+from opensvc_hb.agent.support.progress import ERASE, is_terminal, raw_writer, width_getter
 from opensvc_hb.errors import HbError
-from opensvc_hb.status_types import ActionStatus, NodeStatus, ServiceStatus
+from opensvc_hb.node.status_types import ActionStatus, NodeStatus, ServiceStatus
 
 REDRAW_S = 1.0
 LINE_EVERY_S = 10.0  # without a terminal; an order that finishes sooner shows nothing

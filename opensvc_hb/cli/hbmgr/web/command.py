@@ -20,10 +20,10 @@ from opensvc_hb.cli.hbmgr.history.origin import local_histories
 from opensvc_hb.cli.hbmgr.report.command import page_of_this_node
 from opensvc_hb.cli.hbmgr.web.page import REFRESH_S, Row, failure_page, status_page
 from opensvc_hb.cli.hbmgr.web.server import Page, WebServer, is_loopback
-from opensvc_hb.core.history import Outage, last_outages
-from opensvc_hb.daemon.control.rights import WEB_USER
+from opensvc_hb.core.reporting.history import Outage, last_outages
+from opensvc_hb.daemon.access.rights import WEB_USER
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
-from opensvc_hb.paths import Root, node_name
+from opensvc_hb.node.paths import Root, node_name
 
 PASSWORD_BYTES_MAX = 1000
 REPORT_CACHE_S = 300.0

@@ -8,12 +8,12 @@ from __future__ import annotations
 from html import escape
 from typing import Iterable, Iterator, NamedTuple, Sequence
 
+from opensvc_hb.cli.hbmgr.peer_text import peer_text
 from opensvc_hb.cli.hbmgr.report.page import CONTENT_POLICY
 from opensvc_hb.cli.hbmgr.report.style import STYLE
-from opensvc_hb.cli.hbmgr.status.peer_words import peer_text
 from opensvc_hb.cli.hbmgr.text import attribution, duration_text, grouped_alarms, verdict
-from opensvc_hb.printable import escape_document
-from opensvc_hb.status_types import LinkStatus, NodeStatus, ServiceStatus, runs_on, states_of
+from opensvc_hb.node.status_types import LinkStatus, NodeStatus, ServiceStatus, runs_on, states_of
+from opensvc_hb.parsing.printable import escape_document
 
 REFRESH_S = 5
 _CHANGING_STATES = ("STARTING", "STOPPING")

@@ -1,0 +1,1 @@
+"""How the resources of a service are started and stopped, in order and with a rollback."""

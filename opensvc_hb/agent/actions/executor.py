@@ -1,0 +1,380 @@
+"""How does an action go through the resources of a service: in which order, and what if one fails?
+
+The first phase only checks, the second acts. As with the agents, a failed start is rolled back, and the
+failure of an optional resource does not stop the action.
+
+Called by `actions`, under the service's lock.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from typing import Any, Optional, Sequence
+
+from opensvc_hb.agent.actions.resource_step import ActionAbortedError, ResourceStep
+from opensvc_hb.agent.actions.sequences import (
+    SEQUENCES,
+    START,
+    START_ORDER,
+    STOP,
+    STOP_ORDER,
+    VETOED_ACTIONS,
+    Options,
+    order_for,
+)
+from opensvc_hb.agent.drivers import DRIVER_ERRORS
+from opensvc_hb.agent.service.early_processes import (
+    find_strays,
+    hidden_files_error,
+    kill_hidden_data_users,
+    set_idle,
+)
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import RESERVATIONS, Service, ServiceResource
+from opensvc_hb.agent.support import saved_config
+from opensvc_hb.agent.support.log import ServiceLog
+from opensvc_hb.agent.support.parallel import run_forked
+from opensvc_hb.agent.support.progress import Progress
+from opensvc_hb.agent.support.tagging import set_verb
+from opensvc_hb.errors import NEEDS_A_PERSON
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.tracking import process_tags, started_flag
+from opensvc_hb.node.services_table import may_list, services_path
+
+# The share of an action's time limit in which programs may exit by themselves. The remainder is for killing
+# them, and for stopping the resources below them.
+STOP_SHARE = 0.9
+
+APP_STOP_ERRORS = (
+    "there were errors during app stop. please check the quality of the scripts. continuing anyway."
+)
+
+
+class ActionExecutor:
+    """One action under the service's lock."""
+
+    def __init__(
+        self, loader: Loader, service: Service, log: ServiceLog, options: Options, progress: Progress
+    ) -> None:
+        self.loader = loader
+        self.service = service
+        self.log = log
+        self.options = options
+        self.progress = progress
+        limits = {
+            verb: float(service.defaults[f"{verb}_timeout"]) for verb in (START, STOP) if options.by_hand
+        }
+        self._step = ResourceStep(log, options.dry_run, options.force, set(), set(), limits)
+        self._strays: Sequence[ServiceResource] = ()
+        # The resources that a start is about to bring up, if the service does not run here.
+        self._idle: Sequence[ServiceResource] = ()
+        # The cached results of `_steps`.
+        self._step_cache: dict[tuple[str, str, str], list[Sequence[ServiceResource]]] = {}
+        self._kinds = {kind for m in service.members for kind in (m.group, m.resource.type_name)}
+
+    def passes_prechecks(self, action: str) -> bool:
+        """Tell whether no resource vetoes the start; a resource may probe the network to decide."""
+        members = [member for step in self._start_steps for member in step]
+        for member in members if action in VETOED_ACTIONS else ():
+            reason = self._step.veto(member)
+            if reason is not None:
+                member.resource.context.error(reason)
+                self.log.error(f"start aborted due to resource {member.rid} conflict")
+                return False
+        return True
+
+    def probe_before_start(self, action: str) -> None:
+        """Before a start, probe the first resource, and find applications that are already running.
+
+        Later resources are not probed, because they may be on a file system that is not mounted yet.
+        """
+        if action != START or self.options.dry_run:
+            return
+        first = next(iter(self._start_steps), ())
+        triggers = ("pre_start", "blocking_pre_start")
+        if len(first) == 1 and not any(name in first[0].triggers for name in triggers):
+            with self.progress.step(f"{first[0].rid} start"):
+                self._step.probe_before_start(first[0])
+        if not started_flag.is_started(self.loader.root, self.service.name):
+            self._idle = [member for step in self._start_steps for member in step]
+            was_killed = started_flag.was_killed_by_guardian(self.loader.root, self.service.name)
+            self._strays = find_strays(self._idle, was_killed)
+
+    def complete(self, action: str) -> int:
+        try:
+            return self.run(action)
+        except OSError as error:  # not from a resource: each resource's errors are caught separately
+            self.log.error(f"'{action}' not completed: {os_error_text(error)}")
+            return 1
+        finally:
+            for member in self.service.members:
+                with contextlib.suppress(*DRIVER_ERRORS):  # a driver's error: the action is otherwise done
+                    member.resource.clear_up()
+
+    def run(self, action: str) -> int:
+        if action == "boot":
+            return self._boot()
+        if action == "shutdown":
+            self._step = self._step._replace(forced=True)
+        for verb, groups in SEQUENCES[action]:
+            if not self._run_sequence(action, verb, groups):
+                needs_person = any(member.resource.needs_person for member in self.service.members)
+                return NEEDS_A_PERSON if needs_person else 1
+        return 0
+
+    def _boot(self) -> int:
+        """Start the service on an autostart node without hb; otherwise start only standby resources."""
+        if self.service.node not in [name.lower() for name in self.service.autostart_nodes]:
+            return self.run("startstandby")
+        if self.service.of_group("hb") or may_list(services_path(self.loader.root), self.service.name):
+            self.log.warning("cluster nodes should not be in autostart_nodes for HA configuration")
+            return self.run("startstandby")
+        status = 1
+        if self.passes_prechecks("start"):
+            self.probe_before_start("start")
+            status = self.run("start")
+        if status != 0:
+            self.log.error("start failed. try to start standby")
+            self.run("startstandby")
+        return status
+
+    def _run_sequence(self, action: str, verb: str, groups: Sequence[str]) -> bool:
+        activated: list[ServiceResource] = []
+        full = not self.options.dry_run and self.options.selects_all and groups in (START_ORDER, STOP_ORDER)
+        is_full_start = full and verb == START and action != "startstandby"
+        if verb == START and self._has_remains():  # false at a takeover: no resource is here yet
+            members = [res for group in self._groups(groups) for res in self._selected(action, verb, group)]
+            refusal = hidden_files_error(members, self.loader.started_version(self.service.name))
+            if refusal:
+                self.log.error(refusal)
+                return False
+        if is_full_start and not self._strays:
+            rids = [member.rid for member in self.service.members]
+            process_tags.forget(str(self.loader.root.run), self.service.name, rids, unless=self._has_remains)
+        set_verb(verb)
+        if full and self.options.at_once:  # an adopted service too: only a good stop clears the flag
+            started_flag.set_started(self.loader.root, self.service.name)
+        if is_full_start:
+            # These come first, because a start that is killed half way may have left something running.
+            started_flag.set_started(self.loader.root, self.service.name)
+            saved_config.save(self.loader.root, self.service.name, self.service.path)
+        try:
+            if verb == START and not self.options.dry_run:
+                self._stop_strays()
+            self._step = self._step._replace(stop_by=self._stop_deadline(action))
+            for group in self._groups(groups):
+                self._run_group(action, verb, group, activated)
+        except ActionAbortedError:
+            self.log.error(f"'{action}' action stopped on execution error")
+            if verb == START and self._roll_back(activated) and full and action != "startstandby":
+                started_flag.clear_started(self.loader.root, self.service.name)
+                saved_config.discard(self.loader.root, self.service.name)
+            return False
+        if verb == STOP and self._step.unstopped:
+            self.log.error(f"not stopped: {', '.join(sorted(self._step.unstopped))}")
+            return False
+        if full and verb == STOP:
+            started_flag.clear_started(self.loader.root, self.service.name)
+        return True
+
+    def _has_remains(self) -> bool:
+        """Tell whether an earlier start may have left something here."""
+        return started_flag.is_started(self.loader.root, self.service.name)
+
+    def _stop_strays(self) -> None:
+        """Stop applications that were running before their data are mounted, so they start again."""
+        strays, self._strays = self._strays, ()
+        kill_hidden_data_users(self._idle)
+        if strays:
+            set_verb(STOP)
+            self._step = self._step._replace(stop_by=None)  # a stray's data need no saving
+            for member in strays:
+                member.resource.context.warning(
+                    "it runs already, and the data of the service are not here: it is started again"
+                )
+                self._act_on(STOP, [member], [])
+            set_verb(START)
+            set_idle(strays)
+
+    def _stop_deadline(self, action: str) -> Optional[float]:
+        """Return the deadline for stopped programs to exit; None if they get only a moment."""
+        if self.options.at_once:
+            return None
+        limit = "start_timeout" if action == START else "stop_timeout"
+        return boottime() + min(STOP_SHARE * float(self.service.defaults[limit]), self.options.stop_within_s)
+
+    def _run_group(self, action: str, verb: str, group: str, activated: list[ServiceResource]) -> None:
+        """Act on a family, set by set in alphanumeric order, reversed for a stop.
+
+        If a launcher fails to stop, the remaining resources are still stopped.
+        """
+        ignore_errors = group == "app" and verb == STOP
+        failed = False
+        for members in self._steps(action, verb, group):
+            try:
+                self._act_on(verb, members, activated)
+            except ActionAbortedError:
+                if not ignore_errors:
+                    raise
+                failed = True
+        if failed:
+            self.log.error(APP_STOP_ERRORS)
+
+    @functools.cached_property
+    def _start_steps(self) -> list[Sequence[ServiceResource]]:
+        return [step for group in self._groups(START_ORDER) for step in self._steps("start", START, group)]
+
+    def _steps(self, action: str, verb: str, group: str) -> list[Sequence[ServiceResource]]:
+        """Return a family's resources as ordered steps; the resources of one step run concurrently."""
+        steps = self._step_cache.get((action, verb, group))
+        if steps is None:
+            steps = self._step_cache[action, verb, group] = []
+            members = self._selected(action, verb, group)
+            for name in sorted({member.set_name for member in members}, reverse=verb == STOP):
+                in_set = sorted_for([m for m in members if m.set_name == name], verb)
+                # reserve in order, so that competing nodes collide on the first disk and do not get one each
+                is_parallel = name in self.service.parallel_sets and name != RESERVATIONS
+                steps.extend([in_set] if is_parallel else _batches(in_set, verb))
+        return steps
+
+    def _act_on(self, verb: str, members: Sequence[ServiceResource], acted: list[ServiceResource]) -> None:
+        if len(members) > 1 and not self.options.dry_run:
+            is_set = members[0].set_name in self.service.parallel_sets
+            with self.progress.step(f"{members[0].set_name} {verb}"):
+                (self._run_parallel if is_set else self._batch)(verb, members, acted)
+            return
+        for member in members:
+            with self.progress.step(f"{member.rid} {verb}"):
+                self._step.act(verb, member, acted)
+
+    def _groups(self, groups: Sequence[str]) -> list[str]:
+        """Return the families or types that the service has, in dependency order."""
+        return [group for group in order_for(groups, self._kinds) if group in self._kinds]
+
+    def _selected(self, action: str, verb: str, group: str) -> list[ServiceResource]:
+        rids, tags = self.options.rids, self.options.tags
+        return [
+            member
+            for member in self.service.members
+            if _belongs_to(member, group)
+            and not member.disable
+            and not (member.removed and verb == START)
+            and (not rids or any(member.is_named(rid) for rid in rids))
+            and (not tags or any(tag in member.tags for tag in tags))
+            and (action != "startstandby" or member.standby)
+            and "noaction" not in member.tags
+        ]
+
+    def _batch(self, verb: str, members: Sequence[ServiceResource], acted: list[ServiceResource]) -> None:
+        """Begin all resources, then wait for each; a failure is raised after all have finished."""
+        for member in members:
+            self._step.begin(member)
+        failed = False
+        for member in members:
+            try:
+                self._step.act(verb, member, acted)
+            except ActionAbortedError:
+                failed = True
+        if failed:
+            raise ActionAbortedError
+
+    def _run_parallel(
+        self, verb: str, members: Sequence[ServiceResource], activated: list[ServiceResource]
+    ) -> None:
+        """Act on all resources in parallel child processes; a failure is raised after all have ended."""
+
+        def act(member: ServiceResource) -> tuple[bool, bool, bool]:
+            """Return whether the resource has failed, was activated, and is left unstopped."""
+            started: list[ServiceResource] = []
+            try:
+                self._step.act(verb, member, started)
+            except ActionAbortedError:
+                return True, bool(started), verb == STOP
+            return False, bool(started), member.rid in self._step.unstopped
+
+        def log(index: int, pid: int) -> None:
+            members[index].resource.context.info(f"action {verb} started in child process {pid}")
+
+        try:
+            results = run_forked([functools.partial(act, each) for each in members], None, len(members), log)
+        except OSError as error:
+            self.log.error(os_error_text(error))
+            raise ActionAbortedError from None
+        failed = False
+        for member, result in zip(members, results):
+            if result.problem:
+                member.resource.context.error(result.problem)
+                self.log.trace(result.trace or result.problem)
+            has_failed, is_activated, is_unstopped = result.value or (
+                not member.optional,
+                False,
+                verb == STOP,
+            )
+            failed = failed or has_failed
+            if is_activated:
+                activated.append(member)
+            if is_unstopped:
+                self._step.unstopped.add(member.rid)
+        if failed:
+            raise ActionAbortedError
+
+    def _roll_back(self, activated: list[ServiceResource]) -> bool:
+        """Stop the resources that this run started, in reverse order; tell whether nothing is left."""
+        if not activated:
+            self.log.info("skip rollback start: no resource activated")
+            return True
+        if self.options.disable_rollback:
+            self.log.info("skip rollback start: as instructed by --disable-rollback")
+            return False
+        self.log.info(f"trying to rollback start on {', '.join(member.rid for member in activated)}")
+        for member in reversed(activated):
+            with contextlib.suppress(ActionAbortedError):
+                self._step.act(STOP, member, [])
+            if member.rid in self._step.unstopped:
+                self.log.error(f"rollback of {member.rid} failed: it may be left up")
+        return not self._step.unstopped
+
+
+def _batches(members: Sequence[ServiceResource], verb: str) -> list[Sequence[ServiceResource]]:
+    """Group consecutive resources that are independent of each other, so they start concurrently.
+
+    A resource with triggers stays alone, because its triggers may depend on the preceding resources.
+    """
+    batches: list[Sequence[ServiceResource]] = []
+    folders: list[str] = []
+    for member in members:
+        folder = "" if verb == STOP or member.triggers else member.resource.ground()
+        if folder and batches and folders and not any(f"{folder}/".startswith(f"{g}/") for g in folders):
+            batches[-1] = [*batches[-1], member]
+        else:
+            batches.append([member])
+            folders = []
+        folders += [folder] if folder else []
+    return batches
+
+
+def _belongs_to(member: ServiceResource, group: str) -> bool:
+    type_name = member.resource.type_name
+    return type_name == group or (member.group == group and type_name != RESERVATIONS)
+
+
+def sorted_for(members: Sequence[ServiceResource], verb: str) -> list[ServiceResource]:
+    """Sort the resources of one set, given in display order, for a start or a stop.
+
+    A stop reverses the order, but launchers follow their own stop number. Resources that the file no longer
+    names come last among equals, so they are stopped first.
+    """
+    if verb == START:
+        return list(members)
+    backwards = list(reversed(members))
+    keys: list[Any] = [member.resource.stop_sort_key for member in backwards]
+    if None in keys:
+        return backwards
+    return [member for _, member in sorted(zip(keys, backwards), key=lambda pair: pair[0])]
+
+
+def os_error_text(error: OSError) -> str:
+    """Return an error's text, which begins with the file that it is about."""
+    reason = error.strerror or str(error)
+    return reason if error.filename is None else f"{error.filename}: {reason}"

@@ -1,0 +1,142 @@
+"""What does an action do to one resource? A driver may break in any way: that ends here, in the log. Pure."""
+
+from __future__ import annotations
+
+import traceback
+from typing import Mapping, NamedTuple, Optional
+
+from opensvc_hb.agent.actions.sequences import START, STOP
+from opensvc_hb.agent.actions.triggers import run_triggers
+from opensvc_hb.agent.drivers import DRIVER_ERRORS
+from opensvc_hb.agent.resource import ActionError, PersonNeededError, Status
+from opensvc_hb.agent.service.model import RESERVATIONS, ServiceResource
+from opensvc_hb.agent.support.log import ServiceLog
+from opensvc_hb.agent.support.tagging import set_resource
+
+
+class ActionAbortedError(Exception):
+    """A resource failed, its reason is logged: the action stops."""
+
+
+class ResourceStep(NamedTuple):
+    """Acts on one resource after the other."""
+
+    log: ServiceLog
+    dry_run: bool
+    forced: bool  # stop standby resources, too
+    unreserved: set[str]  # rids of optional resources whose disks could not be reserved so far
+    unstopped: set[str]  # rids of resources whose stop has failed so far, optional ones included
+    limits_s: Mapping[str, float]
+    stop_by: Optional[float] = None
+
+    def veto(self, member: ServiceResource) -> Optional[str]:
+        _tag(member)
+        try:
+            return member.resource.may_start()
+        except ActionError as error:
+            return str(error)
+        except DRIVER_ERRORS as error:  # a driver may raise anything
+            self.log.trace(traceback.format_exc())
+            return f"unexpected error: {type(error).__name__}: {error}"
+
+    def probe_before_start(self, member: ServiceResource) -> None:
+        """Probe a resource before its start; if the probe fails, the start repeats it."""
+        _tag(member)
+        try:
+            self._probe(member)
+        except DRIVER_ERRORS:  # a driver may raise anything
+            member.resource.before_start = None
+
+    def begin(self, member: ServiceResource) -> None:
+        """Begin a resource's start, which `act` completes; skipped if its disks are not reserved."""
+        if member.rid not in self.unreserved:
+            self.probe_before_start(member)
+            member.resource.begin()
+
+    def act(self, verb: str, member: ServiceResource, activated: list[ServiceResource]) -> None:
+        """Run one verb on one resource, with its triggers.
+
+        A resource that a start brought up, or that failed and left something, is added to `activated`.
+        Raises StoppedError if it failed and is not optional; the reason is logged.
+        """
+        _tag(member)
+        context = member.resource.context
+        if verb == STOP and member.standby and not self.forced:
+            context.info("skip 'stop' on standby resource (--force to override)")
+            return
+        if verb == START and member.rid in self.unreserved:
+            context.error("not started: its disks are not reserved for this node")
+            return
+        if verb == STOP:
+            self.unstopped.add(member.rid)
+        if not self._run_triggers("pre", verb, member):
+            return
+        if self.dry_run:
+            context.info(f"{verb} {member.resource.label}")
+        elif not self._execute(verb, member, activated):
+            if not member.optional:
+                raise ActionAbortedError
+            if member.resource.type_name == RESERVATIONS:
+                self.unreserved.add(member.resource.options["protects"].rid)
+            return
+        self.unstopped.discard(member.rid)
+        self._run_triggers("post", verb, member)
+
+    def _run_triggers(self, phase: str, verb: str, member: ServiceResource) -> bool:
+        """Run the triggers of a resource; tell whether the blocking one succeeded."""
+        if not member.triggers or run_triggers(member, phase, verb, self.dry_run):
+            return True
+        if not member.optional:
+            raise ActionAbortedError
+        return False
+
+    def _execute(self, verb: str, member: ServiceResource, activated: list[ServiceResource]) -> bool:
+        resource = member.resource
+        resource.activated = None
+        resource.limit_s = self.limits_s.get(verb)
+        was_down = False
+        try:
+            if verb == STOP:
+                resource.stop_by = self.stop_by
+                resource.stop()
+                return True
+            if resource.before_start is None:
+                self._probe(member)
+            was_up = resource.before_start is Status.UP
+            was_down = resource.before_start is Status.DOWN
+            resource.start()
+        except DRIVER_ERRORS as error:  # a driver may raise anything
+            if not isinstance(error, ActionError):
+                self.log.trace(traceback.format_exc())
+                resource.context.error(f"unexpected error: {type(error).__name__}: {error}")
+            elif str(error):
+                resource.context.error(str(error))
+            resource.needs_person = isinstance(error, PersonNeededError)
+            if (was_down or resource.activated) and _has_leftovers(member):
+                activated.append(member)
+            return False
+        finally:
+            resource.before_start = None
+        if resource.activated or (resource.activated is None and not was_up):
+            activated.append(member)
+        return True
+
+    def _probe(self, member: ServiceResource) -> None:
+        """Record whether the resource is already up; both the start and a rollback need to know."""
+        resource = member.resource
+        resource.before_start = Status.UP if member.group == "hb" else resource.ask_before_start()
+        resource.messages.clear()
+
+
+def _tag(member: ServiceResource) -> None:
+    if member.group != "hb" or member.triggers:  # an hb resource without triggers starts no process
+        set_resource(member.rid)
+
+
+def _has_leftovers(member: ServiceResource) -> bool:
+    """Tell whether a failed start may have left parts of a resource that was down before."""
+    member.resource.is_unstopped = True
+    try:
+        return bool(member.resource.held())
+    except DRIVER_ERRORS:  # a driver may raise anything
+        return True

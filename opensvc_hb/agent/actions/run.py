@@ -1,0 +1,68 @@
+"""What does an action on a service need before it begins, and what becomes of it?
+
+`run_action` is the only entry point, for commands and the daemon. A state that is already reached is no
+error.
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Optional
+
+from opensvc_hb.agent.actions import safety_net
+from opensvc_hb.agent.actions.executor import ActionExecutor, os_error_text
+from opensvc_hb.agent.actions.sequences import START, Options
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.support import frozen
+from opensvc_hb.agent.support.lock import LockHeldError, service_lock
+from opensvc_hb.agent.support.log import ServiceLog
+from opensvc_hb.agent.support.progress import Progress
+from opensvc_hb.agent.support.tagging import tagged
+
+
+def run_action(
+    loader: Loader,
+    service: Service,
+    action: str,
+    options: Options,
+    progress: Optional[Progress] = None,
+    may_begin: Callable[[], bool] = lambda: True,
+) -> int:
+    """Run an action under the service's lock if `may_begin` agrees just before; return the exit status."""
+    log = loader.log(service.name)
+    if is_refused(loader, service, action, options, log):
+        return 1
+    display = Progress() if progress is None else progress
+    with tagged(loader.root, service.name, START, per_resource=True):
+        try:
+            with service_lock(loader.root, service.name, options.wait_lock_s, action), display.display():
+                executor = ActionExecutor(loader, service, log, options, display)
+                if not executor.passes_prechecks(action):
+                    return 1
+                executor.probe_before_start(action)
+                return executor.complete(action) if may_begin() else 1
+        except LockHeldError as error:
+            log.error(str(error))
+        except OSError as error:
+            log.error(f"'{action}' not begun: {os_error_text(error)}")
+    return 1
+
+
+def is_refused(loader: Loader, service: Service, action: str, options: Options, log: ServiceLog) -> bool:
+    """Tell whether a freeze, the safety net or an unknown --rid or tag forbids an action; log why."""
+    if frozen.is_frozen(loader.root, service.name) and not options.ignore_frozen:
+        log.info(frozen.REFUSAL)
+        return True
+    refusal = safety_net.refusal_reason(service, action, options.cluster)
+    if refusal:
+        log.error(refusal)
+        return True
+    unknown = [rid for rid in options.rids if not any(member.is_named(rid) for member in service.members)]
+    if unknown:
+        log.error(f"no resource and no family {', '.join(unknown)} in this service")
+        return True
+    unknown_tags = [tag for tag in options.tags if not any(tag in member.tags for member in service.members)]
+    if unknown_tags:
+        log.error(f"no resource has the tag {', '.join(unknown_tags)} in this service")
+        return True
+    return False

@@ -1,0 +1,41 @@
+"""May this action be done by hand on a service that the heartbeat drives?
+
+The rule is the agents': with an enabled hb resource, actions that move resources need --cluster (or the link
+`.cluster`); with all of them disabled, which means maintenance, those with --cluster are refused. A refusal
+is exit 1: a daemon must not believe that its start worked. Pure.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.agent.service.model import Service
+
+# Actions that need no --cluster.
+ALLOWED_ACTIONS = ("boot", "docker", "startstandby", "presync", "postsync", "syncdrp", "syncnodes", "syncall")
+
+REFUSAL = (
+    "this service is managed by a clusterware, thus direct service manipulation is disabled. "
+    "the --cluster option circumvent this safety net."
+)
+# The hbmgr command to suggest for each action, because --cluster bypasses the heartbeat.
+_HBMGR_VERBS = {"start": "on", "stop": "off", "shutdown": "off"}
+MAINTENANCE_REFUSAL = (
+    "this service has heartbeat resources, but all disabled. this state is interpreted as a "
+    "maintenance mode. actions submitted with --cluster are not allowed to inhibit actions "
+    "triggered by the heartbeat daemon."
+)
+
+
+def refusal_text(svcname: str, action: str) -> str:
+    """Return the agents' refusal message, followed by the equivalent heartbeat command."""
+    verb = _HBMGR_VERBS.get(action)
+    return f"{REFUSAL} the heartbeat does it by: hbmgr {verb} {svcname}" if verb else REFUSAL
+
+
+def refusal_reason(service: Service, action: str, cluster: bool) -> str:
+    """Return why an action is refused, "" if it is allowed."""
+    heartbeats = service.of_group("hb")
+    if not heartbeats or action in ALLOWED_ACTIONS:
+        return ""
+    if all(member.disable for member in heartbeats):
+        return MAINTENANCE_REFUSAL if cluster else ""
+    return "" if cluster else refusal_text(service.name, action)

@@ -1,0 +1,82 @@
+"""Which verbs does an action do, and on which families of resources, in which order?
+
+Data alone, and the options that say on which of them.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from typing import Container, Mapping, Sequence
+
+from opensvc_hb.agent.service.model import RESERVATIONS
+from opensvc_hb.agent.support.lock import WAIT_S
+
+START, STOP = "start", "stop"
+
+# Reservations come first and go last: no resource is active unless this node has every disk reserved.
+START_ORDER = (RESERVATIONS, "ip", "disk", "fs", "share", "container", "app", "hb")
+STOP_ORDER = ("hb", "app", "container", "share", "fs", "disk", "ip", RESERVATIONS)
+
+# The orders for a service with a share: see `order_for`.
+_START_SHARING = (RESERVATIONS, "disk", "fs", "share", "ip", "container", "app", "hb")
+_STOP_SHARING = ("hb", "app", "container", "ip", "share", "fs", "disk", RESERVATIONS)
+_SHARING: Mapping[Sequence[str], Sequence[str]] = {START_ORDER: _START_SHARING, STOP_ORDER: _STOP_SHARING}
+
+# For each action: its verbs, each with the resource groups or types that it applies to, in order.
+SEQUENCES: Mapping[str, tuple[tuple[str, tuple[str, ...]], ...]] = {
+    "start": ((START, START_ORDER),),
+    "stop": ((STOP, STOP_ORDER),),
+    "shutdown": ((STOP, STOP_ORDER),),
+    "restart": ((STOP, STOP_ORDER), (START, START_ORDER)),
+    "startstandby": ((START, START_ORDER),),
+    "startip": ((START, ("ip",)),),
+    "stopip": ((STOP, ("ip",)),),
+    "startdisk": ((START, (RESERVATIONS, "disk")),),
+    "stopdisk": ((STOP, ("disk", RESERVATIONS)),),
+    "startvg": ((START, (RESERVATIONS, "disk.vg")),),
+    "stopvg": ((STOP, ("disk.vg", RESERVATIONS)),),
+    "startloop": ((START, ("disk.loop",)),),
+    "stoploop": ((STOP, ("disk.loop",)),),
+    "prstart": ((START, (RESERVATIONS,)),),
+    "prstop": ((STOP, (RESERVATIONS,)),),
+    "startfs": ((START, (RESERVATIONS, "disk", "fs")),),
+    "stopfs": ((STOP, ("fs", "disk", RESERVATIONS)),),
+    "startshare": ((START, ("share",)),),
+    "stopshare": ((STOP, ("share",)),),
+    "startcontainer": ((START, ("container",)),),
+    "stopcontainer": ((STOP, ("container",)),),
+    "startapp": ((START, ("app",)),),
+    "stopapp": ((STOP, ("app",)),),
+}
+
+VETOED_ACTIONS = ("start", "restart")  # actions that any resource may veto (`may_start`)
+
+
+@dataclass(frozen=True)
+class Options:
+    """The options of an action, as on the command line."""
+
+    cluster: bool = False
+    force: bool = False
+    dry_run: bool = False
+    disable_rollback: bool = False
+    rids: tuple[str, ...] = ()  # resource names or families; () for all
+    tags: tuple[str, ...] = ()  # only resources with one of these tags; () for all
+    wait_lock_s: float = WAIT_S
+    at_once: bool = False  # programs get a few seconds to exit, instead of their `stop_timeout`
+    stop_within_s: float = math.inf  # a limit for programs to end, if it is shorter than `stop_timeout`
+    ignore_frozen: bool = False  # act even if the service is frozen, for a stop that safety requires
+    by_hand: bool = False  # a manual action: no daemon enforces `start_timeout` or `stop_timeout`
+
+    @property
+    def selects_all(self) -> bool:
+        return not self.rids and not self.tags
+
+
+def order_for(groups: Sequence[str], kinds: Container[str]) -> Sequence[str]:
+    """Return the families of a step in the order that a service needs.
+
+    With shares, the address is up only while they are exported; otherwise clients would be denied access.
+    """
+    return _SHARING.get(groups, groups) if "share" in kinds else groups

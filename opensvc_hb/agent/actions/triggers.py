@@ -1,0 +1,51 @@
+"""A command that a service's file wants run before or after an action on a resource.
+
+A failure is logged; that of a blocking trigger, which the later agents have, stops the action. Called by
+`actions` and `sync/action`.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.agent.resource import ActionError
+from opensvc_hb.agent.service.model import ServiceResource
+
+TRIGGER_LIMIT_S = 300.0  # for the trigger of a copy; other triggers have the limit of their start or stop
+
+
+def run_triggers(member: ServiceResource, phase: str, verb: str, dry_run: bool = False) -> bool:
+    """Run the triggers before (`pre`) or after (`post`) a verb; False if the blocking one failed."""
+    run_trigger(member, f"{phase}_{verb}", dry_run)
+    return run_trigger(member, f"blocking_{phase}_{verb}", dry_run)
+
+
+def run_trigger(member: ServiceResource, name: str, dry_run: bool = False) -> bool:
+    """Run one trigger, such as `pre_start`, if the resource has it; tell whether it succeeded."""
+    argv = member.triggers.get(name, ())
+    if not argv:
+        return True
+    context = member.resource.context
+    if dry_run:
+        context.info(f"exec trigger {list(argv)}")
+        return True
+    context.info(f"exec trigger {argv[0]}")  # its arguments may be passwords
+    verb = name.rpartition("_")[2]
+    limit_s = context.limit_s(verb) if verb in ("start", "stop") else TRIGGER_LIMIT_S
+    try:
+        result = context.run(argv, timeout_s=limit_s, environment=dict(context.environment))
+    except ActionError as error:
+        context.error(str(error))
+        return False
+    if result.status != 0:
+        if name.startswith("blocking_"):  # fatal: log a single line, because the alarm shows it
+            last_line = (result.stderr or result.stdout).strip().splitlines()[-1:]
+            context.error(": ".join([f"{name} exited with {result.status}", *last_line]))
+        if result.stdout or not result.stderr:
+            context.error(f"command failed with stdout:\n{result.stdout}")
+        if result.stderr:
+            context.error(f"stderr:\n{result.stderr}")
+        return False
+    if result.stdout:
+        context.info(f"output:\n{result.stdout}")
+    if result.stderr:
+        context.warning(f"stderr:\n{result.stderr}")
+    return True

@@ -1,0 +1,77 @@
+"""OpenHA's check script: called with `start` before each start of a service, which it can refuse.
+
+A line of the `services` file names it. It is called at no other time, and a start with a check script is
+never prepared in advance: the script may power the other node off. Runs in: the runner process and the
+workers it forks.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Callable
+
+from opensvc_hb.agent.adapters.declaration import read_declaration
+from opensvc_hb.agent.config.names import cluster_nodes, service_file
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.support.log import ServiceLog
+from opensvc_hb.agent.support.run_script import ScriptExit
+from opensvc_hb.errors import HbError
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import (
+    NO_OP_CHECKS,
+    ServiceLine,
+    find_agent_service,
+    is_stonith_link,
+    services_path,
+)
+from opensvc_hb.parsing.ini import read
+
+# Extra time for a start with a check script: a fencing device may take a minute to power a node off.
+LIMIT_S = 120.0
+
+RunScript = Callable[[str, str, Path, Callable[[str], None]], ScriptExit]  # the signature of `run_script`
+
+
+def check_of_agent_service(root: Root, node: str, svcname: str, fences: bool) -> str:
+    """Return a service's check script; "" if it has none, or the daemon `fences` instead of it."""
+    line = find_agent_service(services_path(root), svcname, lambda: _heartbeat_name(root, node, svcname))
+    return "" if line is None else check_of_line(line, fences)
+
+
+def check_of_line(line: ServiceLine, fences: bool) -> str:
+    if line.check_script in NO_OP_CHECKS or (fences and is_stonith_link(line.check_script)):
+        return ""
+    return line.check_script
+
+
+def run_check(script: str, svcname: str, root: Root, log: ServiceLog, run: RunScript) -> int:
+    """Run the check script; return 0 if the service may start, otherwise the script's exit status."""
+    result = _run(script, "start", svcname, root, log, run)
+    if result.status == 0:
+        log.info("check script OK")
+    else:  # a single line, because an alarm shows it
+        log.error(f"check script failed: {'; '.join(result.errors)}")
+    return result.status
+
+
+def call_script(script: str, verb: str, svcname: str, root: Root, log: ServiceLog, run: RunScript) -> int:
+    result = _run(script, verb, svcname, root, log, run)
+    for message in result.errors:
+        log.error(message)
+    return result.status
+
+
+def _run(script: str, verb: str, svcname: str, root: Root, log: ServiceLog, run: RunScript) -> ScriptExit:
+    output = root.outputs / f"svc_{svcname}_{Path(script).name}.log"
+    log.info(f"spawn: {script} {verb}")
+    return run(script, verb, output, log.info)
+
+
+def _heartbeat_name(root: Root, node: str, svcname: str) -> str:
+    try:
+        file = read(service_file(root, svcname), known=KEYS)
+        declaration = read_declaration(ResolvedConfig(file, svcname, node, cluster_nodes(root)))
+    except HbError:
+        return svcname
+    return svcname if declaration is None else declaration.name

@@ -1,0 +1,267 @@
+"""One round of the comparison: describe the services that run here, and compare this node with the others.
+
+A description is a list of facts. Most facts follow from the service's holdings, so they are the same for all
+agents. Each has an origin: a resource's id, a unit, a script, or "". A node skips an origin that its own
+reading of the service's file does not name. Runs in: a worker of the daemon's runner, which then exits.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import glob
+import grp
+import hashlib
+import json
+import os
+import pwd
+import re
+import shutil
+import sys
+from fnmatch import fnmatch
+from functools import cache, lru_cache, partial
+from itertools import islice
+from pathlib import Path
+from typing import Any, Callable, Iterable, Iterator, Sequence
+
+from opensvc_hb.agent.adapters.script_services import script_line
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, fault_text
+from opensvc_hb.agent.resource import ActionError, Fact
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.service.holdings import within_limit
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.local_data import listed_paths, local_data_warnings, own_pids, paths_in
+from opensvc_hb.linux.containers.declared import Containers
+from opensvc_hb.linux.kernel_files import command_line, text_of
+from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.linux.tracking.unit_file import UnitFile
+from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
+from opensvc_hb.parsing.printable import printable
+
+SERVICE_LIMIT_S, SHOWN_MAX, FILES_MAX = 15.0, 5, 300  # the last one: the files that are read in one tree
+_SHELL = re.compile("(bash|dash|coreutils)[ -]")  # the versions of these packages are not compared
+_NOT_COMPARED = re.compile(
+    r"(~|\.(bak|swp|orig|dpkg-\w+|ucf-\w+|rpm\w+)|snakeoil\.(pem|key)|/ssh_host_[\w.]+)$"
+)
+
+
+def _content(*paths: str) -> bytes:
+    """Return the size and the first megabyte of each regular file."""
+    content = b""
+    for path in (Path(it) for it in paths if Path(it).is_file()):
+        with path.open("rb") as file:
+            content += b"%d " % path.stat().st_size + file.read(1 << 20)
+    return content
+
+
+@cache
+def _package(path: str) -> tuple[str, list[str]]:
+    """Return the name and version of the package that has installed a file, and its configuration files."""
+    real, text = os.path.realpath(path), ""
+    if re.match("/(opt|usr/(?!local/))", real) and Path("/var/lib/dpkg/status").exists():
+        for name in re.findall(r"(?m)^([^\s,]+): /", run(("dpkg-query", "-S", real, real[4:])).stdout)[:1]:
+            text = run(("dpkg-query", "-Wf", "${Package} ${Version}\n${Conffiles}", name)).stdout
+    elif shutil.which("rpm") and (done := run(("rpm", "-qf", "--qf", "%{NVR}\n", real))).status == 0:
+        text = done.stdout + run(("rpm", "-qcf", real)).stdout
+    return text.partition("\n")[0], re.findall(r"(?m)^ ?(/\S+)(?: \w+)?$", text)
+
+
+def _image(engine: str, name: str) -> str:
+    if (done := run((engine, "images", "--quiet", "--", name))).status != 0:
+        raise ActionError(f"{engine} does not answer")
+    return done.stdout[:12]
+
+
+# By kind: the probe, and the fix. If the object is missing, the probe's result is false, or a KeyError.
+KINDS: dict[str, tuple[Callable[[str], object], str]] = {
+    "file": (_content, "copy it from {owner}"),
+    "directory": (os.path.isdir, "copy it from {owner}"),
+    "unit": (lambda it: _content(*paths_of_unit(it, with_ours=False)), "compare `systemctl cat {name}`"),
+    "program": (lambda it: Path(it).is_file() and os.access(it, os.X_OK), "install it"),
+    "user": (lambda it: bool(pwd.getpwnam(it)), "useradd --system {name}"),
+    "group": (lambda it: bool(grp.getgrnam(it)), "groupadd --system {name}"),
+    "uid of": (lambda it: str(pwd.getpwnam(it).pw_uid), "usermod (or useradd) -u {value} {name}"),
+    "gid of": (lambda it: str(grp.getgrnam(it).gr_gid), "groupmod (or groupadd) -g {value} {name}"),
+    "package of": (lambda it: _package(it)[0], "install the same version"),
+    "docker image": (partial(_image, "docker"), "docker pull {name}, or docker save and docker load"),
+    "podman image": (partial(_image, "podman"), "podman pull {name}, or podman save and podman load"),
+}
+
+
+def probe(fact: Fact) -> object:
+    with contextlib.suppress(KeyError):
+        return KINDS[fact.kind][0](fact.name) if fact.value is None else fact.value
+    return ""
+
+
+def prerequisites(unit: str) -> Iterator[Fact]:
+    """Yield the programs, files and accounts without which systemd cannot start a unit."""
+    file = UnitFile(unit, paths_of_unit(unit))
+    lines = (*(it for it in file.values("ExecStartPre") if it[0] != "-"), *file.values("ExecStart"))
+    found = [("program", line.lstrip("-+!:@").partition(" ")[0]) for line in lines]
+    found += [("file", path) for path in file.values("EnvironmentFile")]
+    if not any(file.last(f"{key}Directory") for key in ("State", "Cache", "Logs")):  # systemd creates these
+        found.append(("directory", file.last("WorkingDirectory")))
+    if not (file.last("RootDirectory") or file.last("RootImage")):
+        yield from (Fact(*it, must_exist=True) for it in found if re.fullmatch(r"/(?!run/)[^%$*\\]*", it[1]))
+    for key in () if file.last("DynamicUser") in ("yes", "true", "on", "1") else ("User", "Group"):
+        if re.fullmatch(r"[^\d%][^%]*", file.last(key)):
+            yield Fact(key.lower(), file.last(key), must_exist=True)
+
+
+def _of_unit(unit: str, running: Iterable[str]) -> list[Fact]:
+    """Return a unit's prerequisites, the packages of its file and programs, and its package's settings."""
+    found, files = [Fact("unit", unit), *prerequisites(unit)], paths_of_unit(unit)[:1]
+    paths = (*files, *running, *(it.name for it in found if it.kind == "program"))
+    found += [Fact("package of", it) for it in paths if _package(it)[0] and not _SHELL.match(_package(it)[0])]
+    return found + [Fact("file", path) for file in files for path in _package(file)[1]]
+
+
+@lru_cache(maxsize=1)
+def _listening_ports() -> list[str]:
+    text = text_of("/proc/net/tcp") + text_of("/proc/net/tcp6")
+    return [str(int(port, 16)) for port in set(re.findall(r":(\w{4}) 0+:0000 0A ", text))]
+
+
+def guess_config_paths(units: Sequence[str], pids: Sequence[int]) -> list[str]:
+    """Return the places in /etc that are named like a unit, or that the command line of a process names."""
+    named = (path for pid in pids for path in re.findall(r"[ =](/etc/\S+)", " ".join(command_line(pid))))
+    found = {str(it if len(it.parts) < 5 else it.parent) for it in map(Path, named) if it.is_file()}
+    return sorted(found.union(filter(os.path.isdir, (f"/etc/{it.rpartition('.')[0]}" for it in units))))
+
+
+def _files_in(path: str) -> list[str]:
+    """Return the first files of a tree, without backup copies and the keys that each node generates."""
+    found = (f"{folder}/{name}" for folder, _, names in os.walk(path) for name in names)
+    return list(islice((it for it in found if not _NOT_COMPARED.search(os.path.realpath(it))), FILES_MAX))
+
+
+def _owners(top: Path, users: list[int], has_containers: bool) -> Iterator[Fact]:
+    """Yield the owners of the first files of a file system. In a container, numbers have other names."""
+    for path in islice(paths := [top], FILES_MAX):  # the list grows, level by level
+        with contextlib.suppress(FileNotFoundError, KeyError):  # a number without a name is equal everywhere
+            info, is_folder = path.lstat(), path.is_dir() and not path.is_symlink()
+            paths += map(Path, islice(glob.iglob(f"{glob.escape(str(path))}/*"), 30 * is_folder))  # noqa: PTH207 - lazy
+            # A start script may become the owner of a private directory for a moment only.
+            is_private = is_folder and top in (path, path.parent) and not info.st_mode & 0o7
+            is_used = info.st_uid in users or (is_private and not has_containers)
+            if info.st_uid > 0 and info.st_uid not in range(61184, 65536) and (is_used or not has_containers):
+                yield Fact("uid of", pwd.getpwuid(info.st_uid).pw_name, must_match=is_used)
+                yield Fact("gid of", grp.getgrgid(info.st_gid).gr_name)
+
+
+def compare_round(loader: Loader, is_embedded: bool) -> dict[str, Any]:
+    """Do the tasks that the daemon has left in a file. A service that hangs has no result."""
+    tasks, held, key = json.loads((loader.root.run / "hb.comparison").read_text())
+    done: dict[str, Any] = {"running": {}, "described": {}, "local": []}
+
+    def work(part: str, name: str) -> Any:
+        holdings = [Holding(HoldingKind(kind), each) for kind, each in held.get(name, ())]
+        try:
+            if script_line(loader.root, name) is not None:
+                return {}  # no file says what a service of scripts only needs
+            comparison = _Comparison(loader, name, holdings, is_embedded, bytes.fromhex(key))
+            if part == "described":
+                owner, rows = tasks[part][name]  # in place of the rows there may be a warning
+                return rows if isinstance(rows, dict) else comparison.compare(owner, rows)
+            texts = local_data_warnings(loader.root, comparison.reading, holdings, comparison.section)
+            done["local"] += [(name, text) for text in texts]
+            return comparison.describe()
+        except DRIVER_ERRORS as error:  # the driver boundary
+            why = error if isinstance(error, ActionError) else fault_text(error)
+            return {"warnings": f"the nodes were not compared: {loader.node}: {why}"}
+
+    for part, names in tasks.items():
+        for name in names:
+            done[part].update(within_limit({name: partial(work, part, name)}, SERVICE_LIMIT_S))
+    return {**done, "cpu_s": sum(os.times()[:4])}
+
+
+class _Comparison:
+    """One service on this node; `key` keeps others from guessing a file's content by its digest."""
+
+    def __init__(self, loader: Loader, name: str, held: Sequence[Holding], is_ours: bool, key: bytes) -> None:
+        self._loader, self._held, self._key, self.reading = loader, held, key, loader.resolved(name)
+        self.section = "DEFAULT" if is_ours else "env"
+        members = loader.service(name).members if is_ours else ()
+        self._resources = [it.resource for it in members if not (it.disable or it.optional)]
+        self._scripts = [path for it in self._resources for _, path in it.programs() if path[0] == "/"]
+        self._of_drivers = {(it.rid, *fact[:2]): fact for it in self._resources for fact in it.facts()}
+        self._accepted = paths_in(self.reading, self.section, "accept_differences")
+        self._mounts = [each.name for each in held if each.kind is HoldingKind.MOUNT_POINT]
+        self._left_out = [*self._mounts, *listed_paths(self.reading), str(loader.root.etc)]
+
+    def _is_compared(self, name: str) -> bool:
+        return not name.startswith("/") or not is_below(os.path.realpath(name), self._left_out)
+
+    def _is_accepted(self, name: str) -> bool:
+        return is_below(name, self._accepted) or any(fnmatch(name, each) for each in self._accepted)
+
+    def _value(self, fact: Fact) -> str:
+        value = probe(fact)
+        if value and isinstance(value, bytes):
+            return f"#{hashlib.blake2b(value, key=self._key, digest_size=8).hexdigest()}"
+        return "present" if value is True else str(value or "")[:200]
+
+    def _of_holdings(self) -> Iterator[tuple[str, Fact]]:
+        found = Containers([it for it in self._held if it.kind in CONTAINER_KINDS], run).existing()
+        units, pids = units_of(self._held), own_pids(self._loader.root, self.reading.svcname, self._held)
+        statuses = {pid: text_of(f"/proc/{pid}/status") for pid in pids}
+        pids = [pid for pid in pids if not re.search(r"\nNSpid:\s+\d+\t", statuses[pid])]  # in no container
+        users = [int(uid) for pid in pids for uid in re.findall(r"\nUid:\s+(\d+)", statuses[pid])]
+        own = [fact for path in self._mounts for fact in _owners(Path(path), users, bool(found))]
+        own += [Fact(f"{it.engine} image", it.image, must_exist=True) for it in found if it.is_alive]
+        paths = paths_in(self.reading, self.section, "config_paths") or guess_config_paths(units, pids)
+        for path in filter(self._is_compared, (it.rstrip("/") for it in paths)):
+            files = _files_in(path)
+            own += [Fact("file", each) for each in files or [path]]
+            own.append(Fact("settings in" if len(files) < FILES_MAX else "too many files in", path, ""))
+        called = {it for pid in pids for it in command_line(pid)[:1]} - {sys.executable}  # not our helpers
+        programs = [it for it in called if it.startswith("/") and os.access(it, os.X_OK)]
+        own += [Fact("program", path, must_exist=True) for path in programs]
+        yield from (("", fact) for fact in own)
+        yield from ((unit, fact) for unit in units for fact in _of_unit(unit, programs))
+        addresses = [it.name.partition(" ")[0] for it in self._held if it.kind is HoldingKind.ADDRESS]
+        ports = [it for it in _listening_ports() if not self._is_accepted(it)]
+        yield from (("drill", Fact(port, address, "")) for address in addresses for port in ports)
+        yield from ((path, Fact("file", path)) for path in self._scripts)
+
+    def describe(self) -> list[Any]:
+        """Return the facts, each after its origin; of two facts about one object, the stricter one counts."""
+        found = sorted(self._of_holdings(), key=lambda each: each[1][4:])
+        facts = {fact[:2]: (origin, fact) for origin, fact in found if self._is_compared(fact.name)}
+        rows = (*facts.values(), *((key[0], fact) for key, fact in self._of_drivers.items()))
+        return sorted([origin, *fact._replace(value=self._value(fact))] for origin, fact in rows)
+
+    def _differences(self, owner: str, rows: Sequence[Any]) -> Iterator[tuple[bool, str, str]]:
+        """Yield each difference: whether it makes a start fail, the name that accepts it, and its text."""
+        origins = {"", *units_of(self._held), *self._scripts, *(it.rid for it in self._resources)}
+        local = {it for row in rows if row[1] == "settings in" for it in _files_in(row[2])}
+        further = filter(self._is_compared, sorted(local - {row[2] for row in rows}))
+        for origin, *fields in (*rows, *(["", "file", it, "", "remove it"] for it in further)):
+            fact, (kind, name, there) = Fact(*fields[:6]), fields[:3]
+            if origin in origins and kind not in (*KINDS, "settings in") and "#" not in origin:
+                yield False, name, f"{kind} {name}: not compared"
+            elif origin in origins:
+                here = self._value(self._of_drivers.get((origin, kind, name), Fact(kind, name)))
+                fix = KINDS.get(kind, ("", "make it equal"))[1].format(name=name, value=there, owner=owner)
+                first, second = ("present" if it.startswith("#") else it or "missing" for it in (there, here))
+                how = "differs" if first == second else f"is {second} ({owner}: {first})"
+                is_larger = kind == "sectors of" and int(here or 0) > int(there)
+                fails = there and not is_larger and (fact.must_match or (fact.must_exist and not here))
+                yield from [(bool(fails), name, f"{kind} {name} {how}: {fact.fix or fix}")] * (here != there)
+
+    def compare(self, owner: str, rows: Sequence[Any]) -> dict[str, str]:
+        """Return an error for the differences that make a start fail here, and a warning for the others."""
+        found, node, texts = list(self._differences(owner, rows)), self._loader.node, {}
+        if errors := [text for fails, _, text in found if fails]:
+            texts["errors"] = f"a start on {node} would fail: {'; '.join(errors)}"
+        if others := [it[1:] for it in found if not (it[0] or self._is_accepted(it[1]))]:
+            names, lines = zip(*others[:SHOWN_MAX])
+            words = " ".join(dict.fromkeys((*self._accepted, *(it.replace(" ", "?") for it in names))))
+            texts["warnings"] = (
+                f"{node} differs from {owner}: {'; '.join(lines)}{'; and more' * (len(others) > SHOWN_MAX)}. "
+                f"To accept that, write  accept_differences = {words}  into [{self.section}]"
+            )
+        return {kind: printable(text, 2000) for kind, text in texts.items()}

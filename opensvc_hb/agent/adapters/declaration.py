@@ -1,0 +1,149 @@
+"""What does a service's file tell the heartbeat? Its hb section, its nodes, its time limits.
+
+Read from the file alone: a service whose heartbeat part can be read is declared although another section
+of its file is bad. The same for every agent, whose files have these words in common. Pure.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+import os
+import time
+from dataclasses import dataclass
+from typing import Any, Optional
+
+from opensvc_hb.agent.config.keywords import Keyword
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, RESOURCE_KEYWORDS
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.messages import FILE_DIGEST_CHARS
+from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.node.ownership import Holding
+from opensvc_hb.parsing.ini import DEFAULT
+from opensvc_hb.parsing.values import Kind
+
+HEARTBEAT_TYPE = "openha"
+_A_MONTH_S = 30 * 86400
+
+_TYPE = Keyword("type", "", kind=Kind.WORD)
+_NAME = Keyword("name", "", kind=Kind.WORD)
+_BY_NAME = {keyword.name: keyword for keyword in (*DEFAULT_KEYWORDS, *RESOURCE_KEYWORDS)}
+
+
+@dataclass(frozen=True)
+class Declaration(Service):
+    """A heartbeat service and the objects it holds while running; none are listed if its file is invalid."""
+
+    holds: tuple[Holding, ...] = ()
+
+
+@dataclass(frozen=True)
+class Declarations:
+    """Every declaration of this node, and one line for each error in the files.
+
+    `disabled` names the services whose files say that the heartbeat does not drive them.
+
+    A service whose heartbeat part can be read is declared although another section of its
+    file is bad: its start is refused by the agent, but it is not forgotten while it runs.
+    """
+
+    services: tuple[Declaration, ...]
+    errors: tuple[str, ...]
+    disabled: tuple[str, ...] = ()
+
+
+def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
+    """Return the heartbeat's settings, even if a timeout is invalid; None if no hb drives it here."""
+    if config.node not in config.nodes:
+        return None
+    for section in config.file.sections:
+        if section.partition("#")[0] == "hb" and _is_active(config, section):
+            limits_s, first_error = [], ""
+            for keyword in ("start_timeout", "stop_timeout"):
+                try:
+                    limits_s.append(limit_s(config, keyword))
+                except ConfigurationError as error:
+                    limits_s.append(float(_BY_NAME[keyword].default))
+                    first_error = first_error or str(error)
+            return Declaration(
+                str(_value(config, section, _NAME) or config.svcname),
+                config.svcname,
+                config.nodes,
+                limits_s[0],
+                limits_s[1],
+                obstacle=first_error,
+                file=file_digest(config),
+                file_at=written_at(config),
+            )
+    return None
+
+
+def file_digest(config: ResolvedConfig) -> str:
+    """Return a short digest of the file's settings, for comparing the file between nodes."""
+    settings = [
+        [name, [[e.key, e.value] for e in entries.values() if (name, e.key) != (DEFAULT, "id")]]
+        for name, entries in config.file.sections.items()
+    ]
+    text = json.dumps(settings)
+    digest = hashlib.blake2b(text.encode("utf-8", "replace"), digest_size=FILE_DIGEST_CHARS).digest()
+    return base64.urlsafe_b64encode(digest)[:FILE_DIGEST_CHARS].decode()
+
+
+def written_at(config: ResolvedConfig) -> int:
+    """Return when a service's file was written; 0 if that was a month ago or more."""
+    try:
+        mtime = int(os.stat(config.file.path).st_mtime)  # noqa: PTH116  # text
+    except OSError:
+        return 0
+    return mtime if mtime > time.time() - _A_MONTH_S else 0
+
+
+def is_disabled(conf: ResolvedConfig) -> bool:
+    """Tell whether a file has an hb section of our type, and disables it here or everywhere."""
+    hb = [section for section in conf.file.sections if section.partition("#")[0] == "hb"]
+    openha = [section for section in hb if str(_value(conf, section, _TYPE) or "").lower() == HEARTBEAT_TYPE]
+    return bool(openha) and conf.node in conf.nodes and not any(_is_active(conf, s) for s in openha)
+
+
+def _is_active(config: ResolvedConfig, section: str) -> bool:
+    if str(_value(config, section, _TYPE) or "").lower() != HEARTBEAT_TYPE:
+        return False
+    local_scopes = {"nodes", config.node}
+    if _value(config, DEFAULT, _BY_NAME["disable"]):
+        return False
+    if local_scopes & set(_value(config, section, _BY_NAME["enable_on"]) or ()):
+        return True
+    disabled = _value(config, section, _BY_NAME["disable"])
+    return not disabled and not local_scopes & set(_value(config, section, _BY_NAME["disable_on"]) or ())
+
+
+def _value(config: ResolvedConfig, section: str, keyword: Keyword) -> Any:
+    """Return a keyword's value; None if it is absent or invalid (validation reports the latter)."""
+    try:
+        text = config.value(section, keyword)
+        return None if text is None else keyword.convert(text)
+    except ValueError:
+        return None
+
+
+def limit_s(config: ResolvedConfig, name: str) -> float:
+    return float(setting(config, DEFAULT, name))
+
+
+def setting(config: ResolvedConfig, section: str, name: str) -> Any:
+    """Return the value or default of a keyword that all sections share; raises ConfigurationError."""
+    keyword = _BY_NAME[name]
+    entry = config.entry(section, keyword)
+    if entry is None:
+        return keyword.default
+    try:
+        value = keyword.convert(config.text(entry, keyword).text)
+    except ValueError as error:
+        problem = str(error)
+    else:
+        if not keyword.candidates or value in keyword.candidates:
+            return value
+        problem = f"'{value}' is none of {', '.join(keyword.candidates)}"
+    raise ConfigurationError(config.file.path, entry.line, f"{entry.section}.{entry.key}", problem)

@@ -1,0 +1,258 @@
+"""Which services of this node does the heartbeat drive, and what is wrong with their files?
+
+Called by `adapter`, for the daemon. Starts nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from dataclasses import replace
+from typing import Iterator, Mapping, Optional, Sequence
+
+from opensvc_hb.agent.adapters.declaration import (
+    Declaration,
+    Declarations,
+    file_digest,
+    is_disabled,
+    limit_s,
+    read_declaration,
+    written_at,
+)
+from opensvc_hb.agent.config.names import duplicate_files, list_services, service_file
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, fault_text
+from opensvc_hb.agent.monitoring.resource_monitor import monitoring_of
+from opensvc_hb.agent.service.holdings import (
+    LOOKUP_S,
+    all_holdings,
+    belongings_of,
+    file_holdings,
+    within_limit,
+)
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service, has_prefetch, replica_names, with_former
+from opensvc_hb.agent.service.service_conflicts import (
+    Claimant,
+    Conflict,
+    ExclusiveUse,
+    container_claims,
+    find_conflicts,
+    make_claimant,
+    may_conflict,
+)
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.managers.unit_graph import UnitGraph
+from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node import run_history
+from opensvc_hb.node.ownership import NOT_LOOKED_UP
+from opensvc_hb.node.run_history import NEVER_RAN, STANDALONE, RunRecord, Standing
+from opensvc_hb.parsing.ini import Configuration
+
+
+def declare(loader: Loader, lookup_s: float = LOOKUP_S) -> Declarations:
+    """Return the services with an enabled hb resource of type OpenHA that list this node."""
+    by_svcname: dict[str, Declaration] = {}
+    errors = [str(error) for error in loader.node_configuration.errors]
+    claimants: dict[str, Claimant] = {}
+    without_hb: list[ResolvedConfig] = []
+    disabled: list[str] = []
+    built: dict[str, tuple[ResolvedConfig, Service]] = {}
+    history = run_history.read(loader.root)
+    svcnames = list_services(loader.root)
+    errors.extend(map(str, duplicate_files(loader.root, svcnames)))
+    for svcname in svcnames:
+        try:
+            conf = loader.resolved(svcname)
+            declaration = read_declaration(conf)
+        except HbError as error:
+            errors.extend(error.each_line())
+            continue
+        except DRIVER_ERRORS as error:  # a bad file must not hide the other services
+            errors.append(f"{service_file(loader.root, svcname)}: cannot be read: {fault_text(error)}")
+            continue
+        if declaration is None:
+            errors.extend(_inactive_hb_errors(loader, conf))
+            without_hb.append(conf)
+            disabled.extend([svcname] if is_disabled(conf) else [])
+            continue
+        validation = loader.check_file(conf.svcname, conf.file)
+        service, problems = validation.service, [str(error) for error in validation.errors]
+        standing = _standing(history, declaration)
+        try:
+            claims = make_claimant(conf.file, svcname, service, declaration.name, standing)
+            by_svcname[svcname] = _with_resources(declaration, service, problems)
+            built.update({svcname: (conf, service)} if service is not None else {})
+        except DRIVER_ERRORS as error:  # a driver may raise anything
+            problems.insert(0, f"{conf.file.path}: its drivers fail: {fault_text(error)}")
+            claims = make_claimant(conf.file, svcname, None, declaration.name, standing)
+            by_svcname[svcname] = _with_resources(declaration, None, problems)
+        claimants[svcname] = claims
+        errors.extend(problems)
+    for svcname, (completed, extra_claims) in _with_belongings(loader, by_svcname, built, lookup_s).items():
+        by_svcname[svcname] = completed
+        claimants[svcname] = claimants[svcname]._replace(claims=(*claimants[svcname].claims, *extra_claims))
+    # A service outside the heartbeat may use the same address, disk or name as a heartbeat service.
+    wanted = [claim for each in claimants.values() for claim in each.claims]
+    outside = [each for conf in without_hb for each in _rival(loader, conf, wanted, None, history)]
+    for clash in find_conflicts([*claimants.values(), *outside]):
+        errors.append(clash.text)
+        for svcname in clash.refused:
+            if svcname in by_svcname and not by_svcname[svcname].obstacle:
+                by_svcname[svcname] = replace(by_svcname[svcname], obstacle=clash.text)
+    # an error in node.conf comes up for every service: report it once
+    declarations = _unique_by_name(loader, by_svcname, history)
+    return Declarations(declarations, tuple(dict.fromkeys(errors)), tuple(disabled))
+
+
+def _with_resources(declaration: Declaration, service: Optional[Service], problems: list[str]) -> Declaration:
+    """Add the resources' holdings and monitoring to a declaration; `problems` collects their errors."""
+    obstacle = "" if service is not None else problems[0] if problems else "its file cannot be read"
+    return replace(
+        declaration,
+        holds=file_holdings(service, errors=problems),
+        monitoring=monitoring_of(service),
+        obstacle=obstacle,
+        fences=service.fences if service is not None else (),
+        reserves=service is not None and bool(service.reservations),
+        replicates=replica_names(service),
+        asks_ahead=has_prefetch(service),
+    )
+
+
+def _with_belongings(
+    loader: Loader,
+    decls: Mapping[str, Declaration],
+    built: Mapping[str, tuple[ResolvedConfig, Service]],
+    limit_s: float,
+) -> dict[str, tuple[Declaration, tuple[ExclusiveUse, ...]]]:
+    """Add what the managers report to the declarations, and return the claims on containers with each."""
+    applications = [app for _, service in built.values() for app in belongings_of(service).values()]
+    units = dict.fromkeys(unit for app in applications for unit in app.units)
+    graph = UnitGraph(loader.run, units)
+    for app in applications:
+        app.graph = graph
+
+    def look_up(svcname: str) -> tuple[Declaration, tuple[ExclusiveUse, ...]]:
+        declaration, (config, service) = decls[svcname], built[svcname]
+        if belongings_of(service):
+            graph.fetch(units)  # one call for all services
+        started = loader.started_version(svcname)  # resources removed from the file are still running
+        running = service if started is None else with_former(service, started)
+        in_file = declaration.holds if started is None else file_holdings(running)
+        holds = all_holdings(in_file, belongings_of(running).values())
+        completed = replace(declaration, holds=holds, monitoring=monitoring_of(service, query_managers=True))
+        return completed, tuple(container_claims(config.file, service))
+
+    late = {name: (replace(decls[name], holds=(*decls[name].holds, NOT_LOOKED_UP)), ()) for name in built}
+    return {**late, **within_limit({name: functools.partial(look_up, name) for name in built}, limit_s)}
+
+
+def _standing(runs: Mapping[str, RunRecord], decl: Declaration) -> Standing:
+    return runs[decl.name].standing(decl.svcname, decl.file) if decl.name in runs else NEVER_RAN
+
+
+def _unique_by_name(
+    loader: Loader, declarations: Mapping[str, Declaration], runs: Mapping[str, RunRecord]
+) -> tuple[Declaration, ...]:
+    """Keep one service per heartbeat name, preferring the one that has run, or may be running, here."""
+    by_name: dict[str, Declaration] = {}
+    for declaration in declarations.values():
+        known = by_name.setdefault(declaration.name, declaration)
+        if known is not declaration:
+            by_name[declaration.name] = max(
+                sorted((known, declaration), key=lambda d: d.svcname),
+                key=lambda d: (_standing(runs, d), is_started(loader.root, d.svcname), d.svcname == d.name),
+            )
+    return tuple(by_name.values())
+
+
+def _rival(
+    loader: Loader,
+    config: ResolvedConfig,
+    wanted: Sequence[ExclusiveUse],
+    declaration: Optional[Declaration],
+    history: Mapping[str, RunRecord],
+) -> Iterator[Claimant]:
+    """Yield a service's claims if its file may use one of the `wanted` values on this node."""
+    file = config.file
+    values = [entry.value for section in file.sections for entry in file.entries(section)]
+    if config.node not in config.nodes or not may_conflict(values, wanted):
+        return
+    validation = loader.check_file(config.svcname, config.file)
+    if validation.service is not None:
+        yield _claimant(config, validation.service, declaration, history)
+
+
+def _claimant(
+    conf: ResolvedConfig, service: Service, decl: Optional[Declaration], history: Mapping[str, RunRecord]
+) -> Claimant:
+    if decl is None:
+        standalone = history.get(f"{STANDALONE}{conf.svcname}")
+        standing = NEVER_RAN if standalone is None else standalone.standing(conf.svcname, file_digest(conf))
+    else:
+        standing = _standing(history, decl)
+    result = make_claimant(conf.file, conf.svcname, service, decl.name if decl else None, standing)
+    with contextlib.suppress(HbError):  # the daemon finds a container conflict once systemd answers
+        return result._replace(claims=(*result.claims, *container_claims(conf.file, service)))
+    return result
+
+
+def conflict_text(loader: Loader, service: Service, file: Optional[Configuration] = None) -> str:
+    """Return how a service conflicts with another one here, "" if it does not; `file`: if it is new."""
+    clash = _conflict(loader, service, file)
+    return "" if clash is None else clash.text
+
+
+def is_copy(loader: Loader, service: Service) -> bool:
+    """Tell whether this service duplicates the resources of another one that takes precedence here."""
+    clash = _conflict(loader, service)
+    return clash is not None and clash.is_copy and clash.refused == (service.name,)
+
+
+def _conflict(loader: Loader, service: Service, file: Optional[Configuration] = None) -> Optional[Conflict]:
+    file = file or loader.file(service.name)
+    config = ResolvedConfig(file, service.name, loader.node, loader.cluster_nodes)
+    history = run_history.read(loader.root)
+    claimants = [_claimant(config, service, read_declaration(config), history)]
+    wanted = claimants[0].claims
+    for svcname in list_services(loader.root):
+        if svcname == service.name:
+            continue
+        try:
+            config = loader.resolved(svcname)
+            declaration = read_declaration(config)
+        except HbError:
+            continue  # a service with an unreadable file cannot be started
+        claimants.extend(_rival(loader, config, wanted, declaration, history))
+    return next((clash for clash in find_conflicts(claimants) if service.name in clash.refused), None)
+
+
+def declare_as(loader: Loader, svcname: str, name: str, nodes: tuple[str, ...]) -> Declaration:
+    """Return the declaration of a service whose name and nodes are in the `services` file, not in its own."""
+    config = loader.resolved(svcname)
+    service = loader.check_file(config.svcname, config.file).service
+    return Declaration(
+        name,
+        svcname,
+        nodes,
+        limit_s(config, "start_timeout"),
+        limit_s(config, "stop_timeout"),
+        monitoring_of(service),
+        holds=all_holdings(file_holdings(service), belongings_of(service).values()),
+        file=file_digest(config),
+        file_at=written_at(config),
+        reserves=service is not None and bool(service.reservations),
+        replicates=replica_names(service),
+        asks_ahead=has_prefetch(service),
+    )
+
+
+def _inactive_hb_errors(loader: Loader, config: ResolvedConfig) -> list[str]:
+    """Return the errors of an invalid file that lists this node and has an inactive hb section."""
+    if not any(section.partition("#")[0] == "hb" for section in config.file.sections):
+        return []
+    validation = loader.check_file(config.svcname, config.file)
+    problems = [str(error) for error in validation.errors]
+    # if the file is valid, or is for other nodes, its inactive hb section is intended
+    return problems if validation.service is None and config.node in (*config.nodes, *config.drpnodes) else []

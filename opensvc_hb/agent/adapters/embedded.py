@@ -1,0 +1,261 @@
+"""All that the heartbeat daemon's runner sees of the agent.
+
+Each call reads again what has changed on disk. Errors of a service's file are log lines and an exit status
+here: the daemon must learn that its start failed, whatever the reason.
+
+Runs in: the runner process and the workers it forks, each of which takes one call after another.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from dataclasses import replace
+from typing import Any, Callable, Optional, Sequence
+
+from opensvc_hb.agent.actions.run import run_action
+from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
+from opensvc_hb.agent.adapters.declare import declare, declare_as, is_copy
+from opensvc_hb.agent.drivers import is_builtin
+from opensvc_hb.agent.monitoring.background_status import background_status, daemon_fields
+from opensvc_hb.agent.monitoring.resource_monitor import restart_resource, run_prepare
+from opensvc_hb.agent.service.holdings import LOOKUP_S, belongings_of
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service, has_prefetch
+from opensvc_hb.agent.service.prefetch import PrefetchCache
+from opensvc_hb.agent.status.document import status_document
+from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S, evaluate
+from opensvc_hb.agent.status.leftovers import probe_leftovers
+from opensvc_hb.agent.support.daemon_cache import InstanceCache
+from opensvc_hb.agent.support.lock import LastUse, last_use, take_unused
+from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.queries.health import Health, ProbeResult, health_of, probes_of, still_up, summary
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.node.paths import Root
+
+# A verify has 60 s for three probes: start scripts, other resources, leftovers. A hung resource is named.
+VERIFY_PROBE_S = 18.0
+
+# The next node's address probe takes 0.6 s (`drivers/resource/ip`), after a heartbeat and a fork.
+NOTICE_S = 0.8
+
+_OPTIONS = Options(cluster=True)
+
+
+class EmbeddedAgent:
+    """The agent, for the daemon of one node."""
+
+    def __init__(self, root: Root, node: str, loader: Optional[Loader] = None) -> None:
+        self._root = root
+        self._loader = Loader(root, node) if loader is None else loader
+        self._heartbeats: dict[str, InstanceCache] = {}
+        self._read_ahead = PrefetchCache()
+        self.is_kept = False  # True if the last start left this process unchanged
+
+    def declare(self, lookup_s: float = LOOKUP_S) -> Declarations:
+        self._refresh()
+        return declare(self._loader, lookup_s)
+
+    def declare_as(self, svcname: str, name: str, nodes: tuple[str, ...]) -> Declaration:
+        return declare_as(self._loader, svcname, name, nodes)
+
+    def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int:
+        """Start the service, unless `may_begin`, called under the service's lock, returns False."""
+        return self._act(svcname, "start", may_begin)
+
+    def prefetch(self, svcname: str) -> None:
+        """Build a service for a start that may follow, and run the slow, read-only checks of that start."""
+        self._refresh()
+        with contextlib.suppress(HbError, OSError):  # the start will report the error
+            if not has_prefetch(self._read_ahead.build(self._loader, svcname)):
+                return
+            service = self._loader.service(svcname, cluster=True)  # built again: a probe changes resources
+            for member in service.members:
+                if not member.disable:
+                    member.resource.ask_ahead()
+            for member in service.members:
+                member.resource.clear_up()  # a worker with open sockets exits, so the start would need a fork
+
+    def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int:
+        """Stop the service as with --cluster, even if it is frozen; return the exit status.
+
+        Args:
+            at_once: programs get only moments to exit, instead of their `stop_timeout`.
+            gives_notice: wait briefly first, so that the next node can probe the addresses before the stop:
+                only this node may have them now, and no probe is needed after the stop.
+        """
+        if gives_notice and self._has_address(svcname):
+            time.sleep(NOTICE_S)
+        return self._act(svcname, "stop", options=replace(_OPTIONS, at_once=at_once, ignore_frozen=True))
+
+    def _has_address(self, svcname: str) -> bool:
+        with contextlib.suppress(HbError):
+            return bool(self._loader.renewed().running(svcname, cluster=True).of_group("ip"))
+        return False
+
+    def restart(
+        self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
+    ) -> int:
+        return self._for_service(
+            svcname, lambda svc: restart_resource(self._loader, svc, rid, attempt, may_begin=may_begin)
+        )
+
+    def prepare(self, svcname: str) -> int:
+        log, run = self._loader.log(svcname), self._loader.run
+        return self._for_service(
+            svcname, lambda service: run_prepare(service.defaults["pre_monitor_action"], log, svcname, run)
+        )
+
+    def announce(self, svcname: str) -> int:
+        def act(service: Service) -> int:
+            for member in service.members:
+                if not member.disable:
+                    member.resource.announce()
+            return 0
+
+        return self._for_service(svcname, act)
+
+    def _for_service(self, svcname: str, act: Callable[[Service], int]) -> int:
+        """Call a function for a service; if it or the loading raises an HbError, log that and return 1."""
+        self._refresh()
+        try:
+            return act(self._loader.service(svcname, cluster=True))
+        except HbError as error:
+            self._log_error(svcname, error)
+            return 1
+
+    def verify(self, svcname: str, after_stop: bool = False) -> ProbeResult:
+        """Probe whether the service runs here, or any part of it is still active.
+
+        Launchers are probed regardless of the hb status, because the daemon may be waiting for this result.
+        """
+        lock_state = last_use(self._root, svcname)
+        self._refresh()
+        try:
+            service = self._loader.running(svcname)
+            members = tuple(member for member in service.members if member.group not in ("hb", "sync"))
+            # After the guardian's kill a script's check may read a stale lock file.
+            was_killed = started_flag.was_killed_by_guardian(self._root, svcname)
+            if was_killed and probe_leftovers(service, VERIFY_PROBE_S).avail is Avail.DOWN:
+                return ProbeResult(Avail.DOWN, "the guardian has ended it")
+            probed = service._replace(members=members)
+            status = evaluate(self._loader, probed, True, VERIFY_PROBE_S, run_in_threads)
+        except HbError as error:
+            self._log_error(svcname, error)
+            return ProbeResult(Avail.UNKNOWN)
+        flagged = started_flag.is_started(self._root, svcname)
+        parts = probes_of(status_document(status, 0.0))
+        health = health_of(parts, flagged)
+        result = _probe_result(service, health, flagged, VERIFY_PROBE_S)
+        if health.avail is Avail.MIXED:
+            down = f"; {result.because}" if flagged and not after_stop else ""  # else it is right to be down
+            result = replace(result, because=still_up(parts) + down)
+        if not flagged and result.avail is not Avail.DOWN and is_copy(self._loader, service):
+            return ProbeResult(
+                Avail.DOWN, "what is up here is another service's, of which this one is a copy"
+            )
+        if flagged and result.avail is Avail.DOWN:
+            self._clear_started_flag(svcname, lock_state)
+        for app in belongings_of(service).values() if result.avail is not Avail.DOWN else ():
+            app.adopt(svcname)
+        return result
+
+    def _clear_started_flag(self, svcname: str, since: LastUse) -> None:
+        """Remove the started flag, unless an action has taken the service's lock `since`."""
+        lock = take_unused(self._root, svcname, "verify", since)
+        if lock is not None:
+            started_flag.clear_started(self._root, svcname)
+            os.close(lock)
+
+    def held(self, svcname: str) -> ProbeResult:
+        """Probe, after a stop, whether any part of the service is still active here."""
+        if started_flag.is_started(self._root, svcname):
+            return self.verify(svcname, after_stop=True)
+        self._refresh()
+        try:
+            return probe_leftovers(self._loader.running(svcname, was_stopped=True))
+        except HbError as error:
+            self._log_error(svcname, error)
+            return ProbeResult(Avail.UNKNOWN)
+
+    def examine(self, svcname: str, was_started: bool) -> ProbeResult:
+        """Probe whether a service is up after a start, and which resources are not up yet.
+
+        If `was_started`, a service without a usable status counts as started even if its flag is missing.
+        """
+        self._refresh()
+        started_at = time.time()
+        try:
+            service = self._loader.service(svcname)
+            status = evaluate(
+                self._loader, service, evaluate_apps=True, run_probes=run_in_threads, probe_hb=False
+            )
+        except HbError as error:
+            self._log_error(svcname, error)
+            return ProbeResult(Avail.UNKNOWN)
+        document = {**status_document(status, started_at), **daemon_fields(service)}
+        flagged = was_started or started_flag.is_started(self._root, svcname)
+        health = health_of(probes_of(document), flagged)
+        limits_s = {member.rid: member.ready_limit_s for member in service.members}
+        result = replace(_probe_result(service, health, flagged), document=document)
+        if not was_started or not health.down:
+            return result
+        # A down resource counts as down, even if it is unknown whether parts of it are still active.
+        avail = Avail.MIXED if result.avail is Avail.UNKNOWN else result.avail
+        awaits = tuple((report.rid, limits_s[report.rid]) for report in health.down)
+        return replace(result, avail=avail, because=summary(health.down), awaits=awaits)
+
+    def gather(self, svcnames: Sequence[str]) -> None:
+        self._heartbeats = dict.fromkeys(svcnames, InstanceCache(self._loader.ask_daemon, svcnames))
+
+    def status(self, svcname: str) -> dict[str, Any]:
+        self._refresh()
+        heartbeats = self._heartbeats.pop(svcname, None) or InstanceCache(self._loader.ask_daemon, (svcname,))
+        return background_status(self._loader.with_sender(heartbeats.request), svcname)
+
+    def _log_error(self, svcname: str, error: HbError) -> None:
+        for line in str(error).splitlines():
+            self._loader.log(svcname).error(line)
+
+    def _refresh(self) -> None:
+        self._loader = self._loader.renewed()
+
+    def _act(
+        self,
+        svcname: str,
+        action: str,
+        may_begin: Callable[[], bool] = lambda: True,
+        options: Options = _OPTIONS,
+    ) -> int:
+        self._refresh()
+        try:
+            if action == "stop":
+                service = self._loader.running(svcname, cluster=True)
+            else:
+                prefetched = self._read_ahead.take(self._loader, svcname)
+                service = prefetched or self._loader.service(svcname, cluster=True)
+        except HbError as error:
+            self._log_error(svcname, error)
+            return 1
+        self.is_kept = keeps_process(service)
+        return run_action(self._loader, service, action, options, may_begin=may_begin)
+
+
+def keeps_process(service: Service) -> bool:
+    """Tell whether starting the service leaves the calling process unchanged."""
+    resources = (member.resource for member in service.members)
+    return all(resource.keeps_process and is_builtin(resource) for resource in resources)
+
+
+def _probe_result(
+    service: Service, health: Health, was_started: bool, limit_s: float = STATUS_LIMIT_S
+) -> ProbeResult:
+    """Convert a service's health to a probe result; if nothing is up, look for active leftovers."""
+    reason = summary(health.failed)
+    if health.avail in (Avail.UP, Avail.MIXED) or (health.avail is Avail.UNKNOWN and was_started):
+        return ProbeResult(health.avail, reason)
+    return probe_leftovers(service, limit_s, is_unstopped=was_started)

@@ -1,0 +1,326 @@
+"""The installed OpenSVC agent, for the heartbeat daemon's runner: starts, stops, tells the status.
+
+It calls the installed agent, and touches no resource itself. What a start or stop came to is read from the
+agent's refreshed status, never from an exit status. The daemon watches the monitored resources by that
+status, and restarts them with `--rid`; our driver keeps the agent from doing the same.
+
+Runs in: the runner process and the workers it forks; commands.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import sys
+from pathlib import Path
+from typing import Any, Callable, Iterator, Sequence
+
+from opensvc_hb.agent.adapters import installed_commands
+from opensvc_hb.agent.adapters.declaration import (
+    setting,
+)
+from opensvc_hb.agent.adapters.installed_sections import monitoring_of, value_of
+from opensvc_hb.agent.adapters.installed_services import STATUS_S, AgentGone, InstalledServices
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.monitoring.resource_monitor import restart_until_up, run_prepare
+from opensvc_hb.agent.resource import ActionError, CommandResult
+from opensvc_hb.agent.run_tool import TimedOutError
+from opensvc_hb.agent.run_tool import run as run_tool
+from opensvc_hb.agent.service.foreign_holdings import ExternalUse
+from opensvc_hb.agent.support.log import ServiceLog
+from opensvc_hb.agent.support.run_script import ScriptExit, run_program
+from opensvc_hb.agent.support.tagging import tagged
+from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.queries.health import ProbeResult, health_of, probes_of, still_up, summary
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.locks import is_held_by_ours, try_lock
+from opensvc_hb.linux.managers.external_manager import GRACE_S
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.tracking import former_holdings, started_flag
+from opensvc_hb.node.installed_agent import TOO_SLOW_TEXT, Family, InstalledAgent
+from opensvc_hb.node.ownership import HoldingKind
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import DEFAULT
+
+READY_S = 30.0  # how long a resource may take to be up after the start has finished
+SCRIPT_STATUS_S = 8.0
+CONTAINER_STOP_S = 60.0  # time limit to stop the containers that a stop script left running
+_SAVED_KINDS = (HoldingKind.ADDRESS, HoldingKind.MOUNT_POINT, HoldingKind.VOLUME_GROUP)
+NOT_RUNNING = (1, 3)  # exit statuses of a start script's `status` that mean down
+
+RunProgram = Callable[[Sequence[str], Path, Callable[[str], None]], ScriptExit]  # like `run_program`
+
+
+class InstalledAdapter(InstalledServices):
+    """The installed agent, for the daemon of one node; `run` is for actions, `query` for status requests."""
+
+    is_kept = False  # see `EmbeddedAgent`
+
+    def __init__(
+        self,
+        root: Root,
+        node: str,
+        agent: InstalledAgent,
+        run: RunProgram = run_program,
+        query: Callable[..., CommandResult] = run_tool,
+    ) -> None:
+        super().__init__(root, node, agent, query)
+        self._run = run
+        self._errors: list[str] = []  # the error lines of the last action
+
+    # -- start and stop ------------------------------------------------------------------
+
+    def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int:
+        """Wait for the agent's running action, then start as with --cluster if `may_begin` agrees."""
+        self._restore_flags(svcname)
+        if self._agent.is_frozen(svcname):
+            ServiceLog(svcname).error(f"{self._agent.name} has it frozen on this node: thaw it there")
+            return 1
+        _is_locked(self._agent.action_lock(svcname), waits=True)
+        if not may_begin():
+            return 1
+        started_flag.clear_started(self._root, svcname)
+        run_file.remove(self._unproven_flag(svcname))
+        former_holdings.forget(str(self._root.run), [svcname])
+        status = self._act(svcname, "start")
+        if status == 0:
+            started_flag.set_started(self._root, svcname)
+        return status
+
+    def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int:
+        """Stop the service as with --cluster, even if the agent has frozen it."""
+        if at_once:
+            with contextlib.suppress(OSError):  # the guardian does not rely on this flag
+                run_file.add(self._unproven_flag(svcname), b"")
+        with self._unfrozen(svcname):
+            status = self._act(svcname, "stop")
+        log = ServiceLog(svcname)
+        try:
+            for app in self._applications(svcname).values():
+                if not app.units:  # a unit's launcher has stopped its own belongings
+                    app.stop(boottime() + (GRACE_S if at_once else CONTAINER_STOP_S), log.warning)
+        except HbError as error:
+            log.error(str(error))
+            return status or 1
+        if status != 0 or self._errors:  # agent 1.5 exits with 0 after a launcher has failed
+            return status or 1
+        started_flag.clear_started(self._root, svcname)
+        run_file.remove(self._unproven_flag(svcname))
+        return 0
+
+    def _unproven_flag(self, svcname: str) -> str:
+        """Return the flag of a stop at the lease's end; it stays if that stop fails or is killed."""
+        return f"{self._root.run}/{svcname}.unproven"
+
+    @contextlib.contextmanager
+    def _unfrozen(self, svcname: str) -> Iterator[None]:
+        """Remove the agent's freeze flags during a stop, if the agent cannot be forced."""
+        if self._agent.family is not Family.V1 or installed_commands.is_1_8(self._agent):
+            yield
+            return
+        self._restore_flags(svcname)
+        for flag, hidden in self._freeze_flags(svcname):
+            if flag.exists():
+                flag.rename(hidden)
+        try:
+            yield
+        finally:
+            self._restore_flags(svcname)
+
+    def _freeze_flags(self, svcname: str) -> Iterator[tuple[Path, Path]]:
+        """Yield the freeze flags of a service, each with its temporary place during a stop."""
+        for flag in (self._agent.service_flag(svcname), self._agent.node_flag):
+            yield flag, flag.with_name(f".{flag.name}.while-{svcname}-stops")
+
+    def _restore_flags(self, svcname: str) -> None:
+        """Restore the flags that `_unfrozen` removed, also after a stop that was killed."""
+        for flag, hidden in self._freeze_flags(svcname):
+            with contextlib.suppress(FileNotFoundError):
+                hidden.rename(flag)
+
+    def _act(self, svcname: str, verb: str, rid: str = "") -> int:
+        log = ServiceLog(svcname)
+        try:
+            self._require_agent()
+        except AgentGone as error:
+            log.error(str(error))
+            return 1
+        errors = self._errors = []
+
+        def on_line(line: str) -> None:
+            sys.stdout.write(f"{line}\n")
+            message = installed_commands.parse_error_line(line)
+            if errors and errors[-1].endswith(":"):  # a heading: its text is on the next line
+                errors[-1] += f" {message or line.strip()}"
+            elif message:
+                errors.append(message)
+
+        argv = installed_commands.action_argv(self._agent, svcname, verb, rid)
+        output = self._root.run / f"{svcname}.{verb}.out"
+        with tagged(self._root, svcname, verb), _caller_variable():
+            result = self._run(argv, output, on_line)
+        if result.status != 0:
+            log.error(errors[0] if errors else f"{' '.join(argv)}: exit status {result.status}")
+        return result.status
+
+    def restart(
+        self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
+    ) -> int:
+        """Restart a resource; return 0 only if the agent shows it up in time."""
+
+        def act(verb: str) -> int:
+            return 1 if self._agent.is_frozen(svcname) or not may_begin() else self._act(svcname, verb, rid)
+
+        def is_up() -> bool:
+            return bool(self._status(svcname)["resources"].get(rid, {}).get("status") == "up")
+
+        try:
+            return restart_until_up(rid, act, is_up, READY_S, ServiceLog(svcname))
+        except HbError as error:
+            ServiceLog(svcname).error(str(error))
+            return 1
+
+    def prepare(self, svcname: str) -> int:
+        """Run `pre_monitor_action`; a failure is logged and otherwise ignored."""
+        try:
+            argv = setting(self._config(svcname), DEFAULT, "pre_monitor_action")
+        except HbError as error:
+            ServiceLog(svcname).error(str(error))
+            return 1
+        return run_prepare(argv, ServiceLog(svcname), svcname, self._query)
+
+    def announce(self, svcname: str) -> int:
+        """Do nothing: no agent can announce an address again."""
+        return 0
+
+    # -- status --------------------------------------------------------------------------
+
+    def verify(self, svcname: str) -> ProbeResult:
+        """Wait for the agent's running action, then probe whether the service runs here.
+
+        Once the other resources are down, the agent skips a launcher that failed to stop, so we probe it.
+        """
+        _is_locked(self._agent.action_lock(svcname), waits=True)
+        flagged = started_flag.is_started(self._root, svcname)
+        result = self._probe(svcname, flagged)
+        for app in self._applications(svcname).values() if result.avail is not Avail.DOWN else ():
+            app.adopt(svcname)
+        if result.avail is Avail.UP:  # adopted too: our driver reads the flag if the daemon is down
+            started_flag.set_started(self._root, svcname)
+        if result.avail is Avail.DOWN and os.access(self._unproven_flag(svcname), os.F_OK):
+            return ProbeResult(Avail.MIXED, "no stop through the agent has succeeded since the lease ended")
+        if result.avail is not Avail.DOWN or not flagged:
+            return result
+        try:
+            running = tuple(self._running_scripts(self._config(svcname)))
+        except HbError as error:
+            return ProbeResult(Avail.UNKNOWN, str(error))
+        if running:
+            return ProbeResult(Avail.MIXED, "; ".join(running))
+        started_flag.clear_started(self._root, svcname)
+        return result
+
+    held = verify
+
+    def _running_scripts(self, config: ResolvedConfig) -> Iterator[str]:
+        """Return the start scripts whose status is up or unknown."""
+        for section in config.file.sections:
+            script = value_of(config, section, "script")
+            has_check = section.partition("#")[0] == "app" and value_of(config, section, "check")
+            path = self._root.etc / f"{config.svcname}.d" / script
+            if not has_check or not script or not path.exists():
+                continue
+            try:
+                status = self._query([str(path), "status"], SCRIPT_STATUS_S, {}).status
+            except ActionError as error:
+                yield f"{section} cannot tell whether it is up ({error})"
+                continue
+            if status not in NOT_RUNNING:
+                yield (
+                    f"{section} is up"
+                    if status == 0
+                    else f"{section} cannot tell whether it is up ({status})"
+                )
+
+    def examine(self, svcname: str, was_started: bool) -> ProbeResult:
+        """Return the result of a start, and which resources are not up yet."""
+        return self._probe(svcname, was_started or started_flag.is_started(self._root, svcname), was_started)
+
+    def _probe(self, svcname: str, flagged: bool, awaits: bool = False) -> ProbeResult:
+        try:
+            document, external = self._status(svcname), self.look_up(svcname)
+        except HbError as error:
+            ServiceLog(svcname).error(str(error))
+            return ProbeResult(Avail.UNKNOWN, str(error))
+        document = self._extend(svcname, document, external)
+        health = health_of(probes_of(document), flagged)
+        pending = tuple((report.rid, READY_S) for report in health.down) if awaits else ()
+        # The agent's "down" is no proof: 1.5 and 1.6 report it for a mounted file system whose `dev` is a
+        # link.
+        res = external.probe_leftovers() if health.avail is Avail.DOWN else ProbeResult(health.avail)
+        if res.avail is Avail.DOWN:
+            former_holdings.forget(str(self._root.run), [svcname])
+        up = f"{still_up(probes_of(document))}; " if health.avail is Avail.MIXED and not awaits else ""
+        return ProbeResult(res.avail, res.because or up + summary(health.failed), pending, document)
+
+    def gather(self, svcnames: Sequence[str]) -> None:
+        """Do nothing: each service needs its own call of the agent."""
+
+    def status(self, svcname: str) -> dict[str, Any]:
+        """Return the agent's refreshed status, in the shape of our own document; raises HbError."""
+        lock = self._agent.action_lock(svcname)
+        busy = _is_locked(lock)
+        document = self._status(svcname)
+        document["in_hand"] = busy or _is_locked(lock)  # a resource in transition has not failed
+        return self._extend(svcname, document, self.look_up(svcname))
+
+    def _extend(self, svcname: str, document: dict[str, Any], extra: ExternalUse) -> dict[str, Any]:
+        """Add what the daemon watches, and note what a running service holds: its file may lose a section."""
+        with contextlib.suppress(HbError):  # reported with the declarations
+            document["restarted"] = [app.rid for app in monitoring_of(self._config(svcname)).resources]
+        if started_flag.is_started(self._root, svcname):
+            former_holdings.record(
+                str(self._root.run), svcname, (h for h in extra.holdings if h.kind in _SAVED_KINDS)
+            )
+        return extra.extend_status(document, self._root, svcname)
+
+    def _status(self, svcname: str) -> dict[str, Any]:
+        self._require_agent()
+        argv = installed_commands.status_argv(self._agent, svcname)
+        try:
+            reply = self._query(argv, STATUS_S, {installed_commands.CALLER_VARIABLE: "1"})
+        except TimedOutError as error:
+            problem = f"{self._agent.name} {TOO_SLOW_TEXT} {STATUS_S:g} s to tell its status"
+            raise installed_commands.NoStatus(f"{svcname}: {problem}") from error
+        except ActionError as error:
+            raise installed_commands.NoStatus(f"{svcname}: {error}") from error
+        document = installed_commands.parse_status(svcname, reply.stdout, reply.stderr)
+        document["frozen"] = document["frozen"] or self._agent.is_frozen(svcname)
+        return document
+
+
+@contextlib.contextmanager
+def _caller_variable() -> Iterator[None]:
+    """Set the environment variable that identifies us as the caller to the agent and our hook."""
+    os.environ[installed_commands.CALLER_VARIABLE] = "1"
+    try:
+        yield
+    finally:
+        os.environ.pop(installed_commands.CALLER_VARIABLE, None)
+
+
+def _is_locked(lock: Path, waits: bool = False) -> bool:
+    """Tell whether an action of the agent holds this lock; with `waits`, return once it has released it."""
+    try:
+        descriptor = os.open(lock, os.O_RDONLY | os.O_CLOEXEC)
+    except FileNotFoundError:
+        return False
+    try:
+        is_held = not try_lock(descriptor, fcntl.LOCK_SH) and is_held_by_ours(descriptor)
+        if is_held and waits:  # the runner enforces the time limit
+            fcntl.flock(descriptor, fcntl.LOCK_SH)
+        return is_held
+    finally:
+        os.close(descriptor)

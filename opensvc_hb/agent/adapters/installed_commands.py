@@ -1,0 +1,117 @@
+"""The command lines of each family of installed agents, and the format of their status.
+
+An exit status is no proof of anything: 1.5 exits with 0 after a failed launcher.
+
+Facts about the agents: `--waitlock` counts in steps of 5 s in 1.5, and anything shorter fails at once; a copy
+to other nodes holds up a start there. 1.8 prints its errors as `HH:MM:SS,mmm RID ERROR text`, 1.5 as
+`HH:MM:SS ERROR RID text`, 2.1 as `E text`.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Any, Mapping, Sequence
+
+from opensvc_hb.errors import HbError
+from opensvc_hb.node.installed_agent import Family, InstalledAgent, object_path
+
+CALLER_VARIABLE = "OPENSVC_HB_CALLER"  # set for the programs that we call: our hook in 2.1 lets them pass
+# Seconds that an action waits for another one of the same service; a start has waited already.
+WAIT_LOCK = {"start": "5", "stop": "300"}
+_ERROR = re.compile(r"(?:\d\d:\d\d:\d\d[,.\d]* +(?:\S+ +)?ERROR +|E )(.+)")
+
+
+def action_argv(agent: InstalledAgent, svcname: str, verb: str, rid: str = "") -> list[str]:
+    """Return the agent's command line that starts or stops a service, or one resource, for the heartbeat."""
+    command, options = str(agent.command), ["--waitlock", WAIT_LOCK[verb], *(["--rid", rid] if rid else [])]
+    if agent.family is Family.V2:
+        return [command, object_path(svcname), verb, "--local", *options]
+    # --force also stops the `always_on` resources
+    forced = ["--force"] if verb == "stop" and is_1_8(agent) and agent.is_frozen(svcname) else []
+    return [command, "-s", svcname, "--cluster", *options, *forced, verb]
+
+
+def status_argv(agent: InstalledAgent, svcname: str) -> list[str]:
+    """Return the command line for a refreshed status; agent 1.5 always refreshes it."""
+    command = str(agent.command)
+    if agent.family is Family.V2:
+        return [command, object_path(svcname), "print", "status", "--format", "json", "--refresh"]
+    if is_1_8(agent):
+        return [command, "-s", svcname, "print", "status", "--format", "json", "--refresh"]
+    refreshed = [] if is_1_5(agent) else ["--refresh"]
+    return [command, "-s", svcname, "json", "status", *refreshed]
+
+
+def eval_argv(agent: InstalledAgent, path: str, section: str, keyword: str) -> list[str]:
+    """Return the command line that prints a keyword of a service or volume with its references resolved."""
+    if agent.family is Family.V2:
+        return [
+            str(agent.command),
+            object_path(path),
+            "get",
+            "--kw",
+            f"{section}.{keyword}".removeprefix("DEFAULT."),
+            "--eval",
+        ]
+    return [str(agent.command), "-s", path, "get", "--param", f"{section}.{keyword}", "--eval"]
+
+
+def suffix_of(agent: InstalledAgent) -> str:
+    """Return the suffix that this agent expects for services' files."""
+    return ".conf" if agent.family is Family.V2 or is_1_8(agent) else ".env"
+
+
+def is_1_8(agent: InstalledAgent) -> bool:
+    """Tell whether this is agent 1.8, which has --force, references and cached statuses."""
+    return agent.family is Family.V1 and (agent.library / "svcmgr.py").exists()
+
+
+def is_1_5(agent: InstalledAgent) -> bool:
+    """Tell whether this is agent 1.5, which has no docker."""
+    is_v1 = agent.family is Family.V1 and not is_1_8(agent)
+    return is_v1 and not (agent.library / "rcDocker.py").exists()
+
+
+def parse_error_line(line: str) -> str:
+    match = _ERROR.match(line)
+    return match.group(1).strip() if match else ""
+
+
+class NoStatus(HbError):
+    """The agent did not report the status of a service."""
+
+
+def parse_status(svcname: str, stdout: str, stderr: str = "") -> dict[str, Any]:
+    """Parse the status document in the agent's output, skipping earlier lines; raises NoStatus."""
+    start = stdout.find("{")
+    try:
+        data = json.loads(stdout[start:]) if start >= 0 else None
+    except ValueError:
+        data = None
+    if isinstance(data, dict) and "resources" not in data:
+        data = data.get(object_path(svcname))
+    if not isinstance(data, dict) or not isinstance(data.get("resources"), dict):
+        raise NoStatus(f"{svcname}: the agent did not tell its status: {_last_line(stderr + stdout)}")
+    resources = {str(rid): _resource(res) for rid, res in data["resources"].items() if isinstance(res, dict)}
+    groups = {name: value for name, value in data.items() if isinstance(value, str)}
+    return {**groups, "frozen": bool(data.get("frozen")), "resources": resources}
+
+
+def _resource(data: Mapping[str, Any]) -> dict[str, Any]:
+    log = data.get("log") or ""
+    lines: Sequence[str] = log if isinstance(log, list) else str(log).splitlines()
+    # Agent 1.5 and similar releases prefix a message with #, and have no levels.
+    texts = [f"info: {line[2:]}" if line.startswith("# ") else str(line) for line in lines]
+    return {
+        "status": str(data.get("status", "undef")),
+        "label": str(data.get("label", "")),
+        "log": "".join(f"{text}\n" for text in texts),
+        "optional": bool(data.get("optional")),
+        "disable": bool(data.get("disable")),
+        "monitor": False,  # the document's key `restarted` lists the monitored resources
+    }
+
+
+def _last_line(text: str) -> str:
+    return next((line.strip() for line in reversed(text.splitlines()) if line.strip()), "no answer")

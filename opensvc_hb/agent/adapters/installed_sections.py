@@ -1,0 +1,168 @@
+"""What does a service hold, by a file that an installed agent interprets?"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import socket
+from pathlib import Path
+from typing import Callable, Iterator, Optional
+
+from opensvc_hb.agent.adapters.declaration import setting
+from opensvc_hb.agent.adapters.installed_commands import is_1_8
+from opensvc_hb.agent.config.keywords import scoped
+from opensvc_hb.agent.config.names import list_services, service_file
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
+from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.linux.managers.systemd_unit import unit_and_triggered
+from opensvc_hb.linux.tracking.belongings import Application
+from opensvc_hb.node.installed_agent import InstalledAgent, object_path
+from opensvc_hb.node.ownership import UNIT_SUFFIXES, Holding, HoldingKind
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import DEFAULT, read
+from opensvc_hb.parsing.values import Kind
+
+Evaluator = Callable[[str, str, str], str]  # queries the agent: service or volume, section, keyword
+_PRIVATE_ENGINE = ("docker_data_dir", "container_data_dir")
+_STANDBY_KEYWORDS = ("always_on", "standby", "disable", "disable_on")
+_NO = ("", "false", "no", "off", "0")
+HEARTBEAT = "openha"
+_MONITORED_FAMILIES = (
+    "ip",
+    "volume",
+    "loop",
+    "drbd",
+    "vg",
+    "pool",
+    "disk",
+    "fs",
+    "share",
+    "container",
+    "app",
+)  # in start order
+
+
+def edit_config_errors(root: Root, agent: InstalledAgent) -> Iterator[str]:
+    """Report hb `type` spellings that agent 1.8 runs, but that make its `edit config` fail."""
+    for svcname in list_services(root) if is_1_8(agent) else ():
+        path = service_file(root, svcname)
+        try:
+            file = read(path)
+        except HbError:
+            continue  # reported elsewhere
+        for section in file.sections:
+            entry = file.own(section, "type") if section.partition("#")[0] == "hb" else None
+            if entry is not None and entry.value != HEARTBEAT == entry.value.lower():
+                problem = f"{agent.name} refuses every 'edit config' for '{entry.value}': write {HEARTBEAT}"
+                yield str(ConfigurationError(str(path), entry.line, f"{section}.type", problem))
+
+
+def value_of(config: ResolvedConfig, section: str, keyword: str) -> str:
+    try:
+        return config.value(section, scoped(keyword, "", kind=Kind.WORD)) or ""
+    except ValueError:
+        return ""
+
+
+def holdings_of(
+    conf: ResolvedConfig, evaluate: Optional[Evaluator] = None, path: str = ""
+) -> Iterator[Holding]:
+    """Yield the mounts, addresses, volume groups and containers that a stop of the service releases.
+
+    Without `evaluate` nobody is asked: references that we cannot resolve, and host names, are left out.
+    """
+
+    def value(section: str, *keywords: str) -> str:
+        for keyword in keywords:
+            text, entry = value_of(conf, section, keyword), conf.entry(section, scoped(keyword, ""))
+            if evaluate is not None and entry is not None and (not text or "{" in text) and entry.value:
+                text = evaluate(path or conf.svcname, section, keyword)
+            if text:
+                return text
+        return ""
+
+    short, at, namespace = conf.svcname.partition("@")
+    for section in _stopped_sections(conf):
+        family, _, number = section.partition("#")
+        kind = value_of(conf, section, "type").lower()
+        if family == "fs" and (mount_point := value(section, "mnt")).startswith("/"):
+            yield Holding(HoldingKind.MOUNT_POINT, mount_point.rstrip("/") or "/")
+        elif family == "ip":
+            addresses = _addresses(value(section, "ipname"), resolves=evaluate is not None)
+            yield from (Holding(HoldingKind.ADDRESS, address) for address in addresses)
+        elif family == "vg" or (family == "disk" and kind in ("lvm", "vg")):
+            yield from (
+                Holding(HoldingKind.VOLUME_GROUP, vg) for vg in value(section, "vgname", "name").split()
+            )
+        elif family == "volume" and evaluate is not None:
+            name = value(section, "name") or f"{short}-vol-{number}"
+            with contextlib.suppress(HbError):  # the agent reports a volume that does not exist
+                file = read(Path(conf.file.path).parents[bool(at)] / "vol" / f"{name}.conf", known=KEYS)
+                volume = ResolvedConfig(file, name, conf.node)
+                if value_of(volume, DEFAULT, "topology") != "flex":  # a flex volume may be up on every node
+                    yield from holdings_of(volume, evaluate, object_path(name + at + namespace, "vol"))
+        elif family == "container" and kind == "kvm":
+            yield Holding(HoldingKind.MACHINE, value(section, "name") or short)
+        elif family == "container" and kind in ("docker", "podman") and not value(DEFAULT, *_PRIVATE_ENGINE):
+            name = value(section, "name") or f"{namespace and f'{namespace}..'}{short}.container.{number}"
+            yield Holding(HoldingKind.CONTAINER, f"{kind}:{name}")
+
+
+def applications_of(config: ResolvedConfig) -> Iterator[tuple[str, Application]]:
+    """Yield the start scripts, and the units that links to `hbmgr` stand for, each with its rid."""
+    folder = Path(config.file.path).with_suffix(".d")
+    for section in _stopped_sections(config):
+        script, start = (value_of(config, section, keyword) for keyword in ("script", "start"))
+        command = (str(folder / script), "start") if script else tuple(start.split()) if "/" in start else ()
+        if section.partition("#")[0] == "app" and command:
+            units = _units_of(command[0])
+            yield section, Application(units, () if units else command, has_section=False)
+
+
+def monitoring_of(config: ResolvedConfig) -> Monitoring:
+    """Return what the daemon watches; as in the agents, `restart` without `monitor` never moves a service."""
+    monitored = []
+    sections = [each for each in _stopped_sections(config) if each.partition("#")[0] in _MONITORED_FAMILIES]
+    for section in sorted(sections, key=lambda each: _MONITORED_FAMILIES.index(each.partition("#")[0])):
+        on_this_node = {"nodes", config.node} & set(setting(config, section, "monitor_on"))
+        moves, restarts = (
+            bool(on_this_node or setting(config, section, "monitor")),
+            setting(config, section, "restart"),
+        )
+        if moves or restarts:
+            monitored.append(Monitored(section, restarts, moves))
+    return Monitoring(
+        tuple(monitored),
+        MonitorAction(setting(config, DEFAULT, "monitor_action")),
+        float(setting(config, DEFAULT, "restart_window")),
+        int(setting(config, DEFAULT, "max_moves")),
+        float(setting(config, DEFAULT, "move_window")),
+        bool(setting(config, DEFAULT, "pre_monitor_action")),
+    )
+
+
+def _stopped_sections(config: ResolvedConfig) -> list[str]:
+    return [section for section in config.file.sections if not _may_stay_up(config, section)]
+
+
+def _may_stay_up(conf: ResolvedConfig, section: str) -> bool:
+    values = (value_of(conf, scope, keyword) for scope in (section, DEFAULT) for keyword in _STANDBY_KEYWORDS)
+    return any(value.lower() not in _NO for value in values) or "noaction" in value_of(conf, section, "tags")
+
+
+def _units_of(path: str) -> tuple[str, ...]:
+    """Return the systemd units that a start script stands for, if it is a link to `hbmgr`."""
+    name = path.rpartition("/")[2]
+    is_hbmgr = name.endswith(UNIT_SUFFIXES) and os.path.realpath(path).endswith("/hbmgr")
+    return unit_and_triggered(name) if is_hbmgr else ()
+
+
+def _addresses(text: str, resolves: bool) -> list[str]:
+    """Return the addresses of a literal address or, if `resolves`, of a host name."""
+    try:
+        infos = socket.getaddrinfo(text, None, flags=0 if resolves else socket.AI_NUMERICHOST) if text else []
+    except (OSError, UnicodeError):
+        return []
+    return sorted({str(each[4][0]) for each in infos})

@@ -1,0 +1,223 @@
+"""Which services of the installed agent are the heartbeat's, and what does each one hold?
+
+It reads the services' files, and asks the agent for the values that only the agent can resolve.
+
+Runs in: the runner process and the workers it forks; commands.
+"""
+
+from __future__ import annotations
+
+import functools
+from dataclasses import replace
+from pathlib import Path
+from typing import Callable, Iterator
+
+from opensvc_hb.agent.adapters import installed_commands
+from opensvc_hb.agent.adapters.declaration import (
+    Declaration,
+    Declarations,
+    file_digest,
+    limit_s,
+    read_declaration,
+    written_at,
+)
+from opensvc_hb.agent.adapters.installed_sections import applications_of, holdings_of, monitoring_of
+from opensvc_hb.agent.config.names import cluster_nodes, is_service_name, list_services, service_file
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, fault_text
+from opensvc_hb.agent.resource import CommandResult
+from opensvc_hb.agent.service.foreign_holdings import ExternalUse
+from opensvc_hb.agent.service.holdings import LOOKUP_S, within_limit
+from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.linux.tracking import former_holdings
+from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.node import run_history
+from opensvc_hb.node.installed_agent import Family, InstalledAgent, find_agent
+from opensvc_hb.node.ownership import NOT_LOOKED_UP, WHOLE_SCRIPT, Holding, HoldingKind
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import DEFAULT, Configuration, read
+
+PING_S = 4.0  # how long agents probe an address before they take it (measured: 3.1 s)
+STATUS_S = 50.0  # a hung agent is reported before the runner gives up, after 60 s
+# Only a successful stop proves that the agent has stopped a service.
+_AGENT_HOLDINGS = (WHOLE_SCRIPT, Holding(HoldingKind.UNSEEN, "the installed agent"))
+OLD_DISK_SECTIONS = {"vg": "vg", "loop": "loop", "pool": "zpool", "drbd": "drbd", "vdisk": "vdisk"}
+
+
+class AgentGone(HbError):
+    """The agent that drove this node's services is no longer installed."""
+
+
+class InstalledServices:
+    """The services of the installed agent on one node; `query` runs the agent's read-only commands."""
+
+    def __init__(
+        self, root: Root, node: str, agent: InstalledAgent, query: Callable[..., CommandResult]
+    ) -> None:
+        self._root = root
+        self._node = node
+        self._agent = agent
+        self._query = query
+
+    def declare(self, lookup_s: float = LOOKUP_S) -> Declarations:
+        """Return this node's heartbeat services; on AgentGone the daemon keeps its known services."""
+        self._require_agent()
+        by_name: dict[str, Declaration] = {}
+        errors: list[str] = []
+        if self._agent.etc.resolve() != self._root.etc.resolve():
+            problem = f"has its services in {self._agent.etc}, where this daemon does not look"
+            errors.append(f"{self._agent.name} {problem}: make {self._root.etc} a link to it")
+        # if two files have the same hb name, the one that has run here wins
+        has_run = {svc.svcname for svc in run_history.read(self._root).values()}
+        for svcname in sorted(self._services(), key=lambda svcname: svcname not in has_run):
+            try:
+                conf = self._config(svcname)
+                svc = read_declaration(conf)
+                if svc is None:
+                    continue
+                self._refuse_orchestrate(conf)
+                _, at, namespace = svcname.partition("@")
+                svc = replace(svc, name=svc.name.removesuffix(at + namespace) + at + namespace)
+            except HbError as error:
+                errors.extend(error.each_line())
+                continue
+            except DRIVER_ERRORS as error:  # a bad file must not hide the other services
+                errors.append(f"{svcname}: its file cannot be read: {fault_text(error)}")
+                continue
+            if svc.name in by_name:
+                other = by_name[svc.name].svcname
+                errors.append(f"{svcname}: its hb name {svc.name} is already {other}'s")
+                continue
+            obstacle = self._unknown_to_agent(conf) or svc.obstacle
+            errors.extend(filter(None, (obstacle, self._autostart_error(conf), *self._ignored(conf))))
+            by_name[svc.name] = replace(self._with_holdings(svc, conf), obstacle=obstacle)
+            try:
+                by_name[svc.name] = replace(by_name[svc.name], monitoring=monitoring_of(conf))
+            except ConfigurationError as error:
+                errors.append(f"{error}; no resource of {svcname} is watched")
+        tasks = {name: functools.partial(self.look_up, svc.svcname) for name, svc in by_name.items()}
+        for name, result in within_limit(tasks, lookup_s).items():
+            by_name[name] = replace(by_name[name], holds=result.holdings)
+        return Declarations(tuple(sorted(by_name.values(), key=lambda svc: svc.svcname)), tuple(errors))
+
+    def _services(self) -> list[str]:
+        """Return the names of all services; `test/svc/web` of agent 2.1 is `web@test`."""
+        files = self._root.etc.glob("namespaces/*/svc/*.conf") if self._agent.family is Family.V2 else ()
+        names = [(path.stem, path.parents[1].name) for path in sorted(files)]
+        return [*list_services(self._root), *("@".join(p) for p in names if all(map(is_service_name, p)))]
+
+    def declare_as(self, svcname: str, name: str, nodes: tuple[str, ...]) -> Declaration:
+        """Return the declaration of a service whose name and nodes come from the `services` file."""
+        config = self._config(svcname)
+        limits_s = [limit_s(config, keyword) for keyword in ("start_timeout", "stop_timeout")]
+        return self._with_holdings(
+            Declaration(
+                name,
+                svcname,
+                nodes,
+                limits_s[0],
+                limits_s[1],
+                file=file_digest(config),
+                file_at=written_at(config),
+            ),
+            config,
+        )
+
+    def _require_agent(self) -> None:
+        current = find_agent(self._root.top)
+        if current is None or not self._agent.command.exists():
+            problem = "is gone, and nobody else acts on its services: install it again, or see docs/agents.md"
+        elif current.library != self._agent.library:  # the new agent's package restarts this daemon
+            problem = f"was replaced by {current.name}: hbmgr agent install"
+        else:
+            return
+        raise AgentGone(f"{self._agent.name} {problem}")
+
+    def _config(self, svcname: str) -> ResolvedConfig:
+        """Read a service's file; if `nodes` has references or wildcards, the agent evaluates them."""
+        is_plain = "@" not in svcname
+        path = (
+            service_file(self._root, svcname)
+            if is_plain
+            else Path(f"{self._root.service_stem(svcname)}.conf")
+        )
+        file = read(path, known=KEYS)
+        entry = file.lookup(DEFAULT, "nodes")
+        if entry is None or not set("{*$") & set(entry.value):
+            return ResolvedConfig(file, svcname, self._node, cluster_nodes(self._root))
+        argv = installed_commands.eval_argv(self._agent, svcname, DEFAULT, "nodes")
+        reply = self._query(argv, STATUS_S, {installed_commands.CALLER_VARIABLE: "1"})
+        text = reply.stdout.replace("[", " ").replace("]", " ").replace(",", " ").replace("'", " ")
+        sections = {name: dict(entries) for name, entries in file.sections.items()}
+        sections[DEFAULT]["nodes"] = entry._replace(value=" ".join(text.split()))
+        file = Configuration(file.path, sections, file.section_lines, file.notices)
+        return ResolvedConfig(file, svcname, self._node)
+
+    def _unknown_to_agent(self, config: ResolvedConfig) -> str:
+        """Return why the agent does not know a service whose file we can read; "" if it knows it."""
+        path, suffix = Path(config.file.path), installed_commands.suffix_of(self._agent)
+        link = path.with_name(config.svcname)
+        if path.suffix != suffix:
+            problem = f"reads {config.svcname}{suffix} alone: mv {path} {link}{suffix}"
+        elif self._agent.family is Family.V1 and not link.exists():
+            problem = f"knows a service by its link alone: ln -s {self._agent.command} {link}"
+        else:
+            return ""
+        return str(ConfigurationError(str(path), 0, "", f"{self._agent.name} {problem}"))
+
+    def _refuse_orchestrate(self, config: ResolvedConfig) -> None:
+        file = config.file
+        entry = file.lookup(DEFAULT, "orchestrate")
+        if self._agent.family is Family.V2 and entry is not None and entry.value.strip().lower() != "no":
+            why = f"{entry.value} has the agent's own daemon start it, next to the heartbeat: set it to no"
+            raise ConfigurationError(file.path, entry.line, f"{DEFAULT}.orchestrate", why)
+
+    def _autostart_error(self, config: ResolvedConfig) -> str:
+        """Return an error if agent 1.5 starts a service at boot in spite of the heartbeat."""
+        entry = config.file.lookup(DEFAULT, "autostart_node")
+        if entry is None or not entry.value.strip() or not installed_commands.is_1_5(self._agent):
+            return ""
+        problem = f"{self._agent.name} starts it at boot, though another node may have it: remove this line"
+        return str(ConfigurationError(config.file.path, entry.line, f"{DEFAULT}.autostart_node", problem))
+
+    def _ignored(self, config: ResolvedConfig) -> Iterator[str]:
+        """Report disk sections in the older syntax, which agent 2.1 ignores when it starts the service."""
+        for section, line in config.file.section_lines.items():
+            family, _, number = section.partition("#")
+            kind = OLD_DISK_SECTIONS.get(family)
+            if self._agent.family is Family.V2 and kind:
+                problem = f"{self._agent.name} ignores it: write [disk#{number}] and type = {kind}"
+                yield str(ConfigurationError(config.file.path, line, section, problem))
+
+    def _with_holdings(self, service: Declaration, config: ResolvedConfig) -> Declaration:
+        """Add the service's holdings to a declaration, and time for address checks to its start limit."""
+        names = (name for _, each in applications_of(config) for name in each.units)
+        units = (Holding(HoldingKind.UNIT, name) for name in names)
+        holds = tuple(dict.fromkeys((*_AGENT_HOLDINGS, NOT_LOOKED_UP, *units, *holdings_of(config))))
+        addresses = sum(section.partition("#")[0] == "ip" for section in config.file.sections)
+        return replace(service, holds=holds, start_limit_s=service.start_limit_s + PING_S * addresses)
+
+    def look_up(self, svcname: str) -> ExternalUse:
+        """Return what a service holds, with the values that only the agent can resolve; raises HbError."""
+
+        def evaluate(path: str, section: str, keyword: str) -> str:
+            argv = installed_commands.eval_argv(self._agent, path, section, keyword)
+            reply = self._query(argv, STATUS_S, {installed_commands.CALLER_VARIABLE: "1"})
+            return reply.stdout.strip() if reply.status == 0 else ""
+
+        try:
+            config = self._config(svcname)
+        except HbError:  # reported elsewhere; the agent may still read the file
+            return ExternalUse((*_AGENT_HOLDINGS, NOT_LOOKED_UP), {})
+        former = former_holdings.read(str(self._root.run), svcname)  # holdings that left the file
+        in_file = dict.fromkeys((*_AGENT_HOLDINGS, *holdings_of(config, evaluate), *former))
+        return ExternalUse.lookup(tuple(in_file), self._applications(svcname))
+
+    def _applications(self, svcname: str) -> dict[str, Belongings]:
+        query = functools.partial(self._query, environment={})
+        try:
+            config = self._config(svcname)
+        except HbError:  # reported elsewhere
+            return {}
+        return {rid: Belongings(each, str(self._root.run), query) for rid, each in applications_of(config)}

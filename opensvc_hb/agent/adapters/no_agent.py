@@ -1,0 +1,64 @@
+"""No agent drives this node's services, so only script-driven services exist."""
+
+from __future__ import annotations
+
+from typing import Any, Callable, Sequence
+
+from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
+from opensvc_hb.agent.support.log import ServiceLog
+from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.queries.health import ProbeResult
+from opensvc_hb.errors import HbError
+
+
+class NoAgentError(HbError):
+    """A request needs an agent, but no usable agent exists."""
+
+
+class NoAgent:
+    """Stands in for a missing agent; if it `is_gone`, its services may still run and stay known."""
+
+    is_kept = False  # see `EmbeddedAgent`
+
+    def __init__(self, reason: str, is_gone: bool) -> None:
+        self._reason = reason
+        self._is_gone = is_gone
+
+    def declare(self, lookup_s: float = 0.0) -> Declarations:
+        """Return no services; raises NoAgentError if the agent is gone, as its services may still run."""
+        if self._is_gone:
+            raise NoAgentError(self._reason)
+        return Declarations((), ())
+
+    def declare_as(self, svcname: str, name: str, nodes: tuple[str, ...]) -> Declaration:
+        raise NoAgentError(f"{svcname}: {self._reason}")
+
+    def _refuse(self, svcname: str) -> int:
+        ServiceLog(svcname).error(self._reason)
+        return 1
+
+    def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int:
+        return self._refuse(svcname)
+
+    def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int:
+        return self._refuse(svcname)
+
+    def restart(
+        self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
+    ) -> int:
+        return self._refuse(svcname)
+
+    prepare = announce = _refuse
+
+    def verify(self, svcname: str) -> ProbeResult:
+        return ProbeResult(Avail.UNKNOWN, self._reason)
+
+    held = verify
+
+    def examine(self, svcname: str, was_started: bool) -> ProbeResult:
+        return ProbeResult(Avail.UNKNOWN, self._reason)
+
+    def gather(self, svcnames: Sequence[str]) -> None: ...
+
+    def status(self, svcname: str) -> dict[str, Any]:
+        raise NoAgentError(f"{svcname}: {self._reason}")

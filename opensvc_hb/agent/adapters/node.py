@@ -1,0 +1,279 @@
+"""All services of one node, as the daemon's runner calls them: the one way in.
+
+A line of the `services` file whose script is a link `SVC.cluster` to svcmgr, or whose name has a service's
+file, goes through the agent that drives this node; any other is driven by scripts alone (`script_services`).
+That file also decides the order of services, which is the order on the wire of OpenHA. Runs in: the runner
+process and the workers it forks; commands.
+"""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any, Callable, Mapping, Optional, Sequence, Union
+
+from opensvc_hb.agent.adapters.check_script import (
+    LIMIT_S,
+    RunScript,
+    check_of_agent_service,
+    check_of_line,
+    run_check,
+)
+from opensvc_hb.agent.adapters.comparison import compare_round
+from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
+from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
+from opensvc_hb.agent.adapters.installed import InstalledAdapter
+from opensvc_hb.agent.adapters.no_agent import NoAgent, NoAgentError
+from opensvc_hb.agent.adapters.script_services import (
+    START_LIMIT_S,
+    STOP_LIMIT_S,
+    ScriptService,
+    has_file,
+    script_belongings,
+    script_line,
+)
+from opensvc_hb.agent.adapters.unobeyed_keywords import without_failover
+from opensvc_hb.agent.resource import Status
+from opensvc_hb.agent.run_tool import run as run_tool
+from opensvc_hb.agent.service.foreign_holdings import ExternalUse
+from opensvc_hb.agent.service.holdings import LOOKUP_S, QUICK_LOOKUP_S, file_holdings, within_limit
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus, aggregate
+from opensvc_hb.agent.status.document import status_document
+from opensvc_hb.agent.support.run_script import run_script
+from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.queries.health import ProbeResult
+from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.tracking import busy, started_flag
+from opensvc_hb.node.installed_agent import Driver, choose_agent
+from opensvc_hb.node.ownership import NOT_LOOKED_UP, UNIT_HOLDINGS, WHOLE_SCRIPT, Holding, HoldingKind
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import ServiceLine, linked_service, read_checked, services_path
+
+_RID = "app#script"  # the only resource of a script-driven service
+# The agent that starts and stops the services that have a file.
+Agent = Union[EmbeddedAgent, InstalledAdapter, NoAgent]
+
+
+def select_agent(root: Root, node: str, loader: Loader) -> Agent:
+    choice = choose_agent(root)
+    if choice.active is not None:
+        return InstalledAdapter(root, node, choice.active)
+    if choice.driver is Driver.NONE:
+        return NoAgent(choice.reason, choice.is_gone)
+    return EmbeddedAgent(root, node, loader)
+
+
+class NodeAdapter:
+    """All services of one node, for the daemon's runner."""
+
+    def __init__(
+        self, root: Root, node: str, loader: Optional[Loader] = None, run: RunScript = run_script
+    ) -> None:
+        self._root = root
+        self._node = node
+        self._loader = Loader(root, node) if loader is None else loader
+        self._agent = select_agent(root, node, self._loader)
+        self._run = run
+        self.is_kept = False  # True if the last start left this process unchanged
+
+    def declare(self, at_once: bool = False) -> Declarations:
+        """Return the declarations in the order of the services file; unlisted services come last."""
+        lookup_s = QUICK_LOOKUP_S if at_once else LOOKUP_S
+        choice = choose_agent(self._root)
+        is_foreign = choice.driver is Driver.NONE and choice.agent is not None
+        errors = [str(res) for res in without_failover(self._root, choice.reason)] if is_foreign else []
+        if errors and not isinstance(self._agent, NoAgent):  # a new agent has replaced the one in use
+            raise NoAgentError("\n".join(errors))
+        from_agent = self._agent.declare(lookup_s)
+        errors += from_agent.errors
+        ordered: dict[str, Declaration] = {}
+        lines, line_errors, _ = read_checked(services_path(self._root))
+        errors.extend(str(error) for error in line_errors)
+        by_name = {declared.name: declared for declared in from_agent.services}
+        by_svcname = {declared.svcname: declared for declared in from_agent.services}
+        for line in lines:
+            try:
+                declared = self._declaration(line, by_name, by_svcname)
+            except HbError as error:
+                errors.extend(error.each_line())
+                declared = by_name.get(line.name)
+            if declared is not None:
+                if declared.file and check_of_line(line, isinstance(self._agent, EmbeddedAgent)):
+                    declared = replace(declared, start_limit_s=declared.start_limit_s + LIMIT_S)
+                ordered[line.name] = declared
+                by_svcname[declared.svcname] = declared
+        ordered.update((name, declared) for name, declared in by_name.items() if name not in ordered)
+        scripts = [name for name, svc in ordered.items() if svc.holds == (WHOLE_SCRIPT, NOT_LOOKED_UP)]
+        results = within_limit({name: partial(self.outside_sections, name) for name in scripts}, lookup_s)
+        ordered.update((name, replace(ordered[name], holds=res.holdings)) for name, res in results.items())
+        return Declarations(tuple(ordered.values()), tuple(errors), from_agent.disabled)
+
+    def outside_sections(self, svcname: str) -> ExternalUse:
+        """Return what belongs to a service that the embedded agent does not drive; raises HbError."""
+        line = script_line(self._root, svcname)
+        if line is not None:
+            return ExternalUse.lookup((WHOLE_SCRIPT,), {_RID: script_belongings(self._root, line.script)})
+        return (
+            self._agent.look_up(svcname) if isinstance(self._agent, InstalledAdapter) else ExternalUse((), {})
+        )
+
+    def keep_units(self, declarations: Declarations) -> tuple[str, ...]:
+        """Write the drop-ins that let only the cluster start the services' units; return any error."""
+        if self._root.top != Path("/") or not Path("/run/systemd/system").is_dir():
+            return ()
+        services = {svc.svcname: svc for svc in declarations.services}
+        wanted = {h: svc.svcname for svc in services.values() for h in svc.holds if h.kind in UNIT_HOLDINGS}
+        named = {h.name for h in wanted if h.kind is HoldingKind.UNIT}
+        wanted = {h: name for h, name in wanted.items() if h.kind is HoldingKind.UNIT or h.name not in named}
+
+        def is_known(svcname: str) -> bool:
+            svc = services.get(svcname)
+            has_error = any(svcname in error for error in declarations.errors)
+            return not (svc.obstacle or NOT_LOOKED_UP in svc.holds) if svc is not None else not has_error
+
+        try:
+            DropIns(str(self._root.run), run_tool).sync(wanted, is_known)
+        except (HbError, OSError) as error:
+            return (f"others than the cluster may start {', '.join(sorted(units_of(wanted)))}: {error}",)
+        return ()
+
+    def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int:
+        """Start the service as the heartbeat does, if `may_begin` agrees; return the exit status.
+
+        `may_begin` is called as late as possible, but before a check script, which may fence the peer.
+        """
+        self.is_kept = False
+        line = script_line(self._root, svcname)
+        if line is not None:
+            return self._script_service(line).act("start", may_begin=may_begin)
+        check = check_of_agent_service(
+            self._root, self._node, svcname, isinstance(self._agent, EmbeddedAgent)
+        )
+        if check:
+            if not may_begin():
+                return 1
+            # before the service's lock: a check script may be a command of the agent that takes it
+            status = run_check(check, svcname, self._root, self._loader.log(svcname), self._run)
+            if status != 0:
+                return status
+        exit_status = self._agent.start(svcname, may_begin)
+        self.is_kept = not check and self._agent.is_kept
+        return exit_status
+
+    def prefetch(self, svcname: str) -> None:
+        """Do in advance what a start only reads; that is possible for services of the embedded agent."""
+        if isinstance(self._agent, EmbeddedAgent) and script_line(self._root, svcname) is None:
+            self._agent.prefetch(svcname)
+
+    def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int:
+        line = script_line(self._root, svcname)
+        if line is None:
+            return self._agent.stop(svcname, at_once, gives_notice)
+        return self._script_service(line).act("stop", at_once=at_once)
+
+    def holdings(self, svcname: str) -> Sequence[Holding]:
+        """Return at least a service's mount points and volume groups; none if its file has an error."""
+        try:
+            if isinstance(self._agent, EmbeddedAgent):
+                return file_holdings(self._loader.renewed().running(svcname))
+            return self.outside_sections(svcname).holdings
+        except HbError:  # the stop reports it
+            return ()
+
+    def stop_obstacles(self, svcname: str, wait_s: float = busy.THAW_WAIT_S) -> list[str]:
+        return list(busy.stop_obstacles(self.holdings(svcname), wait_s))
+
+    def restart(
+        self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
+    ) -> int:
+        """Restart a monitored resource through the agent; script-driven services have none."""
+        return self._agent.restart(svcname, rid, attempt, may_begin)
+
+    def prepare(self, svcname: str) -> int:
+        return self._agent.prepare(svcname)
+
+    def announce(self, svcname: str) -> int:
+        """Announce a service's addresses; those of a script-driven service are unknown and skipped."""
+        return 0 if script_line(self._root, svcname) is not None else self._agent.announce(svcname)
+
+    def verify(self, svcname: str) -> ProbeResult:
+        if script_line(self._root, svcname) is None:
+            return self._agent.verify(svcname)
+        return self._probe_by_flag(svcname)
+
+    def held(self, svcname: str) -> ProbeResult:
+        if script_line(self._root, svcname) is None:
+            return self._agent.held(svcname)
+        return self._probe_by_flag(svcname)
+
+    def examine(self, svcname: str, was_started: bool) -> ProbeResult:
+        if script_line(self._root, svcname) is None:
+            return self._agent.examine(svcname, was_started)
+        result = ProbeResult(Avail.UP) if was_started else self._probe_by_flag(svcname)
+        return replace(result, document=self.status(svcname))
+
+    def gather(self, svcnames: Sequence[str]) -> None:
+        self._agent.gather(svcnames)
+
+    def status(self, svcname: str) -> dict[str, Any]:
+        line = script_line(self._root, svcname)
+        if line is None:
+            return self._agent.status(svcname)
+        status = Status.UP if started_flag.is_started(self._root, svcname) else Status.DOWN
+        script = ResourceStatus(_RID, "app", "app", "app", status, line.script)
+        resources = (script,)
+        summary = ServiceStatus(svcname, self._node, "", "", "", False, resources, aggregate(resources))
+        return self.outside_sections(svcname).extend_status(
+            status_document(summary, time.time()), self._root, svcname
+        )
+
+    def compare(self) -> dict[str, Any]:
+        return compare_round(self._loader.renewed(), isinstance(self._agent, EmbeddedAgent))
+
+    def _probe_by_flag(self, svcname: str) -> ProbeResult:
+        if started_flag.is_started(self._root, svcname):
+            return ProbeResult(Avail.UP, "its script has started it, and has not stopped it since")
+        return self.outside_sections(svcname).probe_leftovers()
+
+    def _script_service(self, line: ServiceLine) -> ScriptService:
+        return ScriptService(self._root, line, self._loader.log(line.name), self._run)
+
+    def _declaration(
+        self, line: ServiceLine, by_name: Mapping[str, Declaration], by_svcname: Mapping[str, Declaration]
+    ) -> Optional[Declaration]:
+        """Return a line's declaration, None if not for this node; raises HbError if the files disagree."""
+        linked_name = linked_service(line.script)
+        svcname = linked_name or line.name
+        known = by_name.get(line.name)
+        if known is not None:
+            self._check_consistent(line, linked_name, known)
+            return known
+        if svcname in by_svcname:
+            name = by_svcname[svcname].name
+            problem = f"{svcname} is {name} in the heartbeat: write {name} here, on every node"
+            raise self._error(line, "service", problem)
+        if self._node not in line.nodes:
+            return None
+        if linked_name is None and not has_file(self._root, svcname):
+            holds = (WHOLE_SCRIPT, NOT_LOOKED_UP)
+            return Declaration(line.name, line.name, line.nodes, START_LIMIT_S, STOP_LIMIT_S, holds=holds)
+        return self._agent.declare_as(svcname, line.name, line.nodes)
+
+    def _check_consistent(self, line: ServiceLine, linked_name: Optional[str], known: Declaration) -> None:
+        if linked_name is not None and linked_name != known.svcname:
+            problem = f"{line.script} is {linked_name}, but {line.name} is the hb name of {known.svcname}"
+            raise self._error(line, "script", problem)
+        if known.nodes[:2] != line.nodes:
+            problem = (
+                f"{line.primary}, {line.secondary}, but the service's own file, which counts, begins its "
+                f"nodes with {', '.join(known.nodes[:2])}: make them equal"
+            )
+            raise self._error(line, "primary, secondary", problem)
+
+    def _error(self, line: ServiceLine, where: str, problem: str) -> ConfigurationError:
+        return ConfigurationError(str(services_path(self._root)), line.line, where, problem)

@@ -1,0 +1,147 @@
+"""What on this machine endangers or prevents a start of the services, before anybody needs it?
+
+Asks every resource of every service, and adds what no driver can know: whose commands are missing, and which
+service is meant for this node under another name. Changes nothing. Called by `hbmgr check`.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import traceback
+from pathlib import Path
+from typing import Iterator, NamedTuple, Sequence
+
+from opensvc_hb.agent.adapters.comparison import KINDS, prerequisites, probe
+from opensvc_hb.agent.config.keywords import node_list
+from opensvc_hb.agent.config.names import list_services
+from opensvc_hb.agent.config.scopes import scopes_of
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, fault_text
+from opensvc_hb.agent.resource import Concern
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.service.writable_programs import permission_notices
+from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.node.ownership import HoldingKind
+from opensvc_hb.parsing.ini import DEFAULT, Configuration, parse
+
+UNIT_NEEDS = "is missing, and its unit needs it"
+
+
+class Finding(NamedTuple):
+    """One line of `hbmgr check`; `prevents`: a takeover here would fail because of it, or harm the data."""
+
+    text: str
+    prevents: bool = False
+    is_hint: bool = False  # advice that is shown without --all
+
+
+def node_findings(loader: Loader) -> tuple[Finding, ...]:
+    findings: list[Finding] = []
+    for svcname in list_services(loader.root):
+        try:
+            file = loader.file(svcname)
+            findings.extend(_misspelt_node(loader.node, file))
+            service = loader.service(svcname)
+        except HbError:
+            continue
+        can_move = any(not member.disable for member in service.of_group("hb"))
+        try:
+            own_findings = tuple(_service_findings(loader, service, file))
+        except DRIVER_ERRORS as error:  # a driver's error: the other services are still checked
+            own_findings = (Finding(f"{file.path}: its drivers fail: {fault_text(error)}", prevents=True),)
+        findings.extend(finding._replace(prevents=finding.prevents and can_move) for finding in own_findings)
+    return tuple(findings)
+
+
+def text_findings(loader: Loader, svcname: str, path: Path, text: str) -> tuple[Finding, ...]:
+    service = loader.check_text(svcname, path, text).service
+    if service is None:
+        return ()
+    return tuple(_service_findings(loader, service, parse(text, str(path), KEYS)))
+
+
+def _misspelt_node(node: str, file: Configuration) -> Iterator[Finding]:
+    """Report a service whose `nodes` lists this node's name with a missing or different domain."""
+    entry = file.own(DEFAULT, "nodes")
+    names = node_list(entry.value) if entry is not None else ()
+    if entry is None or node in names:
+        return
+    for name in names:
+        if name.partition(".")[0] == node.partition(".")[0]:
+            problem = f"{name} is not {node}, as this node is called: it never runs here; write {node}"
+            yield Finding(
+                str(ConfigurationError(file.path, entry.line, "DEFAULT.nodes", problem)), prevents=True
+            )
+
+
+def _service_findings(loader: Loader, service: Service, file: Configuration) -> Iterator[Finding]:
+    scopes = scopes_of(service.node, service.nodes, service.drpnodes)
+    for member in service.members:
+        if member.disable:
+            continue
+        for text in _member_concerns(loader, service.name, member):
+            if not isinstance(text, Concern):
+                yield Finding(f"{service.name}: {member.rid}: {text}")
+            elif text.keyword != "monitor":
+                prevents = text.prevents and not member.optional
+                yield Finding(_with_location(file, scopes, member.rid, text.keyword, text), prevents)
+            elif not member.monitor and service.of_group("hb"):
+                yield Finding(_with_location(file, scopes, member.rid, text.keyword, text), is_hint=True)
+    yield from _command_findings(service, file, scopes)
+    yield from (Finding(str(notice)) for notice in permission_notices(service, file))
+
+
+def _with_location(file: Configuration, scopes: Sequence[str], rid: str, keyword: str, text: str) -> str:
+    """Prefix a text with its file, line and keyword."""
+    section = rid if rid in file.section_lines else rid[: -len("pr")]  # RIDpr uses the section of RID
+    entry = file.lookup(section, keyword, tuple(scopes)) if keyword else None
+    line = file.section_lines.get(section, 0) if entry is None else entry.line
+    return str(ConfigurationError(file.path, line, f"{section}.{keyword}" if keyword else rid, text))
+
+
+def _member_concerns(loader: Loader, svcname: str, member: ServiceResource) -> tuple[str, ...]:
+    try:
+        dangers = () if member.standby else member.resource.dangers()
+        return (*member.resource.concerns(), *(Concern(danger, prevents=True) for danger in dangers))
+    except DRIVER_ERRORS as error:  # a driver may raise anything
+        loader.log(svcname).trace(traceback.format_exc())
+        return (f"{type(error).__name__}: {error}",)
+
+
+def _command_findings(service: Service, file: Configuration, scopes: Sequence[str]) -> Iterator[Finding]:
+    """Report missing commands and what units need, except those on the service's own file systems."""
+    mount_points = [
+        Path(holding.name)
+        for member in service.members
+        if not member.disable
+        for holding in member.resource.holds()
+        if holding.kind is HoldingKind.MOUNT_POINT
+    ]
+    commands = [(DEFAULT, "pre_monitor_action", tuple(service.defaults["pre_monitor_action"]))]
+    for member in service.members:
+        if not member.disable:
+            commands.extend((member.rid, name, argv) for name, argv in member.triggers.items())
+            for fact in (it for unit in units_of(member.resource.holds()) for it in prerequisites(unit)):
+                if not any(map(Path(fact.name).resolve().is_relative_to, mount_points)) and not probe(fact):
+                    fix = KINDS[fact.kind][1].format(name=fact.name, owner="a node that has it")
+                    text = f"{fact.kind} {fact.name} {UNIT_NEEDS}: {fix}"
+                    yield Finding(_with_location(file, scopes, member.rid, "unit", text), not member.optional)
+    for section, keyword, argv in commands:
+        if not argv or any(place in Path(argv[0]).parents for place in mount_points):
+            continue
+        problem = program_problem(argv[0])
+        if problem:
+            # Only a blocking trigger's failure fails the action.
+            prevents = keyword.startswith("blocking_") and keyword.endswith("_start")
+            yield Finding(_with_location(file, scopes, section, keyword, f"{argv[0]} {problem}"), prevents)
+
+
+def program_problem(program: str) -> str:
+    if "/" not in program:
+        return "" if shutil.which(program) else "is not installed here, or not in PATH"
+    if not Path(program).exists():
+        return "does not exist on this node"
+    return "" if os.access(program, os.X_OK) else "is not executable"

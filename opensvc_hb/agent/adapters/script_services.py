@@ -1,0 +1,164 @@
+"""Services driven by scripts alone, as in OpenHA.
+
+Start is a service's check script and then its script with `start`, stop is its script with `stop`.
+Such a service is never probed: its state is the result of its last full start or stop since boot, or the
+state that an operator has declared since.
+
+Runs in: the runner process and the children it forks; commands.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from typing import Callable, Mapping, Optional
+
+from opensvc_hb.agent.actions import safety_net
+from opensvc_hb.agent.adapters.check_script import RunScript, call_script, run_check
+from opensvc_hb.agent.config.names import NoSuchServiceError, service_file
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.support.lock import WAIT_S, LockHeldError, service_lock
+from opensvc_hb.agent.support.log import ServiceLog
+from opensvc_hb.agent.support.run_script import run_script
+from opensvc_hb.agent.support.tagging import tagged
+from opensvc_hb.errors import ActionError, ConfigurationError
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.process.terminate import end_after
+from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.linux.tracking.belongings import Application, Belongings
+from opensvc_hb.linux.tracking.process_tags import started_by
+from opensvc_hb.node.installed_agent import Driver, choose_agent
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import (
+    NO_OP_CHECKS,
+    ServiceLine,
+    find_service,
+    linked_service,
+    services_path,
+)
+
+# After a stop script, its processes get EXIT_WAIT_S to exit; in an urgent stop, GRACE_S more after SIGTERM.
+EXIT_WAIT_S = GRACE_S = 5.0
+START_LIMIT_S = 600.0
+STOP_LIMIT_S = 600.0  # OpenHA has no limit, and blocks the whole node while it waits
+
+
+def script_line(root: Root, svcname: str) -> Optional[ServiceLine]:
+    """Return the line of a script-driven service, even if other lines are invalid; else None."""
+    line = find_service(services_path(root), svcname)
+    if line is None or linked_service(line.script) is not None or has_file(root, svcname):
+        return None
+    return line
+
+
+def has_file(root: Root, svcname: str) -> bool:
+    """Tell whether an agent drives this service: the service has a file, and this node has an agent."""
+    if choose_agent(root).driver is Driver.NONE:
+        return False
+    try:
+        service_file(root, svcname)
+    except NoSuchServiceError:
+        return False
+    except ConfigurationError:
+        return True  # the service has two files: the agent reports that
+    return True
+
+
+def declare_states(root: Root, states: Mapping[str, str]) -> None:
+    """Record the states that an operator declared by force-start and force-stop, which run no script."""
+    for svcname, state in states.items():
+        if state in ("STARTED", "STOPPED") and script_line(root, svcname) is not None:
+            (started_flag.set_started if state == "STARTED" else started_flag.clear_started)(root, svcname)
+
+
+def script_belongings(root: Root, script: str) -> Belongings:
+    """Return the belongings of a start script that has no section of ours."""
+    return Belongings(Application(command=(script, "start"), has_section=False), str(root.run), run)
+
+
+class ScriptService:
+    """One service that scripts alone drive."""
+
+    def __init__(self, root: Root, line: ServiceLine, log: ServiceLog, run: RunScript = run_script) -> None:
+        self._root = root
+        self._line = line
+        self._log = log
+        self._run = run
+        self.belongings = script_belongings(root, line.script)
+
+    def act(
+        self,
+        action: str,
+        cluster: bool = True,  # True for the heartbeat's actions; manual ones are refused
+        wait_lock_s: float = WAIT_S,
+        dry_run: bool = False,
+        # called before each script of a start, under the service's lock
+        may_begin: Callable[[], bool] = lambda: True,
+        at_once: bool = False,  # the service's processes get only a few seconds to exit
+    ) -> int:
+        """Start or stop the service; return 0, or the exit status of the script that failed."""
+        if action not in ("start", "stop"):
+            self._log.error(f"{action}: a service driven by scripts alone can start and stop, nothing else")
+            return 1
+        if not cluster:
+            self._log.error(safety_net.refusal_text(self._line.name, action))
+            return 1
+        name = self._line.name
+        if dry_run:
+            check = self._line.check_script
+            if action == "start" and check not in NO_OP_CHECKS:
+                self._log.info(f"spawn: {check} {action}")
+            self._log.info(f"spawn: {self._line.script} {action}")
+            return 0
+        try:
+            with service_lock(self._root, name, wait_lock_s, action), tagged(self._root, name, action):
+                return self._start(may_begin) if action == "start" else self._stop(at_once)
+        except LockHeldError as error:
+            self._log.error(str(error))
+            return 1
+        except OSError as error:
+            self._log.error(f"{error.filename}: {error.strerror}")
+            return 1
+
+    def _start(self, may_begin: Callable[[], bool]) -> int:
+        check = self._line.check_script
+        if check not in NO_OP_CHECKS:
+            if not may_begin():
+                return 1
+            status = run_check(check, self._line.name, self._root, self._log, self._run)
+            if status != 0:
+                return status
+        if not may_begin():
+            return 1
+        # An earlier successful start proves nothing once a later start has failed halfway.
+        started_flag.clear_started(self._root, self._line.name)
+        status = self._call("start")
+        with contextlib.suppress(ActionError):  # the service's status reports the error
+            self.belongings.protect(self._line.name)
+        if status == 0:
+            started_flag.set_started(self._root, self._line.name)
+            self._log.info("started")
+        else:
+            self._log.error("failed to start")
+        return status
+
+    def _stop(self, at_once: bool) -> int:
+        """Run the stop script; if it succeeds, end the service's remaining processes."""
+        status = self._call("stop")
+        if status != 0:
+            self._log.error("failed to stop")
+            return status
+        find_leftovers = functools.partial(started_by, str(self._root.run), self._line.name)
+        grace_s = GRACE_S if at_once else STOP_LIMIT_S / 2
+        end_after(find_leftovers, EXIT_WAIT_S, grace_s, self._log.warning)
+        try:
+            self.belongings.stop(boottime() + grace_s, self._log.warning)
+        except ActionError as error:
+            self._log.error(f"failed to stop: {error}")
+            return 1
+        started_flag.clear_started(self._root, self._line.name)
+        self._log.info("stopped")
+        return 0
+
+    def _call(self, verb: str) -> int:
+        return call_script(self._line.script, verb, self._line.name, self._root, self._log, self._run)

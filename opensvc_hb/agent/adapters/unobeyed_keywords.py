@@ -1,0 +1,90 @@
+"""Which lines of the services' files would change what runs, but are not obeyed on this node?
+
+Reads files and runs nothing. Called by `hbmgr check`, and by the adapter of a node without a usable agent.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Iterator, Optional
+
+from opensvc_hb.agent.adapters.installed_commands import suffix_of
+from opensvc_hb.agent.adapters.script_services import script_line
+from opensvc_hb.agent.config.names import list_services, service_file
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.errors import HbError
+from opensvc_hb.node.installed_agent import Family, InstalledAgent
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import Configuration, Entry, Notice, read
+from opensvc_hb.parsing.values import Kind, parse_value
+
+_NO = ("", "false", "no", "off", "0", "n", "f")
+# The values that request the default behaviour; for other keywords these are `_NO`.
+_DEFAULT_VALUES = {
+    "topology": ("", "failover"),
+    "cluster_type": ("", "failover"),
+    "placement": ("", "nodes order"),
+    "rollback": ("", "true", "yes", "on", "1", "y", "t"),
+}
+_PLACEMENT = "the heartbeat starts, stops and moves the service without regard to it"
+_AT_START = "the agent refuses a start that breaks it, but the heartbeat chooses a node without regard to it"
+_LIMITS = "no limit is set: write it into the application's systemd unit"
+# What happens instead, by keyword. An installed agent obeys the keywords of the first table itself.
+_AGENT_KEYWORDS = {
+    "rollback": "a failed start is always rolled back",
+    "prkey": "disks are reserved with the node's key: write prkey into node.conf",
+    "dns_update": "no name server is updated",
+}
+_CLUSTER_KEYWORDS = {
+    **dict.fromkeys(("topology", "cluster_type", "scale"), "the service runs on one node at a time"),
+    **dict.fromkeys(("parents", "children", "slaves", "placement", "constraints"), _PLACEMENT),
+}
+
+
+def unused_keys(root: Root, agent: Optional[InstalledAgent]) -> Iterator[Notice]:
+    """Yield these lines; an installed `agent` alone manages the services without [hb#N]."""
+    for _, file, hb_section in _service_files(root):
+        for section in file.sections if hb_section or agent is None else ():
+            for entry in file.entries(section) if section != "env" else ():
+                behaviour, value = _behaviour(entry, agent), parse_value(entry.value, Kind.WORD).text.lower()
+                if behaviour and value not in _DEFAULT_VALUES.get(entry.keyword, _NO):
+                    yield Notice(file.path, entry.line, f"{section}.{entry.key}", f"not obeyed: {behaviour}")
+
+
+def _behaviour(entry: Entry, agent: Optional[InstalledAgent]) -> str:
+    """Return what happens instead of what a keyword asks for; "" if it is obeyed."""
+    keyword = entry.keyword
+    if keyword.endswith("affinity"):
+        is_v2 = agent is not None and agent.family is Family.V2
+        is_checked = not keyword.startswith("soft") if is_v2 else keyword == "anti_affinity"
+        return _AT_START if agent is not None and is_checked else _PLACEMENT
+    is_limit = keyword.startswith(("pg_", "container_cpu", "container_mem", "container_vmem"))
+    behaviour = _LIMITS if is_limit else _AGENT_KEYWORDS.get(keyword, "")
+    if behaviour and agent is not None and _supports(agent, keyword):
+        return ""
+    return behaviour or _CLUSTER_KEYWORDS.get(keyword, "")
+
+
+def _supports(agent: InstalledAgent, keyword: str) -> bool:
+    """Tell whether an agent has a keyword; 1.5 to 1.7 differ, so their reader of files is searched."""
+    if suffix_of(agent) == ".conf":
+        return not keyword.startswith("container_")
+    with contextlib.suppress(OSError):
+        return keyword.encode() in (agent.library / "svcBuilder.py").read_bytes()
+    return False
+
+
+def without_failover(root: Root, why: str) -> Iterator[Notice]:
+    """Yield the [hb#N] of each service that nobody moves, because no usable agent is there (`why`)."""
+    for svcname, file, hb_section in _service_files(root):
+        if hb_section and script_line(root, svcname) is None:
+            problem = f"{svcname} has no failover: {why}; what to do: docs/agents.md, Version 3"
+            yield Notice(file.path, file.section_lines[hb_section], hb_section, problem)
+
+
+def _service_files(root: Root) -> Iterator[tuple[str, Configuration, str]]:
+    """Yield each service's name, its file, and its hb section or ""."""
+    for svcname in list_services(root):
+        with contextlib.suppress(HbError):  # the agent's adapter reports an unreadable file
+            file = read(service_file(root, svcname), known=KEYS)
+            yield svcname, file, next((name for name in file.sections if name.partition("#")[0] == "hb"), "")

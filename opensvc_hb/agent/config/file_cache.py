@@ -1,0 +1,50 @@
+"""Has a file changed since it was read? If not, the cached result is used.
+
+Decided by the file's inode, size and times. The times are coarse, so a file that was changed a moment ago is
+always read again.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Any, Callable, Optional, TypeVar, cast
+
+from opensvc_hb.linux.process.table import boottime
+
+SETTLED_S = 2.0  # the coarsest resolution of a file system's timestamps
+
+T = TypeVar("T")
+FileStamp = tuple[int, int, int, int, int]
+
+
+def file_stamp(path: str) -> Optional[FileStamp]:
+    """Return a value that changes with the file."""
+    try:
+        info = os.stat(path)  # noqa: PTH116  # text: some of every start
+    except OSError:
+        return None
+    return info.st_dev, info.st_ino, info.st_size, info.st_mtime_ns, info.st_ctime_ns
+
+
+class FileCache:
+    """A cache of results read from files, each valid until its file changes."""
+
+    def __init__(self, clock: Callable[[], float] = boottime) -> None:
+        self._clock = clock
+        self._stamps: dict[str, tuple[Optional[FileStamp], float]] = {}
+        self._results: dict[str, Any] = {}
+
+    def get(self, path: str, read: Callable[[], T]) -> T:
+        """Return the result of `read` for a file, cached while the file is unchanged."""
+        stamp, now = file_stamp(path), self._clock()
+        previous, since = self._stamps.get(path, (None, now))
+        if stamp != previous or path not in self._stamps:
+            self._stamps[path] = (stamp, now)
+            self._results.pop(path, None)
+            return read()
+        if path not in self._results:
+            result = read()
+            if now - since < SETTLED_S:
+                return result
+            self._results[path] = result
+        return cast(T, self._results[path])

@@ -1,0 +1,219 @@
+"""Which keywords of the agents' files have no part in what we do, and which must not be passed over?
+
+The agents up to 1.8 know many keywords beside those that our drivers declare. Most of them change nothing
+here: they are for making a resource, for the collector, for other systems. `classify_keyword` tells them from
+those that change what runs, or when: a service without them would not be the one that its writer meant. What
+came with agents after 1.8 is known by name, so that nobody takes it for a typing error.
+
+Facts only, in the agents' words; `building` reads files by them.
+"""
+
+from __future__ import annotations
+
+from typing import Mapping, NamedTuple, Optional
+
+ANY = "every resource"
+
+
+class ForeignKeyword(NamedTuple):
+    """How a keyword that none of our drivers declares is treated."""
+
+    is_refused: bool  # True if ignoring the keyword would change the service's behaviour
+    reason: str  # the message that follows the keyword's name
+
+
+def _word_set(text: str) -> frozenset[str]:
+    return frozenset(text.split())
+
+
+NO_EFFECT = "accepted, without effect"
+_NEEDS_NEWER_AGENT = "only agents after 1.8 know it: with that agent installed, it runs the service"
+
+# By the family of the section: keywords that the agents know and that change nothing here.
+WITHOUT_EFFECT: Mapping[str, frozenset[str]] = {
+    "DEFAULT": _word_set(
+        """docker_swarm_args docker_swarm_managers docker_swarm_token
+        flex_primary flex_min_nodes flex_max_nodes flex_cpu_low_threshold flex_cpu_high_threshold
+        flex_cpu_min_threshold flex_cpu_max_threshold drp_flex_primary svc_flex
+        anti_affinity affinity bwlimit cluster create_pg pkg_name prkey id drp_type
+        pg_cpus pg_mems pg_cpu_shares pg_cpu_quota pg_mem_limit pg_vmem_limit pg_mem_oom_control
+        pg_mem_swappiness pg_blkio_weight
+        containerize container_cpus container_mems container_cpu_share container_cpu_shares
+        container_mem_limit container_vmem_limit
+        monitor_schedule status_schedule comp_schedule push_schedule resinfo_schedule
+        lock_timeout rollback show_disabled presnap_trigger postsnap_trigger
+        orchestrate priority placement vm_name mon_schedule"""
+    ),
+    ANY: _word_set(
+        """provision unprovision monitor_schedule
+        pre_provision post_provision blocking_pre_provision blocking_post_provision
+        pre_unprovision post_unprovision blocking_pre_unprovision blocking_post_unprovision
+        pre_run post_run blocking_pre_run blocking_post_run
+        pre_sync_update post_sync_update blocking_pre_sync_update blocking_post_sync_update
+        pre_sync_restore post_sync_restore blocking_pre_sync_restore blocking_post_sync_restore
+        blocking_pre_sync_resync blocking_post_sync_resync
+        provision_requires unprovision_requires run_requires sync_update_requires sync_restore_requires
+        sync_resync_requires sync_break_requires"""
+    ),
+    "fs": _word_set("vg size mkfs_opt snap_size prkey dev mnt mnt_opt"),
+    "disk": _word_set("vg vgtype size pvs dsf options prkey vdev"),
+    "ip": _word_set("gateway network dns_update dns_name_suffix"),
+    "container": _word_set("hostname name guestos guest_os osvc_root_path"),
+    "stonith": _word_set("target"),
+}
+
+# By family of section: keywords of drivers that only the agents have. With other types they have no effect.
+OTHER_TYPE_KEYWORDS: Mapping[str, frozenset[str]] = {
+    "container": _word_set(
+        """cf cloud_id container_origin delete_on_stop ip ip6s ips jailroot key_name prm_cores rcmd rootfs
+        rootpath shared_ip_group size snap snapof template uuid virtinst"""
+    ),
+    "disk": _word_set(
+        """array chunk client_id container_id create_char_devices description devs disk_id disk_type diskgroup
+        gce_zone group image image_format image_project images keyring layout level lock lock_shared_tag names
+        path perm res slo source_snapshot spares user uuid volumes"""
+    ),
+    "ip": _word_set(
+        """cascade_allocation container_rid del_net_route docker_daemon_ip eip gce_zone ipdevext routename"""
+    ),
+    "sync": _word_set(
+        """array bgcopy bucket consistent dataset dcs eva_name filer full_schedule keep manager method mode
+        name pairs path precopy precopy_timeout rcg rdfg recording recursive restore_timeout snap_name
+        snap_size snapname subvol symdevs symdg symid user vv_names"""
+    ),
+}
+
+_ZONE = "zones are of Solaris, and not here"
+_REQUIRES = "conditions between resources are not available: use subset to order them"
+_BLOCKING = "not available: a copy would be sent although the command failed"
+_LIMIT = "not available: call ulimit in the launcher"
+
+# By the family of the section: the agents' keywords that would be harmful to ignore, each with the reason.
+REFUSED: Mapping[str, Mapping[str, str]] = {
+    ANY: {
+        "zone": _ZONE,
+        **dict.fromkeys(
+            ("start_requires", "stop_requires", "sync_nodes_requires", "sync_drp_requires"), _REQUIRES
+        ),
+        **{
+            f"blocking_{moment}_{action}": _BLOCKING
+            for moment in ("pre", "post")
+            for action in ("sync_nodes", "sync_drp", "syncnodes", "syncdrp")
+        },
+    },
+    "app": {
+        f"limit_{what}": _LIMIT
+        for what in _word_set("as core cpu data fsize memlock nofile nproc rss stack vmem")
+    },
+    "container": dict.fromkeys(
+        ["docker_service", "run_swarm"], "swarm services are not available: use run_image"
+    ),
+}
+
+# By the family of the section: keywords that came after 1.8.
+NEWER: Mapping[str, frozenset[str]] = {
+    "DEFAULT": _word_set(
+        """parents children slaves scale scaler_slave constraints hard_affinity hard_anti_affinity
+        soft_affinity soft_anti_affinity flex_min flex_max flex_target container_data_dir registry_creds
+        stonith pool access aws aws_profile stat_timeout run_schedule"""
+    ),
+    ANY: _word_set(
+        """standby restart_delay shared encap stat_timeout promote_rw check_read create_options schedule
+        pre_startstandby post_startstandby blocking_pre_startstandby blocking_post_startstandby"""
+    ),
+    "app": _word_set(
+        "environment configs_environment secrets_environment umask retcodes user group cwd kill start_timeout"
+    ),
+    "ip": _word_set("netns alias expose provisioner wait_dns check_carrier macaddr mode vlan_tag vlan_mode"),
+    "container": _word_set(
+        """image command run_opts detach interactive tty rm entrypoint netns userns pidns ipcns utsns
+        volume_mounts devices privileged environment configs_environment secrets_environment
+        image_pull_policy cwd registry_creds"""
+    ),
+    "fs": _word_set("user group perm promote_rw"),
+    "disk": _word_set("promote_rw"),
+    "sync": _word_set("reset_options"),
+}
+
+# Families of sections that came after 1.8.
+NEWER_SECTIONS = _word_set("volume expose route vhost hashpolicy certificate data")
+
+# By family: drivers that came after 1.8.
+NEWER_TYPES: Mapping[str, frozenset[str]] = {
+    "container": _word_set("oci lxd"),
+    "ip": _word_set("netns cni route rule"),
+    "disk": _word_set("crypt lv vxdg vxvol zvol"),
+    "task": _word_set("docker podman host oci"),
+    "app": _word_set("winservice"),
+    "fs": _word_set("flag docker"),
+}
+
+# By family: types that the agents up to 1.8 support, and that have no driver here.
+OTHER_TYPES: Mapping[str, frozenset[str]] = {
+    "container": _word_set("amazon esx hpvm jail ldom lxc openstack ovm srp vbox vcloud vz xen zone"),
+    "disk": _word_set("amazon disk gandi gce rados raw vdisk veritas vmdg"),
+    "fs": _word_set("zfs advfs vxfs"),
+    "hb": _word_set("linuxha"),
+    "ip": _word_set("amazon crossbow docker gce"),
+    "sync": _word_set(
+        """btrfs btrfssnap dcsckpt dcssnap dds evasnap hp3par hp3parsnap ibmdssnap necismsnap netapp
+        rados s3 symclone symsnap symsrdfs zfs zfssnap"""
+    ),
+}
+
+_NO_DRIVER = "has no driver here: with the OpenSVC agent installed, which has one, that runs the service"
+
+# The reason why the agents' type `ilo` of [stonith#N] is refused.
+ILO_REFUSAL = (
+    "ilo resets a node, which then starts again: write fence_ilo4_ssh, which powers it off "
+    "(hbmgr fence describe fence_ilo4_ssh)"
+)
+
+# Families of sections that the agents up to 1.8 know and that have no driver here, and why.
+KNOWN_SECTIONS: Mapping[str, str] = {
+    "task": "tasks are not run here: write a systemd timer, and an [app#N] with unit = NAME.timer",
+    "vdisk": _NO_DRIVER,
+    "vmdg": _NO_DRIVER,
+}
+
+
+def classify_keyword(family: str, keyword: str) -> Optional[ForeignKeyword]:
+    """Return how to treat a keyword that no driver declares; None if no agent knows the keyword."""
+    families = (family, ANY)  # [DEFAULT] gives every resource its keywords
+    for group in families:
+        reason = REFUSED.get(group, {}).get(keyword)
+        if reason:
+            return ForeignKeyword(True, reason)
+        if keyword in WITHOUT_EFFECT.get(group, ()):
+            return ForeignKeyword(False, NO_EFFECT)
+    if any(keyword in NEWER.get(group, ()) for group in families):
+        return ForeignKeyword(True, _NEEDS_NEWER_AGENT)
+    if keyword in OTHER_TYPE_KEYWORDS.get(family, ()):
+        return ForeignKeyword(False, f"belongs to another type of {family}: without effect")
+    return None
+
+
+def missing_type_reason(family: str, type_name: str) -> str:
+    if type_name in OTHER_TYPES.get(family, ()):
+        return f"{family} type {type_name} {_NO_DRIVER}"
+    if type_name in NEWER_TYPES.get(family, ()):
+        return f"{family} type {type_name}: {_NEEDS_NEWER_AGENT}"
+    return ""
+
+
+def missing_section_reason(family: str) -> str:
+    if family in NEWER_SECTIONS:
+        return f"[{family}#N]: {_NEEDS_NEWER_AGENT}"
+    return KNOWN_SECTIONS.get(family, "")
+
+
+_DRIVER_KEYWORDS = _word_set(
+    """type dev mnt mnt_opt script start stop check info timeout file vgname name ipname ipdev netmask path
+    opts src dst target options exclude dstfs snap run_image run_args run_command"""
+)
+
+
+def all_names() -> frozenset[str]:
+    """Return all keywords listed in this module or declared by our drivers, for any section."""
+    tables = (*WITHOUT_EFFECT.values(), *(frozenset(table) for table in REFUSED.values()), *NEWER.values())
+    return _DRIVER_KEYWORDS.union(*tables)

@@ -1,0 +1,137 @@
+"""Keywords as data: one declaration per keyword, from which all else is derived.
+
+Parsing, validation, `print config keywords` and the manual read the same declaration.
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+import shlex
+from typing import Any, Callable, NamedTuple, Optional
+
+from opensvc_hb.parsing.values import Kind, parse_value, seconds
+
+PROSE = frozenset({"comment", "app"})  # keywords whose value is free text
+
+_QUOTED = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.""", re.DOTALL)
+# Shell syntax: operators, redirections, expansions, and a leading variable assignment.
+_SHELL_SYNTAX = re.compile(r"[|;&<>$`*]|(\A|\s)~|\A\s*\w+=")
+_NODE_NAME = re.compile(r"[a-z0-9]([a-z0-9._-]*[a-z0-9])?\Z")
+
+
+class Keyword(NamedTuple):
+    """One keyword of a section.
+
+    Args:
+        name: lower case, as written in the file (without scope).
+        text: what it does, one or two sentences; the manual prints it.
+        convert: makes a value of the text; raises ValueError with a short reason.
+        required: the section is refused without it,
+        unless: or without one of these, with a command in it.
+        default: the value (already converted) when the keyword is absent.
+        scopable: `name@node`, `name@nodes`, `name@drpnodes` are read before `name`.
+        candidates: when given, the only texts allowed.
+        since: agent version that brought it, for the manual; "" for all.
+        missing: what is said of a section without it, {section} being its name; "" for the common words.
+        aliases: other names that a section may write for it; its own name holds where both stand.
+        kind: what it holds: that decides about quotes, commas and a comment behind the value. None: told
+            by `convert` and `candidates`; where these do not tell, the text stays as it is written.
+    """
+
+    name: str
+    text: str
+    convert: Callable[[str], Any] = str
+    required: bool = False
+    default: Any = None
+    scopable: bool = False
+    candidates: Optional[tuple[str, ...]] = None
+    since: str = ""
+    aliases: tuple[str, ...] = ()
+    missing: str = ""
+    kind: Optional[Kind] = None
+    unless: tuple[str, ...] = ()
+
+
+# Declares a keyword that may have a value for each node, as almost all of a driver's keywords may.
+scoped = functools.partial(Keyword, scopable=True)
+
+
+def boolean(text: str) -> bool:
+    """Parse a boolean as the agents spell it, ignoring case."""
+    word = text.strip().lower()
+    if word in ("1", "yes", "true", "on"):
+        return True
+    if word in ("0", "no", "false", "off"):
+        return False
+    raise ValueError(f"'{text}' is not a boolean (1 yes true on, 0 no false off)")
+
+
+def integer(text: str) -> int:
+    try:
+        if "_" not in text:  # int() would accept 1_000
+            return int(text)
+    except ValueError:
+        pass
+    raise ValueError(f"'{text}' is not an integer")
+
+
+def words(text: str) -> tuple[str, ...]:
+    return tuple(text.split())
+
+
+def arguments(text: str) -> tuple[str, ...]:
+    """Split a command line as a shell does; if a quote is not closed, split at white space."""
+    try:
+        return tuple(shlex.split(text))
+    except ValueError:
+        return tuple(text.split())
+
+
+def command(text: str) -> tuple[str, ...]:
+    """Convert a command to arguments; a command with shell syntax is wrapped in `/bin/sh -c`."""
+    if _SHELL_SYNTAX.search(_QUOTED.sub(_expansion_marker, text)):
+        return ("/bin/sh", "-c", " ".join(text.split("\n")))
+    return arguments(text)
+
+
+def _expansion_marker(quoted: re.Match[str]) -> str:
+    """Return `$` if a double-quoted string has a variable or command substitution, else ""."""
+    return "$" if quoted[0][0] == '"' and set("$`") & set(quoted[0]) else ""
+
+
+def node_list(text: str) -> tuple[str, ...]:
+    """Parse a list of nodes, in lower case as with the agents, and without duplicates."""
+    return tuple(dict.fromkeys(parse_value(text, Kind.NODES).text.lower().split()))
+
+
+def known_nodes(text: str) -> tuple[str, ...]:
+    names = node_list(text)
+    for name in names:
+        if not _NODE_NAME.match(name):
+            raise ValueError(f"'{name}' is not a node name, as `uname -n` prints it")
+    return names
+
+
+def absolute_path(text: str) -> str:
+    """Convert an absolute path; an empty text stays empty."""
+    if text and not text.startswith("/"):
+        raise ValueError(f"'{text}' is not an absolute path")
+    return text
+
+
+def kind_of(keyword: Keyword) -> Optional[Kind]:
+    if keyword.kind is not None:
+        return keyword.kind
+    if keyword.candidates or keyword.convert is boolean:
+        return Kind.WORD
+    return _KINDS.get(keyword.convert)
+
+
+_KINDS: dict[Callable[[str], Any], Kind] = {
+    integer: Kind.NUMBER,
+    seconds: Kind.NUMBER,
+    absolute_path: Kind.PATH,
+    node_list: Kind.NODES,
+    known_nodes: Kind.NODES,
+}

@@ -1,0 +1,163 @@
+"""Which services are there, and which file is whose?
+
+A `SVC.env` or `SVC.conf` in `etc/opensvc` alone makes a service, also without the links that the agents
+want. A command called through the link `SVC` acts on SVC, through `SVC.cluster` with --cluster, and
+`SVC.stonith` does the action `stonith`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from pathlib import Path
+from typing import Iterable, Iterator, NamedTuple, Optional
+
+from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.node import run_history
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.printable import printable
+from opensvc_hb.parsing.text_file import read, split_columns
+
+SUFFIXES = (".env", ".conf")
+
+# Files of `etc/opensvc` that do not define a service.
+NOT_SERVICES = frozenset({"node", "auth", "sec", "cluster", "nodes"})
+
+# Names under which the command is plain svcmgr, and implies no service.
+COMMAND_NAMES = frozenset({"svcmgr", "svcmgr.py", "__main__.py", "__main__"})
+
+
+class NoSuchServiceError(HbError):
+    """A service was named that has no file."""
+
+
+class Invocation(NamedTuple):
+    """The meaning of the command's name: a service, whether --cluster is implied, and an action or ""."""
+
+    svcname: str
+    cluster: bool
+    action: str = ""
+
+
+def is_service_name(name: str) -> bool:
+    """Tell whether a name is valid for a service, and thus for its file, command and lock."""
+    allowed = all(letter.isalnum() or letter in ".-_" for letter in name)
+    suffixes = (*SUFFIXES, ".cluster", ".stonith", ".d", ".dir")
+    is_reserved = name in NOT_SERVICES or name.endswith(suffixes)
+    return allowed and name.isascii() and name[:1].isalnum() and not is_reserved
+
+
+def list_services(root: Root) -> list[str]:
+    if not root.etc.is_dir():
+        return []
+    names = {p.name[: -len(p.suffix)] for p in root.etc.iterdir() if p.suffix in SUFFIXES}
+    return sorted(name for name in names if is_service_name(name))
+
+
+def misnamed_files(root: Root) -> list[ConfigurationError]:
+    """Return the files that look like services' files but define no service, with the reason."""
+    errors: list[ConfigurationError] = []
+    for path in sorted(root.etc.iterdir()) if root.etc.is_dir() else ():
+        name, suffix = path.name, path.suffix
+        if not _SERVICE_SUFFIX.search(name) or name.startswith("."):
+            continue
+        problem = ""
+        if path.stem in NOT_SERVICES:
+            if _has_resources(path):
+                problem = f"is no service: '{path.stem}' is the name of a file of the agents: rename it"
+        elif suffix not in SUFFIXES:
+            problem = f"is no service: its name does not end with {' or '.join(SUFFIXES)}"
+        elif not is_service_name(path.stem):
+            problem = _bad_name_text(path.stem)
+        elif not path.exists():
+            errors.append(_broken_link_error(path))
+        if problem:
+            errors.append(ConfigurationError(printable(str(path)), 0, "", printable(problem)))
+    return errors
+
+
+def _bad_name_text(name: str) -> str:
+    return f"is no service: '{printable(name)}' cannot name one (letters, digits, '.', '-' and '_')"
+
+
+def _has_resources(path: Path) -> bool:
+    """Tell whether a file has a resource section, and so is a service's file despite its invalid name."""
+    try:
+        return _RESOURCE_SECTION.search(read(path).text) is not None
+    except (OSError, ConfigurationError):
+        return False
+
+
+def _broken_link_error(path: Path) -> ConfigurationError:
+    problem = f"is a link that leads nowhere ({path.readlink()}): there is no such service here"
+    return ConfigurationError(str(path), 0, "", printable(problem))
+
+
+_SERVICE_SUFFIX = re.compile(r"\.(env|conf)\b", re.IGNORECASE)
+# A resource section, which a node's or cluster's file never has.
+_RESOURCE_SECTION = re.compile(r"(?m)^\s*\[(app|container|disk|fs|ip|share|vg)#")
+
+
+def service_file(root: Root, svcname: str) -> Path:
+    """Find a service's file; raises NoSuchServiceError, or ConfigurationError for two or a broken link."""
+    present: list[Path] = []
+    if svcname and "/" not in svcname and svcname not in NOT_SERVICES:
+        candidates = [f"{root.etc}/{svcname}{suffix}" for suffix in SUFFIXES]
+        present = [Path(name) for name in candidates if os.path.exists(name)]  # noqa: PTH110  # text: asked often
+        links = [] if present else [Path(name) for name in candidates if Path(name).is_symlink()]
+        if links:
+            raise _broken_link_error(links[0])
+    if not present:
+        raise NoSuchServiceError(f"{svcname}: service does not exist")
+    if not is_service_name(svcname):
+        raise ConfigurationError(printable(str(present[0])), 0, "", _bad_name_text(svcname))
+    if len(present) > 1:
+        has_run = {(record.svcname, record.suffix) for record in run_history.read(root).values()}
+        present = [path for path in present if (svcname, path.suffix) in has_run] or present
+    if len(present) > 1:
+        raise ConfigurationError(str(present[0]), 0, "", f"{present[1].name} exists too: keep one of them")
+    return present[0]
+
+
+def duplicate_files(root: Root, svcnames: Iterable[str]) -> Iterator[ConfigurationError]:
+    """Report services that have both a .env and a .conf file, and have run from one of the two."""
+    for svcname in svcnames:
+        both = [root.etc / f"{svcname}{suffix}" for suffix in SUFFIXES]
+        if all(path.exists() for path in both):
+            with contextlib.suppress(ConfigurationError):  # reported for the service
+                in_use = service_file(root, svcname)
+                other = next(path for path in both if path != in_use)
+                problem = f"{svcname} has run from {in_use.name}, and goes on with it: keep one of them"
+                yield ConfigurationError(str(other), 0, "", problem)
+
+
+def cluster_nodes(root: Root) -> tuple[str, ...]:
+    try:
+        lines = split_columns(read(root.hb / "nodes").text)
+    except (FileNotFoundError, ConfigurationError):
+        return ()
+    return tuple(dict.fromkeys(columns[0].lower() for _, columns in lines))
+
+
+def make_heartbeat_command(root: Root, svcname: str) -> None:
+    """Create the link `SVC.cluster`, which a heartbeat calls, if the link `SVC` exists.
+
+    If the link cannot be created, the action that follows still runs.
+    """
+    command, link = root.etc / svcname, root.etc / f"{svcname}.cluster"
+    if command.is_symlink() and not os.path.lexists(link):
+        with contextlib.suppress(OSError):
+            link.symlink_to(command.readlink())
+
+
+def parse_command_name(command: str) -> Optional[Invocation]:
+    """Return the service that the name of the command (argv[0]) means; None for svcmgr itself."""
+    name = Path(command).name
+    if name in COMMAND_NAMES:
+        return None
+    if name.endswith(".cluster"):
+        return Invocation(name[: -len(".cluster")], cluster=True)
+    if name.endswith(".stonith"):
+        return Invocation(name[: -len(".stonith")], cluster=True, action="stonith")
+    return Invocation(name, cluster=False)

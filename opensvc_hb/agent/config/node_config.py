@@ -1,0 +1,113 @@
+"""What does this node's own file, `etc/opensvc/node.conf`, say?
+
+Keywords that only the agents use are ignored. An invalid value of ours is reported and counts as unset,
+except for `prkey`: with another key a node would not recognise its own reservations.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple, Optional
+
+from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import Configuration, read_tolerant
+from opensvc_hb.parsing.text_file import non_ascii_hint
+from opensvc_hb.parsing.values import Kind, parse_value
+
+SECTION = "node"
+PRKEY = "prkey"
+STYLE_1_8 = "1.8"
+STATUS_STYLES: tuple[str, ...] = ("2014-06", STYLE_1_8)
+
+
+# Common spellings of environments. A production node that is mistaken for a test node would start test
+# services.
+_ENVIRONMENT_ALIASES = {
+    "PRODUCTION": "PRD",
+    "PROD": "PRD",
+    "PREPRODUCTION": "PPRD",
+    "PREPROD": "PPRD",
+    "INTEGRATION": "INT",
+    "DEVELOPMENT": "DEV",
+    "TEST": "TST",
+    "TESTING": "TST",
+    "STAGING": "STG",
+}
+
+
+class NodeConfiguration(NamedTuple):
+    """Keywords of [node].
+
+    `environment` is `host_mode` or `env`, the kind of services that may run here; `is_environment_set` tells
+    that it comes from the file. `status_look` is the style of `print status` and `svcmon`, one of
+    `STATUS_STYLES`.
+
+    `reservation_key` is `prkey`, the node's key for SCSI reservations; if None, the key is derived from the
+    node's name. `errors` has the errors in these keywords, or in the whole file. `key_error` is the error
+    that leaves `prkey` unknown, if there is one.
+    """
+
+    environment: str = "TST"
+    status_look: str = STATUS_STYLES[0]
+    is_environment_set: bool = False
+    reservation_key: Optional[int] = None
+    errors: tuple[ConfigurationError, ...] = ()
+    key_error: Optional[ConfigurationError] = None
+
+
+def read_node_configuration(root: Root) -> NodeConfiguration:
+    path = root.etc / "node.conf"
+    if not path.exists():
+        return NodeConfiguration()
+    from opensvc_hb.agent.config.sections import ENVIRONMENTS
+
+    file, parse_errors = read_tolerant(path)
+    values: dict[str, str] = {}
+    our_keys = {f"{SECTION}.{keyword}" for keyword in ("host_mode", "env", "status_look", PRKEY)}
+    # An error without a keyword concerns the whole file, or a line that may have been one of ours.
+    errors: list[ConfigurationError] = [error for error in parse_errors if error.where in ("", *our_keys)]
+    for field, keyword, allowed in (
+        ("environment", "host_mode", ENVIRONMENTS),
+        ("environment", "env", ENVIRONMENTS),
+        ("status_look", "status_look", STATUS_STYLES),
+    ):
+        entry = file.lookup(SECTION, keyword)
+        if entry is None or any(error.line == entry.line for error in errors):
+            continue
+        text = parse_value(entry.value, Kind.WORD).text
+        value = text if text in allowed else text.upper()
+        value = _ENVIRONMENT_ALIASES.get(value.replace("-", ""), value)
+        if value in allowed:
+            values[field] = value
+            continue
+        problem = f"'{text}' is not allowed (one of {', '.join(allowed)}){non_ascii_hint(text)}"
+        errors.append(ConfigurationError(file.path, entry.line, f"{SECTION}.{keyword}", problem))
+    key, key_err = None, next((error for error in errors if error.where in ("", f"{SECTION}.{PRKEY}")), None)
+    if key_err is None:
+        try:
+            key = _reservation_key(file)
+        except ConfigurationError as error:
+            key_err = error
+            errors.append(error)
+    return NodeConfiguration(
+        **values,
+        is_environment_set="environment" in values,
+        reservation_key=key,
+        errors=tuple(errors),
+        key_error=key_err,
+    )
+
+
+def _reservation_key(file: Configuration) -> Optional[int]:
+    """Return `prkey`, None if unset; raises ConfigurationError unless it is 1 to 8 bytes of hex, not 0."""
+    entry = file.lookup(SECTION, PRKEY)
+    if entry is None:
+        return None
+    try:
+        key = int(parse_value(entry.value, Kind.WORD).text, 16)
+    except ValueError:
+        key = 0
+    if not 0 < key < 1 << 64:
+        problem = f"'{entry.value}' is no reservation key (1 to 16 hexadecimal digits, not all zero)"
+        raise ConfigurationError(file.path, entry.line, f"{SECTION}.{PRKEY}", problem)
+    return key

@@ -1,0 +1,210 @@
+"""What does a service's file say on one node?
+
+The file as it is written has scopes (`mnt@n2`), references (`{svcname}`, `{env.base}`, `{fs#1.mnt}`), quotes
+and comments behind values. `ResolvedConfig` is the one way to the text that holds on a node.
+
+References are the later agents'. One that cannot be put in is refused, but for commands and free text, in
+which braces have meanings of their own. A variable of the process's environment never counts. Pure.
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+from typing import Optional, Sequence
+
+from opensvc_hb.agent.config.keywords import PROSE, Keyword, kind_of, node_list
+from opensvc_hb.agent.config.scopes import scopes_of
+from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry
+from opensvc_hb.parsing.values import SIMPLE, Kind, Parsed, parse_value, value_error
+
+ENV = "env"  # the section of user-defined variables, for references
+
+ALL_NODES = ("*", "{clusternodes}")  # values of `nodes` that mean every node of the cluster
+
+_REFERENCE = re.compile(r"\{(?P<name>#?[A-Za-z_][\w#.-]*)(\[(?P<item>\d+)\])?\}")
+_DEPTH_MAX = 10
+_EXPANDED_MAX = 4096  # a value that references expand beyond this length is taken to be recursive
+# The most characters that the references of one file may expand to, nested ones included: about a second's
+# work.
+_EXPANSION_BUDGET = 2 << 20
+_REFERENCE_COST = 100  # the fixed cost of one reference, in characters
+VALUE_MAX = 128 << 10  # the longest argument that the kernel gives a program: execve(2)
+
+
+class UnresolvedError(ValueError):
+    """A reference cannot be resolved; the text is for the operator."""
+
+
+class TooManyReferencesError(ValueError):
+    """There are so many nested references that the file would take minutes to read."""
+
+
+class ResolvedConfig:
+    """A service's file as one node reads it; `cluster_nodes` are () without a cluster."""
+
+    def __init__(
+        self, file: Configuration, svcname: str, node: str, cluster_nodes: Sequence[str] = ()
+    ) -> None:
+        self.file = file
+        self.svcname = svcname
+        self.node = node
+        self.cluster_nodes = tuple(cluster_nodes)
+        self._expanded_chars = 0
+
+    @functools.cached_property
+    def nodes(self) -> tuple[str, ...]:
+        """The nodes that may run the service, the primary first.
+
+        Without the keyword, this is only the local node, as with the agents. A heartbeat service defaults to
+        all cluster nodes instead, or each node would consider itself the only one.
+        """
+        written = self.file.value(DEFAULT, "nodes")
+        if written is None:
+            has_heartbeat = any(section.partition("#")[0] == "hb" for section in self.file.sections)
+            return self.cluster_nodes if has_heartbeat and self.cluster_nodes else (self.node,)
+        return self._node_list("nodes")
+
+    @functools.cached_property
+    def drpnodes(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys((*self._node_list("drpnode"), *self._node_list("drpnodes"))))
+
+    @functools.cached_property
+    def encapnodes(self) -> tuple[str, ...]:
+        return self._node_list("encapnodes")
+
+    @functools.cached_property
+    def scopes(self) -> tuple[str, ...]:
+        """Return the scopes `key@...` that apply here, the most specific first."""
+        return scopes_of(self.node, self.nodes, self.drpnodes, self.encapnodes)
+
+    def _node_list(self, keyword: str) -> tuple[str, ...]:
+        """Return a node list; its references are resolved without scopes, which depend on the lists."""
+        entry = self.file.own(DEFAULT, keyword)
+        if entry is None:
+            return ()
+        if entry.value.strip().strip("\"'") in ALL_NODES:
+            return self.cluster_nodes or (self.node,)
+        try:
+            return node_list(self._expand(entry.value, DEFAULT, Kind.NODES, (), 0))
+        except (UnresolvedError, TooManyReferencesError):
+            return ()  # reported when [DEFAULT] is validated
+
+    def value(self, section: str, keyword: Keyword) -> Optional[str]:
+        """Return a keyword's text on this node, None if unset; raises ValueError if it is invalid."""
+        entry = self.entry(section, keyword)
+        return None if entry is None else self.text(entry, keyword).text
+
+    def entry(self, section: str, keyword: Keyword) -> Optional[Entry]:
+        """Return the entry for a keyword or its aliases; the section's own entry overrides [DEFAULT]."""
+        scopes = self.scopes if keyword.scopable else ()
+        if not keyword.aliases:
+            return self.file.lookup(section, keyword.name, scopes)
+        names = (keyword.name, *keyword.aliases)
+        entries = [entry for entry in (self.file.lookup(section, name, scopes) for name in names) if entry]
+        return min(entries, key=lambda entry: entry.section != section, default=None)
+
+    def text(self, entry: Entry, keyword: Keyword) -> Parsed:
+        """Resolve an entry on this node; raises ValueError, or UnresolvedError for a bad reference."""
+        if SIMPLE.match(entry.value) and not entry.value.startswith("-"):
+            return Parsed(entry.value)
+        if len(entry.value) > VALUE_MAX:
+            raise ValueError(f"is longer than {VALUE_MAX >> 10} KiB, which no program takes")
+        kind = kind_of(keyword)
+        parsed = parse_value(entry.value, kind)
+        text = parsed.text
+        if keyword.name == "nodes" and text in ALL_NODES:
+            return Parsed(" ".join(self.nodes))
+        if "{" in text or "$(" in text:
+            text = self._expand(text, entry.section, kind, self.scopes, 0)
+        reason = value_error(text, kind, parsed.is_quoted) or _leading_dash_error(text, kind)
+        if reason:
+            raise ValueError(reason)
+        return parsed._replace(text=text)
+
+    def _expand(
+        self, text: str, section: str, kind: Optional[Kind], scopes: tuple[str, ...], depth: int
+    ) -> str:
+        is_free_text = kind in (Kind.COMMAND, Kind.CALL, Kind.TEXT, None)
+
+        def substitute(match: re.Match[str]) -> str:
+            if not is_free_text and text[: match.start()].endswith("$"):
+                raise UnresolvedError(f"${match[0]} is written without $ here: {match[0]}")
+            try:
+                value = self._resolve_reference(match["name"], section, kind, scopes, depth)
+                if match["item"] is None:
+                    return value
+                return value.split()[int(match["item"])]
+            except (UnresolvedError, IndexError) as error:
+                if is_free_text:
+                    return match[0]  # braces of a shell, of awk, of a template
+                reason = str(error) if isinstance(error, UnresolvedError) else "has no such item"
+                # a nested reference is already named in the reason
+                raise UnresolvedError(reason if "{" in reason else f"{match[0]} {reason}") from None
+
+        text = _REFERENCE.sub(substitute, text)
+        if len(text) > _EXPANDED_MAX and depth:
+            raise UnresolvedError("refers to itself")
+        if is_free_text or "$(" not in text:
+            return text
+        from opensvc_hb.agent.config.arithmetic import expand_arithmetic
+
+        return expand_arithmetic(text)
+
+    def _resolve_reference(
+        self, name: str, section: str, kind: Optional[Kind], scopes: tuple[str, ...], depth: int
+    ) -> str:
+        if depth >= _DEPTH_MAX:
+            raise UnresolvedError(f"refers to itself, or to words in words, more than {_DEPTH_MAX} deep")
+        ref_section, _, key = name.rpartition(".")
+        wants_count = (key if ref_section else name).startswith("#")
+        key = key.lstrip("#") if wants_count else key
+        if not ref_section:
+            builtin = self._builtin_value(key)
+            if builtin is not None:
+                return str(len(builtin.split())) if wants_count else builtin
+        sections = (ref_section,) if ref_section else (DEFAULT, section)
+        entry = next(
+            (entry for entry in (self.file.lookup(p, key.lower(), scopes) for p in sections) if entry), None
+        )
+        if ref_section and ref_section not in self.file.sections:
+            raise UnresolvedError(f"cannot be put in: there is no section [{ref_section}]")
+        if entry is None or (ref_section == ENV and entry.section != ENV):
+            where = f"[{ref_section}]" if ref_section else f"[{DEFAULT}]"
+            raise UnresolvedError(f"cannot be put in: {where} has no keyword '{key}'")
+        self._expanded_chars += _REFERENCE_COST + len(entry.value)
+        if self._expanded_chars > _EXPANSION_BUDGET:
+            raise TooManyReferencesError("this file has too many references to references")
+        value_kind = kind if entry.section == ENV or entry.keyword in PROSE else Kind.WORD
+        if entry.keyword in ("nodes", "drpnodes", "encapnodes"):
+            value_kind = Kind.NODES
+        value = self._expand(
+            parse_value(entry.value, value_kind).text, entry.section, value_kind, scopes, depth + 1
+        )
+        return str(len(value.split())) if wants_count else value
+
+    def _builtin_value(self, name: str) -> Optional[str]:
+        builtins = {
+            "svcname": self.svcname.partition("@")[0],
+            "short_svcname": self.svcname.partition("@")[0].partition(".")[0],
+            "nodename": self.node,
+            "short_nodename": self.node.partition(".")[0],
+            "clusternodes": " ".join(self.cluster_nodes or (self.node,)),
+            "svcmgr": "svcmgr",
+            "nodemgr": "nodemgr",
+        }
+        return builtins.get(name.lower())
+
+
+_NAME_KINDS = (Kind.WORD, Kind.WORDS, Kind.NODES, Kind.PATH, Kind.PATHS, Kind.DEVICE, Kind.ADDRESS)
+
+
+def _leading_dash_error(text: str, kind: Optional[Kind]) -> str:
+    """Return an error for a name that a command would mistake for an option."""
+    if kind not in _NAME_KINDS or "-" not in text:
+        return ""
+    words = text.split()
+    if kind is Kind.PATH and len(words) > 1 and words[0].startswith("/"):
+        return ""  # a command line: the keyword's own check reports that
+    name = next((word for word in words if word.startswith("-")), "")
+    return f"'{name}' begins with '-': the command that gets it would take it for an option" if name else ""

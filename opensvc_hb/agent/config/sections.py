@@ -1,0 +1,352 @@
+"""What may stand in a service's file besides the drivers' own keywords?
+
+The keywords of [DEFAULT], those common to all resources, those of a subset, and how a section's name is
+read. `start_timeout`, `stop_timeout`, `ready_timeout`, `restart_window`, `max_moves`, `move_window` and
+`node_paths` are ours, the others the agents'.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+from opensvc_hb.agent.config import sync_schedule
+from opensvc_hb.agent.config.foreign_keywords import all_names
+from opensvc_hb.agent.config.keywords import (
+    PROSE,
+    Keyword,
+    absolute_path,
+    boolean,
+    command,
+    integer,
+    known_nodes,
+    scoped,
+    words,
+)
+from opensvc_hb.parsing.ini import Keywords
+from opensvc_hb.parsing.values import Kind, seconds
+
+# What `service_type` may be, in the order the agents name them.
+SERVICE_TYPES = ("PRD", "PPRD", "REC", "INT", "DEV", "TST", "TMP", "DRP", "FOR", "PRA")
+
+ENVIRONMENTS = (*SERVICE_TYPES, "PRJ", "STG", "UAT")  # what `env` may be: the later agents know three more
+
+
+# The default time that a resource may take to be up after the start has finished.
+READY_LIMIT_S = 60.0
+
+
+def seconds_or_zero(text: str) -> float:
+    """Convert a number of seconds, which may be 0."""
+    return 0.0 if text.strip() == "0" else seconds(text)
+
+
+def move_count(text: str) -> int:
+    """Parse the maximum number of moves of a service, 0 to 100."""
+    value = integer(text)
+    if not 0 <= value <= 100:
+        raise ValueError(f"'{text}' is not a number from 0 to 100")
+    return value
+
+
+MONITOR_ACTIONS = ("freezestop", "switch", "reboot", "crash", "none")  # what `monitor_action` may be
+
+
+def data_directory(text: str) -> str:
+    """Parse an absolute directory other than /, and strip its trailing slash."""
+    path = text.rstrip("/")
+    if not path.startswith("/"):
+        raise ValueError(f"'{text}' is not the absolute path of a directory below the root")
+    return path
+
+
+# Options of dockerd that the operator may not give, each with what sets it.
+_RESERVED_OPTIONS = {
+    "-g": "docker_data_dir",
+    "--graph": "docker_data_dir",
+    "--data-root": "docker_data_dir",
+    "-p": "the agent",
+    "--pidfile": "the agent",
+    "--exec-root": "the agent",
+    "--containerd": "the agent",
+}
+
+
+def daemon_arguments(text: str) -> tuple[str, ...]:
+    """Split dockerd's arguments; refuse the options that the agent sets to find that daemon again."""
+    try:
+        arguments = tuple(shlex.split(text))
+    except ValueError as error:
+        raise ValueError(f"'{text}' cannot be split into words: {str(error).lower()}") from None
+    for argument in arguments:
+        # a short option's value may stand in the same word: -g/srv
+        name = argument.partition("=")[0] if argument.startswith("--") else argument[:2]
+        owner = _RESERVED_OPTIONS.get(name)
+        if owner is not None:
+            raise ValueError(f"option {argument} is set by {owner}")
+    return arguments
+
+
+# The keywords of [DEFAULT] that have an effect here, except those common to all resources.
+DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
+    Keyword(
+        "nodes",
+        "Nodes that may run the service, the primary first; * for all nodes of the cluster.",
+        convert=known_nodes,
+        default=(),
+    ),
+    Keyword(
+        "drpnodes",
+        "Disaster recovery nodes, which the heartbeat does not use.",
+        convert=known_nodes,
+        default=(),
+    ),
+    Keyword("drpnode", "The first of the disaster recovery nodes.", convert=known_nodes, default=()),
+    Keyword("encapnodes", "Guests of the service.", convert=known_nodes, default=()),
+    Keyword(
+        "autostart_node",
+        "Nodes where `boot` starts the service; not allowed with an hb resource.",
+        convert=words,
+        default=(),
+        kind=Kind.NODES,
+    ),
+    Keyword("service_type", "Kind of service; mandatory in a .env file.", candidates=SERVICE_TYPES),
+    Keyword("env", "The same as service_type.", candidates=ENVIRONMENTS, since="1.8"),
+    Keyword("app", "Application code, for people.", default="", kind=Kind.TEXT),
+    Keyword("comment", "Free text.", default="", kind=Kind.TEXT),
+    Keyword("mode", "Shown by svcmon as container type.", default="hosted", candidates=("hosted",)),
+    Keyword(
+        "cluster_type",
+        "Number of instances: one (failover), or many.",
+        default="failover",
+        candidates=("failover",),
+        aliases=("topology",),
+    ),
+    scoped(
+        "docker_data_dir",
+        "Data directory of the service's own docker daemon, on a file system of the service. "
+        "Without it the system's daemon runs the containers.",
+        convert=data_directory,
+        kind=Kind.PATH,
+    ),
+    scoped(
+        "docker_daemon_args",
+        "Further options for the service's docker daemon. With --config-file it reads that file, "
+        "and nothing from the node's daemon.json.",
+        convert=daemon_arguments,
+        default=(),
+        kind=Kind.COMMAND,
+    ),
+    scoped(
+        "docker_daemon_private",
+        "With false the system's daemon runs the containers although docker_data_dir is set.",
+        convert=boolean,
+        default=True,
+        since="1.8",
+    ),
+    scoped(
+        "docker_exe",
+        "The docker client, by path or name; by default docker.io, else docker.",
+        default="",
+        kind=Kind.PATH,
+        since="1.8",
+    ),
+    scoped(
+        "dockerd_exe", "The docker daemon, by path or name.", default="dockerd", kind=Kind.PATH, since="1.8"
+    ),
+    scoped(
+        "node_paths",
+        "Directories and files that the application writes, and that each node keeps for itself: no warning "
+        "says that they will not move.",
+        convert=lambda text: tuple(map(absolute_path, text.split())),
+        default=(),
+        kind=Kind.PATHS,
+    ),
+    scoped(
+        "config_paths",
+        "Directories and files with the application's settings: a warning says if they differ between nodes.",
+        convert=lambda text: tuple(map(absolute_path, text.split())),
+        default=(),
+        kind=Kind.PATHS,
+    ),
+    scoped("accept_differences", "Paths, names or patterns that may differ between nodes.", kind=Kind.PATHS),
+    scoped("start_timeout", "Seconds after which a start is killed.", convert=seconds, default=600.0),
+    scoped(
+        "stop_timeout",
+        "Seconds after which a stop is killed. Programs have nine tenths of it to save their data and end.",
+        convert=seconds,
+        default=600.0,
+    ),
+    scoped(
+        "monitor_action",
+        "What happens to the service if a monitored resource is down and no restart helped: "
+        "docs/monitoring.md.",
+        default="freezestop",
+        candidates=MONITOR_ACTIONS,
+    ),
+    scoped(
+        "pre_monitor_action",
+        "Command run before the monitor action; its exit code is ignored.",
+        convert=command,
+        kind=Kind.COMMAND,
+        default=(),
+        since="1.8",
+    ),
+    scoped(
+        "restart_window",
+        "Seconds for which a restart of a monitored resource counts.",
+        convert=seconds,
+        default=600.0,
+    ),
+    scoped(
+        "max_moves",
+        "How often the monitors of all nodes together may move the service within move_window.",
+        convert=move_count,
+        kind=Kind.NUMBER,
+        default=2,
+    ),
+    scoped("move_window", "Seconds for which a move counts.", convert=seconds, default=3600.0),
+    *sync_schedule.KEYWORDS,
+)
+
+_TRIGGER_ACTIONS = ("start", "stop", "syncnodes", "syncdrp", "syncresync")
+_NAMES_IN_1_8 = {"syncnodes": "sync_nodes", "syncdrp": "sync_drp", "syncresync": "sync_resync"}
+
+TRIGGERS: tuple[Keyword, ...] = tuple(
+    scoped(
+        f"{moment}_{action}",
+        f"Command run {when} this action on the resource; its exit code is ignored."
+        if action != "syncresync"
+        else "Not used here.",
+        convert=command,
+        default=(),
+        aliases=(f"{moment}_{_NAMES_IN_1_8[action]}",) if action in _NAMES_IN_1_8 else (),
+        kind=Kind.COMMAND,
+    )
+    for moment, when in (("pre", "before"), ("post", "after"))
+    for action in _TRIGGER_ACTIONS
+) + tuple(
+    scoped(
+        f"blocking_{moment}_{action}",
+        f"Command run {when} this action, after {moment}_ACTION; if it fails, the action fails.",
+        convert=command,
+        default=(),
+        since="1.8",
+        kind=Kind.COMMAND,
+    )
+    for moment, when in (("pre", "before"), ("post", "after"))
+    for action in ("start", "stop")
+)
+
+# Keywords of every resource section.
+RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
+    scoped("disable", "All actions skip the resource, and its status is n/a.", boolean, default=False),
+    Keyword(
+        "enable_on",
+        "Nodes, `nodes` or `drpnodes` where it is used in spite of disable and disable_on.",
+        known_nodes,
+        default=(),
+        since="1.8",
+    ),
+    Keyword("disable_on", "Nodes, `nodes` or `drpnodes` where it is disabled.", known_nodes, default=()),
+    scoped(
+        "optional", "An error of this resource is logged, and the action continues.", boolean, default=False
+    ),
+    Keyword("optional_on", "Nodes, `nodes` or `drpnodes` where it is optional.", known_nodes, default=()),
+    scoped(
+        "monitor",
+        "The daemon checks the resource, and restarts it or moves the service: docs/monitoring.md.",
+        boolean,
+        default=False,
+    ),
+    Keyword("monitor_on", "Nodes, `nodes` or `drpnodes` where it is monitored.", known_nodes, default=()),
+    scoped("restart", "Restarts before the monitor action.", integer, default=0),
+    scoped(
+        "ready_timeout",
+        "Seconds after the end of a start in which the resource must be up; otherwise the start has failed.",
+        seconds_or_zero,
+        default=READY_LIMIT_S,
+        kind=Kind.NUMBER,
+    ),
+    Keyword(
+        "always_on",
+        "Nodes, `nodes` or `drpnodes` where it stays up without the service (standby resource).",
+        known_nodes,
+        default=(),
+    ),
+    scoped("tags", "Words for the option --tags.", words, default=(), kind=Kind.WORDS),
+    scoped("subset", "Name of its subset within the family.", default="", kind=Kind.WORD),
+    *TRIGGERS,
+)
+
+# Keywords of every resource section whose resource is on disks; [DEFAULT] gives them to all.
+RESERVATION_KEYWORDS: tuple[Keyword, ...] = (
+    scoped(
+        "scsireserv",
+        "Reserve the disks of the resource (SCSI-3 persistent reservations), so that no other "
+        "node can write to them: docs/disks.md.",
+        boolean,
+        default=False,
+        aliases=("scsi_reserve",),
+    ),
+    scoped(
+        "no_preempt_abort",
+        "For disks that do not support preempt-abort: take a reservation over with preempt.",
+        boolean,
+        default=False,
+    ),
+)
+
+SUBSET_KEYWORDS: tuple[Keyword, ...] = (
+    scoped(
+        "parallel", "Start and stop the resources of the subset at the same time.", boolean, default=False
+    ),
+)
+
+STONITH = "stonith"  # the family of sections that configure fencing
+
+STONITH_KEYWORDS: tuple[Keyword, ...] = (
+    scoped(
+        "type",
+        "callout for a command, or a fence agent such as fence_ipmilan, whose options are "
+        "further keywords: hbmgr fence describe AGENT.",
+        candidates=("callout", "fence_*"),
+        required=True,
+    ),
+    scoped(
+        "cmd",
+        "For callout: powers the other node off within 60 s, and exits with 0 if it is off.",
+        command,
+        required=True,
+        kind=Kind.COMMAND,
+    ),
+)
+
+# Sections that may carry options of the implicit syncs.
+INTERNAL_SYNCS = ("sync#i0", "sync#i1")
+
+_RESOURCE_ID = re.compile(r"[a-z]+#[A-Za-z0-9_][A-Za-z0-9_.-]*\Z")
+
+
+def section_name_error(section: str) -> str:
+    """Return why a section is no resource; "" if its name is [family#N], where N may be a word."""
+    if _RESOURCE_ID.match(section):
+        return ""
+    if "#" in section:
+        return "a resource's name has letters, digits, '_', '-' and '.', and no blank"
+    return "is no section of a service: one is [family#N], such as [fs#1]"
+
+
+def subset_name(section: str) -> str:
+    """Return the set that a subset section configures, such as `container.docker:01app`."""
+    family, _, name = section.partition("#")
+    return name if family == "subset" else ""
+
+
+_ALL = (*DEFAULT_KEYWORDS, *RESOURCE_KEYWORDS, *RESERVATION_KEYWORDS, *SUBSET_KEYWORDS, *STONITH_KEYWORDS)
+# The known keywords, which tell an indented keyword from a continuation line. A keyword of a site's own
+# driver is recognised only with blanks around its `=`.
+KEYS = Keywords(
+    keywords=all_names().union(*((keyword.name, *keyword.aliases) for keyword in _ALL)),
+    prose=PROSE,
+)

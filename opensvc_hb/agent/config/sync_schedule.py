@@ -1,0 +1,257 @@
+"""May a copy be sent now, and is a node's copy late? The times of the sync resources.
+
+Times are seconds since the epoch, of the wall clock: two nodes compare them, and `sync_period` speaks of
+hours of the day. Nothing that makes a service run, or end, depends on them. Keywords, stamps and the words
+of a refusal are the agents'. Pure. Called by the sync drivers (through `resource`) and by `sync/action`.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from typing import Any, NamedTuple, Optional, Sequence
+
+from opensvc_hb.agent.config.keywords import Keyword, scoped
+from opensvc_hb.parsing.values import Kind, parse_number
+
+STAMP_FORMAT = "%Y-%m-%d %H:%M:%S"  # a stamp's time; a dot, six digits of microseconds and the zone follow
+
+# The prefix of the harmless reason for a skip: a copy was sent a moment ago.
+TOO_SOON = "skip sync: too soon"
+
+# In the order of `tm_wday`.
+DAY_NAMES = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
+
+INTERVAL_MIN = 121.0
+MAX_DELAY_MIN = 1500.0
+PERIOD = ("03:59", "05:59")
+
+_HOUR = re.compile(r"([01]?\d|2[0-3]):([0-5]\d)\Z")
+_WINDOW = re.compile(r"(?P<hours>[^@]*)(?:@(?P<interval>.+))?\Z")
+
+Period = tuple[str, str]  # begin and end as written, `HH:MM`; an end before the begin is on the next day
+
+
+class Window(NamedTuple):
+    """When a copy may be sent."""
+
+    periods: tuple[Period, ...] = ()  # hours of the day; () for the whole day
+    days: tuple[int, ...] = ()  # indexes into `DAY_NAMES`; () for every day
+    interval_min: float = INTERVAL_MIN  # minutes between two copies
+
+
+Schedule = tuple[Window, ...]  # a copy may be sent if any window allows it
+
+
+def held_back(schedule: Schedule, now_s: float, last_s: Optional[float]) -> str:
+    """Return why a sync is not due, "" if it is; `last_s` is when all nodes last received a copy."""
+    local = time.localtime(now_s)
+    open_now = [window for window in schedule if _in_periods(window.periods, local)]
+    if not open_now:
+        periods = [period for window in schedule for period in window.periods]
+        return f"skip sync: not in allowed period ({_format_periods(periods)})"
+    today = [window for window in open_now if not window.days or local.tm_wday in window.days]
+    if not today:
+        days = sorted({day for window in open_now for day in window.days})
+        return f"skip sync: not in allowed days ({[DAY_NAMES[day] for day in days]})"
+    interval_min = min(window.interval_min for window in today)
+    if last_s is not None and 0 <= now_s - last_s < interval_min * 60:
+        return f"{TOO_SOON} ({interval_min:g})"
+    return ""
+
+
+def is_late(sent_s: Optional[float], now_s: float, delay_min: float) -> bool:
+    """Tell whether a copy is older than this many minutes, or from the future because a clock was wrong."""
+    return sent_s is None or abs(now_s - sent_s) > delay_min * 60
+
+
+def stamp_text(at_s: float) -> str:
+    """Return the content of a stamp file: the local time in the agents' format, and its zone."""
+    return time.strftime(f"{STAMP_FORMAT}.{int(at_s % 1 * 1e6):06d} %z\n", time.localtime(at_s))
+
+
+def stamp_time(text: str) -> Optional[float]:
+    """Read a stamp, to the second; None if it is malformed. Without a zone it is in local time."""
+    moment, _, rest = text.partition(".")
+    zone = "".join(rest.split()[1:])
+    try:
+        parsed = time.strptime(moment.strip() + zone, STAMP_FORMAT + "%z" * bool(zone))
+        if not zone:
+            return time.mktime(parsed)
+        from calendar import timegm  # already imported by strptime
+
+        return timegm(parsed) - parsed.tm_gmtoff
+    except (ValueError, OverflowError):
+        return None
+
+
+def stamp_name(svcname: str, rid: str) -> str:
+    return f"{svcname}!{rid}"
+
+
+def last_sent_name(svcname: str, rid: str) -> str:
+    """Return the name of the file that says when a resource was last sent to all its nodes."""
+    return f"last_sync_{svcname}_{rid}"
+
+
+# -- keywords ---------------------------------------------------------------------------
+
+
+def minutes(text: str) -> float:
+    value = parse_number(text, "minutes")
+    if not 0 < value < 1e9:
+        raise ValueError(f"'{text}' is not a positive number of minutes")
+    return value
+
+
+def periods(text: str) -> tuple[Period, ...]:
+    """Convert `sync_period`: a JSON list `["03:59", "05:59"]`, a list of such lists, or 03:59-05:59."""
+    reason = f'malformed parameter value \'{text}\' (write ["03:59", "05:59"], or a list of such lists)'
+    if text.startswith("["):
+        value = _json_list(text, reason)
+        pairs = value if all(isinstance(item, list) for item in value) else [value]
+    else:
+        pairs = [part.replace("-", " ").split() for part in text.split(",")]
+    if not all(len(item) == 2 and all(_is_hour(hour) for hour in item) for item in pairs):
+        raise ValueError(reason)
+    return tuple((begin, end) for begin, end in pairs)
+
+
+def days(text: str) -> tuple[int, ...]:
+    """Convert `sync_days`: a JSON list of names of days, or names separated by commas."""
+    reason = f'malformed parameter value \'{text}\' (write ["monday", "friday"])'
+    try:
+        names = _json_list(text, reason) if text.startswith("[") else text.replace(",", " ").split()
+        return tuple(_day_index(name) for name in names)
+    except (ValueError, AttributeError):
+        raise ValueError(reason) from None
+
+
+def schedule(text: str) -> Schedule:
+    """Convert the later agents' `schedule`: `04:00-06:00@121 mon-fri`, or a JSON list of such texts."""
+    items = _json_list(text, f"'{text}' is no JSON list") if text.strip().startswith("[") else [text]
+    if not items or not all(isinstance(item, str) and item.strip() for item in items):
+        raise ValueError("a schedule is HH:MM-HH:MM@MINUTES DAYS, or a JSON list of such texts")
+    return tuple(window for item in items for window in _parse_windows(item))
+
+
+# When copies are sent, and when they are late: in [DEFAULT], and in each [sync#N].
+KEYWORDS: tuple[Keyword, ...] = (
+    scoped(
+        "sync_max_delay",
+        "Minutes after which a copy on another node is late.",
+        convert=minutes,
+        default=MAX_DELAY_MIN,
+        kind=Kind.NUMBER,
+    ),
+    Keyword(
+        "sync_interval",
+        "Minutes between two copies; --force ignores it.",
+        convert=minutes,
+        default=INTERVAL_MIN,
+        kind=Kind.NUMBER,
+    ),
+    Keyword(
+        "sync_period",
+        "Hours in which copies are sent: a list like the default, or a list of such lists.",
+        convert=periods,
+        default=(PERIOD,),
+        kind=Kind.ITEMS,
+    ),
+    Keyword(
+        "sync_days",
+        'Days on which copies are sent: ["monday", "friday"]; all by default.',
+        convert=days,
+        default=(),
+        kind=Kind.ITEMS,
+    ),
+    Keyword(
+        "sync_schedule",
+        "Replaces sync_period, sync_interval and sync_days: 04:00-06:00@121 mon-fri.",
+        convert=schedule,
+        since="1.8",
+        kind=Kind.ITEMS,
+    ),
+)
+
+
+def _parse_windows(text: str) -> list[Window]:
+    hours, _, rest = text.strip().partition(" ")
+    if len(rest.split()) > 1:
+        raise ValueError(f"'{text}': weeks and months are not available, hours@minutes and days are")
+    allowed = _day_ranges(rest) if rest.strip() not in ("", "*") else ()
+    return [_parse_window(part)._replace(days=allowed) for part in hours.split(",")]
+
+
+def _parse_window(text: str) -> Window:
+    """Read `04:00-06:00@121`, `*@60`, `@60` or `04:00-06:00`."""
+    match = _WINDOW.match(text)
+    assert match is not None, "the pattern takes any text"
+    interval_min = INTERVAL_MIN
+    if match["interval"] is not None:
+        try:
+            interval_min = float(match["interval"])
+        except ValueError:
+            interval_min = 0.0
+        if not 0 < interval_min < 1e9:
+            raise ValueError(f"'{match['interval']}' is not a positive number of minutes")
+    if match["hours"] in ("", "*"):
+        return Window(interval_min=interval_min)
+    begin, dash, end = match["hours"].partition("-")
+    if not dash or not _is_hour(begin) or not _is_hour(end):
+        raise ValueError(f"'{match['hours']}' is no range of hours (04:00-06:00)")
+    return Window(((begin, end),), (), interval_min)
+
+
+def _day_ranges(text: str) -> tuple[int, ...]:
+    """Read `mon-fri,sunday`; a range may go over the end of the week."""
+    indexes: list[int] = []
+    for part in text.split(","):
+        first, dash, last = part.partition("-")
+        begin = _day_index(first)
+        length = (_day_index(last) - begin) % 7 if dash else 0
+        indexes += [(begin + step) % 7 for step in range(length + 1)]
+    return tuple(sorted(set(indexes)))
+
+
+def _day_index(name: str) -> int:
+    word = name.strip().lower()
+    for number, day in enumerate(DAY_NAMES):
+        if word in (day, day[:3]):
+            return number
+    raise ValueError(f"'{name}' is no day of the week")
+
+
+def _json_list(text: str, reason: str) -> list[Any]:
+    try:
+        value = json.loads(text)
+    except (ValueError, RecursionError):
+        raise ValueError(reason) from None
+    if not isinstance(value, list) or not value:
+        raise ValueError(reason)
+    return value
+
+
+def _is_hour(value: object) -> bool:
+    return isinstance(value, str) and _HOUR.match(value) is not None
+
+
+def _minutes_of(hour: str) -> int:
+    hours, _, minutes = hour.partition(":")
+    return int(hours) * 60 + int(minutes)
+
+
+def _in_periods(spans: Sequence[Period], local: time.struct_time) -> bool:
+    minute = local.tm_hour * 60 + local.tm_min
+    return not spans or any(_in_period(_minutes_of(begin), _minutes_of(end), minute) for begin, end in spans)
+
+
+def _in_period(begin: int, end: int, minute: int) -> bool:
+    """Tell whether a minute of the day is in a period, which may span midnight."""
+    return begin <= minute <= end if begin <= end else minute >= begin or minute <= end
+
+
+def _format_periods(ranges: Sequence[Period]) -> list[Any]:
+    lists = [list(period) for period in ranges]
+    return lists[0] if len(lists) == 1 else lists

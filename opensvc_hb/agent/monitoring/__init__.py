@@ -1,0 +1,1 @@
+"""Checks of services in the background, and their cached results."""

@@ -1,0 +1,71 @@
+"""What does the daemon want to know of a service, now and then? Its status, and what a start would lack.
+
+Runs in: a worker of the daemon's runner.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from typing import Any
+
+from opensvc_hb.agent.drivers import DRIVER_ERRORS
+from opensvc_hb.agent.monitoring.resource_monitor import is_busy, restarted_members
+from opensvc_hb.agent.resource import Status
+from opensvc_hb.agent.service.holdings import all_holds_of, protect
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.status.document import status_document
+from opensvc_hb.agent.status.evaluate import evaluate
+from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.ownership import comparable_names
+
+
+def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
+    """Return the status document of a service, with `busy` and `lacks`; raises HbError."""
+    started_at = time.time()  # taken before the file is read, so a later edit outdates the document
+    root = loader.root
+    service = (loader.running if is_started(root, svcname) else loader.service)(svcname)
+    busy = is_busy(root, svcname)
+    if not busy and is_started(root, svcname):
+        protect(service)
+    status = evaluate(loader, service, run_probes=run_in_threads)
+    busy = busy or is_busy(root, svcname)
+    document = {**status_document(status, started_at), "in_hand": busy, **daemon_fields(service)}
+    if not busy and status.totals.avail not in (Status.UP, Status.WARN):
+        document["lacks"] = _missing_prerequisite(loader, service)
+    elif not busy and is_started(root, svcname):
+        _reannounce(loader, service)
+    return document
+
+
+def daemon_fields(service: Service) -> dict[str, Any]:
+    """Return what a status document tells the daemon of the service's holdings, if the managers answer."""
+    with contextlib.suppress(*DRIVER_ERRORS):  # a driver's error; the status reports a silent manager
+        restarted = [member.rid for member in restarted_members(service)]
+        return {"holds": comparable_names(all_holds_of(service)), "restarted": restarted}
+    return {}
+
+
+def _reannounce(loader: Loader, service: Service) -> None:
+    for member in service.members:
+        try:
+            if not member.disable:
+                member.resource.remind()
+        except DRIVER_ERRORS as error:  # a driver may raise anything
+            loader.log(service.name).trace(f"{member.rid}: {type(error).__name__}: {error}")
+
+
+def _missing_prerequisite(loader: Loader, service: Service) -> str:
+    for member in service.members:
+        if member.disable or member.optional or member.group in ("hb", "sync"):
+            continue
+        try:
+            missing = member.resource.lacks()
+        except DRIVER_ERRORS as error:  # a driver may raise anything
+            loader.log(service.name).trace(f"{member.rid}: {type(error).__name__}: {error}")
+            continue
+        if missing:
+            return f"{member.rid}: {missing}"
+    return ""

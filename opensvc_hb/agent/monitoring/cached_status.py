@@ -1,0 +1,95 @@
+"""How is a status that the daemon cached brought up to date?
+
+The resources are shown as they were, while that is fresh; the hb and the agent's own freeze are asked now,
+and the overall status follows. Called by svcmon.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import Any, Mapping
+
+from opensvc_hb.agent.config.names import service_file
+from opensvc_hb.agent.drivers import DriverFinder, NoDriver
+from opensvc_hb.agent.resource import ActionError, CommandResult, ResourceContext, Status
+from opensvc_hb.agent.status.document import heartbeat_rids, with_live_heartbeat
+from opensvc_hb.agent.support.frozen import is_frozen
+from opensvc_hb.errors import HbError
+from opensvc_hb.node.paths import Root
+
+
+def is_fresh(root: Root, svcname: str, document: Mapping[str, Any], age_s: float, max_age_s: float) -> bool:
+    """Tell whether a cached status is known, and newer than the service's file and the last action."""
+    if age_s > max_age_s or document.get("unknown"):
+        return False
+    cached_at = float(document.get("mtime", 0.0))
+    try:
+        if service_file(root, svcname).stat().st_mtime > cached_at:
+            return False
+    except (HbError, OSError):
+        return False
+    if document.get("in_hand") or _lock_used_at(root, svcname) > cached_at:
+        return _is_still_valid(root, svcname, document)
+    return True
+
+
+def _lock_used_at(root: Root, svcname: str) -> float:
+    try:
+        return os.stat(f"{root.locks}/{svcname}").st_mtime  # noqa: PTH116  # text: of each service
+    except OSError:
+        return 0.0
+
+
+def _is_still_valid(root: Root, svcname: str, document: Mapping[str, Any]) -> bool:
+    """Tell whether a cached status is still valid although the service's lock was used since.
+
+    The imports are local, because svcmon must start fast and rarely gets here.
+    """
+    from opensvc_hb.agent.monitoring.resource_monitor import is_busy
+    from opensvc_hb.agent.support.lock import last_use_was_sync
+
+    return is_busy(root, svcname) or (not document.get("in_hand") and last_use_was_sync(root, svcname))
+
+
+def refresh_cached(
+    root: Root, svcname: str, document: Mapping[str, Any], instance: Mapping[str, Any]
+) -> dict[str, Any]:
+    """Update a cached status with the current freeze flag, and the hb status from `instance`."""
+    heartbeats: dict[str, tuple[Status, tuple[str, ...]]] = {}
+    finder = DriverFinder(None)
+    for rid in heartbeat_rids(document):
+        kind = str(document["resources"][rid].get("type", "hb.openha")).partition(".")[2]
+        driver = finder.choose("hb", kind)
+        if isinstance(driver, NoDriver):
+            continue  # a site's driver may need more context than we have: keep its cached status
+        resource = driver(rid, {}, _context(svcname, instance))
+        heartbeats[rid] = (resource.status(), tuple(resource.messages))
+    current = with_live_heartbeat(document, heartbeats)
+    current["frozen"] = is_frozen(root, svcname)
+    return current
+
+
+def _context(svcname: str, instance: Mapping[str, Any]) -> ResourceContext:
+    """Return a minimal context in which an hb driver gets the daemon's answer that is already known."""
+
+    def run(*_arguments: Any, **_keywords: Any) -> CommandResult:
+        raise ActionError("no command is run for a kept status")
+
+    def ignore(_message: str) -> None:
+        return None
+
+    return ResourceContext(
+        node="",
+        svcname=svcname,
+        nodes=(),
+        drpnodes=(),
+        etc="",
+        var="",
+        log="",
+        tmp="",
+        run=run,
+        info=ignore,
+        warning=ignore,
+        error=ignore,
+        ask_daemon=lambda _request: instance,
+    )

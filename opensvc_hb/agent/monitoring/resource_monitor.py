@@ -1,0 +1,267 @@
+"""Monitored resources: which are they, how is one restarted, and what does `resource monitor` do?
+
+The heartbeat daemon decides when a resource is restarted and when its service moves; it learns here what to
+watch, and has the restart done here. The command is the agents', for sites that still call it from cron: the
+daemon is told of what stays down. Called by the daemon's adapter and by svcmgr.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import time
+from typing import Callable, Iterator, Optional, Sequence
+
+from opensvc_hb.agent.actions.run import run_action
+from opensvc_hb.agent.actions.sequences import START_ORDER, Options, order_for
+from opensvc_hb.agent.resource import ActionError, CommandResult, Status
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus
+from opensvc_hb.agent.status.evaluate import evaluate
+from opensvc_hb.agent.support.daemon_link import ask_daemon
+from opensvc_hb.agent.support.frozen import REFUSAL, is_frozen
+from opensvc_hb.agent.support.lock import PREEMPTIBLE
+from opensvc_hb.agent.support.log import ServiceLog
+from opensvc_hb.core.model.config import NO_MONITORING, MonitorAction, Monitored, Monitoring
+from opensvc_hb.core.model.states import Avail, ProbeStatus
+from opensvc_hb.core.queries.health import down_status
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.locks import is_held_by_ours, open_existing, try_lock
+from opensvc_hb.node.paths import Root
+
+RESTART_PAUSE_S = 1.0
+CONTAINER_RESTARTS = 5  # within `restart_window`, in place of a restart policy
+RESTART_STOP_S = 30.0  # how long a failed program may take to exit before it is killed and restarted
+READY_POLL_S = 1.0  # interval between probes of a restarted resource that is not up yet
+COMMAND_LIMIT_S = 60.0  # time limit of `pre_monitor_action`; the daemon enforces it too
+
+_STATUSES = {
+    Status.UP: ProbeStatus.UP,
+    Status.STDBY_UP: ProbeStatus.UP,
+    Status.DOWN: ProbeStatus.DOWN,
+    Status.STDBY_DOWN: ProbeStatus.DOWN,
+}
+
+
+def monitoring_of(service: Optional[Service], query_managers: bool = False) -> Monitoring:
+    """Return the monitoring settings of a service here; with `query_managers`, also those of `restarted_members`."""
+    if service is None:
+        return NO_MONITORING
+    defaults = service.defaults
+    return Monitoring(
+        resources=(
+            *(Monitored(m.rid, m.restart_count_max) for m in monitored_members(service)),
+            *(
+                Monitored(m.rid, m.restart_count_max or CONTAINER_RESTARTS, moves=False)
+                for m in (restarted_members(service) if query_managers else ())
+            ),
+        ),
+        action=MonitorAction(defaults["monitor_action"]),
+        restart_window_s=float(defaults["restart_window"]),
+        moves_max=int(defaults["max_moves"]),
+        move_window_s=float(defaults["move_window"]),
+        prepares=bool(defaults["pre_monitor_action"]),
+    )
+
+
+def monitored_members(service: Service) -> tuple[ServiceResource, ...]:
+    order = order_for(START_ORDER, {member.group for member in service.members})
+    monitored = [m for m in service.members if m.monitor and not m.disable and m.group in order]
+    in_order = sorted(monitored, key=lambda member: order.index(member.group))
+    return tuple(member for member in in_order if member.group != "hb")
+
+
+def restarted_members(service: Service) -> Iterator[ServiceResource]:
+    """Yield the resources without `monitor` whose containers the cluster restarts; may ask systemd."""
+    for member in service.of_group("container", "app"):
+        belongings = member.resource.belongings
+        if member.monitor or member.disable or "noaction" in member.tags:
+            continue
+        has_containers = belongings and (belongings.lasting_containers or belongings.restarts_container)
+        if member.resource.type_name == "container.compose" or has_containers:
+            yield member
+
+
+def restart_resource(
+    loader: Loader,
+    service: Service,
+    rid: str,
+    attempt: str,
+    sleep: Callable[[float], None] = time.sleep,
+    may_begin: Callable[[], bool] = lambda: True,
+) -> int:
+    """Restart a resource; return 0 only if it is up within `ready_timeout`. `attempt` is like `1/2`."""
+    log = loader.log(service.name)
+    log.info(f"restart resource {rid}. try number {attempt}")
+    options = Options(cluster=True, rids=(rid,), stop_within_s=RESTART_STOP_S)
+    member = next((member for member in service.members if member.rid == rid), None)
+    if member is None:
+        log.error(f"no resource {rid} in this service")
+        return 1
+    if member.group == "ip":  # a start cannot bring a link back: wait, the switch may be rebooting
+        _wait_until(lambda: not member.resource.lacks(), member.ready_limit_s, sleep)
+
+    def act(verb: str) -> int:
+        return run_action(loader, service, verb, options, may_begin=may_begin)
+
+    def is_up() -> bool:
+        member.resource.messages.clear()
+        return member.resource.status() is Status.UP
+
+    status = restart_until_up(rid, act, is_up, member.ready_limit_s, log, sleep)
+    if status == 0:
+        log.info(f"monitored resource {rid} restarted. abording TOC.")
+    return status
+
+
+def restart_until_up(
+    rid: str,
+    act: Callable[[str], int],
+    is_up: Callable[[], bool],
+    limit_s: float,
+    log: ServiceLog,
+    sleep: Callable[[float], None] = time.sleep,
+) -> int:
+    """Restart a resource with any agent, and poll until it is up: no event says that a program is ready."""
+    # A program may run although its check says down. Other resources cannot exist twice, and the stop of a
+    # file system would kill the applications on it.
+    for verb in ("stop", "start") if rid.startswith(("app", "container")) else ("start",):
+        status = act(verb)
+        if status != 0:
+            return status
+    if not _wait_until(is_up, limit_s, sleep):
+        log.error(f"resource {rid} was started and is not up")
+        return 1
+    return 0
+
+
+def _wait_until(condition: Callable[[], bool], limit_s: float, sleep: Callable[[float], None]) -> bool:
+    waited_s = 0.0
+    while not condition():
+        if waited_s >= limit_s:
+            return False
+        sleep(READY_POLL_S)
+        waited_s += READY_POLL_S
+    return True
+
+
+def run_prepare(argv: Sequence[str], log: ServiceLog, svcname: str, run: Callable[..., CommandResult]) -> int:
+    """Run `pre_monitor_action`; a failure is logged and otherwise ignored."""
+    if not argv:
+        return 0
+    log.info(" ".join(argv))
+    environment = {"OPENSVC_SVCNAME": svcname}
+    try:
+        result = run(argv, timeout_s=COMMAND_LIMIT_S, environment=environment)
+    except ActionError as error:
+        log.error(str(error))
+        return 1
+    for text, write in ((result.stdout, log.info), (result.stderr, log.warning)):
+        if text.strip():
+            write(f"output:\n{text}")
+    if result.status != 0:
+        log.error(f"pre_monitor_action failed with status {result.status}")
+    return result.status
+
+
+def is_busy(root: Root, svcname: str) -> bool:
+    """Tell whether an action other than a sync holds the service's lock, so its state is changing."""
+    return _is_locked(f"{root.locks}/{svcname}") or _is_locked(f"{root.legacy_locks}/{svcname}")
+
+
+def _is_locked(path: str) -> bool:
+    descriptor = open_existing(path)
+    if descriptor is None:
+        return False
+    try:
+        if try_lock(descriptor, fcntl.LOCK_SH) or not is_held_by_ours(descriptor):
+            return False
+        fields = os.pread(descriptor, 64, 0).decode("ascii", "replace").split()
+        return len(fields) < 2 or fields[1] not in PREEMPTIBLE
+    finally:
+        os.close(descriptor)
+
+
+class ResourceMonitorCommand:
+    """`svcmgr -s SVC resource monitor`: one check of a service's monitored resources."""
+
+    def __init__(self, loader: Loader, sleep: Callable[[float], None] = time.sleep) -> None:
+        self._loader = loader
+        self._sleep = sleep
+
+    def run(self, svcname: str, dry_run: bool = False) -> int:
+        """Check once, restart a failed resource, else tell the daemon; a down resource still exits 0."""
+        service = self._loader.service(svcname, cluster=True)
+        log = self._loader.log(svcname)
+        if is_frozen(self._loader.root, svcname):
+            log.info(REFUSAL)
+            return 1
+        status = evaluate(self._loader, service)
+        if not any(m for m in service.of_group("hb") if not m.disable):
+            return 0
+        if status.totals.groups["hb"] is not Status.UP:
+            return 0
+        down = self._first_down(service, status)
+        if down is None:
+            return 0
+        member, probed = down
+        for number in range(1, member.restart_count_max + 1):
+            if number > 1 and not dry_run:
+                self._sleep(RESTART_PAUSE_S)
+            attempt = f"{number}/{member.restart_count_max}"
+            if dry_run:
+                log.info(f"restart resource {member.rid}. try number {attempt}")
+                continue
+            if restart_resource(self._loader, service, member.rid, attempt, self._sleep) == 0:
+                return 0
+        action = MonitorAction(service.defaults["monitor_action"])
+        if action is MonitorAction.NONE:
+            log.info("Would TOC but no (or unknown) resource monitor action set.")
+            return 0
+        detail = f" ({', '.join(probed.messages)})" if probed.messages else ""
+        log.info(f"monitored resource {member.rid} is in state {probed.status.text}{detail}")
+        log.info(f"start monitor action '{action.value}'")
+        if not dry_run:
+            self._report_to_daemon(service, status)
+        return 0
+
+    @staticmethod
+    def _first_down(
+        service: Service, status: ServiceStatus
+    ) -> Optional[tuple[ServiceResource, ResourceStatus]]:
+        by_rid = {resource.rid: resource for resource in status.resources}
+        for member in monitored_members(service):
+            resource = by_rid[member.rid]
+            if _status_of(resource) is ProbeStatus.DOWN:
+                return member, resource
+        return None
+
+    def _report_to_daemon(self, service: Service, status: ServiceStatus) -> None:
+        """Report the monitored resources' statuses to the daemon, which decides whether to move."""
+        watched = {member.rid for member in monitored_members(service)}
+        reports: list[list[str]] = [
+            [r.rid, _status_of(r).value, "; ".join(r.messages)] for r in status.resources if r.rid in watched
+        ]
+        request = {
+            "request": "monitor",
+            "service": service.name,
+            "avail": Avail.UNKNOWN.value,
+            "resources": reports,
+        }
+        send = self._loader.send
+        reply = ask_daemon(self._loader.root, request) if send is None else send(request)
+        if not reply.get("ok"):
+            raise ReportFailedError(str(reply.get("error", "it does not answer")))
+
+
+def _status_of(resource: ResourceStatus) -> ProbeStatus:
+    status = _STATUSES.get(resource.status, ProbeStatus.UNKNOWN) if resource.known else ProbeStatus.UNKNOWN
+    return down_status("".join(resource.messages[:1])) if status is ProbeStatus.DOWN else status
+
+
+class ReportFailedError(HbError):
+    """The heartbeat daemon could not be told of a resource that is down."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(f"the heartbeat daemon was not told, nothing moves: {reason}")

@@ -1,0 +1,66 @@
+"""How does a driver run one of the system's tools? With a time limit, never by a shell.
+
+The tool stays in our process group, so that the time limit of a whole action reaches it. An error message
+names the program, never its arguments: passwords may be among them.
+"""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING, Callable, Mapping, Optional, Sequence
+
+from opensvc_hb.agent.resource import ActionError, CommandResult
+from opensvc_hb.linux.process.bounded_io import communicate
+from opensvc_hb.linux.process.table import SYSTEM_PATH
+
+if TYPE_CHECKING:
+    import subprocess  # imported late, because a status runs no tool
+
+
+class TimedOutError(ActionError):
+    """A tool did not end in its time and was killed."""
+
+
+def tool_environment(base: Mapping[str, str], added: Optional[Mapping[str, str]] = None) -> dict[str, str]:
+    """Return the environment of a tool: C locale, and the system's folders in PATH."""
+    path = base.get("PATH") or SYSTEM_PATH
+    missing = [folder for folder in SYSTEM_PATH.split(":") if folder not in path.split(":")]
+    return {**base, "LC_ALL": "C", "PATH": ":".join([path, *missing]), **(added or {})}
+
+
+def run(
+    argv: Sequence[str], timeout_s: float = 60.0, environment: Optional[Mapping[str, str]] = None
+) -> CommandResult:
+    """Run a command with extra variables; raises ActionError if it cannot start or times out."""
+    return begin(argv, timeout_s, environment)()
+
+
+def begin(
+    argv: Sequence[str], timeout_s: float = 60.0, environment: Optional[Mapping[str, str]] = None
+) -> Callable[[], CommandResult]:
+    """Start a command as `run` does; the caller must call the returned function, which waits for it."""
+    import subprocess
+
+    try:
+        process = subprocess.Popen(
+            list(argv),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            env=tool_environment(os.environ, environment),
+        )
+    except FileNotFoundError:
+        raise ActionError(f"{argv[0]}: command not found") from None
+    except OSError as error:
+        raise ActionError(f"{argv[0]}: {error.strerror}") from None
+    return lambda: _wait_result(process, argv, timeout_s)
+
+
+def _wait_result(process: subprocess.Popen[bytes], argv: Sequence[str], timeout_s: float) -> CommandResult:
+    import subprocess
+
+    try:
+        output, errors = communicate(process, timeout_s)
+    except subprocess.TimeoutExpired:
+        raise TimedOutError(f"{argv[0]} did not end within {timeout_s:g} s, killed") from None
+    return CommandResult(argv=tuple(argv), status=process.returncode, stdout=output, stderr=errors)

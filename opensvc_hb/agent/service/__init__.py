@@ -1,0 +1,1 @@
+"""A service as it is built from its file, and the checks of that file."""

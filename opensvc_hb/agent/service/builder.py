@@ -1,0 +1,434 @@
+"""What is this service on this node: which resources, in which sets, with which options?
+
+A file is refused as a whole, with one line for everything that is wrong: the agents built a service without
+the file system whose section was bad. Only a keyword that nobody knows stops no service that runs. Reads and
+starts nothing. Called by `loader`.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
+
+from opensvc_hb.agent.config import foreign_keywords
+from opensvc_hb.agent.config.keywords import Keyword, boolean, kind_of, known_nodes, scoped
+from opensvc_hb.agent.config.merged_sections import find_merged_resources
+from opensvc_hb.agent.config.resolve import ENV, ResolvedConfig
+from opensvc_hb.agent.config.scopes import SCOPE_GROUPS, scopes_of
+from opensvc_hb.agent.config.sections import (
+    INTERNAL_SYNCS,
+    READY_LIMIT_S,
+    RESERVATION_KEYWORDS,
+    SERVICE_TYPES,
+    STONITH,
+    TRIGGERS,
+    section_name_error,
+    subset_name,
+)
+from opensvc_hb.agent.drivers import (
+    DRIVER_ERRORS,
+    DriverFinder,
+    NoDriver,
+    call_site_code,
+    fault_text,
+    group_of,
+)
+from opensvc_hb.agent.resource import Resource, ResourceContext
+from opensvc_hb.agent.service.declared_keywords import (
+    COMMON,
+    COMMON_BY_NAME,
+    DEFAULT_SECTION,
+    STONITH_SECTION,
+    SUBSET_SECTION,
+    TYPE,
+    SectionKeywords,
+    fence_agent_keywords,
+    is_on_disks,
+    suggest_keyword,
+    with_undeclared,
+)
+from opensvc_hb.agent.service.model import Service, ServiceResource, log_name, subset_names
+from opensvc_hb.errors import SHOWN_MAX, ConfigurationError, ConfigurationErrors
+from opensvc_hb.parsing.fence_arguments import FENCE_AGENT_NAME, fence_agent_args
+from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry, Notice
+from opensvc_hb.parsing.text_file import lookalike
+from opensvc_hb.parsing.values import Kind, parse_value
+
+LONG_VALUE = 120  # the longest value that an error message quotes in full
+
+NODE_LISTS = ("nodes", "drpnodes", "drpnode", "encapnodes")  # keywords that list a service's nodes
+
+_TRIGGER_NAMES = tuple(trigger.name for trigger in TRIGGERS)
+_SCRIPT_TYPES = ("simple", "forking")
+_MOUNT_OPTIONS = scoped("mnt_opt", "")
+_SUBVOLUME = re.compile(r"\bsubvol(id)?=")
+_SCSIRESERV_NAMES = (RESERVATION_KEYWORDS[0].name, *RESERVATION_KEYWORDS[0].aliases)
+HEARTBEAT_GROUPS = ("hb",)  # groups that do not exist on a disaster recovery node
+
+
+def _is_false(text: str) -> bool:
+    try:
+        return not boolean(parse_value(text, Kind.WORD).text)
+    except ValueError:
+        return False
+
+
+def _with_short_value(reason: str, value: str) -> str:
+    """If a quoted value is long, keep only its ends."""
+    return reason if len(value) <= LONG_VALUE else reason.replace(value, f"{value[:60]} ... {value[-20:]}")
+
+
+# Makes the context of a resource: (name in log lines, nodes, drpnodes, default reader).
+ContextFactory = Callable[[str, tuple[str, ...], tuple[str, ...], Callable[[str], Any]], ResourceContext]
+
+
+class ServiceBuilder:
+    """Builds one service from its file, and collects all problems.
+
+    `errors` has the invalid settings, `unknown` the unknown keywords.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        file: Configuration,
+        node: str,
+        finder: DriverFinder,
+        context: ContextFactory,
+        is_conf: bool = False,  # a `.conf` file, in which `service_type` may be left out
+        environment: str = "TST",  # the service type of a `.conf` file without `env`
+        cluster_nodes: Sequence[str] = (),  # the cluster's nodes; () without a cluster
+    ) -> None:
+        self.name = name
+        self.file = file
+        self.node = node
+        self.finder = finder
+        self.make_context = context
+        self.is_conf = is_conf
+        self.environment = environment
+        self.errors: dict[str, ConfigurationError] = {}
+        self.unknown: list[ConfigurationError] = []
+        self.notices: list[Notice] = list(file.notices)
+        self.inherited: set[str] = set()
+        self.config = ResolvedConfig(file, name, node, cluster_nodes)
+        self.nodes = self.config.nodes
+        self.drpnodes = self.config.drpnodes
+        self._node_scopes = set(scopes_of(node, self.nodes, self.drpnodes))
+        self.known_scopes = {*self.nodes, *self.drpnodes, *self.config.encapnodes, *SCOPE_GROUPS, node}
+
+    def build(self) -> Service:
+        """Build the service; raises ConfigurationErrors if the file has errors."""
+        service = self.assemble()
+        if self.errors:
+            raise ConfigurationErrors(sorted(self.errors.values(), key=lambda error: error.line))
+        return service
+
+    def assemble(self) -> Service:
+        """Build as much of the service as possible, for validation only; problems go to `errors`."""
+        defaults = self._read_section(DEFAULT, DEFAULT_SECTION)
+        service_type = self._service_type(defaults)
+        members: list[ServiceResource] = []
+        parallel: set[str] = set()
+        fences: list[tuple[str, ...]] = []
+        for section in self.file.sections:
+            if section in (DEFAULT, ENV, *INTERNAL_SYNCS):
+                continue
+            if subset_name(section):
+                if self._read_section(section, SUBSET_SECTION).get("parallel"):
+                    parallel.add(subset_name(section))
+                continue
+            if section.partition("#")[0] == STONITH:
+                fences.extend(filter(None, [self._fence_command(section)]))
+                continue
+            member = self._member(section)
+            if member is not None:
+                members.append(member)
+                members.extend(self._reservation(member))
+        if not self.errors:
+            members.extend(self._internal_syncs())
+        self._check_default_keys()
+        if self.node in self.drpnodes:
+            members = [member for member in members if member.group not in HEARTBEAT_GROUPS]
+        members.sort(key=lambda member: (member.set_name, member.resource.sort_key))
+        return Service(
+            name=self.name,
+            path=self.file.path,
+            node=self.node,
+            nodes=self.nodes,
+            drpnodes=self.drpnodes,
+            service_type=service_type,
+            members=tuple(members),
+            parallel_sets=frozenset(
+                member.set_name for member in members if not parallel.isdisjoint(subset_names(member))
+            ),
+            defaults=defaults,
+            notices=tuple(self.notices),
+            fences=tuple(fences),
+        )
+
+    def _service_type(self, defaults: Mapping[str, Any]) -> str:
+        value = defaults.get("service_type") or defaults.get("env")
+        if value is not None:
+            return str(value)
+        if not self.is_conf and not (self.file.own(DEFAULT, "service_type") or self.file.own(DEFAULT, "env")):
+            line = self.file.section_lines.get(DEFAULT, 1)
+            self._error(line, f"{DEFAULT}.service_type", f"must be set, one of {', '.join(SERVICE_TYPES)}")
+        return self.environment
+
+    def _member(self, section: str) -> Optional[ServiceResource]:
+        """Return the resource of a section; None if there is none, or if its driver fails."""
+        try:
+            member = self._member_with_driver(section)
+            if member is not None:
+                hash(member.resource.sort_key)  # fail here, and not later in the sort
+        except DRIVER_ERRORS as error:  # a driver may raise anything
+            self._error(self.file.section_lines[section], section, f"its driver fails: {fault_text(error)}")
+            return None
+        return member
+
+    def _member_with_driver(self, section: str) -> Optional[ServiceResource]:
+        line = self.file.section_lines[section]
+        family, reason = section.partition("#")[0], section_name_error(section)
+        if reason:
+            self._error(line, section, reason)
+            return None
+        entry = self.config.entry(section, TYPE)
+        if entry is None and family == "disk" and not self.file.sections[section]:
+            problem = "says nothing, and makes no resource"
+            self.notices.append(Notice(self.file.path, line, section, problem))
+            return None
+        type_name = self._convert(TYPE, entry) if entry else self._implied_type(section)
+        if type_name is None:
+            return None  # the type is invalid, and already reported
+        written = {entry.keyword for entry in self.file.entries(section)}
+        if type_name.lower() in _SCRIPT_TYPES and "unit" in written and "script" not in written:
+            type_name = ""  # the unit's own Type= applies
+        driver = self.finder.choose(family, type_name, written)
+        types = () if isinstance(driver, NoDriver) else driver.types
+        if type_name.lower() not in types and not (isinstance(driver, NoDriver) and driver.is_broken):
+            reason = foreign_keywords.missing_type_reason(family, type_name.lower())
+        if reason or isinstance(driver, NoDriver):
+            where = f"{section}.type" if entry else section
+            if isinstance(driver, NoDriver):
+                reason = reason or (
+                    "" if driver.is_broken else foreign_keywords.missing_section_reason(family)
+                )
+                reason = reason or driver.reason
+            if reason.startswith("type must be set"):
+                where, reason = f"{section}.type", f"type must be set in section {section}{reason[16:]}"
+            repeats = self.file.repeated_in.get(section, ())
+            repeated = next((repeat for repeat in repeats if repeat.key == "type"), None)
+            if repeated is not None and repeated.differs:
+                reason += (
+                    f". It says type on line {repeated.first_line}, too: is a header missing between them?"
+                )
+            self._error(entry.line if entry else line, where, reason)
+            return None
+        return self._make_member(section, driver)
+
+    def _implied_type(self, section: str) -> str:
+        """Return `btrfs` if a section's mount options name a subvolume, else ""."""
+        options = self.config.entry(section, _MOUNT_OPTIONS)
+        return "btrfs" if options is not None and _SUBVOLUME.search(options.value) else ""
+
+    def _make_member(self, section: str, driver: type[Resource]) -> Optional[ServiceResource]:
+        errors_before = len(self.errors)
+        keywords = with_undeclared(driver, (entry.keyword for entry in self.file.entries(section)))
+        values = self._read_section(section, keywords)
+        line, reason = find_merged_resources(self.file, section, keywords.required)
+        if reason:
+            self._error(line, section, reason)
+        if "encap" in (values.get("tags") or ()):
+            line = self.file.section_lines.get(section, 0)
+            self._error(line, f"{section}.tags", "guests (encap) are not available")
+        if len(self.errors) > errors_before:
+            return None
+        subset = str(values.get("subset") or "")
+        name = log_name(section, driver.type_name, subset)
+        context = self.make_context(name, self.nodes, self.drpnodes, self.default)
+        options = {name: values[name] for name in keywords.options}
+        resource = call_site_code(driver.__module__, lambda: driver(section, options, context))
+        return ServiceResource(
+            resource=resource,
+            set_name=f"{driver.type_name}:{subset}" if subset else driver.type_name,
+            subset=subset,
+            disable=self._is_disabled(values),
+            optional=bool(values.get("optional")) or self._lists_node(values.get("optional_on", ())),
+            monitor=bool(values.get("monitor")) or self._lists_node(values.get("monitor_on", ())),
+            standby=self._lists_node(values.get("always_on", ())) and not driver.replicates,
+            restart_count_max=int(values.get("restart") or 0),
+            ready_limit_s=float(values.get("ready_timeout", READY_LIMIT_S)),
+            tags=tuple(values.get("tags") or ()),
+            triggers={name: values[name] for name in filter(values.get, _TRIGGER_NAMES)},
+        )
+
+    def _fence_command(self, section: str) -> tuple[str, ...]:
+        """Return the fence command of a stonith section; () if the section is invalid or disabled."""
+        kind = str(self._value(section, TYPE) or "").lower()
+        if kind == "ilo":
+            self._error(self.file.section_lines[section], f"{section}.type", foreign_keywords.ILO_REFUSAL)
+            return ()
+        if not FENCE_AGENT_NAME.fullmatch(kind):
+            values = self._read_section(section, STONITH_SECTION)
+            return () if self._is_disabled(values) else values["cmd"] or ()
+        keywords = fence_agent_keywords(entry.keyword for entry in self.file.entries(section))
+        values = self._read_section(section, keywords)
+        options = {name: str(values[name]) for name in keywords.options if values[name] is not None}
+        return () if self._is_disabled(values) else fence_agent_args(kind, options)
+
+    def _reservation(self, member: ServiceResource) -> list[ServiceResource]:
+        """Return the resource RIDpr that reserves a resource's disks, if `scsireserv` is set."""
+        section = member.rid
+        driver = type(member.resource)
+        if not is_on_disks(driver) or not self._value(section, RESERVATION_KEYWORDS[0]):
+            return []
+        rid = f"{section}pr"
+        if rid in self.file.sections:
+            line = self.file.section_lines[rid]
+            self._error(line, rid, f"the reservation of {section} has this name: choose another number")
+            return []
+        reserve_driver = self.finder.internal("disk", "scsireserv")
+        context = self.make_context(rid.upper(), self.nodes, self.drpnodes, self.default)
+        options = {
+            "protects": member.resource,
+            "no_preempt_abort": self._value(section, RESERVATION_KEYWORDS[1]),
+        }
+        resource = reserve_driver(rid, options, context)
+        plain = member._replace(subset="", restart_count_max=0, triggers={})
+        return [plain._replace(resource=resource, set_name=resource.type_name)]
+
+    def _is_disabled(self, values: Mapping[str, Any]) -> bool:
+        """Tell whether a resource is disabled here; no section can override `disable` of [DEFAULT]."""
+        if self.default("disable"):
+            return True
+        if self._lists_node(values.get("enable_on", ())):
+            return False
+        return bool(values.get("disable")) or self._lists_node(values.get("disable_on", ()))
+
+    def _lists_node(self, names: Sequence[str]) -> bool:
+        """Tell whether a list names this node, directly or through `nodes` or `drpnodes`."""
+        return not self._node_scopes.isdisjoint(names)
+
+    def _internal_syncs(self) -> list[ServiceResource]:
+        """Create the implicit syncs: sync#i0 for two nodes or more, sync#i1 for disaster recovery nodes."""
+        driver = self.finder.internal("sync", "service_files")
+        wanted = [bool(len(self.nodes) + len(self.drpnodes) >= 2), bool(self.drpnodes)]
+        syncs = [self._make_member(rid, driver) for rid, exists in zip(INTERNAL_SYNCS, wanted) if exists]
+        return [member for member in syncs if member is not None]
+
+    def default(self, keyword: str) -> Any:
+        """Return the value of a keyword of [DEFAULT]."""
+        declaration = COMMON_BY_NAME.get(keyword)
+        if declaration is None:
+            return self.file.value(DEFAULT, keyword, self.config.scopes)
+        entry = self.config.entry(DEFAULT, declaration)
+        return declaration.default if entry is None else self._convert(declaration, entry, quiet=True)
+
+    def _read_section(self, section: str, keywords: SectionKeywords) -> dict[str, Any]:
+        """Return the value of each keyword; report unknown, missing and malformed ones."""
+        if section != DEFAULT:
+            self.inherited.update(keywords.by_name)
+            for entry in self.file.entries(section):
+                self._check_key(entry, keywords.by_name)
+        written = {keywords.by_name[name].name for name in self.file.keywords if name in keywords.by_name}
+        values = dict(keywords.defaults)
+        for name in filter((written | keywords.required).__contains__, keywords.defaults):
+            values[name] = self._value(section, keywords.by_name[name])
+        return values
+
+    def _check_key(self, entry: Entry, by_name: Mapping[str, Keyword]) -> None:
+        where = f"{entry.section}.{entry.key}"
+        keyword = by_name.get(entry.keyword)
+        if keyword is None:
+            self._check_unknown(entry, by_name)
+        elif entry.scope and not keyword.scopable:
+            self._error(entry.line, where, f"{keyword.name} cannot be scoped")
+        elif entry.scope and entry.scope not in self.known_scopes:
+            self._add_notice(entry, f"'{entry.scope}' is no node of this service: never holds")
+        elif entry.keyword != keyword.name and self.file.own(
+            entry.section, entry.key.replace(entry.keyword, keyword.name, 1)
+        ):
+            self._error(entry.line, where, f"is the same as {keyword.name}, which stands there too: keep one")
+
+    def _check_unknown(self, entry: Entry, known: Iterable[str]) -> None:
+        """Report a keyword that no driver declares, according to its effect in the agents."""
+        where = f"{entry.section}.{entry.key}"
+        family = entry.section.partition("#")[0]
+        if suggest_keyword(entry.keyword, _SCSIRESERV_NAMES) and not _is_false(entry.value):
+            # the service would still run, and other nodes could write to its disks
+            remedy = f"write {_SCSIRESERV_NAMES[0]}" if _SCSIRESERV_NAMES[0] in known else "remove it"
+            self._error(entry.line, where, f"no disk would be reserved by this: {remedy}")
+            return
+        foreign = foreign_keywords.classify_keyword(group_of(family), entry.keyword)
+        if foreign is None:
+            suggestion = suggest_keyword(entry.keyword, known) if len(self.unknown) < SHOWN_MAX else ""
+            problem = f"unknown keyword{f': did you mean {suggestion}?' if suggestion else ''}"
+            self.unknown.append(ConfigurationError(self.file.path, entry.line, where, problem))
+        elif foreign.is_refused:
+            self._error(entry.line, where, foreign.reason)
+        else:
+            self._add_notice(entry, foreign.reason)
+
+    def _check_default_keys(self) -> None:
+        """Check the keys of [DEFAULT]: its own keywords, and those that sections inherit."""
+        for entry in self.file.entries(DEFAULT):
+            if entry.keyword in COMMON_BY_NAME:
+                self._check_key(entry, COMMON_BY_NAME)
+                self._convert(COMMON_BY_NAME[entry.keyword], entry)
+            elif entry.keyword not in self.inherited:
+                self._check_unknown(entry, COMMON_BY_NAME)
+
+    def _value(self, section: str, keyword: Keyword) -> Any:
+        entry = self.config.entry(section, keyword)
+        if entry is None or (keyword.required and not parse_value(entry.value, kind_of(keyword)).text):
+            if keyword.required and not self._has_substitute(section, keyword):
+                line = entry.line if entry else self.file.section_lines[section]
+                problem = keyword.missing.format(section=section)
+                problem = problem or f"{keyword.name} must be set in section {section}"
+                self._error(line, f"{section}.{keyword.name}", problem)
+            return keyword.default
+        if entry.section != section and entry.section == DEFAULT and keyword in COMMON:
+            return self._convert(keyword, entry, quiet=True)  # reported once, with [DEFAULT]
+        return self._convert(keyword, entry)
+
+    def _has_substitute(self, section: str, keyword: Keyword) -> bool:
+        """Tell whether another keyword of the section replaces a required one."""
+        substitutes = (entry for entry in self.file.entries(section) if entry.keyword in keyword.unless)
+        return any("/" in parse_value(entry.value, Kind.CALL).text for entry in substitutes)
+
+    def _convert(self, keyword: Keyword, entry: Entry, quiet: bool = False) -> Any:
+        try:
+            text, notice, _ = self.config.text(entry, keyword)
+            if notice and not quiet:
+                self._add_notice(entry, notice)
+            if keyword.candidates is None:
+                value = keyword.convert(text)
+                if keyword.convert is known_nodes and not quiet:
+                    self._check_nodes(entry, value)
+                return value
+            allowed = {name.lower(): name for name in keyword.candidates}
+            if text.lower() in allowed:
+                return keyword.convert(allowed[text.lower()])
+            reason = f"'{text}' is not allowed (one of {', '.join(keyword.candidates)})"
+        except ValueError as error:
+            reason = _with_short_value(str(error), entry.value)
+        confusable = "" if entry.value.isascii() else lookalike(entry.value)
+        if confusable:
+            reason = f"{reason}: {confusable} is in it, and looks like another letter"
+        if not quiet:
+            self._error(entry.line, f"{entry.section}.{entry.key}", reason)
+        return keyword.default
+
+    def _check_nodes(self, entry: Entry, names: Sequence[str]) -> None:
+        """Report the names in a resource's node list that are not nodes of the service."""
+        if entry.keyword not in NODE_LISTS:
+            for name in names:
+                if name not in self.known_scopes:
+                    self._add_notice(entry, f"'{name}' is no node of this service: it changes nothing")
+
+    def _error(self, line: int, where: str, problem: str) -> None:
+        error = ConfigurationError(self.file.path, line, where, problem)
+        self.errors.setdefault(str(error), error)
+
+    def _add_notice(self, entry: Entry, problem: str) -> None:
+        self.notices.append(Notice(self.file.path, entry.line, f"{entry.section}.{entry.key}", problem))

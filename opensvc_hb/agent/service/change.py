@@ -1,0 +1,169 @@
+"""How does a service's file change, so that nobody ever reads half of it, or a wrong one?
+
+The new text is judged as `validate config` does before it replaces the old one; the file is
+replaced at once (temporary file, fsync, rename), with its mode and owner; one that has a password is
+closed to everybody. Two changes at the same
+time follow one another, under a lock of the file's own: a running action holds up no change, and
+no change an action. A file that somebody else changed since it was read is never overwritten.
+
+Called by the commands. The daemon notices the new file by itself.
+"""
+
+from __future__ import annotations
+
+import stat
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Callable, ContextManager, Sequence
+
+from opensvc_hb.agent.config.names import NOT_SERVICES, SUFFIXES, is_service_name, service_file
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.writable_programs import find_password
+from opensvc_hb.agent.support.lock import service_lock
+from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.parsing.ini import parse, section_name
+from opensvc_hb.parsing.text_file import TextFile, check_size, read
+
+LOCK_WAIT_S = 10.0  # how long to wait for another change of the same file, which is quick
+
+NEW_FILE_MODE = 0o644
+SECRET_FILE_MODE = 0o600  # for a file with a password; a mode that only lets a group read is kept
+
+
+class RefusedTextError(HbError):
+    """The change would make the file invalid, and was refused. The text has a line for each reason."""
+
+    def __init__(self, path: Path, errors: Sequence[ConfigurationError]) -> None:
+        self.errors = tuple(errors)
+        super().__init__(
+            f"{ConfigurationErrors(errors)}\n{path}: left as it is: the lines above are of what it would say"
+        )
+
+
+class ChangedMeanwhileError(HbError):
+    """Somebody else changed the file since it was read."""
+
+
+class ServiceExistsError(HbError):
+    """A service cannot be created because its file already exists."""
+
+
+class BadNameError(HbError):
+    """The name is not a valid service name."""
+
+    def __init__(self, svcname: str) -> None:
+        stem, dot, suffix = svcname.rpartition(".")
+        if is_service_name(stem) and f"{dot}{suffix}" in SUFFIXES:
+            super().__init__(f"'{svcname}' is the name of a file: the service is {stem}")
+            return
+        super().__init__(
+            f"'{svcname}' cannot name a service: letters, digits, dots, dashes and underscores, "
+            f"beginning with a letter or digit, and none of {', '.join(sorted(NOT_SERVICES))}"
+        )
+
+
+@dataclass(frozen=True)
+class FileText:
+    """A service's file as it was read."""
+
+    path: Path  # the real path, with symbolic links resolved
+    file: TextFile
+
+    @property
+    def text(self) -> str:
+        return self.file.text
+
+
+def read_text(loader: Loader, svcname: str) -> FileText:
+    """Read a service's file; raises NoSuchServiceError, or ConfigurationError if it is not text."""
+    path = service_file(loader.root, svcname).resolve()
+    try:
+        return FileText(path, read(path))
+    except FileNotFoundError as error:
+        raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from None
+
+
+def change_file(loader: Loader, svcname: str, edit: Callable[[str], str], dry_run: bool = False) -> bool:
+    """Change a service's file by `edit` if the result is valid; tell whether it changed."""
+    with _lock(loader, svcname):
+        original = read_text(loader, svcname)
+        try:
+            text = edit(original.text)
+        except ConfigurationErrors:
+            parse(original.text, str(original.path), KEYS)  # the same errors, under the file's name
+            raise
+        if text == original.text:
+            return False
+        data = check_size(original.file.to_bytes(text), str(original.path))
+        require_valid(loader, svcname, original.path, text)
+        if not dry_run:
+            info = original.path.stat()
+            mode = mode_for(text, original.path, stat.S_IMODE(info.st_mode))
+            replace_file(original.path, data, mode, (info.st_uid, info.st_gid))
+        return True
+
+
+def replace_text(loader: Loader, svcname: str, original: FileText, text: str) -> bool:
+    """Replace a service's file; raises ChangedMeanwhileError if it has changed since it was read."""
+
+    def edit(current: str) -> str:
+        if current != original.text:
+            raise ChangedMeanwhileError(
+                f"{original.path}: was changed by somebody else meanwhile, left as it is"
+            )
+        return text
+
+    return change_file(loader, svcname, edit)
+
+
+def create_file(loader: Loader, svcname: str, text: str, suffix: str, dry_run: bool = False) -> Path:
+    """Create a new service's file, with one of `names.SUFFIXES`; a dry run only validates the text."""
+    assert suffix in SUFFIXES, "a service's file has one of two suffixes"
+    require_new(loader, svcname)
+    with _lock(loader, svcname):
+        require_new(loader, svcname)
+        path = loader.root.etc / f"{svcname}{suffix}"
+        require_valid(loader, svcname, path, text)
+        if not dry_run:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            replace_file(path, TextFile(text).to_bytes(text), mode_for(text, path, NEW_FILE_MODE))
+        return path
+
+
+def require_new(loader: Loader, svcname: str) -> None:
+    """Refuse a bad or existing name: raises BadNameError, ServiceExistsError."""
+    if not is_service_name(svcname):
+        raise BadNameError(svcname)
+    for path in (loader.root.etc / f"{svcname}{suffix}" for suffix in SUFFIXES):
+        if path.exists() or path.is_symlink():
+            raise ServiceExistsError(
+                f"{path}: exists already; change it with: svcmgr edit config, set, unset"
+            )
+
+
+def mode_for(text: str, path: Path, mode: int) -> int:
+    """Return a file's mode; a file with a password is not readable for everybody."""
+    has_password = bool(mode & stat.S_IROTH) and find_password(parse(text, str(path), KEYS)) is not None
+    return SECRET_FILE_MODE if has_password else mode
+
+
+def require_valid(loader: Loader, svcname: str, path: Path, text: str) -> None:
+    result = loader.check_text(svcname, path, text)
+    if result.errors:
+        raise RefusedTextError(path, result.errors)
+
+
+def split_parameter(parameter: str) -> tuple[str, str]:
+    """Split `SECTION.KEYWORD`; either part is "" if it is missing.
+
+    Both may have dots: `subset#container.docker:app.parallel`, `fs#1.dev@n2.example.com`.
+    """
+    head, at, scope = parameter.partition("@")
+    section, _, key = head.rpartition(".")
+    return section_name(section), f"{key}{at}{scope}".lower() if key else ""
+
+
+def _lock(loader: Loader, svcname: str) -> ContextManager[int]:
+    return service_lock(loader.root, f"{svcname}.config", LOCK_WAIT_S)

@@ -1,0 +1,136 @@
+"""Which keywords may stand in a section? Prepared once, since each service's file is read against them."""
+
+from __future__ import annotations
+
+import functools
+from typing import Any, Iterable, Mapping, NamedTuple, Sequence
+
+from opensvc_hb.agent.config.keywords import Keyword
+from opensvc_hb.agent.config.resolve import ENV, ResolvedConfig
+from opensvc_hb.agent.config.sections import (
+    DEFAULT_KEYWORDS,
+    RESERVATION_KEYWORDS,
+    RESOURCE_KEYWORDS,
+    STONITH_KEYWORDS,
+    SUBSET_KEYWORDS,
+)
+from opensvc_hb.agent.drivers import DriverFinder, NoDriver
+from opensvc_hb.agent.resource import Resource
+from opensvc_hb.parsing.ini import DEFAULT
+from opensvc_hb.parsing.values import Kind
+
+
+class SectionKeywords(NamedTuple):
+    """The keywords of one kind of section, by name and alias; `options` are those for the driver."""
+
+    by_name: Mapping[str, Keyword]
+    defaults: Mapping[str, Any]
+    required: frozenset[str]
+    options: tuple[str, ...] = ()
+
+
+def _index_keywords(keywords: Sequence[Keyword], options: tuple[str, ...] = ()) -> SectionKeywords:
+    by_alias = {alias: keyword for keyword in keywords for alias in keyword.aliases}
+    return SectionKeywords(
+        by_name={**by_alias, **{keyword.name: keyword for keyword in keywords}},
+        defaults={keyword.name: keyword.default for keyword in keywords},
+        required=frozenset(keyword.name for keyword in keywords if keyword.required),
+        options=options,
+    )
+
+
+def fence_agent_keywords(names: Iterable[str]) -> SectionKeywords:
+    """Return the keywords of a [stonith#N] whose type is a fence agent with options of these names."""
+    known = {keyword.name: keyword for keyword in (TYPE, *RESOURCE_KEYWORDS)}
+    options = tuple(name for name in dict.fromkeys(names) if name not in known)
+    return _index_keywords(
+        (*known.values(), *(Keyword(name, "", scopable=True, kind=Kind.TEXT) for name in options)), options
+    )
+
+
+def keywords_of(driver: type[Resource]) -> SectionKeywords:
+    """Return the keywords of a driver's sections: its own, and those common to all."""
+    keywords: SectionKeywords = _cached_keywords(driver)  # type: ignore[arg-type]  # a class has its own hash
+    return keywords
+
+
+@functools.cache
+def _cached_keywords(driver: type[Resource]) -> SectionKeywords:
+    by_name = {keyword.name: keyword for keyword in driver.keywords}
+    type_keyword = by_name.setdefault("type", TYPE)
+    by_name["type"] = type_keyword._replace(kind=type_keyword.kind or Kind.WORD)
+    options = tuple(by_name)
+    for keyword in COMMON if is_on_disks(driver) else RESOURCE_KEYWORDS:
+        by_name.setdefault(keyword.name, keyword)
+    return _index_keywords(tuple(by_name.values()), options)
+
+
+def with_undeclared(driver: type[Resource], names: Iterable[str]) -> SectionKeywords:
+    """Return a driver's keywords, plus the undeclared `names` if the driver `takes_more`."""
+    known = keywords_of(driver)
+    rest = [name for name in dict.fromkeys(names) if name not in known.by_name] if driver.takes_more else []
+    if not rest:
+        return known
+    keywords = (*known.by_name.values(), *(Keyword(name, "", scopable=True, kind=Kind.TEXT) for name in rest))
+    return _index_keywords(tuple(dict.fromkeys(keywords)), (*known.options, *rest))
+
+
+def is_on_disks(driver: type[Resource]) -> bool:
+    return driver.reservable_disks is not Resource.reservable_disks
+
+
+TYPE = Keyword("type", "Chooses the driver.", scopable=True, kind=Kind.WORD)
+DEFAULT_SECTION = _index_keywords(DEFAULT_KEYWORDS)
+SUBSET_SECTION = _index_keywords(SUBSET_KEYWORDS)
+STONITH_SECTION = _index_keywords((*STONITH_KEYWORDS, *RESOURCE_KEYWORDS))
+COMMON = (*RESOURCE_KEYWORDS, *RESERVATION_KEYWORDS)
+COMMON_BY_NAME = {
+    name: keyword for keyword in (*DEFAULT_KEYWORDS, *COMMON) for name in (keyword.name, *keyword.aliases)
+}
+
+
+def find_keyword(finder: DriverFinder, config: ResolvedConfig, section: str, keyword: str) -> Keyword:
+    """Return the declaration of a keyword in a section; an unknown keyword gets a minimal one."""
+    family = section.partition("#")[0]
+    known = COMMON_BY_NAME.get(keyword)
+    if section != DEFAULT and family != ENV:
+        try:
+            type_name = config.value(section, TYPE) or ""
+        except ValueError:
+            type_name = ""
+        written = {keyword, *(entry.keyword for entry in config.file.entries(section))}
+        driver = finder.choose(family, type_name, written)
+        if not isinstance(driver, NoDriver):
+            known = keywords_of(driver).by_name.get(keyword, known)
+    return known or Keyword(keyword, "", scopable=True)
+
+
+# Other programs' names for our keywords. The first candidate that the section knows is suggested.
+_SYNONYMS: Mapping[str, tuple[str, ...]] = {
+    "address": ("ipname",),
+    "addr": ("ipname",),
+    "command": ("script", "run_command"),
+    "device": ("dev", "ipdev"),
+    "directory": ("mnt", "path"),
+    "image": ("run_image",),
+    "interface": ("ipdev",),
+    "ip": ("ipname",),
+    "mask": ("netmask",),
+    "mount": ("mnt",),
+    "mount_options": ("mnt_opt",),
+    "mount_point": ("mnt",),
+    "mountpoint": ("mnt",),
+    "nic": ("ipdev",),
+    "options": ("mnt_opt", "run_args", "opts"),
+    "ports": ("run_args",),
+    "volumes": ("run_args",),
+}
+
+
+def suggest_keyword(word: str, known: Iterable[str]) -> str:
+    import difflib
+
+    names = list(known)
+    synonyms = [name for name in _SYNONYMS.get(word, ()) if name in names]
+    matches = synonyms or difflib.get_close_matches(word, names, 1, 0.7)
+    return matches[0] if matches else ""

@@ -1,0 +1,152 @@
+"""What runs already, before the data that it runs on are here?
+
+A package upgrade starts the database that it has installed, on the node that does not run the service. If
+adopted by the service, that database would keep writing below the mount point after a takeover. So it is
+stopped before anything is mounted, and started again. An application that was down, and reports "up" once its
+file system is mounted, may be reading another node's stale pid file, so it is started anyway. Called by
+`actions/executor`, under the service's lock, and by `status`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+from pathlib import Path
+from typing import Optional, Sequence
+
+from opensvc_hb.agent.drivers import DRIVER_ERRORS
+from opensvc_hb.agent.resource import Status
+from opensvc_hb.agent.service.model import RESERVATIONS, Service, ServiceResource
+from opensvc_hb.agent.support.tagging import set_resource
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.managers.external_manager import GRACE_S, pid_list
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.process.terminate import end_after
+from opensvc_hb.linux.storage.hidden_data import stale_users, unmounted
+from opensvc_hb.node.ownership import HoldingKind
+from opensvc_hb.node.paths import Root
+
+DATA_GROUPS, WORKLOAD_GROUPS = ("disk", "fs"), ("container", "app")  # resource groups: data, and its users
+# The interval between probes of start scripts on a node that does not run their service. A script that
+# reported "up" is probed every time.
+PROBE_INTERVAL_S = 300.0
+_UP = "up"
+
+
+def has_storage(members: Sequence[ServiceResource]) -> bool:
+    return any(_is_storage(member) for member in members)
+
+
+def find_strays(members: Sequence[ServiceResource], was_killed: bool = False) -> tuple[ServiceResource, ...]:
+    """Return the resources that run although their data are not mounted; mark the applications idle.
+
+    If the guardian has killed the service, a script that reports "up" needs a stop to remove its lock file.
+    """
+    workloads = [member for member in members if member.group in WORKLOAD_GROUPS]
+    if not has_storage(members):
+        return tuple(filter(_is_running, workloads)) if was_killed else ()
+    running = tuple(member for member in workloads if _is_running(member))
+    if running and all(_is_up(member) for member in members if _is_storage(member)):
+        return ()  # an operator has started the resources one by one
+    set_idle(workloads)
+    return running
+
+
+def kill_hidden_data_users(members: Sequence[ServiceResource]) -> None:
+    """End processes that use old data below the mount points of a service to be started."""
+    for member in members:
+        users = stale_users(_mount_points(member))
+        if users:
+            member.resource.context.warning(
+                f"{pid_list(users)} works on old data below its mount point: ended"
+            )
+            end_after(functools.partial(stale_users, _mount_points(member)), 0.0, GRACE_S, lambda _text: None)
+
+
+def hidden_files_error(members: Sequence[ServiceResource], started: Optional[Service]) -> str:
+    """Return why a running service must not mount these resources; "" if that hides none of its files.
+
+    `started`: the service as it was started, if its file has changed since. The service has seen the files
+    below a mount point that is new. Files below any other one are old data, unless a process has them open.
+    """
+    for member in members:
+        for mnt in unmounted(_real_mount_points((member,))):
+            is_new = started is not None and mnt not in _real_mount_points(started.members)
+            users = stale_users((mnt,))
+            if users or (is_new and any(files for _, _, files in os.walk(mnt))):
+                whose = f"that {pid_list(users)} has open" if users else "that the running service may use"
+                return (
+                    f"{member.rid} would hide the files in {mnt} {whose}: nothing was mounted; stop the "
+                    f"application, copy them to {member.resource.options.get('dev')}, rename the directory, "
+                    "and try again"
+                )
+    return ""
+
+
+def _real_mount_points(members: Sequence[ServiceResource]) -> tuple[str, ...]:
+    held = (h for m in members if m.group == "fs" and not m.disable for h in m.resource.holds())
+    return tuple(os.path.realpath(h.name) for h in held if h.kind is HoldingKind.MOUNT_POINT)
+
+
+def hidden_data_warning(member: ServiceResource) -> str:
+    """Return a warning about processes that use files below an unmounted mount point; "" for none."""
+    users = stale_users(_mount_points(member))
+    if not users:
+        return ""
+    text = f"{pid_list(users)} works below {_mount_points(member)[0]}, where its data are not mounted"
+    return f"{text}: on old data, and until a start of the service here ends it; stop it now"
+
+
+def _mount_points(member: ServiceResource) -> tuple[str, ...]:
+    if member.group != "fs" or not _is_storage(member):
+        return ()
+    return tuple(item.name for item in member.resource.holds() if item.kind is HoldingKind.MOUNT_POINT)
+
+
+def set_idle(members: Sequence[ServiceResource]) -> None:
+    """Record in each resource that it is idle now, by setting its `idle_since`."""
+    for member in members:
+        member.resource.idle_since = frozenset()
+
+
+def is_probe_due(root: Root, svcname: str) -> bool:
+    """Tell whether the start scripts of a service that does not run here should be checked now."""
+    try:
+        status, probed_at = Path(_path(root, svcname)).read_text(encoding="ascii").split()
+        return status == _UP or not 0.0 <= boottime() - float(probed_at) < PROBE_INTERVAL_S
+    except (OSError, ValueError):
+        return True
+
+
+def record_probe(root: Root, svcname: str, is_up: bool) -> None:
+    with contextlib.suppress(OSError):  # without the record, the next probe comes sooner
+        run_file.put(_path(root, svcname), f"{_UP if is_up else 'down'} {int(boottime())}\n".encode())
+
+
+def _path(root: Root, svcname: str) -> str:
+    return f"{root.run}/{svcname}.asked"
+
+
+def _is_storage(member: ServiceResource) -> bool:
+    return member.group in DATA_GROUPS and not member.standby and member.resource.type_name != RESERVATIONS
+
+
+def _is_running(member: ServiceResource) -> bool:
+    set_resource(member.rid)
+    member.resource.is_unstopped = member.resource.is_elsewhere = True
+    try:
+        return bool(member.resource.held())
+    except DRIVER_ERRORS:  # a driver's error: the start probes this resource again
+        return False
+    finally:
+        member.resource.is_elsewhere = False
+
+
+def _is_up(member: ServiceResource) -> bool:
+    try:
+        return member.resource.status() is Status.UP
+    except DRIVER_ERRORS:  # a driver may raise anything
+        return False
+    finally:
+        member.resource.messages.clear()

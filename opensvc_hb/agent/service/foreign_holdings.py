@@ -1,0 +1,62 @@
+"""What belongs to a service that no driver of ours runs: one of an installed agent, or of scripts only?
+
+Its file cannot have our keywords, so comments in its scripts and units have them
+(`linux/tracking/belongings`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Any, Iterator, Mapping, NamedTuple, Sequence
+
+from opensvc_hb.agent.service.holdings import all_holdings
+from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.queries.health import ALARM_PREFIX, ProbeResult
+from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.ownership import Holding, HoldingKind, comparable_names
+from opensvc_hb.node.paths import Root
+
+
+class ExternalUse(NamedTuple):
+    """The holdings of such a service, and its applications by rid."""
+
+    holdings: tuple[Holding, ...]
+    applications: Mapping[str, Belongings]
+
+    @classmethod
+    def lookup(cls, in_file: Sequence[Holding], applications: Mapping[str, Belongings]) -> ExternalUse:
+        return cls(all_holdings(in_file, applications.values()), applications)
+
+    def dangers(self) -> Iterator[tuple[str, str]]:
+        """Yield each alarm with its rid."""
+        for rid, app in self.applications.items():
+            yield from ((rid, text) for text in app.dangers(lambda: self.holdings))
+
+    def extend_status(self, document: dict[str, Any], root: Root, svcname: str) -> dict[str, Any]:
+        """Protect a service that runs here, and add its holdings and alarms to its status document."""
+        crashes = []
+        for rid, app in self.applications.items() if is_started(root, svcname) else ():
+            with contextlib.suppress(ActionError):  # the next status tries again
+                app.protect(svcname)
+                crashes.append((rid, "" if app.units else app.crash_report(svcname, must_run=False)[0]))
+        for rid, text in (*self.dangers(), *crashes):
+            if text and rid in document["resources"]:
+                document["resources"][rid]["log"] += f"warn: {ALARM_PREFIX}{text}\n"
+        return {**document, "holds": comparable_names(self.holdings)}
+
+    def probe_leftovers(self) -> ProbeResult:
+        """Return whether anything is still active of a service that should be down."""
+        watched = [h for h in self.holdings if h.kind.endangers and h.kind is not HoldingKind.PULLED_UNIT]
+        try:
+            active = [
+                *NodeHoldings().still_held(watched),
+                *(h for app in self.applications.values() for h in app.held()),
+            ]
+        except ActionError as error:
+            return ProbeResult(Avail.UNKNOWN, str(error))
+        if not active:
+            return ProbeResult(Avail.DOWN)
+        return ProbeResult(Avail.MIXED, f"still here: {', '.join(map(str, active))}")

@@ -1,0 +1,102 @@
+"""What does a service hold while it runs? Its sections say so, and the managers that these sections name.
+
+The daemon passes the result on to the guardian. Changes nothing, except in `protect`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from typing import Callable, Iterable, Mapping, Optional, Sequence, TypeVar
+
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, call_site_code, fault_text, is_builtin
+from opensvc_hb.agent.resource import Resource
+from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.tracking.belongings import Belongings
+from opensvc_hb.node.ownership import NOT_LOOKED_UP, Holding, HoldingKind
+
+T = TypeVar("T")
+# Time limits for the lookups of all services. The short one is for a starting daemon, which must renew its
+# lease soon; the daemon repeats the lookup when a status shows that something is missing.
+LOOKUP_S, QUICK_LOOKUP_S = 30.0, 1.5
+
+
+def _movable_members(service: Optional[Service]) -> list[ServiceResource]:
+    members = service.members if service is not None else ()
+    return [member for member in members if not member.disable and not member.standby]
+
+
+def file_holdings(service: Optional[Service], errors: Optional[list[str]] = None) -> tuple[Holding, ...]:
+    """Return the holdings that a service's sections declare, without any query; append to `errors`."""
+    held: dict[Holding, None] = {}
+    for member in _movable_members(service):
+        held.update(dict.fromkeys(_undeclared(member)))
+        try:
+            holdings = call_site_code(type(member.resource).__module__, member.resource.holds)
+            if not all(isinstance(holding, Holding) for holding in holdings):
+                raise TypeError(f"holds() returns {holdings!r}, and not Holdings")
+            held.update(dict.fromkeys(holdings))
+        except DRIVER_ERRORS as error:  # a driver may raise anything
+            held[Holding(HoldingKind.UNSEEN, member.rid)] = None
+            text = f"what is still active here is unknown: {fault_text(error)}"
+            member.resource.context.error(text)
+            if errors is not None and service is not None:
+                errors.append(f"{service.path}: {member.rid}: {text}")
+    return tuple(held)
+
+
+def _undeclared(member: ServiceResource) -> tuple[Holding, ...]:
+    """Return a holding for a resource that may start more than `holds` names."""
+    overrides_holds = type(member.resource).holds is not Resource.holds
+    has_command = member.group == "app" and member.resource.options.get("start") is not None
+    if "noaction" in member.tags or member.group in ("hb", "sync"):
+        return ()
+    if member.group == "share" or not (overrides_holds or has_command or is_builtin(member.resource)):
+        return (Holding(HoldingKind.UNSEEN, member.rid),)
+    is_script = has_command and "unit" not in member.resource.options
+    return (Holding(HoldingKind.LAUNCHER, member.rid),) if is_script else ()
+
+
+def belongings_of(service: Optional[Service]) -> dict[str, Belongings]:
+    """Return the belongings of a service's applications, by rid."""
+    members = (member for member in _movable_members(service) if "noaction" not in member.tags)
+    return {member.rid: items for member in members if (items := member.resource.belongings) is not None}
+
+
+def all_holdings(in_file: Sequence[Holding], applications: Iterable[Belongings]) -> tuple[Holding, ...]:
+    """Complete the holdings of a file with those of its applications; mark them if a manager is silent."""
+    held = dict.fromkeys(in_file)
+    applications = list(applications)
+    try:
+        held.update(dict.fromkeys(holding for app in applications for holding in app.holdings))
+        held.update(dict.fromkeys([holding for app in applications for holding in app.unseen(held.keys)]))
+    except HbError:
+        held[NOT_LOOKED_UP] = None
+    return tuple(held)
+
+
+def within_limit(tasks: Mapping[str, Callable[[], T]], limit_s: float) -> dict[str, T]:
+    """Run tasks one after another, and return the results that are there in time; a file system may hang."""
+    results: dict[str, T] = {}
+
+    def work() -> None:
+        for name, task in tasks.items():
+            with contextlib.suppress(*DRIVER_ERRORS):  # a driver's error: this task has no result
+                results[name] = task()
+
+    thread = threading.Thread(target=work, daemon=True)
+    thread.start()
+    thread.join(limit_s)
+    return dict(results)
+
+
+def all_holds_of(service: Service) -> tuple[Holding, ...]:
+    return all_holdings(file_holdings(service), belongings_of(service).values())
+
+
+def protect(service: Service) -> None:
+    """Keep other managers from starting or blocking the parts of a service that runs here."""
+    for member in _movable_members(service):
+        with contextlib.suppress(*DRIVER_ERRORS):  # a driver's error: the status reports the problem
+            member.resource.protect()

@@ -1,0 +1,332 @@
+"""Gives the service of a name, as this node sees it, with all that its resources need.
+
+The one place where files, drivers, logs, commands and the daemon's socket come together; everything it lends
+to resources goes through `ResourceContext`. Called by the commands and by the daemon's adapter.
+"""
+
+from __future__ import annotations
+
+import functools
+from pathlib import Path
+from typing import Any, Callable, Iterator, Mapping, NamedTuple, Optional, TypeVar
+
+from opensvc_hb.agent import run_tool
+from opensvc_hb.agent.config.file_cache import FileCache
+from opensvc_hb.agent.config.names import cluster_nodes, service_file
+from opensvc_hb.agent.config.node_config import NodeConfiguration, read_node_configuration
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, fault_text
+from opensvc_hb.agent.resource import CommandResult, Resource, ResourceContext
+from opensvc_hb.agent.service.builder import ServiceBuilder
+from opensvc_hb.agent.service.model import (
+    NotAllowedHereError,
+    NotManagedHereError,
+    Service,
+    with_former,
+)
+from opensvc_hb.agent.support import daemon_link, saved_config
+from opensvc_hb.agent.support.log import ERROR, INFO, WARNING, ServiceLog
+from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
+from opensvc_hb.linux.tracking.started_flag import is_started
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import Configuration, Notice, parse, read
+
+T = TypeVar("T")
+
+
+class ValidationResult(NamedTuple):
+    """A file's errors and notices, and the service if this node can build it."""
+
+    errors: list[ConfigurationError]
+    notices: list[Notice]
+    service: Optional[Service] = None
+
+
+class Loader:
+    """Loads services of one root for one node."""
+
+    def __init__(
+        self,
+        root: Root,
+        node: str,
+        run: Callable[..., CommandResult] = run_tool.run,
+        send_request: Optional[daemon_link.Send] = None,
+        write_log: Optional[Callable[[str], None]] = None,
+    ) -> None:
+        self.root = root
+        self.node = node
+        self.run = run
+        self.send = send_request
+        self.write_log = write_log
+        self._cache: dict[str, Any] = {}
+
+    def with_sender(self, send_request: Optional[daemon_link.Send]) -> Loader:
+        return self._derive(send_request, self.write_log, self._cache)
+
+    def logging_to(self, write_log: Callable[[str], None]) -> Loader:
+        return self._derive(self.send, write_log, self._cache)
+
+    def _derive(
+        self,
+        send: Optional[daemon_link.Send],
+        write_log: Optional[Callable[[str], None]],
+        cache: dict[str, Any],
+    ) -> Loader:
+        loader = Loader(self.root, self.node, self.run, send, write_log)
+        loader._cache = cache
+        return loader
+
+    def _cached(self, name: str, make: Callable[[], T]) -> T:
+        """Create a value at first use, and cache it for this loader and those derived from it."""
+        if name not in self._cache:
+            self._cache[name] = make()
+        value: T = self._cache[name]
+        return value
+
+    @property
+    def finder(self) -> DriverFinder:
+        return self._cached("finder", lambda: DriverFinder(self.root.etc / "drivers"))
+
+    def renewed(self) -> Loader:
+        """Return a loader that shares the drivers, but rereads node.conf and `nodes` if they changed."""
+        cache = {name: value for name, value in self._cache.items() if name not in ("node", "cluster")}
+        return self._derive(self.send, self.write_log, cache)
+
+    @property
+    def _file_cache(self) -> FileCache:
+        return self._cached("unchanged", FileCache)
+
+    @property
+    def node_configuration(self) -> NodeConfiguration:
+        """The valid settings of node.conf, read at first use."""
+        make = functools.partial(read_node_configuration, self.root)
+        path = f"{self.root.etc}/node.conf"
+        return self._cached("node", lambda: self._file_cache.get(path, make))
+
+    @property
+    def cluster_nodes(self) -> tuple[str, ...]:
+        """The cluster's nodes, read at first use; empty if the `nodes` file is missing or invalid."""
+        make = functools.partial(cluster_nodes, self.root)
+        return self._cached("cluster", lambda: self._file_cache.get(f"{self.root.hb}/nodes", make))
+
+    @property
+    def directories(self) -> Mapping[str, str]:
+        """The directories passed to resources, as text, keyed by their names in `ResourceContext`."""
+        return self._cached("places", lambda: _directories_in(self.root))
+
+    def log(self, svcname: str) -> ServiceLog:
+        if self.write_log is None:
+            return ServiceLog(svcname, self.root.log)
+        return ServiceLog(svcname, self.root.log, self.write_log)
+
+    def file(self, svcname: str) -> Configuration:
+        """Parse a service's file; raises NoSuchServiceError, ConfigurationError, ConfigurationErrors."""
+        return read(service_file(self.root, svcname), known=KEYS)
+
+    def resolved(self, svcname: str) -> ResolvedConfig:
+        """Return a service's file as resolved for this node; raises the same errors as `file`."""
+        return ResolvedConfig(self.file(svcname), svcname, self.node, self.cluster_nodes)
+
+    def service(self, svcname: str, cluster: bool = False, force: bool = False) -> Service:
+        """Build a service, and pass the options `cluster` and `force` to its resources."""
+        service = self._build(svcname, service_file(self.root, svcname), cluster, force)
+        wrong_key = self.node_configuration.key_error
+        if wrong_key is not None and service.reservations:
+            raise wrong_key
+        return service
+
+    def running(
+        self, svcname: str, cluster: bool = False, force: bool = False, was_stopped: bool = False
+    ) -> Service:
+        """Build a service for a stop or a probe, including started resources that its file has lost.
+
+        `was_stopped` means that the service was stopped a moment ago, so its started flag may be gone.
+        """
+        copy = saved_config.find(self.root, svcname)
+        if copy is None:
+            return self.service(svcname, cluster, force)
+        try:
+            current = self.service(svcname, cluster, force)
+        except HbError:
+            return self._build(svcname, copy, cluster, force)
+        may_run = was_stopped or is_started(self.root, svcname)
+        if not may_run or saved_config.has_same_content(copy, current.path):
+            return current
+        try:
+            started = self._build(svcname, copy, cluster, force)
+        except HbError:
+            return current
+        return with_former(current, started)
+
+    def started_version(self, svcname: str) -> Optional[Service]:
+        """Build a service as it was started here, if its file has changed since."""
+        copy = saved_config.find(self.root, svcname) if is_started(self.root, svcname) else None
+        if copy is None or saved_config.has_same_content(copy, service_file(self.root, svcname)):
+            return None
+        try:
+            return self._build(svcname, copy, cluster=True, force=False)
+        except HbError:
+            return None
+
+    def _build(self, svcname: str, path: Path, cluster: bool, force: bool) -> Service:
+        resources: list[Resource] = []
+        builder = self._builder(svcname, path, read(path, known=KEYS), self.node, resources, cluster, force)
+        if self.node not in (*builder.nodes, *builder.drpnodes):
+            raise NotManagedHereError(f"service {svcname} not managed here")
+        service = builder.build()
+        resources.extend(member.resource for member in service.members if not member.disable)
+        if self.node_configuration.environment == "PRD" and service.service_type != "PRD":
+            problem = f"service {svcname} type {service.service_type}"
+            raise NotAllowedHereError(f"{problem} is not allowed to run on this node (host mode PRD)")
+        return service
+
+    def validate(self, svcname: str) -> tuple[list[ConfigurationError], list[Notice]]:
+        """Validate a service's file as each of its nodes would read it; return errors and notices."""
+        result = self.check_file(svcname)
+        if result.service is None:
+            return result.errors, result.notices
+        from opensvc_hb.agent.service.writable_programs import permission_notices
+
+        return result.errors, [*result.notices, *permission_notices(result.service, self.file(svcname))]
+
+    def check_file(self, svcname: str, file: Optional[Configuration] = None) -> ValidationResult:
+        """Validate a service's file for each of its nodes, and keep the service; `file` saves a read."""
+        path = service_file(self.root, svcname)
+        return self._check_safely(svcname, path, lambda: read(path, known=KEYS) if file is None else file)
+
+    def check_text(self, svcname: str, path: Path, text: str) -> ValidationResult:
+        """Validate a text as if it were the service's file at `path`, which need not exist yet."""
+        return self._check_safely(svcname, path, lambda: parse(text, str(path), KEYS))
+
+    def _check_safely(self, svcname: str, path: Path, file: Callable[[], Configuration]) -> ValidationResult:
+        try:
+            return self._check(svcname, path, file())
+        except ConfigurationErrors as group:
+            return ValidationResult([*group.errors], [])
+        except ConfigurationError as single:  # for example, an error in node.conf
+            return ValidationResult([single], [])
+        except HbError:
+            raise
+        except DRIVER_ERRORS as error:  # a driver's error: the resources may be inconsistent with each other
+            problem = f"its drivers fail: {fault_text(error)}"
+            return ValidationResult([ConfigurationError(str(path), 0, "", problem)], [])
+
+    def _check(self, svcname: str, path: Path, file: Configuration) -> ValidationResult:
+        from opensvc_hb.agent.service.resource_conflicts import bad_nodes, conflicts, suspicions
+
+        services: list[Service] = []
+        errors: dict[str, ConfigurationError] = {}
+        notices: dict[str, Notice] = {}
+        nodes: dict[str, list[str]] = {}
+        config = ResolvedConfig(file, svcname, self.node, self.cluster_nodes)
+        for node in (*config.nodes, *config.drpnodes) or (self.node,):
+            resources: list[Resource] = []
+            builder = self._builder(svcname, path, file, node, resources)
+            service = builder.assemble()
+            resources.extend(member.resource for member in service.members if not member.disable)
+            for error in (*builder.errors.values(), *builder.unknown, *conflicts(file, service)):
+                errors[str(error)] = error
+                nodes.setdefault(str(error), []).append(node)
+            if not builder.errors:
+                notices.update((str(notice), notice) for notice in service.notices)
+                services.append(service)
+        for text, error_nodes in nodes.items():
+            if self.node not in error_nodes and self.node in (*config.nodes, *config.drpnodes):
+                error = errors[text]
+                problem = f"{error.what} (on {', '.join(error_nodes)})"
+                errors[text] = ConfigurationError(error.path, error.line, error.where, problem)
+        if not config.nodes:
+            line = file.section_lines.get("DEFAULT", 1)
+            error = ConfigurationError(file.path, line, "DEFAULT.nodes", "must be set")
+            errors[str(error)] = error
+        node_errors = bad_nodes(file, services, self.cluster_nodes)
+        errors.update((str(error), error) for error in node_errors)
+        if services:
+            notices.update((str(notice), notice) for notice in suspicions(file, services, self.cluster_nodes))
+        ordered = sorted(errors.values(), key=lambda error: error.line)
+        local = next((service for service in services if service.node == self.node), None)
+        wrong_key = self.node_configuration.key_error
+        if wrong_key is not None and local is not None and local.reservations:
+            return ValidationResult([*ordered, wrong_key], [], None)
+        return ValidationResult(ordered, sorted(notices.values(), key=lambda notice: notice.line), local)
+
+    def _builder(
+        self,
+        svcname: str,
+        path: Path,
+        file: Configuration,
+        node: str,
+        built: list[Resource],
+        cluster: bool = False,
+        force: bool = False,
+    ) -> ServiceBuilder:
+        log, is_conf = self.log(svcname), path.suffix == ".conf"
+        environment = _ScriptVariables(svcname, built)
+
+        def service_resources() -> tuple[Resource, ...]:
+            return tuple(built)
+
+        def make_context(
+            name: str, nodes: tuple[str, ...], drpnodes: tuple[str, ...], default: Callable[[str], Any]
+        ) -> ResourceContext:
+            return ResourceContext(
+                node=node,
+                svcname=svcname,
+                nodes=nodes,
+                drpnodes=drpnodes,
+                **self.directories,
+                run=self.run,
+                begin=run_tool.begin if self.run is run_tool.run else None,
+                info=lambda message: log.line(INFO, message, name),
+                info_lines=lambda messages: log.lines(INFO, messages, name),
+                warning=lambda message: log.line(WARNING, message, name),
+                error=lambda message: log.line(ERROR, message, name),
+                default=default,
+                service_resources=service_resources,
+                environment=environment,
+                cluster=cluster,
+                is_conf=is_conf,
+                force=force,
+                reservation_key=self.node_configuration.reservation_key,
+                ask_daemon=self.ask_daemon,
+            )
+
+        node_env = self.node_configuration.environment
+        return ServiceBuilder(
+            svcname, file, node, self.finder, make_context, is_conf, node_env, self.cluster_nodes
+        )
+
+    def ask_daemon(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
+        return daemon_link.ask_daemon(self.root, request) if self.send is None else self.send(request)
+
+
+def _directories_in(root: Root) -> Mapping[str, str]:
+    folders = {"etc": root.etc, "var": root.var, "log": root.log, "tmp": root.outputs, "runtime": root.run}
+    return {name: str(path) for name, path in folders.items()}
+
+
+class _ScriptVariables(Mapping[str, str]):
+    """The environment for scripts, built at first use because a driver may have to resolve a name."""
+
+    def __init__(self, svcname: str, resources: list[Resource]) -> None:
+        self._svcname = svcname
+        self._resources = resources
+        self._cache: Optional[dict[str, str]] = None
+
+    @property
+    def _variables(self) -> dict[str, str]:
+        if self._cache is None:
+            self._cache = {"OPENSVC_SVCNAME": self._svcname}
+            for resource in self._resources:
+                self._cache.update(resource.script_environment())
+        return self._cache
+
+    def __getitem__(self, name: str) -> str:
+        return self._variables[name]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._variables)
+
+    def __len__(self) -> int:
+        return len(self._variables)

@@ -1,0 +1,109 @@
+"""Which data of a service stay on this node when the service moves?
+
+These are the places where its processes and containers write (`linux/tracking/data_paths`), outside its file
+systems, the directories that it syncs, and the paths in `node_paths`. The answer is the same for every kind
+of application and every agent. It only warns. Runs in: a worker of the daemon's runner; `hbmgr add`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import glob
+import os
+from typing import Iterator, Mapping, Sequence
+
+from opensvc_hb.agent.config.keywords import scoped
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.linux.containers import declared as containers_declared
+from opensvc_hb.linux.kernel_files import all_pids, names_in
+from opensvc_hb.linux.managers import unit_groups
+from opensvc_hb.linux.managers.libvirt_files import machine_processes
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, is_below
+from opensvc_hb.linux.tracking.process_tags import TagReader
+from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, container_notes
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import DEFAULT
+from opensvc_hb.parsing.values import Kind
+
+_PROCESS_CACHE_S = 5.0  # the services that one worker evaluates share one list of processes
+
+
+def unmoved_data(
+    root: Root, config: ResolvedConfig, holdings: Sequence[Holding], extra: Sequence[DataPlace] = ()
+) -> list[DataPlace]:
+    """Return the places with data that will not move, also those of `extra`; raises HbError."""
+    covered = [each.name for each in holdings if each.kind is HoldingKind.MOUNT_POINT]
+    covered += [str(root.outputs), str(root.log), *listed_paths(config)]
+    places = DataFinder(read_mounts(), covered)
+    declared = containers_declared.Containers(
+        [p for p in holdings if p.kind in CONTAINER_KINDS], run
+    ).existing()
+    ids = [*(each.id for each in declared), *names_in(str(container_notes(str(root.run), config.svcname)))]
+    machines = (p.name for p in holdings if p.kind is HoldingKind.MACHINE)
+    processes = [
+        *(p for name in machines for p in machine_processes(name)),
+        *containers_declared.processes_of(ids),
+    ]
+    pids = (*(each.pid for each in processes), *own_pids(root, config.svcname, holdings))
+    found = [p for pid in pids for p in places.of_process(pid)]
+    for each in (each for each in declared if not each.is_alive):
+        found += (p for inner, source in each.writable.items() for p in places.of_mount([source], inner))
+    return outermost([place for place in (*found, *extra) if not is_below(place.path, covered)])
+
+
+def own_pids(root: Root, svcname: str, holdings: Sequence[Holding]) -> list[int]:
+    """Return the processes of a service's units and start scripts."""
+    of_units = (
+        item.pid for unit in unit_groups.units_of(holdings) for item in unit_groups.processes_of(unit)
+    )
+    return [*of_units, *_tagged_pids(str(root.run), int(boottime() / _PROCESS_CACHE_S)).get(svcname, ())]
+
+
+def outermost(found: Sequence[DataPlace]) -> list[DataPlace]:
+    """Sort places, and drop those that lie in a directory which can move."""
+    by_path: dict[str, DataPlace] = {}
+    for place in sorted(found, key=lambda each: each.path):
+        if not is_below(place.path, (each.path for each in by_path.values() if not each.obstacle)):
+            by_path.setdefault(place.path, place)
+    return list(by_path.values())
+
+
+def local_data_warnings(root: Root, conf: ResolvedConfig, held: Sequence[Holding], section: str) -> list[str]:
+    """Return the warning for a service that runs here and may move; `section` takes `node_paths`."""
+    found = unmoved_data(root, conf, held)
+    line = " ".join((*paths_in(conf, section, "node_paths"), *(place.path for place in found)))
+    return [
+        f"data that will not move to another node: {', '.join(map(str, found))}. "
+        "Put them on its disk (docs/applications.md); if each node keeps its own, "
+        f"write  node_paths = {line}  into [{section}]"
+    ] * bool(found)
+
+
+def listed_paths(config: ResolvedConfig) -> Iterator[str]:
+    """Yield the paths that the service syncs, and those that are the node's own."""
+    named = [(section, "src") for section in config.file.sections if section.startswith("sync#")]
+    for section, keyword in (*named, (DEFAULT, "node_paths"), ("env", "node_paths")):
+        for path in paths_in(config, section, keyword):
+            yield from (path, *map(os.path.realpath, glob.glob(path)))  # noqa: PTH207 - an absolute pattern
+
+
+def paths_in(config: ResolvedConfig, section: str, keyword: str) -> tuple[str, ...]:
+    with contextlib.suppress(ValueError):  # validation of the file reports a bad value
+        return tuple((config.value(section, scoped(keyword, "", kind=Kind.PATHS)) or "").split())
+    return ()
+
+
+@functools.lru_cache(maxsize=1)
+def _tagged_pids(runtime: str, _period: int) -> Mapping[str, list[int]]:
+    """Return the processes that the services' starts have created, by service."""
+    tags = TagReader(runtime)
+    found: dict[str, list[int]] = {}
+    for pid in all_pids() if tags.reload() else ():
+        tag = tags.from_timer_slack(pid)
+        if tag is not None and not tag.by_stop:
+            found.setdefault(tag.svcname, []).append(pid)
+    return found

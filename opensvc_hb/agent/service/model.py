@@ -1,0 +1,150 @@
+"""A service as this node sees it: its resources, with what the agent makes of their sections.
+
+Records only; `building` makes them of a file.
+"""
+
+from __future__ import annotations
+
+from types import MappingProxyType
+from typing import Any, Mapping, NamedTuple, Optional
+
+from opensvc_hb.agent.config.sections import READY_LIMIT_S
+from opensvc_hb.agent.resource import Resource
+from opensvc_hb.errors import HbError
+from opensvc_hb.parsing.ini import Notice, section_name
+
+# The type of SCSI reservations. They are a separate step of each action, apart from the other `disk`
+# resources.
+RESERVATIONS = "disk.scsireserv"
+
+
+class NotManagedHereError(HbError):
+    """This node is not one of the service's nodes."""
+
+
+class NotAllowedHereError(HbError):
+    """A service that is not for production, on a production node."""
+
+
+class ServiceResource(NamedTuple):
+    """A resource, with the settings of its section that the agent itself handles."""
+
+    resource: Resource
+    set_name: str  # its type, or `type:subset`
+    subset: str = ""
+    disable: bool = False
+    optional: bool = False
+    monitor: bool = False
+    standby: bool = False  # this node is one of `always_on`
+    restart_count_max: int = 0
+    ready_limit_s: float = READY_LIMIT_S  # how long it may take to be up after the start
+    tags: tuple[str, ...] = ()
+    removed: bool = False  # started, but since removed from the file: the resource is only stopped
+    # the trigger commands that are set, by keyword (`pre_start`, `post_stop` ...)
+    triggers: Mapping[str, tuple[str, ...]] = MappingProxyType({})
+
+    @property
+    def rid(self) -> str:
+        return self.resource.rid
+
+    @property
+    def group(self) -> str:
+        return self.resource.group
+
+    def is_named(self, name: str) -> bool:
+        """Tell whether an item of --rid names this resource or its family, ignoring case."""
+        return section_name(name) in (self.rid, self.rid.partition("#")[0], self.group)
+
+
+class Service(NamedTuple):
+    """A service as this node sees it."""
+
+    name: str
+    path: str
+    node: str
+    nodes: tuple[str, ...]
+    drpnodes: tuple[str, ...]
+    service_type: str
+    members: tuple[ServiceResource, ...]  # in display order: by set, inside a set by the driver's sort key
+    parallel_sets: frozenset[str]
+    defaults: Mapping[str, Any]  # the values of [DEFAULT] on this node, converted, by keyword
+    notices: tuple[Notice, ...] = ()
+    # the fence commands, one for each [stonith#N]
+    fences: tuple[tuple[str, ...], ...] = ()
+
+    @property
+    def mode(self) -> str:
+        return str(self.defaults["mode"])
+
+    @property
+    def app_code(self) -> str:
+        return str(self.defaults["app"])
+
+    @property
+    def autostart_nodes(self) -> tuple[str, ...]:
+        return tuple(self.defaults["autostart_node"])
+
+    @property
+    def reservations(self) -> tuple[ServiceResource, ...]:
+        """The enabled SCSI reservations, except standby ones, which belong to no instance."""
+        reservations = (member for member in self.members if member.resource.type_name == RESERVATIONS)
+        return tuple(member for member in reservations if not (member.disable or member.standby))
+
+    @property
+    def replicas(self) -> tuple[ServiceResource, ...]:
+        """The service's enabled replicated disks."""
+        return tuple(member for member in self.members if member.resource.replicates and not member.disable)
+
+    def of_group(self, *groups: str) -> tuple[ServiceResource, ...]:
+        return tuple([member for member in self.members if member.resource.group in groups])
+
+
+def replica_names(service: Optional[Service]) -> tuple[str, ...]:
+    replicas = () if service is None else service.replicas
+    return tuple(str(member.resource.options["res"]) for member in replicas)
+
+
+def has_prefetch(service: Optional[Service]) -> bool:
+    """Tell whether a driver of the service has checks to run in advance of a start."""
+    members = () if service is None else service.members
+    return any(type(member.resource).ask_ahead is not Resource.ask_ahead for member in members)
+
+
+def with_former(latest: Service, started: Service) -> Service:
+    """Return the service plus the started resources that were since removed from its file or changed."""
+    enabled = [member for member in latest.members if not member.disable]
+    gone = [
+        member._replace(removed=True)
+        for member in started.members
+        if not member.disable and not any(_covers_stop(other, member) for other in enabled)
+    ]
+    members = sorted([*latest.members, *gone], key=lambda member: (member.set_name, member.resource.sort_key))
+    return latest._replace(members=tuple(members)) if gone else latest
+
+
+def _covers_stop(current: ServiceResource, started: ServiceResource) -> bool:
+    """Tell whether stopping one resource also stops everything that the other resource started."""
+    new, old = current.resource, started.resource
+    if (new.rid, new.type_name) != (old.rid, old.type_name):
+        return False
+    if (current.standby, "noaction" in current.tags) != (started.standby, "noaction" in started.tags):
+        return False
+    # the same start script or unit stops the same things, even if other options differ
+    is_launcher = new.group == "app" and not new.takes_more
+    is_same_program = is_launcher and new.programs() == old.programs() != ()
+    is_same_unit = is_launcher and new.options.get("unit") == old.options.get("unit") is not None
+    if is_same_program or is_same_unit:
+        return set(old.options.get("containers") or ()) <= set(new.options.get("containers") or ())
+    return new.options == old.options
+
+
+def log_name(rid: str, type_name: str, subset: str) -> str:
+    """Return a resource's name in log lines, such as `FS#1` or `CONTAINER.DOCKER:01APPSERVERS#2`."""
+    if not subset:
+        return rid.upper()
+    return f"{type_name}:{subset}#{rid.partition('#')[2]}".upper()
+
+
+def subset_names(member: ServiceResource) -> tuple[str, ...]:
+    """Return the NAMEs by which a [subset#NAME] configures this set: `type:subset`, `family:subset`."""
+    return (member.set_name, f"{member.group}:{member.subset}") if member.subset else (member.set_name,)

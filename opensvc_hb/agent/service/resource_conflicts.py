@@ -1,0 +1,266 @@
+"""Do the resources of one service stand in each other's way?
+
+Each section may be right and the whole wrong: two file systems on one mount point, a service that both the
+heartbeat and the boot start. This is judged from the file alone, for `validate config` and before a change
+is accepted. A start asks none of it: a service that runs is not refused its own stop. Pure.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Iterator, NamedTuple, Sequence
+
+from opensvc_hb.agent.config.keywords import boolean
+from opensvc_hb.agent.config.scopes import scopes_of
+from opensvc_hb.agent.config.sections import subset_name
+from opensvc_hb.agent.service.model import Service, ServiceResource, subset_names
+from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.parsing.ini import DEFAULT, Configuration, Notice
+
+# File system types whose `dev` may be mounted more than once, because it is not an exclusive device.
+SHARED_DEVICE_TYPES = ("tmpfs", "bind", "none", "nfs", "nfs4", "cifs", "btrfs", "proc", "sysfs")
+
+IPV4_BITS = 32
+_IPV4 = re.compile(r"[0-9.]+\Z")
+
+
+class _UniqueKeyword(NamedTuple):
+    """A keyword whose value belongs to one resource of the service."""
+
+    group: str
+    type_name: str
+    names: tuple[str, ...]
+    role: str
+
+
+_UNIQUE_KEYWORDS = (
+    _UniqueKeyword("fs", "fs", ("mnt",), "the mount point"),
+    _UniqueKeyword("fs", "fs", ("dev",), "the device"),
+    _UniqueKeyword("ip", "ip", ("ipname",), "the address"),
+    _UniqueKeyword("app", "app", ("unit",), "the unit"),
+    _UniqueKeyword("disk", "disk.loop", ("file",), "the file"),
+    _UniqueKeyword("disk", "disk.md", ("uuid",), "the array"),
+    _UniqueKeyword("disk", "disk.vg", ("vgname", "name"), "the volume group"),
+    _UniqueKeyword("disk", "disk.zpool", ("name", "poolname"), "the pool"),
+)
+
+
+class _Location(NamedTuple):
+    """The location of a value: its line, and its key with the scope that applies on the node."""
+
+    line: int
+    where: str
+
+
+class Locator:
+    """Locates the values of one service, as resolved for one node, in its file."""
+
+    def __init__(self, file: Configuration, service: Service) -> None:
+        self.file = file
+        encapnodes = service.defaults.get("encapnodes") or ()
+        self.scopes = scopes_of(service.node, service.nodes, service.drpnodes, encapnodes)
+
+    def locate(self, section: str, keyword: str) -> _Location:
+        entry = self.file.lookup(section, keyword, self.scopes)
+        if entry is None:
+            return _Location(self.file.section_lines.get(section, 0), f"{section}.{keyword}")
+        return _Location(entry.line, f"{entry.section}.{entry.key}")
+
+    def describe(self, section: str, keyword: str) -> str:
+        location = self.locate(section, keyword)
+        return f"{self.file.path}:{location.line}: {location.where}"
+
+    def error(self, location: _Location, problem: str) -> ConfigurationError:
+        return ConfigurationError(self.file.path, location.line, location.where, problem)
+
+
+def conflicts(file: Configuration, service: Service) -> list[ConfigurationError]:
+    """Return contradictions in the file, on the node for which the service was built."""
+    locator = Locator(file, service)
+    enabled = [member for member in service.members if not member.disable]
+    mounts = _Mounts(enabled)
+    return [
+        *_autostart_errors(locator, service, enabled),
+        *_netmask_errors(locator, enabled),
+        *_missing_containers(locator, enabled),
+        *_duplicates(locator, enabled),
+        *_hidden_mounts(locator, service, mounts),
+        *_files_on_later_mounts(locator, enabled, mounts),
+    ]
+
+
+def bad_nodes(
+    file: Configuration, services: Sequence[Service], cluster_nodes: Sequence[str]
+) -> Iterator[ConfigurationError]:
+    """Yield an error for each node of a heartbeat service that is not a node of the cluster."""
+    if any(service.of_group("hb") for service in services):
+        for line, problem in _unknown_nodes(file, services, cluster_nodes):
+            yield ConfigurationError(file.path, line, f"{DEFAULT}.nodes", problem)
+
+
+def _unknown_nodes(
+    file: Configuration, services: Sequence[Service], cluster_nodes: Sequence[str]
+) -> Iterator[tuple[int, str]]:
+    entry = file.own(DEFAULT, "nodes")
+    for name in services[0].nodes:
+        if entry is None or not cluster_nodes or name in cluster_nodes:
+            continue
+        similar = [owner for owner in cluster_nodes if owner.partition(".")[0] == name.partition(".")[0]]
+        hint = f": write {similar[0]}" if len(similar) == 1 else ""
+        yield entry.line, f"'{name}' is not in /etc/opensvc/hb/nodes (have {', '.join(cluster_nodes)}){hint}"
+
+
+def suspicions(
+    file: Configuration, services: Sequence[Service], cluster_nodes: Sequence[str] = ()
+) -> list[Notice]:
+    """Return notices on settings that are valid but probably mistakes; `services` must not be empty."""
+    notices: list[Notice] = []
+    if not any(service.of_group("hb") for service in services):
+        for line, problem in _unknown_nodes(file, services, cluster_nodes):
+            notices.append(Notice(file.path, line, f"{DEFAULT}.nodes", problem))
+    members = [member for service in services for member in service.members]
+    named = {name for member in members for name in subset_names(member)}
+    by_subset = {member.subset: member for member in members if member.subset}
+    for section, line in file.section_lines.items():
+        name = subset_name(section)
+        if name and name not in named:
+            example = by_subset.get(name)
+            problem = "no resource is in this subset: it has no effect"
+            problem += f": write [subset#{example.group}:{name}]" if example is not None else ""
+            notices.append(Notice(file.path, line, section, problem))
+    entry = file.own(DEFAULT, "autostart_node")
+    for name in services[0].autostart_nodes:
+        if entry is not None and name.lower() not in (*services[0].nodes, *services[0].drpnodes):
+            problem = f"'{name}' is no node of this service: nothing starts there"
+            notices.append(Notice(file.path, entry.line, f"{DEFAULT}.autostart_node", problem))
+    for key in ("scsireserv", "scsi_reserve"):
+        entry = file.own(DEFAULT, key)
+        reserves = any(member.resource.type_name == "disk.scsireserv" for member in members)
+        if entry is not None and boolean(entry.value) and not reserves:
+            problem = "no resource of this service is on disks: nothing is reserved"
+            notices.append(Notice(file.path, entry.line, f"{DEFAULT}.{key}", problem))
+    return notices
+
+
+def _autostart_errors(
+    locator: Locator, service: Service, enabled: Sequence[ServiceResource]
+) -> Iterator[ConfigurationError]:
+    """Refuse `autostart_node` next to an hb resource: boot and heartbeat would both start the service."""
+    heartbeat = next((member for member in enabled if member.group == "hb"), None)
+    if heartbeat is not None and service.autostart_nodes:
+        location = locator.locate(DEFAULT, "autostart_node")
+        text = f"remove it: {heartbeat.rid} hands the service to the heartbeat, which decides where it starts"
+        yield locator.error(location, text)
+
+
+def unique_values(enabled: Sequence[ServiceResource]) -> Iterator[tuple[str, str, ServiceResource, str]]:
+    """Yield values that only one resource can have: role, keyword, resource, value."""
+    for unique in _UNIQUE_KEYWORDS:
+        for member in enabled:
+            if member.group == unique.group and member.resource.type_name == unique.type_name:
+                keyword = next((name for name in unique.names if _option_text(member, name)), "")
+                value = _option_text(member, keyword)
+                if keyword and (keyword != "dev" or not _may_be_shared(member, value)):
+                    yield unique.role, keyword, member, value
+
+
+def _missing_containers(locator: Locator, enabled: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
+    """Report references to a container that is missing or disabled in the service."""
+    rids = {member.rid for member in enabled}
+    for member in enabled if any(rid.startswith("container#") for rid in rids) else ():
+        for keyword, value in member.resource.options.items():
+            if str(value).startswith("container#") and value not in rids:
+                problem = f"there is no enabled {value} in this service"
+                yield locator.error(locator.locate(member.rid, keyword), problem)
+
+
+def _netmask_errors(locate: Locator, enabled: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
+    for member in enabled:
+        bits = str(member.resource.options.get("netmask") or "")
+        is_ipv4 = _IPV4.match(str(member.resource.options.get("ipname") or "")) is not None
+        if member.group == "ip" and is_ipv4 and bits.isdigit() and int(bits) > IPV4_BITS:
+            problem = f"'{bits}' is no netmask of an IPv4 address, which has {IPV4_BITS} bits"
+            yield locate.error(locate.locate(member.rid, "netmask"), problem)
+
+
+def _duplicates(locator: Locator, enabled: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
+    """Report values that two resources claim, at the line of the later resource."""
+    owners: dict[tuple[str, str], tuple[str, _Location]] = {}
+    located = [
+        (locator.locate(member.rid, keyword), role, member, value)
+        for role, keyword, member, value in unique_values(enabled)
+    ]
+    for location, role, member, value in sorted(located, key=lambda item: item[0].line):
+        owner = owners.setdefault((role, value), (member.rid, location))
+        if owner[0] != member.rid:
+            yield locator.error(location, f"'{value}' is {role} of {owner[0]} already (line {owner[1].line})")
+
+
+def _may_be_shared(member: ServiceResource, device: str) -> bool:
+    """Tell whether several file systems may use a device: pseudo, network, or with subvolumes."""
+    kind = str(member.resource.options.get("type") or "").lower()
+    return kind in SHARED_DEVICE_TYPES or device == "none" or ":" in device or device.startswith("//")
+
+
+def _hidden_mounts(locate: Locator, service: Service, mounts: _Mounts) -> Iterator[ConfigurationError]:
+    """Report file systems that would be mounted before, or in parallel with, their parent mount."""
+    for index, inner in enumerate(mounts.order):
+        for outer_index, outer in mounts.parents(_mount_point(inner)):
+            location = locate.locate(inner.rid, "mnt")
+            prefix = f"'{_mount_point(inner)}' lies on {_mount_point(outer)}, which {outer.rid} mounts"
+            if outer_index > index:
+                problem = f"{prefix} later, over it: subset '{outer.subset}' comes after '{inner.subset}'"
+                yield locate.error(location, problem)
+            elif inner.set_name == outer.set_name and inner.set_name in service.parallel_sets:
+                problem = f"{prefix} at the same time: the subset '{inner.subset}' cannot be parallel"
+                yield locate.error(location, problem)
+
+
+def _files_on_later_mounts(
+    locator: Locator, enabled: Sequence[ServiceResource], mounts: _Mounts
+) -> Iterator[ConfigurationError]:
+    """Report image files and directories on a file system that is mounted after they are used."""
+    for index, member in enumerate(mounts.order):
+        yield from _path_on_later_mount(locator, member, "dev", mounts, index)
+    for member in enabled:
+        if member.resource.type_name == "disk.loop":
+            yield from _path_on_later_mount(locator, member, "file", mounts, -1)
+
+
+def _path_on_later_mount(
+    locator: Locator, member: ServiceResource, keyword: str, mounts: _Mounts, index: int
+) -> Iterator[ConfigurationError]:
+    """Report a path that is on a file system mounted after position `index` in the mount order."""
+    path = str(member.resource.options.get(keyword) or "")
+    later = [position for position, _ in mounts.parents(path) if position > index]
+    if path.startswith("/") and later:
+        other = mounts.order[min(later)]
+        text = f"'{path}' lies on {_mount_point(other)}, which {other.rid} mounts after {member.rid} needs it"
+        yield locator.error(locator.locate(member.rid, keyword), text)
+
+
+class _Mounts:
+    """A service's file systems indexed by mount point, to find parent mounts without a full scan."""
+
+    def __init__(self, enabled: Sequence[ServiceResource]) -> None:
+        self.order = [member for member in enabled if member.group == "fs" and _mount_point(member)]
+        self._by_mount_point: dict[str, list[int]] = {}
+        for index, member in enumerate(self.order):
+            self._by_mount_point.setdefault(_mount_point(member), []).append(index)
+
+    def parents(self, path: str) -> Iterator[tuple[int, ServiceResource]]:
+        """Yield the file systems that contain a path, each with its position in the order."""
+        parent = path.rstrip("/").rpartition("/")[0]
+        while parent:
+            for index in self._by_mount_point.get(parent, ()):
+                yield index, self.order[index]
+            parent = parent.rpartition("/")[0]
+
+
+def _mount_point(member: ServiceResource) -> str:
+    return _option_text(member, "mnt").rstrip("/")
+
+
+def _option_text(member: ServiceResource, keyword: str) -> str:
+    value = member.resource.options.get(keyword)
+    return "" if value is None else str(value)

@@ -1,0 +1,177 @@
+"""Do two services of one node want the same thing?
+
+A backup of a service's file is a service, too: `web.old.env` mounts what `web.env` mounts. If only one of the
+two has run, the other is not started. If both have run, the one whose file has changed since is not started.
+Otherwise neither is started. A service that is only started by hand blocks no other service. A launcher
+counts only where nothing else tells two services apart. Pure. Called for the daemon, and before a start by
+hand.
+"""
+
+from __future__ import annotations
+
+from pathlib import PurePath
+from typing import Iterator, NamedTuple, Optional, Sequence
+
+from opensvc_hb.agent.service.model import Service
+from opensvc_hb.agent.service.resource_conflicts import Locator, unique_values
+from opensvc_hb.node.ownership import HoldingKind, identity_of
+from opensvc_hb.node.run_history import NEVER_RAN, Standing
+from opensvc_hb.parsing.ini import Configuration
+
+SCRIPT, MOUNT_POINT = "the launcher", "the mount point"
+# By kind of holding: its role in messages, and the keyword that names it in its own section.
+_MANAGED = {
+    HoldingKind.CONTAINER: ("the container", "name"),
+    HoldingKind.PROJECT: ("the compose project", "project"),
+    HoldingKind.MACHINE: ("the virtual machine", "name"),
+}
+
+
+class ExclusiveUse(NamedTuple):
+    """An object, such as a mount point, that only one service can use on a node."""
+
+    role: str  # the object's use in the service, such as "the mount point"
+    value: str
+    location: str  # file, line and keyword
+
+
+class Claimant(NamedTuple):
+    """A service and its claims on this node; `is_managed`: the heartbeat or the boot starts it."""
+
+    svcname: str
+    claims: tuple[ExclusiveUse, ...]
+    is_managed: bool
+    standing: Standing = NEVER_RAN
+
+    @property
+    def rank(self) -> tuple[bool, Standing]:
+        return self.is_managed, self.standing
+
+
+class Conflict(NamedTuple):
+    """A conflict between two services: its message, and the services whose start is refused."""
+
+    text: str
+    refused: tuple[str, ...]
+    is_copy: bool = True  # False if the two only have nested mount points
+
+
+def make_claimant(
+    file: Configuration,
+    svcname: str,
+    service: Optional[Service],
+    hb_name: Optional[str],
+    standing: Standing = NEVER_RAN,
+) -> Claimant:
+    """Return a service's exclusive claims on its node; an invalid service claims only its hb name."""
+    claims: list[ExclusiveUse] = []
+    if hb_name is not None:
+        section = next((name for name in file.sections if name.partition("#")[0] == "hb"), "")
+        entry = file.own(section, "name")
+        line = entry.line if entry is not None else file.section_lines.get(section, 0)
+        location = f"{file.path}:{line}: {section}.name"
+        claims.append(ExclusiveUse("the name in the heartbeat", hb_name, location))
+    if service is None:
+        return Claimant(svcname, tuple(claims), hb_name is not None, standing)
+    locator = Locator(file, service)
+    enabled = [member for member in service.members if not member.disable]
+    claims.extend(
+        ExclusiveUse(role, value, locator.describe(member.rid, keyword))
+        for role, keyword, member, value in unique_values(enabled)
+        if not member.standby
+    )
+    for member in enabled:
+        if member.group == "app":
+            script = str(member.resource.options.get("script") or "")
+            if script.startswith("/"):  # a relative path is in the service's own directory
+                claims.append(ExclusiveUse(SCRIPT, script, locator.describe(member.rid, "script")))
+    is_booted = service.node in [name.lower() for name in service.autostart_nodes]
+    return Claimant(svcname, tuple(claims), hb_name is not None or is_booted, standing)
+
+
+def container_claims(file: Configuration, service: Service) -> Iterator[ExclusiveUse]:
+    """Yield the claims on containers, compose projects and virtual machines; asks systemd about units."""
+    for member in service.of_group("container", "app"):
+        if member.disable or member.standby:
+            continue
+        belongings = member.resource.belongings
+        for holding in member.resource.holds() if belongings is None else belongings.own_containers:
+            if holding.kind in _MANAGED:
+                role, keyword = _MANAGED[holding.kind]
+                if belongings is not None:
+                    keyword = "containers" if holding in member.resource.options["containers"] else "unit"
+                location = Locator(file, service).describe(member.rid, keyword)
+                yield ExclusiveUse(role, identity_of(holding).name, location)
+
+
+def may_conflict(values: Sequence[str], claims: Sequence[ExclusiveUse]) -> bool:
+    """Tell whether a file with these values may conflict with these claims; saves building the service."""
+    roles, wanted = {claim.role for claim in claims}, {claim.value for claim in claims}
+    return any(role in roles for role, _ in _MANAGED.values()) or any(
+        value in wanted or set("{\"'#;") & set(value) or (MOUNT_POINT in roles and value.startswith("/"))
+        for value in values
+    )
+
+
+def find_conflicts(claimants: Sequence[Claimant]) -> tuple[Conflict, ...]:
+    claimants = sorted(claimants, key=lambda left: left.rank, reverse=True)
+    owners: dict[tuple[str, str], list[int]] = {}
+    for index, left in enumerate(claimants):
+        for claim in left.claims:
+            indexes = owners.setdefault((claim.role, claim.value), [])
+            if index not in indexes[-1:]:
+                indexes.append(index)
+    pairs: dict[tuple[int, int], None] = {}
+    for (role, _), indexes in owners.items():
+        # pair each duplicate only with the first claimant: one message for each
+        for right in indexes[1:]:
+            if role != SCRIPT or not _are_distinct(claimants[indexes[0]], claimants[right]):
+                pairs[indexes[0], right] = None
+    conflicts = [_duplicate_conflict(claimants[left], claimants[right]) for left, right in pairs]
+    for index, inner in enumerate(claimants):
+        for claim in (claim for claim in inner.claims if claim.role == MOUNT_POINT):
+            parents = [
+                (str(path), owners.get((MOUNT_POINT, str(path)))) for path in PurePath(claim.value).parents
+            ]
+            path, indexes = next(((path, indexes) for path, indexes in parents if indexes), ("", [index]))
+            if index not in indexes:
+                outer = claimants[indexes[0]]
+                problem = f"lies in {path}, which {outer.svcname} unmounts when it stops"
+                first, second = (outer, inner) if indexes[0] < index else (inner, outer)
+                conflict = _refusal(f"{claim.location}: '{claim.value}' {problem}", first, second)
+                conflicts.append(conflict._replace(is_copy=False))
+    return tuple(conflicts)
+
+
+def _duplicate_conflict(first: Claimant, second: Claimant) -> Conflict:
+    others = {(claim.role, claim.value): claim for claim in second.claims}
+    shared = [(a, others[a.role, a.value]) for a in first.claims if (a.role, a.value) in others]
+    a, b = shared[0]
+    more = f", and {len(shared) - 1} more" if len(shared) > 1 else ""
+    text = f"{b.location}: '{b.value}' is {b.role} of {first.svcname}, too ({a.location}){more}"
+    return _refusal(text, first, second)
+
+
+def _refusal(text: str, first: Claimant, second: Claimant) -> Conflict:
+    if first.rank > second.rank:
+        outcome = f"{first.svcname} goes on as ever; {second.svcname} is not started again"
+        return Conflict(f"{text}: {outcome} before its file is changed or removed", (second.svcname,))
+    problem = "neither is started again before one of the two files is changed or removed"
+    return Conflict(f"{text}: {problem}", (first.svcname, second.svcname))
+
+
+def _are_distinct(first: Claimant, second: Claimant) -> bool:
+    """Tell whether two services with one start script differ in something that each one owns."""
+    return all(any(claim.role in _DISTINGUISHING_ROLES for claim in each.claims) for each in (first, second))
+
+
+_DISTINGUISHING_ROLES = (
+    "the mount point",
+    "the device",
+    "the address",
+    "the unit",
+    "the file",
+    "the volume group",
+    "the pool",
+    *(role for role, _ in _MANAGED.values()),
+)

@@ -1,0 +1,50 @@
+"""Is any part of a service still active here? If not, its stop succeeded and another node may start it.
+
+Every resource is asked by itself (`Resource.held`), all at once, each with a time limit. `always_on`
+resources are no instance's; what is disabled, or tagged `noaction`, no start has touched.
+
+Runs in: a worker of the daemon's runner, which ends without waiting for a thread that hangs.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from opensvc_hb.agent.resource import ActionError
+from opensvc_hb.agent.service.model import Service, ServiceResource
+from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S
+from opensvc_hb.agent.support.probe_threads import run_in_threads
+from opensvc_hb.core.model.states import Avail
+from opensvc_hb.core.queries.health import ProbeResult
+
+
+def probe_leftovers(
+    service: Service, limit_s: float = STATUS_LIMIT_S, is_unstopped: bool = False
+) -> ProbeResult:
+    """Return DOWN if no part of the service is active here; else name the active parts or failed checks."""
+    members = [m for m in service.members if _may_be_active(m)]
+    for member in members:
+        member.resource.is_unstopped = is_unstopped
+    answers = run_in_threads([partial(_active_objects, member) for member in members], limit_s)
+    active: list[str] = []
+    unknown: list[str] = []
+    for member, answer in zip(members, answers):
+        names, problem = ((), answer.problem) if answer.problem else answer.value
+        if problem:
+            unknown.append(f"{member.rid} cannot tell ({problem})")
+        elif names:
+            active.append(f"{member.rid} holds {', '.join(names)}")
+    avail = Avail.MIXED if active else Avail.UNKNOWN if unknown else Avail.DOWN
+    return ProbeResult(avail, "; ".join([*active, *unknown]))
+
+
+def _may_be_active(member: ServiceResource) -> bool:
+    is_movable = not member.disable and not member.standby and "noaction" not in member.tags
+    return is_movable and member.group not in ("hb", "sync")
+
+
+def _active_objects(member: ServiceResource) -> tuple[tuple[str, ...], str]:
+    try:
+        return tuple(member.resource.held()), ""
+    except ActionError as error:
+        return (), " ".join(str(error).split()) or "no reason given"

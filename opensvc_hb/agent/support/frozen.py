@@ -1,0 +1,42 @@
+"""Is a service, or the whole node, frozen by an operator of the agent?
+
+A flag file each: `FROZEN.SVC` and `FROZEN` in `var/lib/opensvc`. This has nothing to do with the heartbeat's
+FROZEN_STOP and FROZEN_START.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from opensvc_hb.node.atomic_file import sync_directory
+from opensvc_hb.node.paths import Root
+
+REFUSAL = "Abort action for frozen service"
+
+
+def service_flag(root: Root, svcname: str) -> Path:
+    return root.var / f"FROZEN.{svcname}"
+
+
+def node_flag(root: Root) -> Path:
+    return root.var / "FROZEN"
+
+
+def is_frozen(root: Root, svcname: str) -> bool:
+    flag = f"{root.var}/FROZEN"
+    return os.access(f"{flag}.{svcname}", os.F_OK) or os.access(flag, os.F_OK)  # fast: runs at every start
+
+
+def freeze(root: Root, svcname: str) -> None:
+    """Create the service's freeze flag, and sync it to disk before returning."""
+    root.var.mkdir(parents=True, exist_ok=True)
+    service_flag(root, svcname).touch()
+    sync_directory(root.var)
+
+
+def thaw(root: Root, svcname: str) -> None:
+    """Remove the service's freeze flag; the node's flag, if set, remains."""
+    service_flag(root, svcname).unlink(missing_ok=True)
+    if root.var.is_dir():
+        sync_directory(root.var)

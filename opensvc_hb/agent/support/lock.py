@@ -1,0 +1,224 @@
+"""Does another action run on this service? One at a time, by flock on `run/opensvc/lock/SVC`.
+
+The lock's file says for people who holds it. The kernel drops the lock when the holder dies; the file stays.
+
+A copy to other nodes may take hours, and no start or stop waits for it: it is asked to end. Where a process
+of release 0.1.0 has left a lock below /var, that is taken as well.
+
+Runs in: the main thread only (the wait is bounded by SIGALRM).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import signal
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from types import FrameType
+from typing import Iterator, Optional
+
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.locks import has_open, is_held_by_ours, open_existing, open_lock_in_new_folder, try_lock
+from opensvc_hb.node.paths import Root
+
+WAIT_S = 60.0  # how long an action waits by default (`--waitlock`)
+
+# Actions that end, by SIGTERM, when another one needs the service.
+PREEMPTIBLE = frozenset(["syncnodes", "syncdrp", "syncall"])
+
+PREEMPT_S = 3.0  # the longest time that such an action needs after SIGTERM: it kills its programs
+
+_PID_WIDTH = 10  # digits of the longest pid, including any that an earlier release wrote
+
+_ACTION_WIDTH = 24  # the action's name is cut to this length
+
+_LINE_BYTES_MAX = 256
+
+
+@dataclass(frozen=True)
+class Holder:
+    """The holder that the lock file names: its pid (0 if unknown) and its action."""
+
+    pid: int = 0
+    action: str = ""
+
+    def __str__(self) -> str:
+        """The words for people, such as `process 123 (start)`."""
+        if not self.pid:
+            return ""
+        return f"process {self.pid}" + (f" ({self.action})" if self.action else "")
+
+
+class LockHeldError(HbError):
+    """Another action holds the service's lock, and did not end in time."""
+
+    def __init__(self, svcname: str, holder: Holder, waited_s: float) -> None:
+        self.holder = holder
+        by = f" by {holder}" if holder.pid else ""
+        super().__init__(
+            f"timed out waiting for lock: an action on {svcname} is already running{by} ({waited_s:g} s)"
+        )
+
+
+class _AlarmError(Exception):
+    """The wait for the lock timed out."""
+
+
+@contextlib.contextmanager
+def service_lock(root: Root, svcname: str, wait_s: float = WAIT_S, action: str = "") -> Iterator[int]:
+    """Hold the service's lock; yield its descriptor, which a forked child may close.
+
+    A holder in `PREEMPTIBLE` is terminated unless `action` is in it too. Raises LockHeldError after `wait_s`.
+    """
+    path = f"{root.locks}/{svcname}"
+    started_at = time.monotonic()
+    legacy_lock: Optional[int] = None
+    descriptor = open_lock_in_new_folder(path)
+    try:
+        _take(descriptor, path, svcname, wait_s, action)
+        left_s = max(0.0, wait_s - (time.monotonic() - started_at))
+        legacy_lock = _take_legacy_lock(f"{root.legacy_locks}/{svcname}", svcname, left_s, action)
+        _write_holder(descriptor, action)
+        yield descriptor
+    finally:
+        os.close(descriptor)
+        if legacy_lock is not None:
+            os.close(legacy_lock)
+
+
+# A snapshot of the lock file, which every action on the service rewrites. None before the first action.
+LastUse = Optional[tuple[int, int, int, bytes]]
+
+
+def last_use(root: Root, svcname: str) -> LastUse:
+    """Return a value that changes with each action on the service."""
+    try:
+        with open(f"{root.locks}/{svcname}", "rb", buffering=0) as file:  # noqa: PTH123  # text
+            return _last_use(file.fileno())
+    except OSError:
+        return None
+
+
+def _last_use(descriptor: int) -> LastUse:
+    # The content is compared too, because timestamps are coarse.
+    stat = os.fstat(descriptor)
+    if not stat.st_size:
+        return None
+    return stat.st_ino, stat.st_mtime_ns, stat.st_ctime_ns, os.pread(descriptor, _LINE_BYTES_MAX, 0)
+
+
+def last_use_was_sync(root: Root, svcname: str) -> bool:
+    """Tell whether the last action under the lock only sent copies, which changes nothing here."""
+    use = last_use(root, svcname)
+    return use is not None and _parse_holder(use[-1]).action in PREEMPTIBLE
+
+
+def take_unused(root: Root, svcname: str, action: str, since: LastUse) -> Optional[int]:
+    """Take the lock without waiting and return its descriptor; None if it is held or was used `since`."""
+    try:
+        descriptor = open_lock_in_new_folder(f"{root.locks}/{svcname}")
+    except OSError:
+        return None
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(os.close, descriptor)
+        is_unused = try_lock(descriptor) and _last_use(descriptor) == since
+        if not is_unused or os.access(f"{root.legacy_locks}/{svcname}", os.F_OK):
+            return None
+        _write_holder(descriptor, action)
+        cleanup.pop_all()
+    return descriptor
+
+
+def _take_legacy_lock(path: str, svcname: str, wait_s: float, action: str) -> Optional[int]:
+    """Also take the lock of release 0.1.0, if it exists; a sync action only waits until it is free."""
+    descriptor = open_existing(path)
+    if descriptor is None:
+        return None
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(os.close, descriptor)
+        if try_lock(descriptor) or is_held_by_ours(descriptor):
+            _take(descriptor, path, svcname, wait_s, action)
+            if action not in PREEMPTIBLE:
+                cleanup.pop_all()
+                return descriptor
+    return None
+
+
+def _take(descriptor: int, path: str, svcname: str, wait_s: float, action: str) -> None:
+    """Take the lock within `wait_s`, or raise LockHeldError."""
+    if not try_lock(descriptor) and not _lock_preempting(descriptor, path, wait_s, action):
+        raise LockHeldError(svcname, _read_holder(descriptor), wait_s)
+
+
+def _write_holder(descriptor: int, action: str) -> None:
+    """Write the lock's holder as a fixed-length line, because truncating may wait for the disk."""
+    line = f"{os.getpid():<{_PID_WIDTH}} {action[:_ACTION_WIDTH]:<{_ACTION_WIDTH}}\n"
+    try:
+        os.pwrite(descriptor, line.encode("ascii", "replace"), 0)
+    except OSError:
+        return  # on a full disk only the holder's pid is lost; the action continues
+
+
+def _read_holder(descriptor: int) -> Holder:
+    """Read who holds the lock; this may be a former holder."""
+    return _parse_holder(os.pread(descriptor, _LINE_BYTES_MAX, 0))
+
+
+def _parse_holder(line: bytes) -> Holder:
+    fields = line.decode("ascii", "replace").split()
+    if not fields or not fields[0].isdecimal():
+        return Holder()
+    return Holder(int(fields[0]), fields[1] if len(fields) > 1 else "")
+
+
+def _lock_preempting(descriptor: int, path: str, wait_s: float, action: str) -> bool:
+    """Wait for the lock, and ask a `PREEMPTIBLE` holder to end; ask twice, as it may only be starting."""
+    if action in PREEMPTIBLE:
+        return _lock_within(descriptor, wait_s)
+    signalled = _preempt(path, _read_holder(descriptor))
+    first_s = PREEMPT_S if signalled else min(PREEMPT_S, wait_s)
+    if _lock_within(descriptor, first_s):
+        return True
+    _preempt(path, _read_holder(descriptor))
+    return wait_s > first_s and _lock_within(descriptor, wait_s - first_s)
+
+
+def _preempt(path: str, holder: Holder) -> bool:
+    """Send SIGTERM to a `PREEMPTIBLE` holder if its pid still has the lock file open; tell if it was sent."""
+    if holder.action not in PREEMPTIBLE:
+        return False
+    try:
+        process = os.pidfd_open(holder.pid)
+    except OSError:
+        return False  # the holder has exited
+    try:
+        if not has_open(holder.pid, Path(path)):
+            return False
+        signal.pidfd_send_signal(process, signal.SIGTERM)
+        return True
+    except OSError:
+        return False  # the holder has just exited, or we may not signal it
+    finally:
+        os.close(process)
+
+
+def _lock_within(descriptor: int, wait_s: float) -> bool:
+    if wait_s <= 0:
+        return try_lock(descriptor)
+
+    def on_alarm(_number: int, _frame: Optional[FrameType]) -> None:
+        raise _AlarmError
+
+    old_handler = signal.signal(signal.SIGALRM, on_alarm)
+    signal.setitimer(signal.ITIMER_REAL, wait_s)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        return True
+    except _AlarmError:
+        return False
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, old_handler)

@@ -1,0 +1,114 @@
+"""How does the agent say what it does? On stderr for the operator, in SVC.log for later.
+
+Several processes may write the same file, each line by one write. A log that cannot be written (full disk)
+never stops an action.
+
+The agents' lines: `HH:MM:SS LEVEL   NAME  message`, NAME padded to the length of the service's name + 8; in
+the file `YYYY-MM-DD HH:MM:SS,mmm - NAME - LEVEL - message`. Runs in: the process of one command or action.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import sys
+import time
+from pathlib import Path
+from typing import Callable, NamedTuple, Optional, Sequence
+
+from opensvc_hb.node.log_permissions import open_output
+from opensvc_hb.parsing.printable import sanitize, without_middle
+
+INFO, WARNING, ERROR = "INFO", "WARNING", "ERROR"  # levels, as printed
+
+ROTATE_BYTES = 5 * 1024 * 1024
+KEPT_FILES = 5
+ENTRY_CHARS_MAX = 1 << 16  # an entry is often a program's entire output
+
+
+def _write_stderr(text: str) -> None:
+    with contextlib.suppress(OSError):  # a lost terminal or pipe stops no action
+        sys.stderr.write(text)
+        sys.stderr.flush()
+
+
+class ServiceLog(NamedTuple):
+    """The log of one service."""
+
+    svcname: str
+    folder: Optional[Path] = None
+    write: Callable[[str], None] = _write_stderr
+    wall_clock: Callable[[], float] = time.time
+
+    def line(self, level: str, message: str, resource: str = "") -> None:
+        """Write one line under the service's name, or a resource's (`FS#1`)."""
+        self.lines(level, (message,), resource)
+
+    def lines(self, level: str, messages: Sequence[str], resource: str = "") -> None:
+        printable = [sanitize(without_middle(message, ENTRY_CHARS_MAX)) for message in messages]
+        name = f"{self.svcname.upper()}.{resource}" if resource else self.svcname.upper()
+        now = self.wall_clock()
+        day, clock = _format_second(int(now))
+        width = len(self.svcname) + 8
+        self.write("".join([f"{clock} {level:<7} {name:<{width}} {message}\n" for message in printable]))
+        prefix = f"{day} {clock},{int(now * 1000) % 1000:03d} - {name} - {level} - "
+        self._append("".join([f"{prefix}{message}\n" for message in printable]))
+
+    def info(self, message: str) -> None:
+        self.line(INFO, message)
+
+    def warning(self, message: str) -> None:
+        self.line(WARNING, message)
+
+    def error(self, message: str) -> None:
+        self.line(ERROR, message)
+
+    def trace(self, text: str) -> None:
+        """Write a traceback into the file, not to the terminal."""
+        self._append(text if text.endswith("\n") else text + "\n")
+
+    def _append(self, text: str) -> None:
+        if self.folder is None:
+            return
+        path = f"{self.folder}/{self.svcname}.log"
+        try:
+            descriptor = _open_log(path)
+            if os.fstat(descriptor).st_size >= ROTATE_BYTES:
+                os.close(descriptor)
+                _rotate(Path(path))
+                descriptor = _open_log(path)
+            try:
+                os.write(descriptor, text.encode("utf-8", "backslashreplace"))
+            finally:
+                os.close(descriptor)
+        except OSError:
+            return  # an unwritable log must not stop the action; the line is on stderr
+
+
+@functools.lru_cache(maxsize=1)
+def _format_second(now: int) -> tuple[str, str]:
+    """Return a second as text; cached, because many lines are written in one second."""
+    day, clock = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(now)).split()
+    return day, clock
+
+
+def _open_log(path: str) -> int:
+    try:
+        return open_output(path, os.O_WRONLY | os.O_APPEND)
+    except FileNotFoundError:
+        Path(path).parent.mkdir(parents=True, exist_ok=True)
+        return open_output(path, os.O_WRONLY | os.O_APPEND)
+
+
+def _rotate(path: Path) -> None:
+    try:
+        if path.stat().st_size < ROTATE_BYTES:
+            return
+    except FileNotFoundError:
+        return
+    for number in range(KEPT_FILES - 1, 0, -1):
+        older = path.with_name(f"{path.name}.{number}")
+        if older.exists():
+            older.replace(path.with_name(f"{path.name}.{number + 1}"))
+    path.replace(path.with_name(f"{path.name}.1"))

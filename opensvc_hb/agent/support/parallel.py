@@ -1,0 +1,250 @@
+"""How are many tasks run at once, each with a time limit that really holds?
+
+By forked children: a thread that hangs in the kernel (a dead file system) would keep the whole process from
+exiting. A child that hangs is killed with its process group. If the parent is dead by then, the child kills
+itself soon after.
+
+A child for each task would cost a fork, and a second copy of every page that it writes. So each child runs
+one task after another, and another child is forked if none becomes free for a moment. A task without a limit
+is an action, and has a child of its own.
+
+Runs in: a process without other threads (a command, or the runner's child).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import json
+import os
+import selectors
+import signal
+import sys
+import threading
+from typing import Any, Callable, NamedTuple, NoReturn, Optional, Sequence
+
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.process.terminate import ended_within
+
+_CHUNK_BYTES = 65536
+_SELF_DESTRUCT_S = 1.0  # how much longer than its limit a child may live if its parent does not kill it
+_KILL_WAIT_S = 1.0  # how long to wait for a killed child; only an uninterruptible sleep takes longer
+_CHILDREN_PER_PROCESSOR = 2  # initially: one child works while the other waits for its script
+_FORK_AFTER_S = 0.03  # if no child becomes free for this long, another one is forked
+
+# A function that returns a JSON-serialisable result; it may leave hung threads behind.
+Task = Callable[[], Any]
+
+
+class TaskResult(NamedTuple):
+    """The result of one task: its value, or the reason why it has none."""
+
+    value: Any = None
+    problem: str = ""
+    trace: str = ""
+
+
+class _Child:
+    """One child: `index` is that of its task, None while it is idle; `deadline` in monotonic seconds."""
+
+    def __init__(self, pid: int, request_fd: int, result_fd: int) -> None:
+        self.pid = pid
+        self.request_fd = request_fd
+        self.result_fd = result_fd
+        self.index: Optional[int] = None
+        self.deadline = 0.0
+        self.received = b""
+
+
+def run_forked(
+    tasks: Sequence[Task],
+    # seconds for each task. Without a limit each has a child of its own, which stays in our process group, so
+    # that a kill of our group also ends it.
+    limit_s: Optional[float],
+    parallel_max: int = 32,
+    # called with (index, pid) for each task that begins
+    on_start: Optional[Callable[[int, int], None]] = None,
+) -> list[TaskResult]:
+    """Run tasks in children; return one answer per task, in their order."""
+    return _ChildPool(tasks, limit_s, parallel_max, on_start).run()
+
+
+class _ChildPool:
+    def __init__(
+        self,
+        tasks: Sequence[Task],
+        limit_s: Optional[float],
+        children_max: int,
+        on_start: Optional[Callable[[int, int], None]],
+    ) -> None:
+        self._tasks = tasks
+        self._limit_s = limit_s
+        self._children_max = children_max
+        self._on_start = on_start
+        self._results: list[TaskResult] = [TaskResult(problem="not asked")] * len(tasks)
+        self._pending = list(range(len(tasks)))[::-1]
+        self._children: dict[int, _Child] = {}
+        self._selector = selectors.DefaultSelector()
+
+    def run(self) -> list[TaskResult]:
+        pool_size = self._children_max
+        if self._limit_s is not None:
+            pool_size = min(pool_size, _CHILDREN_PER_PROCESSOR * len(os.sched_getaffinity(0)))
+        try:
+            while self._pending or self._busy():
+                while self._pending and len(self._children) < pool_size:
+                    if not self._fork():
+                        break
+                if not self._children:
+                    break  # no child exists, and none can be forked
+                events = self._selector.select(self._timeout_s())
+                for key, _ in events:
+                    self._receive(self._children[key.fd])
+                self._kill_overdue()
+                if not events and self._pending:
+                    pool_size = min(self._children_max, len(self._children) + 1)
+        finally:
+            for child in list(self._children.values()):
+                self._reap(child, kill=child.index is not None)
+            self._selector.close()
+        return self._results
+
+    def _busy(self) -> list[_Child]:
+        return [child for child in self._children.values() if child.index is not None]
+
+    def _timeout_s(self) -> Optional[float]:
+        if self._limit_s is None:
+            return None
+        until_deadline_s = min(child.deadline for child in self._busy()) - boottime()
+        can_fork = self._pending and len(self._children) < self._children_max
+        return max(0.0, min(until_deadline_s, _FORK_AFTER_S) if can_fork else until_deadline_s)
+
+    def _fork(self) -> bool:
+        """Fork a child and give it a task; tell whether that succeeded."""
+        sys.stdout.flush()
+        sys.stderr.flush()
+        if self._limit_s is not None:
+            gc.freeze()  # a child that collects garbage would write into every page that it shares with us
+        opened: list[int] = []
+        try:
+            opened += os.pipe()
+            opened += os.pipe()
+            pid = os.fork()
+        except OSError as error:
+            for descriptor in opened:
+                os.close(descriptor)
+            if not self._children:
+                for index in self._pending:
+                    self._results[index] = TaskResult(problem=f"no child process: {error.strerror}")
+            return False
+        child_in, request_fd, result_fd, child_out = opened
+        if pid == 0:
+            for child in self._children.values():  # a sibling must see EOF when the parent closes its pipe
+                os.close(child.request_fd)
+                os.close(child.result_fd)
+            os.close(request_fd)
+            os.close(result_fd)
+            _serve(self._tasks, self._limit_s, child_in, child_out)
+        os.close(child_in)
+        os.close(child_out)
+        if self._limit_s is not None:
+            _new_process_group(pid)
+        child = _Child(pid, request_fd, result_fd)
+        self._children[result_fd] = child
+        self._selector.register(result_fd, selectors.EVENT_READ)
+        self._assign_next(child)
+        return True
+
+    def _assign_next(self, child: _Child) -> None:
+        index = self._pending.pop() if self._pending else None
+        child.index = index
+        if index is not None:
+            child.deadline = boottime() + (self._limit_s or 0.0)
+            with contextlib.suppress(BrokenPipeError):  # the child died: its result pipe shows that too
+                os.write(child.request_fd, b"%d\n" % index)
+            if self._on_start is not None:
+                self._on_start(index, child.pid)
+
+    def _receive(self, child: _Child) -> None:
+        data = os.read(child.result_fd, _CHUNK_BYTES)
+        child.received += data
+        if data and not data.endswith(b"\n"):
+            return
+        if not data:
+            index, status = child.index, self._reap(child)
+            if index is not None:
+                self._results[index] = TaskResult(problem=f"ended without an answer (exit status {status})")
+            return
+        message, child.received = json.loads(child.received), b""
+        assert child.index is not None, "an answer without a question"
+        self._results[child.index] = TaskResult(*message["answer"])
+        child.index = None
+        if message["hangs"]:
+            self._reap(child, kill=True)
+        elif self._limit_s is None:
+            self._reap(child)
+        else:
+            self._assign_next(child)
+
+    def _kill_overdue(self) -> None:
+        now = boottime()
+        for child in self._busy() if self._limit_s is not None else ():
+            if child.deadline <= now and child.index is not None:
+                self._results[child.index] = TaskResult(problem=f"no answer within {self._limit_s:g} s")
+                self._reap(child, kill=True)
+
+    def _reap(self, child: _Child, kill: bool = False) -> Optional[int]:
+        """Return the child's exit status, None if it did not end in time."""
+        self._selector.unregister(child.result_fd)
+        del self._children[child.result_fd]
+        os.close(child.request_fd)
+        os.close(child.result_fd)
+        if kill:
+            for send in (os.kill,) if self._limit_s is None else (os.killpg, os.kill):
+                with contextlib.suppress(ProcessLookupError):
+                    send(child.pid, signal.SIGKILL)
+        ended_within(child.pid, _KILL_WAIT_S)
+        ended, status = os.waitpid(child.pid, os.WNOHANG)
+        return os.waitstatus_to_exitcode(status) if ended else None
+
+
+def _serve(tasks: Sequence[Task], limit_s: Optional[float], request_fd: int, result_fd: int) -> NoReturn:
+    """In a child, run one task after another, until none is left or a thread hangs."""
+    status = 1
+    try:
+        if limit_s is not None:
+            _new_process_group(0)
+            signal.signal(signal.SIGALRM, signal.SIG_DFL)
+            gc.disable()  # the child exits soon anyway
+        hangs = False
+        while not hangs:
+            request = os.read(request_fd, _CHUNK_BYTES)  # a single request, written atomically
+            if not request:
+                break
+            signal.setitimer(signal.ITIMER_REAL, 0 if limit_s is None else limit_s + _SELF_DESTRUCT_S)
+            result = run_task(tasks[int(request)])
+            signal.setitimer(signal.ITIMER_REAL, 0)
+            sys.stdout.flush()
+            sys.stderr.flush()
+            hangs = threading.active_count() > 1
+            data = json.dumps({"answer": result, "hangs": hangs}).encode("utf-8") + b"\n"
+            while data:
+                data = data[os.write(result_fd, data) :]
+        status = 0
+    finally:
+        os._exit(status)
+
+
+def run_task(task: Task) -> TaskResult:
+    try:
+        return TaskResult(task())
+    except (Exception, SystemExit) as error:  # a driver may raise anything
+        import traceback
+
+        return TaskResult(None, f"{type(error).__name__}: {error}", traceback.format_exc())
+
+
+def _new_process_group(pid: int) -> None:
+    """Put a child in its own process group; pid 0 means the calling process."""
+    with contextlib.suppress(PermissionError, ProcessLookupError):  # parent and child both call this
+        os.setpgid(pid, 0)

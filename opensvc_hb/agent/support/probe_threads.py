@@ -1,0 +1,49 @@
+"""How are the resources of one service probed inside a process that its parent can kill?
+
+Each in a thread, with a time limit. A process for each (`parallel`) would cost a child of the daemon's runner
+a fork, and a second copy of every page that it then writes. A hung thread ends with the process: `os._exit`
+leaves none behind, except one that hangs in the kernel, which the child reports (`Report.hangs`).
+
+Runs in: a process that ends with `os._exit`. Never in a command.
+"""
+
+from __future__ import annotations
+
+import queue
+import threading
+from typing import Sequence
+
+from opensvc_hb.agent.support.parallel import Task, TaskResult, run_task
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.wakeup import TimedQueue
+
+PARALLEL_MAX = 32
+
+
+def run_in_threads(
+    tasks: Sequence[Task], limit_s: float, parallel_max: int = PARALLEL_MAX
+) -> list[TaskResult]:
+    """Run each task in a thread; a thread that does not answer in time is abandoned."""
+    results: list[TaskResult] = [TaskResult(problem="not asked")] * len(tasks)
+    pending = list(range(len(tasks)))
+    deadlines: dict[int, float] = {}
+    finished: TimedQueue[tuple[int, TaskResult]] = TimedQueue()
+    while pending or deadlines:
+        while pending and len(deadlines) < parallel_max:
+            index = pending.pop(0)
+            deadlines[index] = boottime() + limit_s
+            threading.Thread(target=_run_one, args=(index, tasks[index], finished), daemon=True).start()
+        try:
+            index, result = finished.get(timeout=max(0.0, min(deadlines.values()) - boottime()))
+        except queue.Empty:
+            for index in [index for index, deadline in deadlines.items() if deadline <= boottime()]:
+                del deadlines[index]
+                results[index] = TaskResult(problem=f"no answer within {limit_s:g} s")
+        else:
+            if deadlines.pop(index, None) is not None:
+                results[index] = result
+    return results
+
+
+def _run_one(index: int, task: Task, finished: TimedQueue[tuple[int, TaskResult]]) -> None:
+    finished.put((index, run_task(task)))

@@ -1,0 +1,140 @@
+"""What does a long action work on, and for how long already? One line on a terminal, rewritten.
+
+`fs#1 start 12 s` stands below the log lines from the second second on, and is gone when the work ends. Where
+there is no terminal it is a line of its own each ten seconds.
+
+The line is drawn by a timer's signal, not by a thread: an action forks children, and a process with threads
+must not. Every log line erases what a parent may have drawn. Runs in: the main thread of a command; never in
+the daemon or its runner.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+from typing import Callable, ContextManager, Iterator, Mapping, TextIO
+
+from opensvc_hb.linux.process.table import boottime
+
+FIRST_DRAW_S = 1.0  # no progress is shown for shorter work
+REDRAW_S = 1.0
+LINE_INTERVAL_S = 10.0  # interval between progress lines if there is no terminal
+ERASE = "\r\x1b[K"
+
+_NULL_CONTEXT = contextlib.nullcontext()
+
+
+class Progress:
+    """Shows nothing: the progress of an action without a terminal."""
+
+    def display(self) -> ContextManager[None]:
+        """Return a context that shows progress; take the lock first, as both use the same signal."""
+        return _NULL_CONTEXT
+
+    def step(self, label: str) -> ContextManager[None]:
+        """Set the name of the current step, such as `fs#1 start`."""
+        return _NULL_CONTEXT
+
+
+class TerminalProgress(Progress):
+    """The line on a terminal; `write` is called from a signal's handler, too."""
+
+    def __init__(
+        self, write: Callable[[str], None], columns: Callable[[], int], clock: Callable[[], float] = boottime
+    ) -> None:
+        self._write = write
+        self._columns = columns
+        self._clock = clock
+        self._label = ""
+        self._started_at = 0.0
+
+    @contextlib.contextmanager
+    def display(self) -> Iterator[None]:
+        try:
+            with _redraw_timer(FIRST_DRAW_S, REDRAW_S, self.draw):
+                yield
+        finally:
+            self._write(ERASE)
+
+    @contextlib.contextmanager
+    def step(self, label: str) -> Iterator[None]:
+        previous = (self._label, self._started_at)
+        self._label, self._started_at = label, self._clock()
+        try:
+            yield
+        finally:
+            self._label, self._started_at = previous
+            self._clear()
+
+    def _clear(self) -> None:
+        self._write(ERASE)
+
+    def draw(self) -> None:
+        """Draw the progress line, unless the work has just begun."""
+        elapsed_s = self._clock() - self._started_at
+        if self._label and elapsed_s >= FIRST_DRAW_S:
+            text = f"{self._label} {elapsed_s:.0f} s"
+            self._write(f"{ERASE}{text[: max(self._columns() - 1, 0)]}")
+
+    def log(self, text: str) -> None:
+        """Write a log line in place of the progress line, which is drawn again below it."""
+        self._write(f"{ERASE}{text}")
+
+
+class LinesProgress(TerminalProgress):
+    """Prints progress as separate lines, for a script's log."""
+
+    def __init__(self, write: Callable[[str], None], clock: Callable[[], float] = boottime) -> None:
+        super().__init__(write, lambda: 0, clock)
+
+    @contextlib.contextmanager
+    def display(self) -> Iterator[None]:
+        with _redraw_timer(LINE_INTERVAL_S, LINE_INTERVAL_S, self.draw):
+            yield
+
+    def _clear(self) -> None: ...
+
+    def draw(self) -> None:
+        if self._label:
+            self._write(f"waiting: {self._label} {self._clock() - self._started_at:.0f} s\n")
+
+    def log(self, text: str) -> None:
+        self._write(text)
+
+
+@contextlib.contextmanager
+def _redraw_timer(first_s: float, step_s: float, draw: Callable[[], None]) -> Iterator[None]:
+    old_handler = signal.signal(signal.SIGALRM, lambda _number, _frame: draw())
+    signal.setitimer(signal.ITIMER_REAL, first_s, step_s)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, old_handler)
+
+
+def is_terminal(stream: TextIO, environment: Mapping[str, str]) -> bool:
+    return stream.isatty() and environment.get("TERM", "dumb") not in ("", "dumb")
+
+
+def raw_writer(descriptor: int) -> Callable[[str], None]:
+    """Return a function that writes without a buffer, so a signal handler may call it."""
+
+    def write(text: str) -> None:
+        data = text.encode("utf-8", "backslashreplace")
+        with contextlib.suppress(OSError):  # a closed terminal must not stop the action
+            while data:
+                data = data[os.write(descriptor, data) :]
+
+    return write
+
+
+def width_getter(descriptor: int) -> Callable[[], int]:
+    def columns() -> int:
+        try:
+            return os.get_terminal_size(descriptor).columns or 80
+        except OSError:
+            return 80
+
+    return columns

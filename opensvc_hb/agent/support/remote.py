@@ -1,0 +1,72 @@
+"""How is another node reached? By ssh, as the administrator has set it up, and without a question.
+
+The keys, the user and the check of host keys are those of ssh's own configuration. What is added keeps a
+command from waiting for ever: no question is asked, and a node that is gone is noticed. Called by the sync
+drivers (through `resource`) and by what acts on a peer.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from typing import NamedTuple, Optional, Sequence, Union
+
+from opensvc_hb.parsing.printable import printable
+
+# A dead node is noticed within 10 s while connecting, and within a minute afterwards.
+SSH: tuple[str, ...] = (
+    "ssh",
+    *("-o", "BatchMode=yes"),
+    *("-o", "ConnectTimeout=10"),
+    *("-o", "ServerAliveInterval=15"),
+    *("-o", "ServerAliveCountMax=4"),
+    # a connection kept open for later would be a process of the service that outlives the action
+    *("-o", "ControlMaster=no"),
+)
+
+SSH_FAILED = 255  # ssh's own exit status if it could not run the command
+
+REASON_CHARS_MAX = 1000
+
+ANSWER_LIMIT_S = 60.0  # how long a short command on another node may take
+
+# Asks a node for its name, its root directory and the kind of services that it runs.
+WHO_ARE_YOU = ("svcmgr", "print", "node", "--format", "json")
+
+
+class NodeFacts(NamedTuple):
+    """What a node says of itself; `environment` is "" if its node.conf has neither `host_mode` nor `env`."""
+
+    node: str
+    top: str
+    environment: str
+
+
+def ssh_argv(node: str, words: Sequence[str]) -> tuple[str, ...]:
+    """Return the command line of ssh, quoted for the shell of the other node."""
+    return (*SSH, "--", node, shlex.join(words))
+
+
+def read_facts(answer: str) -> Union[NodeFacts, str]:
+    """Parse a node's answer to `WHO_ARE_YOU`, skipping a login script's output; else return an error."""
+    for line in reversed(answer.splitlines()):
+        if not line.startswith("{"):
+            continue
+        try:
+            facts = json.loads(line)
+            return NodeFacts(str(facts["node"]), str(facts["root"]), str(facts["environment"]))
+        except (ValueError, KeyError, TypeError):
+            break
+    return "its svcmgr does not tell what node it is: is opensvc-hb installed there?"
+
+
+def facts_line(facts: NodeFacts) -> str:
+    return json.dumps({"node": facts.node, "root": facts.top, "environment": facts.environment})
+
+
+def reason_of(stderr: str, stdout: str = "", status: Optional[int] = None) -> str:
+    """Return why a command failed, in one line: the last lines it wrote, or its exit status."""
+    lines = [line.strip() for line in (stderr.strip() or stdout.strip()).splitlines() if line.strip()]
+    if lines:
+        return printable(" / ".join(lines[-3:]), REASON_CHARS_MAX)
+    return "no reason given" if status is None else f"exit status {status}"

@@ -1,0 +1,113 @@
+"""How is a script of OpenHA's kind run? As OpenHA runs it, with its output kept.
+
+The path is executed as it stands, with one argument, `start` or `stop`; exit 0 is success. What it writes
+goes to a file, and from there to the service's log: a daemon that it leaves behind holds no pipe of ours.
+
+Unlike in OpenHA, signals are not ignored in the script; the working directory is /; standard
+input is empty; the time limit of the whole action holds.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Callable, Sequence
+
+from opensvc_hb.linux.process.terminate import ended_within
+from opensvc_hb.linux.tracking.launching import exit_code, launch, own_environment
+from opensvc_hb.node.log_permissions import open_program_output
+
+NOT_EXECUTED = 255  # exit status that stands for a script that could not be executed
+POLL_S = 0.2  # interval between reads of a running script's output
+LINE_MAX_BYTES = 4096
+# How many characters of a failed script's last line go into the error, which an alarm shows.
+LAST_LINE_CHARS = 200
+_READ_BYTES = 65536
+
+
+@dataclass(frozen=True)
+class ScriptExit:
+    """How a script ended."""
+
+    status: int  # 0 for success, 1 to 255 for its exit status, 128 + number for a signal
+    errors: tuple[str, ...] = ()  # error lines for the log, worded as in OpenHA; empty on success
+
+
+def run_script(
+    script: str, verb: str, output_path: Path, log: Callable[[str], None], poll_s: float = POLL_S
+) -> ScriptExit:
+    return run_program([script, verb], output_path, log, poll_s)
+
+
+def run_program(
+    argv: Sequence[str], output_path: Path, log: Callable[[str], None], poll_s: float = POLL_S
+) -> ScriptExit:
+    """Run a program, pass each output line to `log`, and keep the output until the next run."""
+    script = argv[0]
+    output, _ = open_program_output(output_path, os.O_RDWR | os.O_EXCL | os.O_APPEND, log, "its output")
+    try:
+        try:
+            pid = launch(argv, output, own_environment())
+        except OSError as error:
+            errors = (f"Error: exec failed: {error.strerror}", f"{script} exited with {NOT_EXECUTED}")
+            return ScriptExit(NOT_EXECUTED, errors)
+        reader = _OutputReader(output, log)
+        while not ended_within(pid, poll_s):
+            reader.forward()
+        status = exit_code(pid)
+        reader.forward()
+        reader.close()
+    finally:
+        os.close(output)
+    if status < 0:
+        number = -status
+        return ScriptExit(128 + number, (f"{script} was terminated by signal {number}{_name_of(number)}",))
+    detail = f", and said last: {reader.last_line[:LAST_LINE_CHARS]}" if reader.last_line else ""
+    return ScriptExit(status, (f"{script} exited with {status}{detail}",) if status else ())
+
+
+def _name_of(number: int) -> str:
+    try:
+        return f" ({signal.Signals(number).name})"
+    except ValueError:
+        return ""  # a real-time signal
+
+
+class _OutputReader:
+    """Reads what a script has written so far, and passes on whole lines."""
+
+    def __init__(self, descriptor: int, log: Callable[[str], None]) -> None:
+        self._descriptor = descriptor
+        self._log = log
+        self._offset = 0
+        self._partial = b""
+        self.last_line = ""  # the last line that was logged
+
+    def forward(self) -> None:
+        while True:
+            try:
+                data = os.pread(self._descriptor, _READ_BYTES, self._offset)
+            except OSError:
+                return  # an unseekable device or a failing disk: the lines are lost
+            if not data:
+                return
+            self._offset += len(data)
+            *complete, self._partial = (self._partial + data).split(b"\n")
+            for line in complete:
+                self._log_line(line)
+            if len(self._partial) >= LINE_MAX_BYTES:
+                self.close()
+
+    def close(self) -> None:
+        """Pass on the last line, even without a line end."""
+        partial, self._partial = self._partial, b""
+        self._log_line(partial)
+
+    def _log_line(self, line: bytes) -> None:
+        for offset in range(0, len(line), LINE_MAX_BYTES):
+            text = line[offset : offset + LINE_MAX_BYTES].decode("utf-8", "backslashreplace").rstrip()
+            if text:
+                self._log(text)
+                self.last_line = " ".join(text.split())

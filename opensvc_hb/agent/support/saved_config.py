@@ -1,0 +1,55 @@
+"""What did a service's file say when the service was started?
+
+A file may be empty, cut or gone when its service has to stop; its resources must still be stopped. So a full
+start saves a copy in `run/opensvc`, if possible, which is kept until the next full start.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from pathlib import Path
+from typing import Iterable, Optional, Union
+
+from opensvc_hb.agent.config.names import SUFFIXES
+from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.linux import run_file
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.text_file import read_bytes
+
+
+def _copy_path(root: Root, svcname: str, suffix: str) -> str:
+    return f"{root.run}/{svcname}.as-started{suffix}"
+
+
+def save(root: Root, svcname: str, path: Union[str, Path]) -> None:
+    """Save a copy of the file that the service is started from; a failure does not block the start."""
+    suffix = os.path.splitext(path)[1]  # noqa: PTH122  # text
+    _remove(root, svcname, SUFFIXES[: SUFFIXES.index(suffix)])  # the copies that `find` would prefer
+    try:
+        run_file.put(_copy_path(root, svcname, suffix), read_bytes(path), 0o600)
+    except (OSError, ConfigurationError):
+        discard(root, svcname)
+
+
+def discard(root: Root, svcname: str) -> None:
+    """Remove the saved copy; called when no resource of the service runs here."""
+    _remove(root, svcname, SUFFIXES)
+
+
+def _remove(root: Root, svcname: str, suffixes: Iterable[str]) -> None:
+    for suffix in suffixes:
+        with contextlib.suppress(OSError):
+            run_file.remove(_copy_path(root, svcname, suffix))
+
+
+def has_same_content(copy: Path, path: Union[str, Path]) -> bool:
+    try:
+        return read_bytes(copy) == read_bytes(path)
+    except (OSError, ConfigurationError):
+        return False
+
+
+def find(root: Root, svcname: str) -> Optional[Path]:
+    copies = (_copy_path(root, svcname, suffix) for suffix in SUFFIXES)
+    return next((Path(copy) for copy in copies if os.path.exists(copy)), None)  # noqa: PTH110  # text

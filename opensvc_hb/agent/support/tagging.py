@@ -1,0 +1,71 @@
+"""Which service owns a process? Every program that an action starts inherits tags in its environment.
+
+The tags are set only during an action, also a manual one, so that a status evaluation belongs to no service.
+The guardian finds the processes of an instance by them (`ownership`), and by a tag that survives a new
+environment (`linux/tracking/process_tags`). Runs in: the main thread of a process that does one action at a
+time.
+"""
+
+from __future__ import annotations
+
+import os
+
+from opensvc_hb.linux.tracking import process_tags
+from opensvc_hb.node.ownership import ACTION_TAG, RESOURCE_TAG, SERVICE_TAG, TAGS, TOKEN_TAG, action_tags
+from opensvc_hb.node.paths import Root
+
+_runtime = ""  # the run directory of the current action's root; "" before any action
+_rid = ""  # the resource that this action tagged last
+
+
+class tagged:  # noqa: N801  # stands behind `with`, and is part of every start: a generator takes longer
+    """Tag the programs started in this context with the service and the verb.
+
+    With `per_resource`, the caller must call `set_resource` before it starts a program.
+    """
+
+    def __init__(self, root: Root, svcname: str, verb: str, per_resource: bool = False) -> None:
+        self._per_resource = per_resource
+        self._variables = action_tags(root.top, svcname, verb)
+        self._runtime = str(root.run)
+        self._saved: dict[str, str] = {}
+
+    def __enter__(self) -> None:
+        global _runtime, _rid  # process-wide, like the environment
+        if os.getenv(SERVICE_TAG) is not None:
+            self._saved = {name: os.environ[name] for name in TAGS if name in os.environ}
+        os.environ.update(self._variables)
+        _runtime, _rid = self._runtime, ""
+        if not self._per_resource:
+            _update_tag()
+
+    def __exit__(self, *_error: object) -> None:
+        for name in TAGS:
+            os.environ.pop(name, None)
+        os.environ.update(self._saved)
+        process_tags.stop_tagging()
+
+
+def set_verb(verb: str) -> None:
+    """Tag programs with this verb from now on."""
+    os.environ[ACTION_TAG] = verb
+    _update_tag()
+
+
+def set_resource(rid: str) -> None:
+    """Tag programs with this resource from now on."""
+    global _rid  # noqa: PLW0603  # as the environment is: of the whole process
+    if rid != _rid:
+        os.environ[RESOURCE_TAG] = _rid = rid
+        _update_tag()
+
+
+def _update_tag() -> None:
+    if not _runtime:
+        return
+    names = (SERVICE_TAG, ACTION_TAG, RESOURCE_TAG)
+    token = process_tags.set_tag(_runtime, *(os.environ.get(name, "") for name in names))
+    if token:
+        os.environ[TOKEN_TAG] = token
+    else:
+        os.environ.pop(TOKEN_TAG, None)

@@ -1,0 +1,42 @@
+"""How is a peer's state shown to people? In self-explanatory words; programs get the short names.
+
+Pure. Called by all that hbmgr shows to people.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from typing import TYPE_CHECKING, Mapping
+
+if TYPE_CHECKING:
+    from opensvc_hb.core.model.journal_entry import JournalRecord
+
+# The text after `it is`, by liveness; the other values are plain already.
+LIVENESS_TEXTS: Mapping[str, str] = {
+    "one-way": "heard, but does not hear this node",
+    "unproven": "not heard yet",
+    "waiting": "waited for, and not heard since this daemon started",
+    "left": "gone cleanly",
+    "not understood": "heard, but its beats cannot be read here",
+    "not listened to": "not heard, but this node could not listen",
+    "unknown": "silent on every path",
+}
+_LIVENESS_CHANGE = re.compile(r"(?P<head>\S+ is |was )(?P<liveness>.+)")
+
+
+def peer_text(liveness: str) -> str:
+    """Return the readable wording of a peer's liveness state."""
+    return LIVENESS_TEXTS.get(liveness, liveness)
+
+
+def readable_record(record: JournalRecord) -> JournalRecord:
+    """Return a journal entry in which a peer's state is replaced by its readable wording."""
+    if record.kind != "peer":
+        return record
+    return replace(record, text=_reword(record.text), reason=_reword(record.reason))
+
+
+def _reword(text: str) -> str:
+    match = _LIVENESS_CHANGE.fullmatch(text)
+    return text if match is None else f"{match['head']}{peer_text(match['liveness'])}"

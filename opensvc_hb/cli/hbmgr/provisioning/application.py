@@ -1,0 +1,149 @@
+"""What is done on one node with an application that has no service yet: find its data, stop it, restart it.
+
+Called by `node`.
+"""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from typing import Any, Mapping, Optional, Sequence
+
+from opensvc_hb.agent.adapters.comparison import guess_config_paths
+from opensvc_hb.agent.adapters.installed_commands import suffix_of
+from opensvc_hb.agent.adapters.installed_sections import holdings_of, value_of
+from opensvc_hb.agent.config.names import SUFFIXES
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.resource import Resource, Status
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.service.holdings import all_holdings, all_holds_of, file_holdings
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.local_data import own_pids, unmoved_data
+from opensvc_hb.cli.hbmgr.provisioning import containers, installed, inventory
+from opensvc_hb.cli.hbmgr.provisioning.directories import measure, run_ok
+from opensvc_hb.cli.hbmgr.provisioning.inventory import QUERY_LIMIT_S, VIRSH
+from opensvc_hb.linux.containers.declared import Containers
+from opensvc_hb.linux.managers.external_manager import ReportedState
+from opensvc_hb.linux.managers.systemd_unit import Unit
+from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.tracking import belongings
+from opensvc_hb.linux.tracking.data_paths import DataPlace
+from opensvc_hb.node.installed_agent import choose_agent
+from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import parse
+
+
+class NewService:
+    """The text of a service's file, as this node would read it."""
+
+    def __init__(self, root: Root, node: str, request: Mapping[str, Any]) -> None:
+        self.name: str = request["service"]
+        self.text: str = request["text"]
+        self.loader = Loader(root, node, write_log=lambda _lines: None)  # the service's log has the lines
+        choice = choose_agent(root)
+        self.agent = choice.active  # None for the embedded agent
+        self.path = (
+            root.etc / f"{self.name}{SUFFIXES[0] if choice.agent is None else suffix_of(choice.agent)}"
+        )
+        self.config = ResolvedConfig(parse(self.text, str(self.path), KEYS), self.name, node)
+        self.service = None if self.agent else self.loader.check_text(self.name, self.path, self.text).service
+
+    def resources(self, *groups: str) -> list[Resource]:
+        """Return the resources of some groups; an installed agent's service has none of ours."""
+        return [m.resource for m in (self.service.members if self.service else ()) if m.group in groups]
+
+    @property
+    def application(self) -> Optional[Resource]:
+        return next(iter(self.resources("app", "container")), None)
+
+    @property
+    def units(self) -> list[str]:
+        units = [str(res.options["unit"]) for res in self.resources("app") if "unit" in res.options]
+        return units + [script for script, is_unit in installed.start_scripts(self.config) if is_unit]
+
+    def _holds(self) -> Sequence[Holding]:
+        return file_holdings(self.service) if self.agent is None else tuple(holdings_of(self.config))
+
+    def compose_section(self) -> dict[str, str]:
+        """Return the keywords of its compose project; {} without one."""
+        if value_of(self.config, "container#1", "type") != "compose" or self.application is None:
+            return {}
+        texts = {entry.keyword: entry.value for entry in self.config.file.entries("container#1")}
+        return {
+            **texts,
+            **{key: str(self.application.options.get(key) or "") for key in ("file", "directory")},
+        }
+
+    def data_places(self) -> dict[str, Any]:
+        """Return the data that would not move, their size, and the directories that its units name."""
+        runtime = str(self.loader.root.run)
+        unit_apps = (belongings.Application((d,), has_section=False) for d in self.units)
+        agent_holdings = all_holdings(
+            self._holds(), [belongings.Belongings(d, runtime, run) for d in unit_apps if self.agent]
+        )
+        homes = inventory.data_directories(self.units)
+        # A stopped unit has no processes that show its data, and a new project has no containers.
+        extra_places = [
+            DataPlace(d, "its unit names it") for d in homes if d.startswith("/var/") and measure(d).files
+        ]
+        extra_places += containers.data_places(self.compose_section()) if self.compose_section() else []
+        holdings = agent_holdings if self.service is None else all_holds_of(self.service)
+        local = unmoved_data(self.loader.root, self.config, holdings, extra_places)
+        needs_bytes = sum(measure(place.path).needs_bytes for place in local if not place.obstacle)
+        paths = guess_config_paths(units_of(holdings), own_pids(self.loader.root, self.name, holdings))
+        return {"places": local, "homes": homes, "needs_bytes": needs_bytes, "config_paths": paths}
+
+    def address_conflicts(self) -> list[str]:
+        """Ask the network whether another machine has one of its addresses."""
+        conflicts = [each.may_start() or "" for each in self.resources("ip")]
+        addresses = [each.name for each in self._holds() if self.agent and each.kind is HoldingKind.ADDRESS]
+        for address in addresses if shutil.which("ping") else ():
+            if run(("ping", "-c", "1", "-W", "1", address), QUERY_LIMIT_S).status == 0:
+                conflicts.append(f"{address} is already up on another host")
+        return [f"{line}: choose a free address" for line in conflicts if line]
+
+    def is_running(self) -> bool:
+        if self.agent is not None:
+            return bool(self._stop_commands())
+        # A project with one crashed container is down, but its other containers write on.
+        return any(resource.status() is Status.UP for resource in self.resources("app", "container")) or bool(
+            self._live_containers()
+        )
+
+    def _live_containers(self) -> list[Any]:
+        existing = Containers([h for h in self._holds() if h.kind in CONTAINER_KINDS], run).existing()
+        return sorted((c for c in existing if c.is_alive), key=lambda c: c.started_at)
+
+    def restarts(self) -> list[Sequence[str]]:
+        """Return the commands that bring back what runs now, after `stop`."""
+        cmds: list[Sequence[str]] = [("systemctl", "start", unit) for unit in self.units]
+        cmds += [(script, "start") for script, is_unit in installed.start_scripts(self.config) if not is_unit]
+        cmds += [(*VIRSH, "start", h.name) for h in self._holds() if h.kind is HoldingKind.MACHINE]
+        for each in self._live_containers():
+            has_policy = each.engine == "docker" and each.restart_policy != "no"
+            cmds += [("docker", "update", f"--restart={each.restart_policy}", each.id)] * has_policy
+            cmds.append((each.engine, "start", each.id))
+        return cmds
+
+    def stop(self) -> None:
+        """Stop the application in the way that its service would."""
+        for resource in reversed(self.resources("app", "container") if self.is_running() else []):
+            resource.stop_by = boottime() + float(resource.context.default("stop_timeout") or 0.0)
+            resource.stop()
+        for argv in self._stop_commands() if self.agent is not None else ():
+            run_ok(*argv)
+
+    def _stop_commands(self) -> list[Sequence[str]]:
+        """Return the commands that stop those applications of an installed agent's service that run here."""
+        commands: list[Sequence[str]] = []
+        for script, is_unit in installed.start_scripts(self.config):
+            if is_unit and Unit(script, run).query().state is not ReportedState.DOWN:
+                commands.append(("systemctl", "stop", script))
+            elif not is_unit and Path(script).exists() and run((script, "status"), QUERY_LIMIT_S).status == 0:
+                commands.append((script, "stop"))
+        machines = [each.name for each in self._holds() if each.kind is HoldingKind.MACHINE]
+        commands += [(*VIRSH, "shutdown", name) for name in machines if name in inventory.running_machines()]
+        return commands + [(each.engine, "stop", each.id) for each in self._live_containers()]

@@ -1,0 +1,215 @@
+"""The files that make two nodes a cluster. Pure.
+
+From the facts of both nodes and the operator's request: the networks that they share, and the text of each
+file, with comments that explain every line.
+
+Beats go from address to address, not by multicast: that passes any switch, and the other node's interfaces
+may have other names.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from typing import Mapping, NamedTuple, Optional, Sequence
+
+from opensvc_hb.parsing.text_file import split_columns
+
+PORT = 5010
+OFFSETS = (0, 16)  # in blocks; they fit every disk
+SECRET_MODE = 0o600
+TIMEOUT_S = 5.0
+
+
+class Address(NamedTuple):
+    """An address of a node."""
+
+    interface: str
+    address: str
+    prefix_length: int
+    expires: bool = False  # the address has a limited lifetime (DHCP)
+
+
+class DiskInfo(NamedTuple):
+    """A disk, a part of one, or a volume."""
+
+    names: tuple[str, ...]  # its persistent names, the best first
+    size_bytes: int
+    content: str  # the data on the disk, or its user; "" if it is free
+
+
+class File(NamedTuple):
+    """One file of the heartbeat's directory."""
+
+    name: str  # the path below that directory
+    text: str  # the file's bytes, decoded as latin-1, so that JSON can carry them
+    mode: int = 0o644
+
+
+class SharedNet(NamedTuple):
+    """A network that both nodes are in; each end is that node's address there."""
+
+    here: Address
+    there: Address
+
+
+class Etcd(NamedTuple):
+    """How an etcd is reached."""
+
+    urls: str  # separated by commas
+    prefix: str  # the prefix of the nodes' keys
+    # ca, password_file: file names in the heartbeat's directory; "" for none
+    ca: str = ""
+    user: str = ""
+    password_file: str = ""
+
+
+class Bmcs(NamedTuple):
+    """Management cards (BMCs) that power the nodes off."""
+
+    addresses: Mapping[str, str]  # each BMC's address, by node
+    user: str
+    password_file: str  # a file name in the heartbeat's directory
+
+
+class WantedCluster(NamedTuple):
+    """The cluster as the operator requested it."""
+
+    # here, there: the nodes' names
+    here: str
+    there: str
+    networks: Sequence[SharedNet]
+    folder: str  # the heartbeat's directory, the same on both nodes
+    disk: str = ""
+    etcd: Optional[Etcd] = None
+    bmcs: Optional[Bmcs] = None
+    timeout_s: float = TIMEOUT_S
+
+
+def shared_nets(here: Sequence[Address], there: Sequence[Address]) -> list[SharedNet]:
+    """Return the networks that both nodes share, each interface once."""
+    # If both nodes have the same address, each has its own bridge, such as docker's.
+    nets: list[SharedNet] = []
+    for own in sorted(here, key=_version):
+        for other in there:
+            taken = any(
+                own.interface == net.here.interface or other.interface == net.there.interface for net in nets
+            )
+            if not taken and own.address != other.address and _subnet(own) == _subnet(other):
+                nets.append(SharedNet(own, other))
+    order = list(dict.fromkeys(own.interface for own in here))
+    return sorted(nets, key=lambda network: order.index(network.here.interface))
+
+
+def _version(address: Address) -> int:
+    return ipaddress.ip_address(address.address).version
+
+
+def _subnet(address: Address) -> object:
+    return ipaddress.ip_network(f"{address.address}/{address.prefix_length}", strict=False)
+
+
+def shared_disks(here: Sequence[DiskInfo], there: Sequence[DiskInfo]) -> list[tuple[str, int]]:
+    """Return name and size of each empty disk that both nodes seem to see, the smallest first."""
+    others = {name: disk for disk in there if not disk.content for name in disk.names}
+    disks = []
+    for disk in here:
+        name = next((n for n in disk.names if n in others and others[n].size_bytes == disk.size_bytes), None)
+        if name is not None and not disk.content:
+            disks.append((name, disk.size_bytes))
+    return sorted(disks, key=lambda entry: entry[1])
+
+
+def cluster_files(spec: WantedCluster) -> list[File]:
+    """Return the cluster's files except keys and passwords; `monitor` is the last."""
+    files = [File("nodes", _nodes_text(spec))]
+    if spec.etcd is not None and (spec.etcd.ca or spec.etcd.user):
+        files.append(File("conf.d/etcd.conf", _etcd_text(spec.etcd, spec.folder)))
+    if spec.bmcs is not None:
+        files.append(File("conf.d/fence.conf", _FENCE_DELAY + fence_sections(spec.bmcs, spec.folder)))
+    return [*files, File("monitor", _monitor_text(spec))]
+
+
+def significant_lines(text: str) -> set[str]:
+    """Return the lines of a file without comments and blanks."""
+    return {" ".join(columns) for _, columns in split_columns(text)}
+
+
+def _nodes_text(cluster: WantedCluster) -> str:
+    lines = ["# The nodes, as `uname -n` says there. The same file on all.", *_nodes(cluster)]
+    return "\n".join(lines) + "\n"
+
+
+def _nodes(cluster: WantedCluster) -> list[str]:
+    """Return the two nodes sorted, so that the order is the same on both."""
+    return sorted((cluster.here, cluster.there))
+
+
+def _monitor_text(spec: WantedCluster) -> str:
+    timeout = f"{spec.timeout_s:g}"
+    lines = [
+        "# The paths of the beats: on each line one node sends, and the other listens.",
+        f"# Who is silent on all of them for {timeout} s, the last column, is taken for dead.",
+    ]
+    for number, network in enumerate(spec.networks):
+        ends = {spec.here: network.here, spec.there: network.there}
+        names = " and ".join(dict.fromkeys(ends[node].interface for node in _nodes(spec)))
+        lines += [
+            "",
+            f"# Network {number + 1}, {names}: where the other one listens, and its address.",
+        ]
+        rows = []
+        for node, other in zip(_nodes(spec), reversed(_nodes(spec))):
+            rows.append((node, "unicast", ends[other].interface, ends[other].address, str(PORT), timeout))
+        lines += align(rows)
+    if spec.disk:
+        lines += [
+            "",
+            "# The disk that both see. Who reaches neither it nor the other node stops its",
+            "# services before the other starts them. Behind the name: a place, in blocks.",
+            *align([(n, "dio", spec.disk, str(at), timeout) for n, at in zip(_nodes(spec), OFFSETS)]),
+        ]
+    if spec.etcd is not None:
+        key, urls = spec.etcd.prefix.rstrip("/"), spec.etcd.urls
+        lines += [
+            "",
+            "# The etcd on a third machine. Who reaches neither it nor the other node stops",
+            "# its services before the other starts them. Behind the URL: a key of its own.",
+            *align([(node, "etcd", urls, f"{key}/{node}", timeout) for node in _nodes(spec)]),
+        ]
+    return "\n".join(lines) + "\n"
+
+
+def align(rows: Sequence[Sequence[str]]) -> list[str]:
+    widths = [max(map(len, column)) for column in zip(*rows)]
+    return ["  ".join(cell.ljust(width) for cell, width in zip(row, widths)).rstrip() for row in rows]
+
+
+def _etcd_text(etcd: Etcd, folder: str) -> str:
+    lines = ["# How the etcd of the monitor file lets this node in.", "[etcd]"]
+    if etcd.ca:
+        lines.append(f"ca = {folder}/{etcd.ca}")
+    if etcd.user:
+        lines += [f"user = {etcd.user}", f"password_file = {folder}/{etcd.password_file}"]
+    return "\n".join(lines) + "\n"
+
+
+_FENCE_DELAY = """# What switches a silent node off, before its services start on the other one.
+# Where both live, isolated from each other, who runs less waits so many seconds.
+[hb]
+fence_delay = 10
+"""
+
+
+def fence_sections(bmcs: Bmcs, folder: str) -> str:
+    lines = []
+    for node, address in sorted(bmcs.addresses.items()):
+        options: dict[str, str] = {
+            "node": node,
+            "agent": "fence_ipmilan",
+            "ip": address,
+            "lanplus": "1",
+            "username": bmcs.user,
+            "password_script": f"/usr/bin/cat {folder}/{bmcs.password_file}",
+        }
+        lines += ["", f"[fence#{node}]", *(f"{keyword} = {value}" for keyword, value in options.items())]
+    return "\n".join(lines) + "\n"

@@ -1,0 +1,129 @@
+"""What does a data directory hold on this node, and how is it kept out of an application's way?
+
+A directory whose data have gone to a shared disk is renamed, and an empty one takes its place. So no mount
+hides files, and nothing starts on the old ones. Called by `node` and `add/data_disk`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shutil
+import stat
+import subprocess
+import tempfile
+from pathlib import Path
+from typing import Callable, Iterator, NamedTuple, Sequence
+
+from opensvc_hb.agent.support.remote import reason_of
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.storage.mounts import mounts_at, read_mounts
+from opensvc_hb.node.paths import Root
+
+OWN_DIR = ".hbmgr"  # on a data disk: holds the service's extra directories, and our notes
+IGNORED = ("lost+found", OWN_DIR)
+COMPARED_BYTES = 16 << 20  # directories up to this size are compared by their content
+PROGRESS_S = 5.0
+
+
+class StepFailed(HbError):
+    """A program that was needed failed."""
+
+
+class Contents(NamedTuple):
+    """The size, age and digest of a directory's files."""
+
+    files: int = 0
+    size_bytes: int = 0
+    needs_bytes: int = 0  # the space needed on a disk, directories included
+    changed_at: float = 0.0  # the wall time of the newest file
+    digest: str = ""  # equal for equal files; "" if they were not compared
+
+
+def state_file(root: Root, service: str, kind: str) -> Path:
+    """Return the file in which `add` keeps its `plan` or its `copy` until the service exists."""
+    return root.var / "hb/adding" / f"{service}.{kind}"
+
+
+def measure(folder: str) -> Contents:
+    """Measure a directory; one that is missing is empty. Raises OSError."""
+    files, size, needs, newest, small = 0, 0, 0, 0.0, []
+    for entry in _entries(folder, IGNORED) if Path(folder).is_dir() else ():
+        try:
+            info = entry.stat(follow_symlinks=False)
+        except FileNotFoundError:  # the running application has deleted it
+            continue
+        needs += info.st_blocks * 512 // (1 if stat.S_ISDIR(info.st_mode) else info.st_nlink or 1)
+        if stat.S_ISREG(info.st_mode) or stat.S_ISLNK(info.st_mode):
+            files, size, newest = files + 1, size + info.st_size, max(newest, info.st_mtime)
+            small += [entry.path] * (size <= COMPARED_BYTES)
+    return Contents(files, size, needs, newest, _digest(folder, small) if size <= COMPARED_BYTES else "")
+
+
+def _entries(folder: str, skipped: Sequence[str] = ()) -> Iterator[os.DirEntry[str]]:
+    try:
+        entries = [entry for entry in os.scandir(folder) if entry.name not in skipped]
+    except FileNotFoundError:
+        return
+    for entry in entries:
+        yield entry
+        if entry.is_dir(follow_symlinks=False):
+            yield from _entries(entry.path)
+
+
+def _digest(folder: str, files: Sequence[str]) -> str:
+    digest = hashlib.sha256()
+    try:
+        for path in map(Path, sorted(files)):
+            data = os.fsencode(path.readlink()) if path.is_symlink() else path.read_bytes()
+            digest.update(os.fsencode(f"{path.relative_to(folder)}\0{len(data)}\0") + data)
+    except FileNotFoundError:
+        return ""
+    return digest.hexdigest()
+
+
+def set_aside(folder: str, suffix: str) -> bool:
+    """Rename a directory that has files, and make an empty one like it; tell whether there is an old one."""
+    path = Path(folder).resolve()
+    old = Path(f"{path}{suffix}")
+    if old.exists() and names_in(path) and not mounts_at(read_mounts(), str(path)):
+        return set_aside(folder, f"{suffix}.again")  # somebody has run the application on the empty directory
+    if not old.exists() and names_in(path) and not mounts_at(read_mounts(), str(path)):
+        path.rename(old)
+    if old.exists() and not path.exists():
+        path.mkdir(0o700)
+        os.chown(path, old.stat().st_uid, old.stat().st_gid)
+        shutil.copystat(old, path)
+    if old.exists():
+        run_ok("sync", "--file-system", str(old))
+    return old.exists()
+
+
+def put_back(folder: str, suffix: str) -> bool:
+    """Undo `set_aside`; fails if the directory has files again."""
+    path = Path(folder).resolve()
+    old = Path(f"{path}{suffix}")
+    return old.exists() and bool(old.rename(path))
+
+
+def run_ok(*argv: str, on_progress: Callable[[], object] = bool) -> None:
+    """Run a program that ends with this command, but not by the terminal's Ctrl-C; raises StepFailed."""
+    # A start script may leave a daemon that keeps its output open, so the output is no pipe.
+    with tempfile.TemporaryFile("w+", errors="replace") as output:
+        command = ("setpriv", "--pdeathsig", "KILL", "--", *argv)
+        child = subprocess.Popen(
+            command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, cwd="/", start_new_session=True
+        )
+        try:
+            while child.returncode is None:
+                try:
+                    child.wait(PROGRESS_S)
+                except subprocess.TimeoutExpired:
+                    on_progress()
+        finally:
+            child.kill()
+            child.wait()
+        if child.returncode != 0:
+            output.seek(0)
+            raise StepFailed(f"{argv[0]}: {reason_of(output.read(), '', child.returncode)}")

@@ -1,0 +1,96 @@
+"""Finds what could link this node to another: addresses on its networks, and disks.
+
+Only `probe_disk` writes. The same name on two nodes need not be the same disk: virtual machines often have
+private disks with equal names. So one node writes a marker, the other reads it, and the marker is removed.
+"""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+from pathlib import Path
+from typing import Sequence
+
+from opensvc_hb.agent.support.parallel import run_forked
+from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import Address, DiskInfo
+from opensvc_hb.links.disk.content_check import DISK_HEAD, foreign_data_at
+from opensvc_hb.links.host_check import STABLE_DIRS, DeviceFacts, device_facts
+from opensvc_hb.links.threads.base import error_text
+from opensvc_hb.links.wire.sectors import Extent
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
+from opensvc_hb.linux.network.addresses import read_network
+from opensvc_hb.linux.storage.disk_file import DiskFile
+
+ANSWERS_WITHIN_S = 5.0
+SLOT_EXTENT = Extent(0, 32)  # where both nodes' slots will be
+MARKER_BYTES = 4096  # a sector of any disk
+_MARKER_PREFIX = b"hbmgr setup: is this one disk? "
+
+
+def addresses_here() -> list[Address]:
+    """Return the addresses by which other machines could reach this one, in the kernel's order."""
+    network = read_network()
+    usable = {nic.name for nic in network.interfaces if nic.is_up and not nic.is_loopback}
+    return [
+        Address(address.interface, str(address.address), address.prefix_length, address.expires)
+        for address in sorted(network.addresses, key=lambda address: address.is_secondary)
+        if address.interface in usable and not address.address.is_link_local
+    ]
+
+
+def disks_here(folders: Sequence[Path] = STABLE_DIRS) -> list[DiskInfo]:
+    """Return the disks that have a persistent name and are large enough for a heartbeat."""
+    names: dict[str, list[str]] = {}
+    facts: dict[str, DeviceFacts] = {}
+    for folder in folders:
+        paths = sorted(folder.iterdir()) if folder.is_dir() else ()
+        for path in sorted(paths, key=lambda entry: not entry.name.startswith("wwn-")):
+            device = device_facts(str(path))
+            if not isinstance(device, str) and device.size_bytes >= SLOT_EXTENT.end * BLOCK_BYTES:
+                names.setdefault(device.identity, []).append(str(path))
+                facts[device.identity] = device
+    free = [identity for identity, device in facts.items() if not device.in_use_by]
+    answers = run_forked([partial(disk_content, names[identity][0]) for identity in free], ANSWERS_WITHIN_S)
+    contents = {identity: answer.problem or answer.value for identity, answer in zip(free, answers)}
+    return [
+        DiskInfo(tuple(names[identity]), device.size_bytes, device.in_use_by or contents[identity])
+        for identity, device in facts.items()
+    ]
+
+
+def disk_content(path: str) -> str:
+    """Describe the data on a disk that a heartbeat would damage, or the read error; "" if it is free."""
+    facts = device_facts(path)
+    if isinstance(facts, str):
+        return facts
+    file = DiskFile()
+
+    def read(extent: Extent) -> bytes:
+        return file.read(extent.start * BLOCK_BYTES, (extent.end - extent.start) * BLOCK_BYTES)
+
+    try:
+        file.open(path, os.O_RDONLY | os.O_DIRECT)
+        head = read(DISK_HEAD)
+        if head.startswith(_MARKER_PREFIX) and not head[MARKER_BYTES:].strip(b"\0"):
+            return facts.in_use_by  # left behind by a setup that was killed
+        return facts.in_use_by or foreign_data_at(read, SLOT_EXTENT, (), "", b"")
+    except OSError as error:
+        return error_text(error)
+    finally:
+        file.close()
+
+
+def probe_disk(path: str, token: str, writes: bool, block: int = 0) -> bool:
+    """Write a marker on a disk, or check for it; an empty token removes the marker."""
+    # `block`: any block of the sector to use. Returns whether the marker is there now. Raises OSError.
+    start = block * BLOCK_BYTES // MARKER_BYTES * MARKER_BYTES
+    marker = (_MARKER_PREFIX + token.encode()).ljust(MARKER_BYTES, b"\0") if token else bytes(MARKER_BYTES)
+    file = DiskFile()
+    try:
+        file.open(path, (os.O_RDWR if writes else os.O_RDONLY) | os.O_DIRECT)
+        if writes:
+            file.write(start, marker)
+            file.sync()
+        return file.read(start, MARKER_BYTES) == marker
+    finally:
+        file.close()

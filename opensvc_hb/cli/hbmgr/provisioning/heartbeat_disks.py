@@ -1,0 +1,132 @@
+"""Are the heartbeat's disks the intended ones? After a boot their names may point to other disks.
+
+`hbmgr check` makes the checks that the daemon makes before its first write. If the operator confirms, `hbmgr
+clear-disk` erases other data from a disk to make room for the heartbeat.
+"""
+
+from __future__ import annotations
+
+import argparse
+import os
+import sys
+from functools import partial
+from typing import Sequence
+
+from opensvc_hb.agent.support.parallel import run_forked
+from opensvc_hb.cli.hbmgr.asking import print_result
+from opensvc_hb.cli.hbmgr.provisioning.discovery import SLOT_EXTENT, disk_content
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
+from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
+from opensvc_hb.links.carrier import LinkRole
+from opensvc_hb.links.disk.content_check import extents_to_erase
+from opensvc_hb.links.host_check import device_facts
+from opensvc_hb.links.manager import CARRIERS
+from opensvc_hb.links.openha.limits import slot_extent
+from opensvc_hb.links.threads.base import error_text
+from opensvc_hb.links.threads.factory import carrier_format
+from opensvc_hb.links.wire.sectors import Extent
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
+from opensvc_hb.linux.storage.disk_file import DiskFile
+from opensvc_hb.node.paths import Root, node_name
+
+ANSWERS_WITHIN_S = 5.0
+
+
+class NotCleared(HbError):
+    """A disk is left as it is."""
+
+    exit_code = ExitCode.REFUSED
+
+
+def disk_obstacles(root: Root, files: ClusterFiles, node: str) -> list[str]:
+    """Return which disks this node cannot write its beats to, one line each."""
+    links = [link for link in files.links if link.type.is_disk and link.node == node]
+    answers = run_forked([partial(_write_refusal, files, link) for link in links], ANSWERS_WITHIN_S)
+    return [
+        str(ConfigurationError(str(root.hb / "monitor"), link.line, "device", answer.problem or answer.value))
+        for link, answer in zip(links, answers)
+        if answer.problem or answer.value
+    ]
+
+
+def _write_refusal(files: ClusterFiles, link: Link) -> str:
+    """Return why the daemon would refuse to write to this link's disk, "" if it would write."""
+    shape = carrier_format(link, files.settings.protocol, files.links)
+    carrier = CARRIERS[link.type](link, files.keyring.cluster_tag, shape)
+    try:
+        carrier.open(LinkRole.SENDER)
+    except OSError as error:
+        return error_text(error)
+    finally:
+        carrier.close()
+    return ""
+
+
+def clear_disk(options: argparse.Namespace, root: Root) -> ExitCode:
+    device, facts = options.device, device_facts(options.device)
+    if isinstance(facts, str):
+        raise NotCleared(f"{device} {facts}")
+    if facts.in_use_by:
+        raise NotCleared(f"{device} is {facts.in_use_by}")
+    if (root.hb / "monitor").exists():
+        files = read_cluster_files(root, node_name(), with_machine=False)
+        links = [ln for ln in files.links if ln.type.is_disk and _identity(ln.device) == facts.identity]
+        if not links:
+            raise ConfigurationError(str(root.hb / "monitor"), 0, "", f"no line has the disk {device}")
+        refusals = [refusal for link in links if (refusal := _write_refusal(files, link))]
+        extents = [slot_extent(link, files.settings.protocol, files.links) for link in links]
+        node, tag, next_step = (
+            links[0].node,
+            files.keyring.cluster_tag,
+            "the daemon of each node writes there within seconds",
+        )
+    else:  # before `hbmgr setup`
+        refusals = [f"{device} holds {content}" for content in [disk_content(device)] if content]
+        extents, node, tag, next_step = [SLOT_EXTENT], "", b"", f"now: hbmgr setup NODE --disk {device}"
+    if refusals:
+        _confirm_loss(options, device, refusals[0].partition(": ")[0])
+        _clear(device, extents, node, tag)
+        text = f"{device}: cleared; {next_step}"
+    else:
+        text = f"{device}: it holds nothing else, so nothing was cleared"
+    print_result(
+        options, {"ok": True, "device": device, "cleared": bool(refusals), "text": text}, f"{text}\n"
+    )
+    return ExitCode.DONE
+
+
+def _identity(path: str) -> str:
+    facts = device_facts(path)
+    return "" if isinstance(facts, str) else facts.identity
+
+
+def _confirm_loss(options: argparse.Namespace, device: str, problem: str) -> None:
+    """Ask the operator to confirm that a disk's content will be lost, unless --force is given."""
+    if options.force:
+        return
+    if options.format == "json" or not sys.stdin.isatty():
+        raise NotCleared(f"{problem}: nothing was cleared; if that may be lost: --force")
+    print(f"{problem}. Another node may use it now: lsblk -f {device}, there, too.")
+    print("It will be lost on all nodes. Clear it? Type yes: ", end="", flush=True)
+    if sys.stdin.readline().strip() != "yes":
+        raise NotCleared(f"{device}: nothing was cleared")
+
+
+def _clear(device: str, extents: Sequence[Extent], node: str, tag: bytes) -> None:
+    """Erase foreign content, but not the slots, which other nodes may be writing."""
+    file = DiskFile()
+
+    def read(extent: Extent) -> bytes:
+        return file.read(extent.start * BLOCK_BYTES, (extent.end - extent.start) * BLOCK_BYTES)
+
+    try:
+        file.open(device, os.O_RDWR | os.O_EXCL)
+        file.drop_cache(0, 0)
+        for start, end in extents_to_erase(read, extents, node, tag):
+            file.write(start * BLOCK_BYTES, bytes((end - start) * BLOCK_BYTES))
+        file.sync()
+    except OSError as error:
+        raise NotCleared(f"{device}: {error_text(error)}") from error
+    finally:
+        file.close()

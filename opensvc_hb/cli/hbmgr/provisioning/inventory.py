@@ -1,0 +1,174 @@
+"""What does this node have that a new service could use: applications, disks, and places with data?
+
+Changes nothing. Called by `node`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+from pathlib import Path
+from typing import Any, Iterator, Sequence
+
+from opensvc_hb.agent.adapters.installed_sections import value_of
+from opensvc_hb.agent.config.names import list_services, service_file
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.cli.hbmgr.provisioning import containers
+from opensvc_hb.cli.hbmgr.provisioning.discovery import disk_content
+from opensvc_hb.errors import HbError
+from opensvc_hb.links.host_check import STABLE_DIRS, device_facts
+from opensvc_hb.linux.managers.systemd_unit import parse_properties, timespan_s
+from opensvc_hb.linux.tracking.data_paths import data_folder, is_below, is_node_folder
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import read
+
+QUERY_LIMIT_S = 20.0
+VIRSH = ("virsh", "--connect", "qemu:///system")
+_APP_KEYWORDS = ("unit", "script", "name", "container_name", "file")  # keywords that name an application
+# Units with these prefixes belong to the node, and run on each one.
+_SYSTEM_UNIT_PREFIXES = (
+    *("systemd-", "user@", "getty@", "serial-getty@", "dbus", "ssh", "cron", "rsyslog", "polkit", "opensvc"),
+    *("docker", "containerd", "libvirt", "virt", "multipath", "iscsi", "NetworkManager", "chrony"),
+    *("unattended", "ifup@", "wpa_supplicant", "qemu-guest-agent"),
+)
+
+
+def unmanaged_programs(root: Root, node: str) -> dict[str, list[str]]:
+    """Return the applications that run on this node and that no service names, by kind."""
+    units = stdout_of(
+        "systemctl", "list-units", "--type=service", "--state=running", "--plain", "--no-legend"
+    )
+    names = [line.split()[0] for line in units.splitlines() if line.strip()]
+    by_kind = {
+        "unit": [name for name in names if not name.startswith(_SYSTEM_UNIT_PREFIXES)],
+        **{kind: containers.running_applications(kind) for kind in ("container", "compose")},
+        "vm": running_machines(),
+    }
+    named = _named_by_services(root, node, *_APP_KEYWORDS)
+    taken = {value.removesuffix(".service") for value in named}
+    return {
+        kind: [program for program in names if program.removesuffix(".service") not in taken]
+        for kind, names in by_kind.items()
+    }
+
+
+def running_machines() -> list[str]:
+    return stdout_of(*VIRSH, "list", "--name").split()
+
+
+def removed_directory(root: Root) -> Path:
+    """Return the directory in which `hbmgr remove` keeps the services' files."""
+    return root.var / "hb/removed"
+
+
+def former_service(root: Root, node: str, program: str) -> dict[str, Any]:
+    """Return the disk and the compose keywords of the last removed service with this application; or {}."""
+    for path in sorted(removed_directory(root).glob("*"), key=lambda path: -path.stat().st_ctime):
+        with contextlib.suppress(HbError):  # an invalid file names nothing
+            conf = ResolvedConfig(read(path, known=KEYS), path.stem, node)
+            named = (value_of(conf, n, key) for n in conf.file.sections for key in _APP_KEYWORDS)
+            if program and program.removesuffix(".service") in (n.removesuffix(".service") for n in named):
+                is_compose = value_of(conf, "container#1", "type") == "compose"
+                entries = conf.file.entries("container#1") if is_compose else ()
+                keywords = {entry.key: entry.value for entry in entries}
+                return {"path": str(path), "disk": value_of(conf, "fs#1", "dev"), "keywords": keywords}
+    return {}
+
+
+def existing_settings(kind: str, name: str) -> dict[str, str]:
+    """Return the settings found on this node for a compose project, image, virtual machine or container."""
+    if kind == "image":
+        return {"type": "docker"} if shutil.which("docker") and not shutil.which("podman") else {}
+    if kind == "vm":
+        definition = stdout_of(*VIRSH, "dumpxml", "--inactive", name)
+        return {"definition": definition} if definition else {}
+    return containers.container_keywords(kind, name) if kind in ("compose", "container") else {}
+
+
+def stop_limit_s(unit: str) -> float:
+    """Return how long systemd lets a unit take for its stop; 0 if it does not tell."""
+    return timespan_s(
+        stdout_of("systemctl", "show", "--value", "--property=TimeoutStopUSec", "--", unit).strip()
+    )
+
+
+def data_directories(units: Sequence[str]) -> list[str]:
+    """Return the data directories that units name, such as by `StateDirectory=`."""
+    argv = ("systemctl", "show", "--value", "--property=RequiresMountsFor", "--")
+    paths = (
+        [path for path in stdout_of(*argv, *units).split() if is_below(path, ("/var/lib", "/srv"))]
+        if units
+        else []
+    )
+    return sorted({folder for path in paths if not is_node_folder(folder := data_folder(f"{path}/file"))})
+
+
+def device_of(disk: str) -> str:
+    """Return the device that a path, or a tag such as UUID=..., stands for."""
+    tag, equals, value = disk.partition("=")
+    if equals and "/" not in tag:
+        output = stdout_of(
+            "blkid",
+            "--cache-file",
+            os.devnull,
+            "--output",
+            "device",
+            "--match-token",
+            f"{tag.upper()}={value}",
+        )
+        disk = next(iter(output.split()), disk)
+    return os.path.realpath(disk)
+
+
+def disk_facts(disk: str) -> dict[str, Any]:
+    """Return a disk's size, its file system's type, label and UUID, and why no service can have it."""
+    device = device_of(disk)
+    facts = device_facts(device)
+    if isinstance(facts, str):
+        return {"problem": facts}
+    props = parse_properties(stdout_of("blkid", "--probe", "--output", "export", device))
+    kind, problem = props.get("TYPE", "") if props.get("USAGE") == "filesystem" else "", ""
+    if not kind and (
+        other := facts.in_use_by or props.get("TYPE") or disk_content(device) or props.get("PTTYPE")
+    ):
+        other = "a heartbeat's slot" if other.startswith("a slot") else other
+        problem = f"is in use: {other}" if facts.in_use_by else f"has no file system, but {other}"
+    label = props.get("LABEL", "").replace("\\", "")
+    return {
+        "problem": problem,
+        "size_bytes": facts.size_bytes,
+        "type": kind,
+        "label": label,
+        "uuid": props.get("UUID"),
+    }
+
+
+def free_disks(root: Root, node: str) -> dict[str, dict[str, Any]]:
+    """Return the disks that nobody uses and no service names, each by one persistent name."""
+    taken = {device_of(device) for device in _named_by_services(root, node, "dev")}
+    disks = {}
+    for path in (str(path) for folder in STABLE_DIRS if folder.is_dir() for path in sorted(folder.iterdir())):
+        facts = device_facts(path)
+        if not isinstance(facts, str) and not facts.in_use_by and device_of(path) not in taken:
+            taken.add(device_of(path))
+            disks[path] = disk_facts(path)
+    return {name: facts for name, facts in disks.items() if not facts["problem"]}
+
+
+def _named_by_services(root: Root, node: str, *keywords: str) -> Iterator[str]:
+    for svcname in list_services(root):
+        with contextlib.suppress(HbError):  # a service with an invalid file cannot start anyway
+            config = ResolvedConfig(read(service_file(root, svcname), known=KEYS), svcname, node)
+            for section in config.file.sections:
+                yield from filter(None, (value_of(config, section, keyword) for keyword in keywords))
+
+
+def stdout_of(*argv: str) -> str:
+    """Return the output of a program; "" if the program is missing, fails or hangs."""
+    with contextlib.suppress(HbError):
+        result = run(argv, QUERY_LIMIT_S)
+        return result.stdout if result.status == 0 else ""
+    return ""

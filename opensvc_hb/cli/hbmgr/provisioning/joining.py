@@ -1,0 +1,86 @@
+"""Which lines does a cluster need for one more node? Pure.
+
+The new node gets a line like each line of an existing node: the same disks, etcd, groups and timeouts.
+Existing lines stay as they are, so no running link or lease changes.
+"""
+
+from __future__ import annotations
+
+import itertools
+from typing import Iterator, Mapping, Sequence
+
+from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import OFFSETS, PORT, Address, File, align, shared_nets
+from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.parsing.text_file import split_columns
+
+Row = tuple[str, ...]  # the columns of a line of `monitor`
+DISK_TYPES, NETWORK_TYPES = ("dio", "disk"), ("unicast", "net")
+SLOT_STEP = OFFSETS[1]
+
+
+class CannotJoin(HbError):
+    """The new node does not fit the cluster's networks."""
+
+    exit_code = ExitCode.REFUSED
+
+
+def parse_rows(monitor: str) -> list[Row]:
+    """Return the lines of `monitor` that are long enough for a link, with node and type in lower case."""
+    return [(row[0].lower(), row[1].lower(), *row[2:]) for _, row in split_columns(monitor) if len(row) >= 5]
+
+
+def joined_files(
+    files: Mapping[str, str], model: str, new_node: str, addresses: Mapping[str, Sequence[Address]]
+) -> list[File]:
+    """Return `nodes` and `monitor` with a new node, which is set up like `model`."""
+    # `files`: those of `model`, which are valid. `addresses`: those of all nodes, by name.
+    old_rows = parse_rows(files["monitor"])
+    rows = list(old_rows)
+    for node in sorted(set(addresses) - {new_node}):
+        pairs = list(_unicast_rows(old_rows, node, new_node, addresses))
+        if not pairs and {row[1] for row in old_rows if row[1] in NETWORK_TYPES} == {"unicast"}:
+            raise CannotJoin(
+                f"{new_node} has no address in a network in which {node} listens to heartbeats: nothing was "
+                "changed; see ip address on both"
+            )
+        for row in pairs:
+            rows.append(_on_free_port(row, rows))
+    for row in ((new_node, *row[1:]) for row in old_rows if row[0] == model):
+        if row[1] == "net":
+            rows.append(_on_free_port(row, rows))
+        elif row[1] in DISK_TYPES:
+            rows.append((*row[:3], str(_free_offset(row[2], rows)), row[4]))
+        elif row[1] == "etcd":
+            key = row[3].removesuffix(model) if row[3].endswith(model) else f"{row[3]}-"
+            rows.append((*row[:3], f"{key}{new_node}", row[4]))
+    lines = ["", f"# The paths to and from {new_node}."]
+    for _, group in itertools.groupby(rows[len(old_rows) :], key=lambda row: row[1]):
+        lines += align(list(group))
+    return [
+        File(name, "\n".join([files[name].rstrip("\n"), *added, ""]))
+        for name, added in (("nodes", [new_node]), ("monitor", lines))
+    ]
+
+
+def _unicast_rows(
+    old_rows: list[Row], node: str, new_node: str, addresses: Mapping[str, Sequence[Address]]
+) -> Iterator[Row]:
+    """Yield a line in each direction for each network of the new node in which a node listens."""
+    listening = {row[3]: row for row in reversed(old_rows) if row[1] == "unicast"}
+    for net in shared_nets([a for a in addresses[node] if a.address in listening], addresses[new_node]):
+        for sender, end in ((new_node, net.here), (node, net.there)):
+            yield (sender, "unicast", end.interface, end.address, *listening[net.here.address][4:])
+
+
+def _on_free_port(row: Row, rows: Sequence[Row]) -> Row:
+    """Return a line with the first port from its own on that no line to its address has."""
+    taken = {other[4] for other in rows if other[1] in NETWORK_TYPES and other[3] == row[3]}
+    ports = map(str, itertools.count(int(row[4]) if row[4].isdigit() else PORT))
+    return (*row[:4], next(port for port in ports if port not in taken), row[5])
+
+
+def _free_offset(disk: str, rows: Sequence[Row]) -> int:
+    """Return the next offset on a disk; slots that are far apart may be OpenHA's, which are longer."""
+    taken = sorted(int(row[3]) for row in rows if row[1] in DISK_TYPES and row[2] == disk)
+    is_close = any(after - before <= SLOT_STEP for before, after in zip(taken, taken[1:]))
+    return (-(-taken[-1] // SLOT_STEP) + (1 if is_close else 2)) * SLOT_STEP

@@ -1,0 +1,401 @@
+"""The steps of a setup on one node: discover, validate files, write them, roll them back, check, start.
+
+The command calls its own node directly, and the other one by ssh: there `hbmgr setup --told` reads one JSON
+object, and answers with another. Both run the same code. The other node's answer is validated before use
+(`parse_reply`), because it is shown on a terminal, and becomes lines and names of files here.
+
+If the command ends or is interrupted, its ssh ends, and the other node interrupts the step. If that node does
+not notice, because the network is cut, the next request about the same service waits for the step's end.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import ipaddress
+import json
+import os
+import re
+import select
+import signal
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any, Callable, Mapping, Sequence
+
+from opensvc_hb.agent.config.names import cluster_nodes, is_service_name
+from opensvc_hb.agent.support import remote
+from opensvc_hb.agent.support.lock import LockHeldError, service_lock
+from opensvc_hb.cli.command_end import os_error_text
+from opensvc_hb.cli.hbmgr import drop_in
+from opensvc_hb.cli.hbmgr.asking import query
+from opensvc_hb.cli.hbmgr.provisioning import discovery
+from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import Address, DiskInfo, File
+from opensvc_hb.cli.hbmgr.provisioning.joining import parse_rows
+from opensvc_hb.client import DaemonDown, is_locked
+from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
+from opensvc_hb.links.cluster_files import read_nodes
+from opensvc_hb.links.host_check import device_facts
+from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.paths import Root, node_name
+from opensvc_hb.parsing.printable import escape_document, printable, sanitize
+from opensvc_hb.parsing.text_file import MAX_BYTES
+
+ANSWERS_WITHIN_S = 120.0
+EARLIER_STEP_S = 60.0  # how long a request waits for a step of an earlier command
+ANSWER_BYTES_MAX = 32 << 20
+UNIT = "opensvc-hb.service"
+
+
+class SetupRefused(HbError):
+    """A node cannot be set up as requested; nothing was changed, or all changes were undone."""
+
+    exit_code = ExitCode.REFUSED
+
+
+# Sends one request to a node, and returns the reply; raises SetupRefused with the node's name.
+Client = Callable[[Mapping[str, Any]], dict[str, Any]]
+
+
+def run_step(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    """Carry out one step on this node; a failure is returned in the answer's `error`."""
+    try:
+        if str(request["do"]).startswith("service "):
+            from opensvc_hb.cli.hbmgr.provisioning.service_steps import STEPS
+
+            return STEPS[request["do"]](root, node, request)
+        if request["do"] in ("services", "pack", "unpack", "discard"):
+            from opensvc_hb.cli.hbmgr.provisioning import service_files
+
+            return dict(getattr(service_files, request["do"])(root, node, request))
+        return _HANDLERS[str(request["do"])](root, node, request)
+    except HbError as error:
+        return {"error": str(error)}
+    except OSError as error:
+        return {"error": os_error_text(error)}
+
+
+def run_remote_step(root: Root, node: str) -> ExitCode:
+    """Carry out the step that another node sends on standard input."""
+    must_be_root()
+    request = json.load(sys.stdin)
+    subject = str(request.get("service"))
+    signal.signal(signal.SIGIO, _interrupt_if_abandoned)  # sent when the reader of the output closes it
+    fcntl.fcntl(1, fcntl.F_SETOWN, os.getpid())
+    fcntl.fcntl(1, fcntl.F_SETFL, fcntl.fcntl(1, fcntl.F_GETFL) | os.O_ASYNC)
+    _interrupt_if_abandoned()
+    try:
+        with service_lock(
+            root, f"{subject if is_service_name(subject) else 'hb'}.step", EARLIER_STEP_S, str(request["do"])
+        ):
+            reply = run_step(root, node, request)
+    except LockHeldError as error:
+        reply = {"error": f"{error.holder or 'a step'} of an earlier command still runs: wait, or end it"}
+    signal.signal(signal.SIGIO, signal.SIG_IGN)
+    print(json.dumps(reply))
+    return ExitCode.DONE
+
+
+def _interrupt_if_abandoned(*_signal: object) -> None:
+    """Act as Ctrl-C does, once, if nobody would read the answer."""
+    poll = select.poll()
+    poll.register(1, 0)  # errors and hang-ups are always reported
+    if poll.poll(0):
+        signal.signal(signal.SIGIO, signal.SIG_IGN)
+        raise KeyboardInterrupt
+
+
+def must_be_root() -> None:
+    """Raise SetupRefused unless the user is root; called before any question is asked."""
+    if os.geteuid() != 0:
+        raise SetupRefused("only root can do this")
+
+
+def node_clients(root: Root) -> dict[str, Client]:
+    """Return for each node of the cluster the function that sends it a request, this node first."""
+    must_be_root()
+    own_node = node_name()
+    others = [node for node in read_nodes(root.hb / "nodes") if node != own_node]
+    return {own_node: local_client(root, own_node), **{node: ssh_client(node) for node in others}}
+
+
+def local_client(root: Root, node: str) -> Client:
+    return lambda request: _raise_on_error(node, run_step(root, node, request))
+
+
+def ssh_client(host: str) -> Client:
+    def send(request: Mapping[str, Any]) -> dict[str, Any]:
+        argv = remote.ssh_argv(host, ("hbmgr", "setup", "--told"))
+        limit_s = float(request.get("limit_s", ANSWERS_WITHIN_S))
+        try:  # in a session of its own: a second Ctrl-C must not end the ssh that undoes a step
+            result = run_bounded(argv, limit_s, json.dumps(request), ANSWER_BYTES_MAX, start_new_session=True)
+        except subprocess.TimeoutExpired as error:
+            problem = f"has not answered within {limit_s:g} s, so its step is interrupted"
+            raise SetupRefused(f"{host}: {problem}; is it busy? Run the command again") from error
+        except OSError as error:
+            raise SetupRefused(f"{host}: {error}") from error
+        lines = [line for line in result.stdout.splitlines() if line.startswith("{")]
+        if result.returncode == 0 and lines:
+            return parse_reply(host, str(request["do"]), lines[-1])
+        reason = remote.reason_of(result.stderr, result.stdout, result.returncode)
+        if result.returncode != remote.SSH_FAILED:
+            raise SetupRefused(f"{host}: {reason}; this release of opensvc-hb must be installed there, too")
+        remedy = next(text for symptom, text in _REMEDIES if symptom in result.stderr).format(host)
+        raise SetupRefused(f"{host} cannot be reached ({reason}): {remedy}; then run the command again")
+
+    return send
+
+
+# The remedy for each error message of ssh.
+_REMEDIES = (
+    ("IDENTIFICATION HAS CHANGED", "if it was reinstalled, type ssh-keygen -R {0}, and log in once: ssh {0}"),
+    ("Host key verification failed", "log in once, and accept its host key: ssh {0}"),
+    ("Permission denied", "let root log in without a password: ssh-copy-id {0}"),
+    ("Could not resolve", "correct the name, or write it into /etc/hosts"),
+    ("", "start the node, or fix its network or its sshd, until ssh {0} works for root"),
+)
+
+
+def _raise_on_error(node: str, reply: dict[str, Any]) -> dict[str, Any]:
+    if reply.get("error"):
+        raise SetupRefused(f"{node}: {reply['error']}")
+    return reply
+
+
+# The keys that a reply must have, by step.
+_REPLY_KEYS: Mapping[str, Mapping[str, type]] = {
+    "look": {"node": str, "folder": str, "addresses": list, "disks": list, "files": dict, "modes": dict},
+    "holds": {"holds": str},
+    "try disk": {"is_there": bool},
+    "judge": {"errors": list},
+    "write": {"written": list},
+    "services": {"all": list, "meant": list, "entries": list},
+    "pack": {"archive": str},
+    "check": {"text": str, "is_right": bool},
+    "start": {"started": bool},
+}
+_NODE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
+
+
+def parse_reply(host: str, step: str, line: str) -> dict[str, Any]:
+    """Parse another node's answer; raises SetupRefused if it is not a valid answer of this command."""
+    problem = "no object"
+    try:
+        reply = json.loads(line)
+        if isinstance(reply, dict):
+            if reply.get("error"):
+                raise SetupRefused(f"{host}: {sanitize(str(reply['error']))}")
+            bad = [key for key, kind in _REPLY_KEYS.get(step, {}).items() if not isinstance(reply[key], kind)]
+            if not bad:
+                return _validated_facts(reply) if step == "look" else dict(escape_document(reply))
+            problem = f"'{bad[0]}' is {reply[bad[0]]!r}"
+    except (ValueError, TypeError, LookupError, RecursionError) as error:
+        problem = f"it lacks {error}" if isinstance(error, KeyError) else str(error)
+    raise SetupRefused(f"{host}: what it answers is not of hbmgr setup: {printable(problem)}")
+
+
+def _validated_facts(reply: Mapping[str, Any]) -> dict[str, Any]:
+    """Validate the facts that another node reports; raises ValueError, TypeError, LookupError."""
+    if not _NODE.fullmatch(reply["node"]):
+        raise ValueError(f"{reply['node']!r} is no node's name")
+    addresses = [Address(*fields) for fields in reply["addresses"]]
+    for address in addresses:
+        ipaddress.ip_interface(f"{address.address}/{address.prefix_length:d}")
+        if printable(address.interface).split() != [address.interface]:
+            raise ValueError(f"{address.interface!r} is no interface's name")
+    disks = [
+        DiskInfo(tuple(map(_printable, names)), size + 0, _printable(content))
+        for names, size, content in reply["disks"]
+    ]
+    for file in (File(name, text, reply["modes"][name]) for name, text in reply["files"].items()):
+        _require_safe_name(file)
+    return {**reply, "folder": _printable(reply["folder"]), "addresses": addresses, "disks": disks}
+
+
+def _printable(text: str) -> str:
+    if printable(text, len(text)) != text:
+        raise ValueError(f"{text!r} is no plain text")
+    return text
+
+
+def _require_safe_name(file: File) -> None:
+    """Refuse a name outside the heartbeat's own directory and conf.d; raises ValueError."""
+    name = file.name[len("conf.d/") :] if file.name.startswith("conf.d/") else file.name
+    if _printable(name) in ("", ".", "..") or "/" in name:
+        raise ValueError(f"{file.name!r} is no file of the heartbeat's directory")
+    if not 0 <= file.mode <= 0o777:
+        raise ValueError(f"{file.name}: {file.mode!r} is no mode")
+    file.text.encode("latin-1")
+
+
+# -- the steps ------------------------------------------------------------------------------
+
+
+def _discover(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    return {
+        "node": node,
+        "folder": str(root.hb),
+        "addresses": discovery.addresses_here(),
+        "disks": discovery.disks_here() if request["disks"] else [],
+        "files": {file.name: file.text for file in _files_in(root)},
+        "modes": {file.name: file.mode for file in _files_in(root)},
+        "runs": is_locked(str(root.lock)),
+        "can_start": drop_in.has_systemd(root),
+        "knows": _known_nodes(root, node),
+    }
+
+
+def _known_nodes(root: Root, node: str) -> list[str]:
+    """Return the other nodes that are in `nodes`, have a line in `monitor`, and are known to the daemon."""
+    senders = {row[0] for file in _files_in(root) if file.name == "monitor" for row in parse_rows(file.text)}
+    with contextlib.suppress(HbError):
+        senders &= set(query(root, {"request": "status"})["status"]["peers"])
+    return sorted(senders.intersection(cluster_nodes(root)) - {node})
+
+
+def _files_in(root: Root) -> list[File]:
+    """Return the files in the heartbeat's directory and conf.d; backup directories are skipped."""
+    paths = [path for pattern in ("*", "conf.d/*.conf") for path in sorted(root.hb.glob(pattern))]
+    return [
+        File(str(path.relative_to(root.hb)), path.read_bytes().decode("latin-1"), path.stat().st_mode & 0o777)
+        for path in paths
+        if path.is_file() and path.stat().st_size <= MAX_BYTES
+    ]
+
+
+def _disk_content(_root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    facts = device_facts(request["disk"])
+    return {
+        "holds": discovery.disk_content(request["disk"]),
+        "is_unused": not (isinstance(facts, str) or facts.in_use_by),
+    }
+
+
+def _probe_disk(_root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    return {
+        "is_there": discovery.probe_disk(
+            request["disk"], request["word"], request["writes"], request.get("at", 0)
+        )
+    }
+
+
+def _validate(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    """Check the new files as the daemon would, together with the existing ones."""
+    files = {file.name: file for file in (*_files_in(root), *_request_files(request))}
+    with tempfile.TemporaryDirectory(prefix="hbmgr-setup-") as folder:
+        stage = Root(Path(folder))
+        for file in files.values():
+            path = stage.hb / file.name
+            path.parent.mkdir(parents=True, exist_ok=True)
+            # the files refer to each other by their final paths
+            path.write_bytes(file.text.replace(f"{root.hb}/", f"{stage.hb}/").encode("latin-1"))
+            path.chmod(file.mode)
+        try:
+            errors = _obstacles(root, stage, node)
+        except HbError as error:
+            errors = error.each_line()
+        return {"errors": [line.replace(str(stage.hb), str(root.hb)) for line in errors]}
+
+
+def _obstacles(root: Root, stage: Root, node: str) -> list[str]:
+    from opensvc_hb.cli.hbmgr.provisioning.heartbeat_disks import disk_obstacles
+    from opensvc_hb.daemon.configuration.files import read_cluster_files
+    from opensvc_hb.daemon.openha.beside import openha_warnings, running_programs
+    from opensvc_hb.fencing.agent_metadata import config_errors
+    from opensvc_hb.links.etcd.check import check_etcd, local_addresses
+
+    files = read_cluster_files(stage, node)
+    obstacles = [alarm.line for alarm in openha_warnings(root, running_programs(), is_locked(str(root.lock)))]
+    obstacles += disk_obstacles(stage, files, node)
+    obstacles += check_etcd(files.links, node, files.settings.etcd, local_addresses()).obstacles
+    return obstacles + [line for fence in files.settings.fences for line in config_errors(fence)]
+
+
+def _write(root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    """Write files that do not exist yet, or still have the text in the request's `previous`."""
+    files = _request_files(request)
+    allowed = {(file.name, file.text) for file in (*files, *_request_files(request, "before"))}
+    for file in _files_in(root):
+        if (file.name, file.text) not in allowed and file.name in {name for name, _ in allowed}:
+            problem = "is there already, and says something else: move it away"
+            raise ConfigurationError(str(root.hb / file.name), 0, "", problem)
+    _write_files(root, files)
+    return {"written": [file.name for file in files]}
+
+
+def _write_files(root: Root, files: Sequence[File]) -> None:
+    for file in files:
+        (root.hb / file.name).parent.mkdir(parents=True, exist_ok=True)
+        replace_file(root.hb / file.name, file.text.encode("latin-1"), file.mode)
+
+
+def _roll_back(root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    """Undo a write in reverse order: `monitor`, which marks a node as set up, goes first."""
+    current = {file.name: file.text for file in _files_in(root)}
+    for file in reversed([file for file in _request_files(request) if current.get(file.name) == file.text]):
+        previous = [old for old in _request_files(request, "before") if old.name == file.name]
+        _write_files(root, previous)
+        if not previous:
+            (root.hb / file.name).unlink()
+    return {}
+
+
+def _admit(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    """Replace files by those with a new node, and have the daemon read them; undo that if it refuses."""
+    previous = _files_in(root)
+    try:
+        _write_files(root, _request_files(request))
+        query(root, {"request": "reload"}, ANSWERS_WITHIN_S)
+    except DaemonDown:
+        pass  # the daemon reads the files when it starts
+    except (HbError, OSError, KeyboardInterrupt) as error:
+        if "the rest was read again" not in str(error):  # an error in a service's file keeps nothing back
+            _roll_back(root, node, {**request, "before": previous})
+            raise
+    return {}
+
+
+def _check(root: Root, node: str, _request: Mapping[str, Any]) -> dict[str, Any]:
+    result = run_bounded(
+        [sys.executable, "-m", "opensvc_hb.cli.hbmgr", "check"],
+        ANSWERS_WITHIN_S,
+        env={**os.environ, "OSVC_ROOT": str(root.top), "OSVC_NODENAME": node},
+        stderr=subprocess.STDOUT,
+    )
+    return {"text": result.stdout, "is_right": result.returncode == 0}
+
+
+def _start(root: Root, _node: str, _request: Mapping[str, Any]) -> dict[str, Any]:
+    """Start and enable the daemon's unit, if this node runs systemd."""
+    if not drop_in.has_systemd(root):
+        return {"started": False}
+    argv = ["systemctl", "enable", "--now", UNIT]
+    res = run_bounded(argv, ANSWERS_WITHIN_S)
+    if res.returncode != 0:
+        raise SetupRefused(f"{' '.join(argv)}: {remote.reason_of(res.stderr, res.stdout, res.returncode)}")
+    return {"started": True}
+
+
+def _request_files(request: Mapping[str, Any], key: str = "files") -> list[File]:
+    files = [File(*fields) for fields in request.get(key, ())]
+    try:
+        for file in files:
+            _require_safe_name(file)
+    except ValueError as error:
+        raise SetupRefused(str(error)) from None
+    return files
+
+
+_HANDLERS: Mapping[str, Callable[[Root, str, Mapping[str, Any]], dict[str, Any]]] = {
+    "look": _discover,
+    "holds": _disk_content,
+    "try disk": _probe_disk,
+    "judge": _validate,
+    "write": _write,
+    "take back": _roll_back,
+    "admit": _admit,
+    "check": _check,
+    "start": _start,
+}

@@ -1,0 +1,107 @@
+"""Which questions does setup ask on a terminal, for the settings that the options omit?
+
+Each question shows its default in brackets, which an empty line accepts. After an invalid answer one line
+explains the error, and the question is repeated.
+"""
+
+from __future__ import annotations
+
+import getpass
+import sys
+from typing import Callable, Sequence, TypeVar
+
+from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import SharedNet
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
+
+Parsed = TypeVar("Parsed")
+
+GUARDS = (
+    "a disk that both see; 1 MiB of it is enough",
+    "an etcd on a third machine: docs/vote.md",
+    "a management card (IPMI) in each node, which powers it off: docs/fencing.md",
+    "nothing: when all networks are cut, both nodes run the services",
+)
+DISK, ETCD, BMCS, NOTHING = range(1, 5)
+
+
+def prompt(question: str, default: str, parse: Callable[[str], Parsed]) -> Parsed:
+    """Repeat a question until the answer is valid."""
+    # `default`: the answer for an empty line, "" for none. `parse`: converts an answer; raises ValueError
+    # with the reason if it is invalid.
+    while True:
+        print(f"{question}{f' [{default}]' if default else ''}: ", end="", flush=True)
+        line = sys.stdin.readline()
+        if not line:
+            print()
+            raise SetupRefused("the question was not answered: nothing was changed")
+        try:
+            return parse(line.strip() or default)
+        except ValueError as error:
+            print(f"  {error}")
+
+
+def word(answer: str) -> str:
+    if len(answer.split()) != 1:
+        raise ValueError("one word is needed")
+    return answer
+
+
+def choose_one(texts: Sequence[str], question: str, default: int = 0) -> int:
+    """Show a list, and return the number of the chosen item."""
+
+    def parse_number(answer: str) -> int:
+        if not (answer.isascii() and answer.isdigit() and 1 <= int(answer) <= len(texts)):
+            raise ValueError(f"a number from 1 to {len(texts)} is needed")
+        return int(answer)
+
+    for position, text in enumerate(texts, 1):
+        print(f"  {position}  {text}")
+    return prompt(question, str(default) if default else "", parse_number)
+
+
+def choose_nets(
+    here: str, there: str, shared: Sequence[SharedNet], choose: Callable[[str], list[SharedNet]]
+) -> list[SharedNet]:
+    print(f"\n{here} and {there} are both in these networks:")
+    for net in shared:
+        print(f"  {net.here.interface:<15}  {net.here.address:<15}  {net.there.address}")
+    return prompt("Which may carry the beats?", ",".join(net.here.interface for net in shared), choose)
+
+
+def choose_guard(has_disks: bool) -> int:
+    """Ask which guard will distinguish a dead node from an isolated one."""
+    print("\nWhat tells a node that is dead from one that is only unreachable?")
+    return choose_one(GUARDS, "Number", DISK if has_disks else 0)
+
+
+def choose_disk(disks: Sequence[tuple[str, int]]) -> str:
+    if not disks:
+        print(
+            "\nNo empty disk has the same lasting name on both nodes: /dev/mapper/... or /dev/disk/by-id/..."
+        )
+        return prompt("Its name", "", word)
+    print("\nThese are empty, and both nodes have one of that name. The heartbeat needs one for itself:")
+    return disks[choose_one([f"{name}  {size_text(size)}" for name, size in disks], "Number", 1) - 1][0]
+
+
+def prompt_secret(question: str) -> str:
+    try:
+        return getpass.getpass(f"{question}: ")
+    except EOFError:
+        raise SetupRefused("the question was not answered: nothing was changed") from None
+
+
+def confirm(question: str, default: str = "yes") -> bool:
+    def yes_or_no(answer: str) -> bool:
+        if answer.lower() not in ("yes", "y", "no", "n"):
+            raise ValueError("yes or no is needed")
+        return answer.lower().startswith("y")
+
+    return prompt(f"\n{question}", default, yes_or_no)
+
+
+def size_text(size_bytes: int) -> str:
+    for unit, size in (("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20)):
+        if size_bytes >= size:
+            return f"{size_bytes / size:.3g} {unit}"
+    return f"{size_bytes >> 10} KiB"

@@ -1,0 +1,96 @@
+"""How do the services' files get to a node that is new or was rebuilt? One node packs, the other unpacks.
+
+A service's directory travels in the archive, with its owners and times. The links to the command are made on
+the receiving node, because they depend on its agent. Called by `node_steps`.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import os
+import shutil
+import tempfile
+from pathlib import Path
+from typing import Any, Mapping
+
+from opensvc_hb.agent.config.names import (
+    SUFFIXES,
+    is_service_name,
+    list_services,
+    make_heartbeat_command,
+    service_file,
+)
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.service.change import BadNameError
+from opensvc_hb.agent.support.remote import ANSWER_LIMIT_S, reason_of
+from opensvc_hb.cli.configure import link_command
+from opensvc_hb.cli.hbmgr.provisioning.installed import make_links
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.node.installed_agent import choose_agent
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import read
+
+_SERVICE_SUFFIXES = (".dir", ".d", ".stonith", *SUFFIXES)  # the file comes last: it creates the service
+
+
+def services(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    """Return all services of this node, and those that the node `for` may run."""
+    names, eligible = list_services(root), []
+    for name in names:
+        try:
+            file = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node, request["nodes"])
+            eligible += [name] if request["for"] in (*file.nodes, *file.drpnodes) else []
+        except HbError:  # its nodes are unknown; `hbmgr check` reports the error on each node
+            eligible.append(name)
+    return {"all": names, "meant": eligible, "entries": names_in(root.etc)}
+
+
+def pack(root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    parts = [name for name in _service_entries(request["service"]) if os.path.lexists(root.etc / name)]
+    with tempfile.NamedTemporaryFile(prefix="hbmgr-setup-") as archive:
+        _tar("--create", "--file", archive.name, "--directory", str(root.etc), "--", *parts)
+        return {"archive": base64.b64encode(archive.read()).decode()}
+
+
+def unpack(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    """Add the parts of a service that this node lacks; all else in the archive is dropped."""
+    name, agent = request["service"], choose_agent(root).active
+    root.etc.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix=".setup-", dir=root.etc) as folder:
+        Path(folder, ".tar").write_bytes(base64.b64decode(request["archive"]))
+        _tar("--extract", "--file", f"{folder}/.tar", "--directory", folder)
+        for part in _service_entries(name):
+            if os.path.lexists(Path(folder, part)) and not os.path.lexists(root.etc / part):
+                Path(folder, part).rename(root.etc / part)
+    if agent is None:
+        link_command(root, name)
+    else:
+        with contextlib.suppress(HbError):  # an invalid file names no links
+            make_links(agent, ResolvedConfig(read(service_file(root, name), known=KEYS), name, node))
+    make_heartbeat_command(root, name)
+    return {}
+
+
+def discard(root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+    """Undo `unpack`; the entries in `but` were there before."""
+    name = request["service"]
+    for path in (root.etc / part for part in (*reversed(_service_entries(name)), name, f"{name}.cluster")):
+        if path.name not in request["but"] and os.path.lexists(path):
+            (shutil.rmtree if path.is_dir() and not path.is_symlink() else os.unlink)(path)
+    return {}
+
+
+def _service_entries(name: str) -> list[str]:
+    if not is_service_name(name):
+        raise BadNameError(name)
+    return [f"{name}{suffix}" for suffix in _SERVICE_SUFFIXES]
+
+
+def _tar(*arguments: str) -> None:
+    result = run_bounded(("tar", *arguments), ANSWER_LIMIT_S)
+    if result.returncode != 0:
+        raise HbError(reason_of(result.stderr, result.stdout, result.returncode))

@@ -1,0 +1,151 @@
+"""Which text does the file of a new service get? It is laid out as if written by hand."""
+
+from __future__ import annotations
+
+import ipaddress
+import math
+import os
+import uuid
+from collections import Counter
+from typing import Any, Mapping, NamedTuple, Sequence
+
+from opensvc_hb.cli.hbmgr.provisioning.directories import OWN_DIR
+from opensvc_hb.linux.managers.systemd_unit import unit_name
+from opensvc_hb.linux.tracking.data_paths import is_node_folder
+from opensvc_hb.parsing.values import SIMPLE
+
+
+class ProgramKind(NamedTuple):
+    """A kind of application."""
+
+    description: str  # the kind's name, for people
+    section: str  # the application's section in the service's file
+    keywords: Mapping[str, str]  # the section's keywords; "{}" stands for the application
+
+
+_SEQUENCE = {"start": "10", "stop": "10", "check": "10"}
+# By the option that names the application.
+PROGRAMS: Mapping[str, ProgramKind] = {
+    "unit": ProgramKind("systemd unit", "app#1", {"unit": "{}"}),
+    "script": ProgramKind("start script", "app#1", {"script": "{}", **_SEQUENCE}),
+    "container": ProgramKind("container", "container#1", {"type": "podman", "name": "{}"}),
+    "image": ProgramKind("image", "container#1", {"type": "podman", "image": "{}"}),
+    "compose": ProgramKind("compose file", "container#1", {"type": "compose", "file": "{}"}),
+    "vm": ProgramKind("virtual machine", "container#1", {"type": "kvm", "name": "{}"}),
+}
+_MONITOR_KEYWORDS = {"monitor": "true", "restart": "2"}
+_SYSTEM_DIRECTORIES = ("", "boot", "dev", "etc", "home", "proc", "root", "run", "sys", "tmp", "usr", "var")
+
+
+class ServiceSpec(NamedTuple):
+    """A new service as the operator requested it."""
+
+    nodes: Sequence[str]
+    environment: str
+    kind: str = ""  # one of `PROGRAMS`
+    program: str = ""  # the application's name or path
+    keywords: Mapping[str, str] = {}  # further keywords of the application's section
+    disk: str = ""  # the device for the service's data
+    fs_type: str = ""
+    mount: str = ""
+    interfaces: Mapping[str, Mapping[str, str]] = {}  # by address, then by node
+    dialect: str = ""  # the installed agent's, as `installed.dialect` returns it; "" for the embedded agent
+    extra_dirs: Sequence[str] = ()  # directories that are mounted from the disk, too
+    stop_limit_s: float = 0.0  # the stop timeout of the application's unit; 0 if unknown
+
+
+def file_text(spec: ServiceSpec) -> str:
+    """Return the service's file."""
+    # Later agents take the node's environment. Without an id, agent 2.1 would add another one on each node.
+    headers = {"1.8": "", "2.1": f"id = {uuid.uuid4()}\n"}
+    header = headers.get(spec.dialect, f"service_type = {spec.environment}\n")
+    limit = ""
+    if spec.stop_limit_s and not spec.dialect:  # a program gets nine tenths of the service's limit
+        limit = f"\nstop_timeout = {math.ceil(spec.stop_limit_s / 0.9) + 20}"
+    monitor_lines = "\n".join(map(" = ".join, _MONITOR_KEYWORDS.items()))
+    parts = [
+        f"[DEFAULT]\n{header}nodes = {' '.join(spec.nodes)}{limit}",
+        f"[hb#0]\ntype = {'openha' if spec.dialect in headers else 'OpenHA'}",
+    ]
+    for number, (address, by_node) in enumerate(spec.interfaces.items(), 1):
+        parts.append(f"[ip#{number}]\nipname = {address}\n{_interface_lines(by_node)}\n{monitor_lines}")
+    if spec.disk:
+        parts.append(f"[fs#1]\ntype = {spec.fs_type}\ndev = {quoted(spec.disk)}\nmnt = {quoted(spec.mount)}")
+    for number, folder in enumerate(spec.extra_dirs, 2):
+        source = quoted(f"{spec.mount}/{OWN_DIR}{folder}")
+        parts.append(f"[fs#{number}]\ntype = bind\ndev = {source}\nmnt = {quoted(folder)}")
+    if spec.kind:
+        program = PROGRAMS[spec.kind]
+        base = {key: text.format(quoted(spec.program)) for key, text in program.keywords.items()}
+        if spec.dialect and spec.kind == "unit":  # a link in SVC.d
+            base = {"script": unit_name(spec.program), **_SEQUENCE}
+        elif spec.dialect == "1.8" and spec.kind == "image":
+            base = {"type": "docker", "run_image": spec.program}
+        keywords = {**base, **spec.keywords, **_MONITOR_KEYWORDS}
+        if "container_name" in keywords:  # of docker; agent 2.1 has it in `name`
+            del keywords["container_name" if spec.dialect == "2.1" else "name"]
+        lines = map(" = ".join, keywords.items())
+        parts.append("\n".join([f"[{program.section}]", *lines]))
+    return "\n\n".join(parts) + "\n"
+
+
+def quoted(value: str) -> str:
+    """Return a value as the file needs it: a blank, a `#` or a `;` mean something else outside quotes."""
+    return value if SIMPLE.match(value) else f"'{value}'" if '"' in value else f'"{value}"'
+
+
+def parse_mount(text: str) -> str:
+    """Return the absolute path of a directory that a disk may replace; raises ValueError."""
+    path = os.path.abspath(os.path.expanduser(text))  # noqa: PTH100, PTH111 - text
+    if not text or (is_node_folder(path) and path.split("/")[1] in _SYSTEM_DIRECTORIES):
+        raise ValueError(f"{path} belongs to the node: name a directory of the application")
+    return path
+
+
+def _interface_lines(by_node: Mapping[str, str]) -> str:
+    """Return the interface that most nodes have, and a line for each node with another one."""
+    usual = Counter(by_node.values()).most_common(1)[0][0]
+    others = [f"ipdev@{node} = {name}" for node, name in by_node.items() if name != usual]
+    return "\n".join([f"ipdev = {usual}", *others])
+
+
+def interfaces_of(text: str, node_facts: Mapping[str, Mapping[str, Any]]) -> tuple[str, dict[str, str]]:
+    """Return an address without its prefix length, and the interface of each node in its network."""
+    # `node_facts`: each node's `addresses`, as interface, address and prefix length. Raises ValueError if the
+    # text is no host address, or is a node's own address, or a node is not in its network.
+    try:
+        with_length = ipaddress.ip_interface(text)
+    except ValueError:
+        raise ValueError(f"'{text}' is no address: write one such as 192.0.2.10") from None
+    address = with_length.ip
+    interfaces: dict[str, str] = {}
+    for node, facts in node_facts.items():
+        networks: list[str] = []
+        for interface, own_address, length, *_ in facts["addresses"]:
+            network = ipaddress.ip_network(f"{own_address}/{length}", strict=False)
+            networks.append(f"{network} on {interface}")
+            if address == ipaddress.ip_address(own_address):
+                raise ValueError(f"{address} is {node}'s own: the service needs a free one of {network}")
+            if address in network and node not in interfaces:
+                if "/" in text and with_length.network != network:
+                    raise ValueError(f"{text}: the network of {node} is {network}: write {address}")
+                if network.num_addresses > 2 and address in (network[0], network[-1]):
+                    raise ValueError(f"{address} stands for all of {network}: choose a free one in it")
+                interfaces[node] = interface
+        if node not in interfaces:
+            raise ValueError(f"{address} is in no network of {node} (have {', '.join(networks) or 'none'})")
+    return str(address), interfaces
+
+
+def shared_networks(node_facts: Mapping[str, Mapping[str, Any]]) -> str:
+    """Return the networks that all nodes share, as text for a prompt."""
+    nets = [
+        {
+            str(ipaddress.ip_network(f"{own_address}/{length}", strict=False)): own_address
+            for _, own_address, length, *_ in facts["addresses"]
+        }
+        for facts in node_facts.values()
+    ]
+    # If all nodes have the same address, such as docker's bridge, each has a network of its own.
+    shared = [net for net in nets[0] if len({other.get(net) for other in nets} - {None}) == len(nets)]
+    return " or ".join(shared) or "no network: the nodes have none in common"

@@ -1,0 +1,352 @@
+"""Which requests does one node answer for `hbmgr add`, `remove` and `drill`?
+
+Called by `node_steps`, for the command on this node or on another one. Each change can be repeated.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shlex
+from functools import partial
+from pathlib import Path
+from typing import Any, Callable, Mapping, Optional
+
+from opensvc_hb.agent.adapters.declare import conflict_text
+from opensvc_hb.agent.adapters.installed_sections import value_of
+from opensvc_hb.agent.adapters.preflight import UNIT_NEEDS, text_findings
+from opensvc_hb.agent.config.keywords import scoped
+from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, service_file
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.service import change
+from opensvc_hb.agent.service.change import BadNameError, RefusedTextError, create_file, require_new
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
+from opensvc_hb.cli.hbmgr.provisioning import containers, directories, installed, inventory
+from opensvc_hb.cli.hbmgr.provisioning.application import NewService
+from opensvc_hb.cli.hbmgr.provisioning.directories import Contents, StepFailed, measure, run_ok, state_file
+from opensvc_hb.cli.hbmgr.provisioning.discovery import addresses_here
+from opensvc_hb.client import DaemonDown
+from opensvc_hb.errors import HbError
+from opensvc_hb.links.host_check import device_facts
+from opensvc_hb.linux.managers.libvirt_files import disk_files
+from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.storage.mounts import read_mounts
+from opensvc_hb.linux.tracking.belongings import UNDECLARED
+from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.installed_agent import Driver, choose_agent
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.services_table import CLUSTER_SUFFIX
+from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
+from opensvc_hb.parsing.ini import read
+from opensvc_hb.parsing.text_file import read as read_text
+from opensvc_hb.parsing.values import Kind
+
+Request = Mapping[str, Any]
+_DONE_BY_ADD = (": hbmgr reload", ": move that away while it is not mounted")  # advice that `add` follows
+_ESSENTIAL_UNITS = re.compile(r"(sshd?|dbus(-broker)?|systemd-.*)(\.(service|socket))?")
+
+
+def service_status(status: NodeStatus, name: str) -> ServiceStatus:
+    """Return a service's part of the daemon's status; {} if the daemon does not know it."""
+    return next((it for key, it in status["services"].items() if name in (key, it["service"])), None) or {}
+
+
+def nodes_running(root: Root, name: str) -> list[str]:
+    """Return the nodes on which a service runs, as the daemon of this node sees it; raises DaemonDown."""
+    return runs_on(service_status(query(root, {"request": "status"})["status"], name))
+
+
+def is_at_rest(root: Root, name: str) -> bool:
+    """Tell whether the cluster neither runs a service nor may start it; raises DaemonDown."""
+    service = service_status(query(root, {"request": "status"})["status"], name)
+    states = set(states_of(service).values())
+    is_wanted = (service.get("wish") or {}).get("word") == "on"
+    return not is_wanted and states <= {"FROZEN_STOP", "STOP_FAILED", "UNKNOWN"}
+
+
+def _file_of(root: Root, name: str) -> Optional[Path]:
+    if not is_service_name(name):
+        raise BadNameError(name)
+    return next((path for suffix in SUFFIXES if (path := root.etc / f"{name}{suffix}").exists()), None)
+
+
+# -- queries --------------------------------------------------------------------------------
+
+
+def _discover(root: Root, node: str, request: Request) -> dict[str, Any]:
+    """Return this node's addresses and, if requested, its running programs and its disks."""
+    loader, kind, program = Loader(root, node), request["kind"], request["program"]
+    file = _file_of(root, request["service"])
+    if not (file and request.get("may_exist")):
+        require_new(loader, request["service"])
+    choice = choose_agent(root)
+    if choice.driver is Driver.NONE:
+        raise StepFailed(f"no agent would run the service: {choice.reason}; see docs/agents.md")
+    if kind == "unit" and _ESSENTIAL_UNITS.fullmatch(program):
+        raise StepFailed(f"{program} must run on each node: the cluster would stop it on all but one")
+    disk = inventory.disk_facts(request["disk"]) if request["disk"] else {}
+    former = inventory.former_service(root, node, program)
+    settings = {} if file else inventory.existing_settings(kind, program)
+    if former and not Path(program).exists():  # the compose file is on the unmounted disk
+        settings = {**settings, **former["keywords"]}
+    is_other_disk = former.get("disk") and inventory.device_of(former["disk"]) != inventory.device_of(
+        request["disk"] or ""
+    )
+    return {
+        "former": former if is_other_disk else {},
+        "file": read_text(file).text if file else "",
+        "addresses": addresses_here(),
+        "environment": loader.node_configuration.environment,
+        "dialect": installed.dialect(choice.active) if choice.active is not None else "",
+        "programs": inventory.unmanaged_programs(root, node) if request["programs"] else {},
+        "disks": inventory.free_disks(root, node) if request["programs"] else {},
+        "known": settings,
+        "stops_within_s": min(inventory.stop_limit_s(program), 3600.0) if kind == "unit" else 0.0,
+        "disk": disk,
+        # for the command of release 0.2.0, which reads these two keys
+        "disk_problem": disk.get("problem", ""),
+        "file_system": [disk.get("uuid"), disk.get("type")],
+    }
+
+
+def _validate(root: Root, node: str, request: Request) -> dict[str, Any]:
+    """Validate a new service's file here; return errors, warnings, and whether its application runs."""
+    new = NewService(root, node, request)
+    if new.agent is not None:
+        errors = list(installed.validation_errors(root, new.agent, new.config))
+        kvm_warning = (
+            f"{new.agent.name} fails a start unless the guest answers to ping and to root's ssh, by its name"
+        )
+        warnings = [kvm_warning] * (value_of(new.config, "container#1", "type") == "kvm")
+    else:
+        try:
+            change.require_valid(new.loader, new.name, new.path, new.text)
+        except RefusedTextError as refused:
+            return {"errors": [str(error) for error in refused.errors], "warnings": [], "runs": False}
+        errors, warnings = _findings(new, request)
+    runs = not (new.agent and errors) and new.is_running()
+    return {"errors": errors, "warnings": warnings, "runs": runs, "restarts": new.restarts() if runs else []}
+
+
+def _findings(new: NewService, request: Request) -> tuple[list[str], list[str]]:
+    """Return the errors and the warnings that the embedded agent's drivers have for a valid file."""
+    # If the service `starts` on this node, its start disables whatever else would start the application;
+    # podman's restart policies stay. A virtual machine has a `definition` if another node knows it, and sends
+    # it later.
+    concerns = text_findings(new.loader, new.name, new.path, new.text)
+    concerns = tuple(it._replace(prevents=it.prevents and UNIT_NEEDS not in it.text) for it in concerns)
+    errors = [finding.text for finding in concerns if finding.prevents]
+    warnings = [item.text for item in concerns if not (item.prevents or item.text.endswith(_DONE_BY_ADD))]
+    mount_points = [str(item.options.get("mnt")) for item in new.resources("fs")]
+    if not request["starts"] and is_below(new.compose_section().get("file", ""), mount_points):
+        warnings = [
+            line for line in warnings if "compose cannot use" not in line
+        ]  # the disk replaces that file
+    application = new.application
+    # Stopping the application on another node disables its autostart there too.
+    is_removed = application is not None and "podman" not in application.types
+    is_removed = is_removed and (request["starts"] or new.is_running())
+    # Undeclared work prevents no start; it is an alarm until its line is written.
+    dangers = application.dangers() if application is not None else ()
+    errors = [line for line in errors if not (is_removed and line.endswith(dangers))]
+    undeclared = [text for text in dangers if UNDECLARED in text]
+    warnings += undeclared
+    errors = [line for line in errors if not line.endswith(tuple(undeclared))]
+    conflict = conflict_text(new.loader, new.service, new.config.file) if new.service is not None else ""
+    errors += [conflict.rpartition(": ")[0]] if conflict else []
+    errors += (
+        containers.differences(new.compose_section()) if request["starts"] and new.compose_section() else []
+    )
+    if application is not None and request["definition"]:
+        if not request["starts"]:
+            errors = [line for line in errors if not line.endswith(application.lacks() or "\n")]
+        errors += [
+            f"{disk} does not exist: the disks of {application.label} must be where all nodes see them"
+            for disk in disk_files(request["definition"])
+            if not Path(disk).exists() and not is_below(disk, mount_points)
+        ]
+    return errors, warnings
+
+
+def _disk_users(_root: Root, _node: str, request: Request) -> dict[str, Any]:
+    """Return who uses a disk on this node."""
+    # The disk is not mounted for this check: another node may have it mounted, which would damage it.
+    device = inventory.device_of(request["disk"])
+    mounts = [mount for mount in read_mounts() if os.path.realpath(mount.source) == device]
+    facts = device_facts(device)
+    return {
+        "mounted": [mount.mount_point for mount in mounts],
+        "further": [m.mount_point for m in mounts if m.root == f"/{directories.OWN_DIR}{m.mount_point}"],
+        "in_use_by": facts if isinstance(facts, str) else facts.in_use_by,
+    }
+
+
+def _measure_directories(root: Root, node: str, request: Request) -> dict[str, Any]:
+    """Measure the directories that the disk is to replace; where it is mounted, the node has no files."""
+    own, contents = _disk_users(root, node, request)["mounted"], {}
+    for folder in request["directories"]:
+        real = os.path.realpath(folder)
+        for mount in (m for m in read_mounts() if is_below(m.mount_point, [real]) and real not in own):
+            raise StepFailed(
+                f"{mount.source} is mounted on {mount.mount_point}: unmount it, or leave out {folder}"
+            )
+        contents[folder] = Contents() if real in own else measure(folder)
+    return {"contents": contents}
+
+
+def mount_commands(root: Root, node: str, name: str) -> list[tuple[str, str]]:
+    """Return the command that mounts each file system of a service, with its mount point."""
+    mounts = []
+    with contextlib.suppress(HbError, ValueError):  # a missing or invalid file names nothing
+        config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
+        for section in (item for item in config.file.sections if item.startswith("fs#")):
+            keywords = (scoped(item, "", kind=Kind.DEVICE) for item in ("type", "dev", "mnt"))
+            kind, dev, mnt = (config.value(section, keyword) for keyword in keywords)
+            if dev and mnt and kind != "tmpfs":
+                flags = ["--bind"] if kind in ("bind", "none") else ["-t", kind or "auto"]
+                mounts.append((shlex.join(["mount", *flags, dev, mnt]), mnt))
+    return mounts
+
+
+def _start_obstacles(root: Root, node: str, request: Request) -> dict[str, Any]:
+    """Return why the embedded agent would fail to start a service here."""
+    is_embedded = choose_agent(root).driver is Driver.EMBEDDED and _file_of(root, request["service"])
+    members = Loader(root, node).service(request["service"]).members if is_embedded else ()
+    concerns = (c for m in members if not (m.disable or m.optional) for c in m.resource.concerns())
+    return {"errors": [str(text) for text in concerns if getattr(text, "prevents", False)]}
+
+
+def _service_parts(root: Root, node: str, request: Request) -> dict[str, Any]:
+    """Return whether this node has a service, the units that it guards, and how its data are mounted."""
+    name = request["service"]
+    drop_ins = DropIns(str(root.run), run)
+    units = sorted(
+        unit for unit, owner in drop_ins.installed().items() if owner == name and root.top == Path("/")
+    )
+    return {
+        "exists": _file_of(root, name) is not None,
+        "is_loaded": bool(service_status(query(root, {"request": "status"})["status"], name)),
+        "mounts": mount_commands(root, node, name),
+        "units": units,
+        "drop_ins": [str(drop_ins.mounts_path(unit)) for unit in units],
+    }
+
+
+# -- changes --------------------------------------------------------------------------------
+
+
+def _write(root: Root, node: str, request: Request) -> dict[str, Any]:
+    """Write the file with its links, and have the daemon read it."""
+    from opensvc_hb.cli.configure import link_command
+
+    new, file = NewService(root, node, request), _file_of(root, request["service"])
+    if request["definition"]:  # the first start here makes libvirt know the machine
+        machine = f"/etc/libvirt/qemu/{value_of(new.config, 'container#1', 'name')}.xml"
+        machine = new.application.files_to_push()[0] if new.application is not None else machine
+        replace_file(Path(machine), request["definition"].encode(), 0o600)
+    if new.agent is not None:
+        installed.make_links(new.agent, new.config)
+        # Agent 2.1 may have fetched the file from a node that has it already, and then freezes the service.
+        replace_file(new.path, new.text.encode(), change.mode_for(new.text, new.path, change.NEW_FILE_MODE))
+    else:
+        if file is None or read_text(file).text != new.text:
+            create_file(new.loader, new.name, new.text, new.path.suffix)
+        link_command(root, new.name)
+    with contextlib.suppress(DaemonDown):
+        # The answer is negative if any file has an error, also that of another service.
+        answer = query_daemon(root, {"request": "reload"}, COMMAND_LIMIT_S)
+        if not answer.get("ok") and not service_status(
+            query(root, {"request": "status"})["status"], new.name
+        ):
+            raise StepFailed(
+                f"the daemon does not take the service: {answer.get('error') or answer.get('text')}"
+            )
+    if new.agent is not None:
+        new.agent.service_flag(new.name).unlink(missing_ok=True)
+    return {"path": str(new.path)}
+
+
+def _remove(root: Root, node: str, request: Request) -> dict[str, Any]:
+    """Remove the file and the links to the command; data and logs stay."""
+    name, removed, agent = request["service"], [], choose_agent(root).active
+    while (path := _file_of(root, name)) is not None:
+        with contextlib.suppress(HbError):  # an invalid file names no links
+            if agent is not None:
+                installed.remove_links(agent, ResolvedConfig(read(path, known=KEYS), name, node))
+        if request.get("keep"):  # a later `add` reads the kept file to find the data
+            inventory.removed_directory(root).mkdir(0o700, parents=True, exist_ok=True)
+            replace_file(inventory.removed_directory(root) / path.name, path.read_bytes(), 0o600)
+        path.unlink()
+        removed.append(str(path))
+    for link in (root.etc / f"{name}{suffix}" for suffix in ("", CLUSTER_SUFFIX, ".stonith")):
+        if link.is_symlink():
+            link.unlink()
+    with contextlib.suppress(DaemonDown):
+        query_daemon(root, {"request": "reload", "removed": [name]}, COMMAND_LIMIT_S)
+    return {"removed": removed}
+
+
+def _send_order(verb: str, reason: str, root: Root, _node: str, request: Request) -> dict[str, Any]:
+    """Give this node's daemon an order; return the node that runs the service afterwards."""
+    message = {"request": "command", "verb": verb, "services": [request["service"]], "reason": reason}
+    query(root, message, COMMAND_LIMIT_S)
+    return {"node": "".join(nodes_running(root, request["service"])[:1])}
+
+
+def _require_mounts(root: Root, _node: str, request: Request) -> dict[str, Any]:
+    DropIns(str(root.run), run).require_mounts(request["units"], request["mounts"])
+    return {}
+
+
+def _delete_notes(root: Root, _node: str, request: Request) -> dict[str, Any]:
+    """Delete the notes of an interrupted `add`."""
+    for kind in ("copy", "plan"):
+        state_file(root, request["service"], kind).unlink(missing_ok=True)
+    return {}
+
+
+def _stop(root: Root, node: str, request: Request) -> dict[str, Any]:
+    NewService(root, node, request).stop()
+    if NewService(root, node, request).is_running():  # a new object: drivers cache their findings
+        raise StepFailed("the application has not ended yet: repeat this command when it has")
+    return {}
+
+
+def _restart(root: Root, node: str, request: Request) -> dict[str, Any]:
+    """Undo a stop; a start script that was not stopped is not called."""
+    is_running = NewService(root, node, request).is_running()
+    for argv in request["commands"]:
+        if not (is_running and argv[0].startswith("/")):
+            run_ok(*argv)
+    return {}
+
+
+def _rename(rename: Callable[[str, str], bool], _root: Root, _node: str, request: Request) -> dict[str, Any]:
+    return {"renamed": [folder for folder in request["directories"] if rename(folder, request["suffix"])]}
+
+
+STEPS: Mapping[str, Callable[[Root, str, Request], dict[str, Any]]] = {
+    "service look": _discover,
+    "service judge": _validate,
+    "service places": lambda *given: NewService(*given).data_places(),
+    "service probe": lambda *given: {"errors": NewService(*given).address_conflicts()},
+    "service data": _disk_users,
+    "service contents": _measure_directories,
+    "service parts": _service_parts,
+    "service obstacles": _start_obstacles,
+    "service stop": _stop,
+    "service restart": _restart,
+    "service write": _write,
+    "service set aside": partial(_rename, directories.set_aside),
+    "service put back": partial(_rename, directories.put_back),
+    "service forget": _delete_notes,
+    "service off": partial(_send_order, "off", "hbmgr remove"),
+    "service require mounts": _require_mounts,
+    "service remove": _remove,
+    "service switch": partial(_send_order, "switch", "hbmgr drill"),  # for the drill of release 0.2.0
+}

@@ -1,0 +1,139 @@
+"""Which operator commands must wait for a moment, and for what?
+
+A daemon that has just started, or was stalled, does not know yet what runs here and on the other node. An
+order that depends on that waits: a refusal would break a script that restarts a daemon and goes on.
+
+A later order for the same service replaces a waiting one. Every wait ends: a peer is heard or silent for the
+timeout, and the agent has a time limit.
+"""
+
+from __future__ import annotations
+
+from typing import Mapping
+
+from opensvc_hb.core.commands import instance_commands
+from opensvc_hb.core.commands.target_commands import reports_soon
+from opensvc_hb.core.lease import renewal
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import CommandGiven, Order, PeerConfirmedDead
+from opensvc_hb.core.model.instance import Instance, Purpose
+from opensvc_hb.core.model.node_state import Liveness, Peer
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import FAILED, ActionVerb, State, Verb
+from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.turn import UNDECIDED_PHASES, Turn
+from opensvc_hb.core.writers import pending_stop
+from opensvc_hb.errors import ExitCode
+
+_ALL_STATES = frozenset(State)
+_NOT_STARTED = frozenset({State.STOPPED, State.UNKNOWN})
+
+# Verbs whose result depends on the peers' states, each with the local states in which it does.
+_DEPENDS_ON_PEERS: Mapping[Verb, frozenset[State]] = {
+    Verb.ON: _NOT_STARTED | {State.FROZEN_STOP},
+    Verb.START: _NOT_STARTED,
+    Verb.FREEZE_START: _NOT_STARTED,
+    Verb.FORCE_START: _ALL_STATES - {State.STARTED},
+    Verb.SWITCH: frozenset({State.STARTED}),
+    Verb.RETRY: _ALL_STATES - FAILED,
+}
+
+
+FILE_SYNC_S = 5.0  # time within which a peer reads a service's file that was just copied to it
+
+
+def enqueue(turn: Turn, order: Order) -> None:
+    """Queue an operator's order; `run_ready` is called in the same turn."""
+    if isinstance(order, CommandGiven):
+        order = replace(order, at=turn.now)
+    turn.update(deferred_orders=(*turn.state.deferred_orders, order))
+
+
+def run_ready(turn: Turn) -> None:
+    """Carry out the orders, except those that must wait."""
+    deferred: list[Order] = []
+    for order in turn.state.deferred_orders:
+        if turn.state.phase in UNDECIDED_PHASES or _must_wait(turn, order):
+            deferred.append(order)
+        elif isinstance(order, PeerConfirmedDead):
+            instance_commands.confirm_dead(turn, order)
+        else:
+            deferred = _drop_superseded(turn, deferred, order)
+            instance_commands.run_command(turn, order)
+    if len(deferred) < len(turn.state.deferred_orders):
+        turn.update(deferred_orders=tuple(deferred))
+
+
+def _drop_superseded(turn: Turn, deferred: list[Order], newer: CommandGiven) -> list[Order]:
+    """Fail the queued orders that `newer` supersedes, and return the remaining ones."""
+    remaining: list[Order] = []
+    for order in deferred:
+        if not isinstance(order, CommandGiven) or order.service != newer.service or order.verb is newer.verb:
+            remaining.append(order)
+            continue
+        why = f"not begun: meanwhile {newer.verb.value} was asked for"
+        turn.reply(order.command_id, ExitCode.FAILED, f"{order.service}: {order.verb.value} {why}")
+    return remaining
+
+
+def _must_wait(turn: Turn, order: Order) -> bool:
+    if isinstance(order, PeerConfirmedDead):
+        peer = turn.peers.get(order.node)
+        return peer is not None and not order.force and _may_be_unheard(turn, peer)
+    instance = turn.instances.get(order.service)
+    if instance is None:
+        return False
+    is_cancelling = _cancel_restart(turn, instance, order.verb)
+    return is_cancelling or not (
+        instance.verified and _lease_is_known(turn, instance) and _peers_are_known(turn, instance, order)
+    )
+
+
+def _peers_are_known(turn: Turn, instance: Instance, order: CommandGiven) -> bool:
+    """Tell whether the order need not wait for any peer's report on the service."""
+    if order.force or turn.is_stopping or instance.state not in _DEPENDS_ON_PEERS.get(order.verb, ()):
+        return True
+    name = instance.service
+    peers = rivals(turn.current(), instance)
+    is_recent = turn.now < order.at + FILE_SYNC_S
+
+    def is_awaited(peer: Peer) -> bool:
+        if _may_be_unheard(turn, peer) or reports_soon(turn, peer, name):
+            # `on` takes effect at once; `target_commands` postpones the reply
+            return order.verb is not Verb.ON
+        return is_recent and _lacks_service(peer, name)
+
+    return not any(map(is_awaited, peers))
+
+
+def _lacks_service(peer: Peer, service: str) -> bool:
+    """Tell whether a live peer does not know a service; the file may not have been copied there yet."""
+    return peer.liveness is Liveness.ALIVE and not peer.is_openha and service not in peer.table
+
+
+def _may_be_unheard(turn: Turn, peer: Peer) -> bool:
+    """Tell whether a peer may be alive but unheard because this daemon has just started or was stalled."""
+    just_listening = not peer.heard or turn.state.stalled_at is not None
+    return just_listening and peer.liveness is Liveness.UNPROVEN
+
+
+def _cancel_restart(turn: Turn, instance: Instance, verb: Verb) -> bool:
+    """Cancel a running resource restart that blocks the command; tell whether the command must wait."""
+    # A repair (the start of failed resources) is cancelled too, except for `on`, which orders just that.
+    action = instance.action
+    is_repair = action is not None and action.purpose is Purpose.REPAIR and action.verb is ActionVerb.START
+    if is_repair and verb in (Verb.ON, Verb.RETRY):
+        return False
+    if action is None or not (is_repair or action.verb in (ActionVerb.RESTART, ActionVerb.PREPARE)):
+        return False
+    if not instance.pending_stop.restart_cancelled:
+        turn.effects.append(fx.CancelAction(instance.service, action.action_id))
+        turn.put(pending_stop.note_restart(instance, is_cancelled=True))
+    return True
+
+
+def _lease_is_known(turn: Turn, instance: Instance) -> bool:
+    """Tell whether a command on this instance need not wait for a new daemon to learn its lease."""
+    # The lease is known after one beat, so the command waits instead of being refused.
+    is_late = turn.now >= turn.state.started_at + turn.config.longest_timeout_s
+    return is_late or instance.state is not State.FROZEN_START or renewal.is_known(turn.state)

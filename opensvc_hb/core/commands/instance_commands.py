@@ -1,0 +1,423 @@
+"""What an operator may do: the verbs, from which states, and what is refused.
+
+Source: OpenHA's `service -A` (freeze-stop, freeze-start, unfreeze, force-stop, force-start,
+start, stop) acts the same from the same states, with two protections for services run by the
+agent: force-start is refused while the peer is heard in a state that may run the service, and
+force-stop while resources are up here, both unless forced. A verb whose effect already holds
+is done.
+
+These verbs speak of this node's instance, and are refused where they go against the service's wish. The
+wish itself (`on`, `off`, `hold`, `retry`) is taken in by `target_commands`.
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Mapping
+
+from opensvc_hb.core.commands import target_commands
+from opensvc_hb.core.lease import poison_pill, renewal
+from opensvc_hb.core.lifecycle.startup import VERIFY_LIMIT_S
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import CommandGiven, PeerConfirmedDead
+from opensvc_hb.core.model.instance import Freeze, Instance, Purpose, Waiter, obstacle
+from opensvc_hb.core.model.journal_entry import Facts
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import (
+    START_VERBS,
+    TARGET_VERBS,
+    UNDER_WAY,
+    UP,
+    ActionVerb,
+    Avail,
+    State,
+    Verb,
+)
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.peers.fencing import declare_dead
+from opensvc_hb.core.peers.openha_peer import never_starts
+from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.queries.silence_times import unreadable_until
+from opensvc_hb.core.queries.summarise import is_shared
+from opensvc_hb.core.queries.takeover_candidates import refusal, thaw_hint, why_no_candidate, why_not_on
+from opensvc_hb.core.rules.situation import Verdict
+from opensvc_hb.core.services import remote_switch
+from opensvc_hb.core.services.agent_freeze import AGENT_FREEZE, is_frozen
+from opensvc_hb.core.services.negotiation import make_offer, matching_rule, start
+from opensvc_hb.core.services.switchover import direct_to
+from opensvc_hb.core.services.target_sync import freeze_of, frozen_by_target
+from opensvc_hb.core.storage.reservations import keep_frozen, lost_disks, merge_freezes, peer_may_hold
+from opensvc_hb.core.turn import GOAL_STATES, Turn, begin_stop, change_state
+from opensvc_hb.core.writers import disk_loss, next_start, pending_stop
+from opensvc_hb.core.writers.instance_health import note_forced
+from opensvc_hb.errors import ExitCode
+
+_ALIVE = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.NOT_UNDERSTOOD)
+_MAY_RUN_THERE = UP | UNDER_WAY
+# Verbs that have no effect while the agent refuses to act.
+_AGENT_VERBS = frozenset({Verb.START, Verb.STOP, Verb.SWITCH, Verb.FREEZE_STOP})
+
+
+def run_command(turn: Turn, event: CommandGiven) -> None:
+    """Process an operator's command on one service; the `Reply` follows now or when it has finished."""
+    instance = turn.instances.get(event.service)
+    if instance is None:
+        names = ", ".join(sorted(turn.instances)) or "none"
+        _refuse(turn, event, ExitCode.NOT_RUNNING, f"no such service on this node (have {names})")
+        return
+    who = event.who or "operator"
+    facts = Facts(part=event.verb.value, who=who)
+    turn.journal(event.service, "operator", f"{event.verb.value} by {who}", event.reason, facts=facts)
+    if turn.is_stopping:
+        _refuse(turn, event, ExitCode.REFUSED, "this daemon is stopping")
+        return
+    if event.verb in TARGET_VERBS:
+        target_commands.set_target(turn, instance, event)
+        return
+    conflict = _target_conflict(instance, event.verb)
+    if conflict:
+        _refuse(turn, event, ExitCode.REFUSED, conflict)
+        return
+    # A verb whose goal state holds already needs no action; all other verbs are handled below.
+    if instance.state in GOAL_STATES[event.verb]:
+        if event.verb in _FREEZING_VERBS and (frozen_by_target(instance) or lost_disks(instance)):
+            # the operator's freeze replaces the automatic one, and outlasts it
+            turn.put(replace(instance, freeze=merge_freezes(_freeze_of(event), instance.freeze)))
+            turn.persist()
+        note = _openha_warning(turn, instance) if event.verb is Verb.FREEZE_START else ""
+        if event.verb in START_VERBS and event.waits:
+            _wait_for_probe(
+                turn, turn.instances[event.service], event, f"already {instance.state.name}{note}"
+            )
+            return
+        turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: already {instance.state.name}{note}")
+        return
+    refused = refusal(turn.state, event.service) if event.verb in _AGENT_VERBS and not event.force else ""
+    if refused:
+        _refuse(turn, event, ExitCode.REFUSED, refused)
+        return
+    if is_frozen(turn, event.service):
+        svcname = turn.config.services[event.service].svcname
+        if event.verb is Verb.UNFREEZE and instance.state is State.FROZEN_STOP:
+            turn.put(replace(instance, freeze=merge_freezes(AGENT_FREEZE, instance.freeze)))
+            text = f"{event.service}: FROZEN_STOP as long as it is frozen {thaw_hint(svcname)}"
+            turn.reply(event.command_id, ExitCode.DONE, text)
+            return
+    _VERB_HANDLERS[event.verb](turn, turn.cancel_probe(instance), event)
+
+
+def _target_conflict(instance: Instance, verb: Verb) -> str:
+    """Return why a verb is refused while the service's target is off or hold; "" if it is not."""
+    order = instance.target
+    if order is None or order.state is TargetState.ON or instance.state in GOAL_STATES[verb]:
+        return ""
+    is_stop = verb in (Verb.STOP, Verb.FREEZE_STOP) and instance.state is State.FROZEN_START
+    is_blocked = frozen_by_target(instance) and (verb in _MOVING_VERBS or is_stop)
+    if is_blocked or (verb in _MOVING_VERBS and verb is not Verb.UNFREEZE and order.state is TargetState.OFF):
+        return f"its target is {order.text}: hbmgr on {instance.service} changes that"
+    return ""
+
+
+_MOVING_VERBS = frozenset({Verb.START, Verb.UNFREEZE, Verb.FORCE_START, Verb.SWITCH, Verb.FREEZE_START})
+_FREEZING_VERBS = frozenset({Verb.FREEZE_STOP, Verb.FREEZE_START})
+
+
+def _refuse(turn: Turn, event: CommandGiven, code: ExitCode, why: str) -> None:
+    turn.reply(event.command_id, code, f"{event.service}: {why}")
+
+
+_DISKS_TAKEN_TEXT = "another node has its disks, and may run it unheard: hbmgr status says what to do"
+
+
+def _refuse_for_state(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+    advice = {
+        State.STARTING: "its start action is running: wait for its end, or use stop --force",
+        State.STOPPING: "its stop action is running: wait for its end, or use stop --force",
+        State.START_FAILED: "after the repair: retry to start it again, freeze-stop to let the peer start",
+        State.STOP_FAILED: "end its resources by hand, or repair their stop, then retry",
+        State.FROZEN_STOP: _DISKS_TAKEN_TEXT if lost_disks(instance) else "unfreeze it first",
+        State.FROZEN_START: "unfreeze it first",
+        State.START_READY: "it is about to start: freeze-stop takes that back",
+    }.get(instance.state, "nothing to do from there")
+    if instance.switchover.until is not None:
+        advice = f"it is being switched to {instance.switchover.to or 'another node'}: wait for that"
+    if instance.action is not None and instance.action.purpose is Purpose.FORCE_STOP:
+        advice = "another command is checking its resources: wait for that, which may take a minute"
+    why = f"cannot {event.verb.value} from {instance.state.name}: {advice}"
+    _refuse(turn, event, ExitCode.REFUSED, why)
+
+
+def _add_waiter(turn: Turn, instance: Instance, event: CommandGiven) -> Instance:
+    if not event.waits:
+        turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: {event.verb.value} has begun")
+        return turn.put(instance)
+    waiter = Waiter(event.command_id, event.verb)
+    return turn.put(replace(instance, pending=(*instance.pending, waiter)))
+
+
+def _wait_for_probe(turn: Turn, instance: Instance, event: CommandGiven, note: str) -> None:
+    """Postpone the answer to a command until a probe has shown whether the service really runs."""
+    waiter = Waiter(event.command_id, event.verb, note)
+    turn.put(replace(next_start.request_retry(instance), pending=(*instance.pending, waiter)))
+
+
+def _freeze_of(event: CommandGiven) -> Freeze:
+    return Freeze(event.who, event.reason, event.wall)
+
+
+def _command_text(event: CommandGiven) -> str:
+    who = f" by {event.who}" if event.who else ""
+    why = f": {event.reason}" if event.reason else ""
+    return f"{event.verb.value}{who}{why}"
+
+
+def _stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+    """Handle `stop` and `freeze-stop` of a service that runs here."""
+    service = turn.config.services[instance.service]
+    frozen = event.verb is Verb.FREEZE_STOP
+    end_state = State.FROZEN_STOP if frozen else State.STOPPED
+    freeze = _freeze_of(event) if frozen else None
+    action = instance.action
+    if instance.state is State.STARTING and action is not None and (event.force or action.unready):
+        turn.effects.append(fx.CancelAction(instance.service, action.action_id))
+        _add_waiter(turn, pending_stop.then_freeze(pending_stop.request(instance, end_state), freeze), event)
+        return
+    is_stop = action is not None and action.verb is ActionVerb.STOP and instance.state is State.STOPPING
+    if action is not None and is_stop and event.force and not frozen:
+        turn.effects.append(fx.KillProgram(instance.service, service.svcname, action.action_id))
+        _add_waiter(turn, instance, event)
+        return
+    if instance.state not in (State.STARTED, State.UNKNOWN) or instance.action is not None:
+        _refuse_for_state(turn, instance, event)
+        return
+    instance = _add_waiter(turn, pending_stop.then_freeze(instance, freeze), event)
+    begin_stop(turn, instance, Purpose.OPERATOR, end_state, _command_text(event), kind="operator")
+
+
+def _freeze_stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+    failed = instance.state in (State.START_FAILED, State.STOP_FAILED, State.FORCE_STOP)
+    if failed and not event.force and instance.action is None:
+        # FROZEN_STOP lets the peer start: the resources must be down, even if an operator insists.
+        instance = _add_waiter(turn, pending_stop.then_freeze(instance, _freeze_of(event)), event)
+        turn.run(instance, ActionVerb.VERIFY, Purpose.FORCE_STOP, State.FROZEN_STOP, VERIFY_LIMIT_S)
+        return
+    if (failed or instance.state in (State.STOPPED, State.START_READY)) and instance.action is None:
+        instance = replace(_add_waiter(turn, instance, event), freeze=_freeze_of(event))
+        change_state(turn, instance, State.FROZEN_STOP, _command_text(event), kind="operator")
+        return
+    _stop(turn, instance, event)
+
+
+def _freeze_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+    if instance.state is State.STARTED and instance.action is None:
+        text = _command_text(event) + _openha_warning(turn, instance)
+        if not event.waits:
+            instance = _add_waiter(turn, instance, event)
+        instance = replace(instance, freeze=_freeze_of(event))
+        instance = change_state(turn, instance, State.FROZEN_START, text, kind="operator")
+        if event.waits:
+            _wait_for_probe(turn, instance, event, f"{instance.state.name}: {text}")
+        return
+    if instance.state in (State.STARTING, State.START_READY):
+        _add_waiter(turn, pending_stop.then_freeze(instance, _freeze_of(event)), event)
+        return
+    if instance.state in (State.STOPPED, State.UNKNOWN) and instance.action is None:
+        _start(turn, pending_stop.then_freeze(instance, _freeze_of(event)), event)
+        return
+    _refuse_for_state(turn, instance, event)
+
+
+def _openha_warning(turn: Turn, instance: Instance) -> str:
+    """Return a warning if an OpenHA peer would take the service over despite the freeze; else ""."""
+    peers = [turn.peers[peer.node] for peer in rivals(turn.state, instance)]
+    nodes = [p.node for p in peers if p.is_openha and not never_starts(p, instance.service)]
+    if not nodes:
+        return ""
+    return (
+        f"; but {' and '.join(nodes)} runs OpenHA and takes it over when this daemon ends, and it is stopped "
+        f"here then: freeze it there, too: openha service -A {instance.service} freeze-stop"
+    )
+
+
+def _switch_remote(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+    """Handle `switch` of a service that is stopped here; a command typed twice must not move it back."""
+    name, peer = instance.service, remote_switch.running_peer(turn, instance.service)
+    if peer is None:
+        why = "it is STARTED on no node that is heard: see hbmgr status"
+    elif not event.to:
+        why = f"it runs on {peer.node}; to bring it here: hbmgr switch {name} --to {turn.config.node}"
+    elif event.to == peer.node:
+        turn.reply(event.command_id, ExitCode.DONE, f"{name}: already STARTED on {peer.node}")
+        return
+    else:
+        why = remote_switch.switch_obstacle(turn, instance, event.to)
+        if not why:
+            remote_switch.request_switch(turn, _add_waiter(turn, instance, event), peer, event)
+            return
+        why = f"it stays on {peer.node}: {why}"
+    _refuse(turn, event, ExitCode.REFUSED, why)
+
+
+def _switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+    """Handle `switch`: stop the service here for another node, unless no node could take it over."""
+    if instance.state in (State.STOPPED, State.FROZEN_STOP) and instance.switchover.until is None:
+        _switch_remote(turn, instance, event)
+        return
+    if instance.state is not State.STARTED or instance.action is not None:
+        _refuse_for_state(turn, instance, event)
+        return
+    if event.to == turn.config.node:
+        turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: already STARTED on {event.to}")
+        return
+    why = why_not_on(turn.current(), instance.service, event.to) if event.to else ""
+    why_none = "" if event.to else why_no_candidate(turn.current(), instance.service)
+    if why or why_none:
+        why = why or f"since nobody could take it: {why_none}"
+        _refuse(turn, event, ExitCode.REFUSED, f"it stays here, {why}")
+        return
+    instance, text = _add_waiter(turn, direct_to(instance, event.to), event), _command_text(event)
+    begin_stop(turn, instance, Purpose.SWITCHOVER, State.STOPPED, text, "", "operator", not event.force)
+
+
+def _start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+    """Handle `start`: start if the table allows it; the command is the consent for `takeover = ask`."""
+    if instance.state in (State.STARTING, State.START_READY):
+        _add_waiter(turn, instance, event)
+        return
+    if instance.state not in (State.STOPPED, State.UNKNOWN) or instance.action is not None:
+        _refuse_for_state(turn, instance, event)
+        return
+    rule = matching_rule(turn.current(), instance, turn.now)
+    if rule.id == "U7":
+        instance = next_start.request_takeover(instance)
+        rule = matching_rule(turn.current(), instance, turn.now)
+    if rule.verdict is Verdict.START:
+        start(turn, _add_waiter(turn, instance, event), _command_text(event), rule.id)
+    elif rule.verdict in (Verdict.CLAIM, Verdict.WAIT):
+        _add_waiter(turn, instance, event)  # the table makes the claim; the reply follows its result
+    elif rule.verdict is Verdict.OFFER:
+        make_offer(turn, _add_waiter(turn, instance, event), _command_text(event), rule.id)
+    else:
+        blocker = obstacle(turn.config.services[instance.service], instance) if rule.when.obstructed else ""
+        why = f"not started: {rule.sentence} (rule {rule.id}){f': {blocker}' if blocker else ''}"
+        _refuse(turn, event, ExitCode.REFUSED, why)
+
+
+def _unfreeze(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+    new_state = {State.FROZEN_STOP: State.STOPPED, State.FROZEN_START: State.STARTED}.get(instance.state)
+    if instance.health.status_unknown:  # STOPPED would let the peer start a service that may run here
+        change_state(turn, instance, State.UNKNOWN, _command_text(event), kind="operator")
+        why = "UNKNOWN until the agent can tell what runs here"
+        turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: {why}")
+        return
+    if new_state is None or (peer_may_hold(turn.current(), instance) and not event.force):
+        _refuse_for_state(turn, instance, event)  # a start could preempt the disks of a living node
+        return
+    order = instance.target
+    if order is not None and (
+        order.state is TargetState.HELD or (order.state is TargetState.OFF and new_state is State.STOPPED)
+    ):
+        disks_freeze = None if event.force else instance.freeze
+        turn.put(replace(instance, freeze=merge_freezes(freeze_of(order), disks_freeze)))
+        turn.persist()
+        why = f"still {instance.state.name}, because its target is {order.text}: hbmgr on {event.service}"
+        turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: {why}")
+        return
+    if new_state is State.STARTED and not _may_run(turn, instance, event):
+        return
+    if not event.force and keep_frozen(turn, instance):
+        instance = turn.instances[instance.service]
+        if matching_rule(turn.current(), instance, turn.now).verdict is Verdict.LIFT:
+            _add_waiter(turn, instance, event)  # the disks' holder is heard: this turn lifts the freeze
+            return
+        text = f"{event.service}: {instance.state.name} still: {_DISKS_TAKEN_TEXT}"
+        turn.reply(event.command_id, ExitCode.DONE, text)
+        return
+    instance = _add_waiter(turn, disk_loss.forget_preemptions(instance), event)
+    change_state(turn, instance, new_state, _command_text(event), kind="operator")
+
+
+def _may_run(turn: Turn, instance: Instance, event: CommandGiven) -> bool:
+    """Tell whether the lease allows a service to count as started here; if not, refuse the command."""
+    state = turn.current()
+    if renewal.is_valid(state, turn.now) or not is_shared(state, instance.service):
+        return True
+    why = (
+        "this node does not hold its lease now, so it would be stopped here at once: see hbmgr status, and "
+        "repair the networks, the disk or etcd first, or confirm the silent nodes dead"
+    )
+    _refuse(turn, event, ExitCode.REFUSED, why)
+    return False
+
+
+def _force_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+    """Handle `force-start`: declare the service STARTED here without running an action."""
+    if instance.action is not None:
+        _refuse_for_state(turn, instance, event)
+        return
+    for peer in rivals(turn.current(), instance):
+        entry = peer.table.get(instance.service)
+        if entry is None or peer.liveness not in _ALIVE:
+            continue
+        if entry.state in _MAY_RUN_THERE and not event.force:
+            why = f"{peer.node} is alive and has it {entry.state.name}: stop it there first, or use --force"
+            _refuse(turn, event, ExitCode.REFUSED, why)
+            return
+    if not _may_run(turn, instance, event):
+        return
+    epoch = max(instance.epoch, instance.highest_epoch) + 1
+    instance = note_forced(instance, instance.resources is not Avail.UP)
+    instance = replace(_add_waiter(turn, instance, event), epoch=epoch, highest_epoch=epoch)
+    change_state(turn, instance, State.STARTED, _command_text(event), kind="operator")
+
+
+def _force_stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+    """Handle `force-stop`: declare the service STOPPED, after a probe unless `--force` is given."""
+    if instance.action is not None:
+        _refuse_for_state(turn, instance, event)
+        return
+    instance = _add_waiter(turn, instance, event)
+    if event.force:
+        change_state(turn, instance, State.STOPPED, _command_text(event), kind="operator")
+        return
+    turn.run(instance, ActionVerb.VERIFY, Purpose.FORCE_STOP, State.STOPPED, VERIFY_LIMIT_S)
+
+
+_VERB_HANDLERS: Mapping[Verb, Callable[[Turn, Instance, CommandGiven], None]] = {
+    Verb.START: _start,
+    Verb.STOP: _stop,
+    Verb.FREEZE_STOP: _freeze_stop,
+    Verb.FREEZE_START: _freeze_start,
+    Verb.UNFREEZE: _unfreeze,
+    Verb.FORCE_START: _force_start,
+    Verb.FORCE_STOP: _force_stop,
+    Verb.SWITCH: _switch,
+}
+
+
+def confirm_dead(turn: Turn, event: PeerConfirmedDead) -> None:
+    """Handle `confirm-dead`: mark a silent node as dead, so that its services may be taken over."""
+    peer = turn.peers.get(event.node)
+    if peer is None:
+        names = ", ".join(turn.config.peers) or "none"
+        text = f"{event.node}: not a peer of this node (have {names})"
+        turn.reply(event.command_id, ExitCode.NOT_RUNNING, text)
+        return
+    if any(link.up for link in peer.links.values()):
+        text = f"{event.node}: its heartbeats arrive, so it is alive: not confirmed dead"
+        turn.reply(event.command_id, ExitCode.REFUSED, text)
+        return
+    if unreadable_until(turn.state, peer) > turn.now and not event.force:
+        text = (
+            f"{event.node}: heartbeats arrive in its name, and the key here cannot read them: it is "
+            "alive, unless somebody else sends them. Copy /etc/opensvc/hb/key from one node to the "
+            "other, then there: hbmgr reload --force. If you know that it is off, confirm it with "
+            "--force"
+        )
+        turn.reply(event.command_id, ExitCode.REFUSED, text)
+        return
+    turn.journal("", "operator", f"{event.node} confirmed dead by {event.who or 'operator'}", event.reason)
+    declare_dead(turn, poison_pill.record_acquired(turn, peer, announce=False))
+    turn.reply(
+        event.command_id, ExitCode.DONE, f"{event.node}: confirmed dead; its services may be taken over"
+    )

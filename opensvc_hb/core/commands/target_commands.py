@@ -1,0 +1,269 @@
+"""An operator gives a service a target: `on`, `off`, `hold`, `retry`, on any node.
+
+`services/target_sync` spreads it, and the table obeys. The operator gets an answer when every node that is
+heard has obeyed, or when it is known why one does not. A silent node learns of it later. If the service may
+run there although it is to be off, the answer is no success: somebody may be about to touch its data.
+"""
+
+from __future__ import annotations
+
+from typing import Mapping, Optional
+
+from opensvc_hb.core.model.events import CommandGiven
+from opensvc_hb.core.model.instance import FROZEN_BY_AGENT, Instance, Waiter, obstacle
+from opensvc_hb.core.model.messages import PROBING
+from opensvc_hb.core.model.node_state import Liveness, Peer
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import FAILED, FROZEN, RUNNING, TARGET_VERBS, UNDER_WAY, UP, State, Verb
+from opensvc_hb.core.model.target import TargetState, next_target
+from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.queries.remedy import command_for_peer
+from opensvc_hb.core.queries.summarise import failed_resources_text, resources_up
+from opensvc_hb.core.queries.takeover_candidates import could_take, may_report, refusal, thaw_hint
+from opensvc_hb.core.rules.situation import Verdict
+from opensvc_hb.core.services.negotiation import matching_rule
+from opensvc_hb.core.services.target_sync import apply_target, frozen_by_target
+from opensvc_hb.core.storage.reservations import lost_disks
+from opensvc_hb.core.turn import Turn
+from opensvc_hb.core.writers import next_start
+from opensvc_hb.errors import ExitCode
+
+TARGET_BY_VERB: Mapping[Verb, TargetState] = {
+    Verb.ON: TargetState.ON,
+    Verb.RETRY: TargetState.ON,
+    Verb.OFF: TargetState.OFF,
+    Verb.HOLD: TargetState.HELD,
+}
+
+CONSENT_RULE_ID = "U7"  # the row of `takeover = ask`; `on` gives consent, as `start` does
+
+# Rows that hold a service for a bounded time: a start, or another row, follows.
+_TRANSIENT_RULE_IDS = frozenset({"S3", "S4", "U1", "U2", "U3", "U9", "W1"})
+
+# The reply waits for this many starts and stops at their time limits; nodes may retry in turn for ever.
+AWAITED_ATTEMPTS = 2
+
+_Reply = tuple[ExitCode, str]
+
+
+def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+    """Set the target that an operator orders; the `Reply` follows now or when the result is known."""
+    name, order = instance.service, instance.target
+    states = {instance.state, *(peer.state_of(name) for peer in turn.peers.values())}
+    has_failed, runs = bool(states & FAILED), bool(states & UP)
+    if event.verb is Verb.RETRY:
+        if has_failed and order is not None and order.state is TargetState.OFF:
+            # a retry under the target off only repeats the failed stop
+            event = replace(event, verb=Verb.OFF, reason=event.reason or order.reason)
+        elif order is not None and order.state is not TargetState.ON:
+            text = f"{name}: its target is {order.text}: hbmgr on {name} changes that"
+            turn.reply(event.command_id, ExitCode.REFUSED, text)
+            return
+        elif not has_failed and not runs:
+            turn.reply(event.command_id, ExitCode.DONE, f"{name}: nothing of it has failed")
+            return
+    target = TARGET_BY_VERB[event.verb]
+    is_repeat = (has_failed and target is not TargetState.HELD) or (runs and target is TargetState.ON)
+    if order is None or order.state is not target or is_repeat:
+        new = next_target(order, target, turn.config.node, event.who, event.reason, event.wall)
+        instance = apply_target(turn, instance, new)
+    if not event.waits:
+        assert instance.target is not None, "it has been given by now"
+        turn.reply(event.command_id, ExitCode.DONE, f"{name}: target {instance.target.text}")
+        return
+    service = turn.config.services[name]
+    limit_s = AWAITED_ATTEMPTS * (service.start_limit_s + service.stop_limit_s)
+    waiter = Waiter(event.command_id, event.verb, deadline=turn.now + limit_s)
+    turn.put(replace(instance, pending=(*instance.pending, waiter)))
+
+
+def progress(turn: Turn, name: str) -> None:
+    """Answer the operators who wait for a target's result, as soon as there is one."""
+    instance = turn.instances[name]
+    waiting = [waiter for waiter in instance.pending if waiter.verb in TARGET_VERBS]
+    if not waiting:
+        return
+    assert instance.target is not None, "the one who waits has given one"
+    replies: dict[Waiter, _Reply] = {}
+    for waiter in waiting:
+        if TARGET_BY_VERB[waiter.verb] is not instance.target.state:
+            replies[waiter] = ExitCode.FAILED, f"its target is {instance.target.text} now"
+            continue
+        reply = _outcome(turn, instance, instance.target.state)
+        if reply is None and turn.now > waiter.deadline:
+            text = (
+                f"target {instance.target.state.value}, and still retried: hbmgr events {name} shows why it "
+                "fails"
+            )
+            reply = ExitCode.TIMED_OUT, text
+        if reply is not None:
+            replies[waiter] = reply
+    for waiter, (code, text) in replies.items():
+        turn.reply(waiter.command_id, code, f"{name}: {text}")
+    if replies:
+        instance = turn.instances[name]
+        remaining = tuple(waiter for waiter in instance.pending if waiter not in replies)
+        turn.put(replace(instance, pending=remaining))
+
+
+def _outcome(turn: Turn, instance: Instance, target: TargetState) -> Optional[_Reply]:
+    """Return the answer for a target once all nodes have reacted; None until then."""
+    states: dict[str, State] = {turn.config.node: instance.state}
+    silent: list[Peer] = []
+    for peer in rivals(turn.current(), instance):
+        if peer.liveness is Liveness.UNPROVEN or reports_soon(turn, peer, instance.service):
+            return None  # wait: the peer will soon be heard, or time out
+        entry = peer.table.get(instance.service)
+        if peer.liveness is not Liveness.ALIVE or entry is None:
+            silent.append(peer)  # also a peer that does not have the service
+            continue
+        if peer.follows_targets and (entry.target is None or _has_older_target(instance, peer)):
+            return None
+        if target is TargetState.ON and entry.problem == PROBING:
+            return None
+        states[peer.node] = entry.state
+    if target is TargetState.ON:
+        return _on_reply(turn, instance, states)
+    if instance.next_start.retry_requested or any(state in UNDER_WAY for state in states.values()):
+        return None
+    return _off_or_hold_reply(turn, instance, states, silent, target)
+
+
+def reports_soon(turn: Turn, peer: Peer, service: str) -> bool:
+    """Tell whether a live peer omits a service from its table only because it is still probing it."""
+    is_heard = peer.liveness is Liveness.ALIVE
+    return is_heard and service not in peer.table and may_report(turn.config, peer, turn.now)
+
+
+def _has_older_target(instance: Instance, peer: Peer) -> bool:
+    """Tell whether a peer still reports an older target than ours."""
+    order, peer_order = instance.target, peer.table[instance.service].target
+    return order is not None and peer_order is not None and peer_order.sort_key < order.sort_key
+
+
+def _off_or_hold_reply(
+    turn: Turn, instance: Instance, states: Mapping[str, State], silent: list[Peer], goal: TargetState
+) -> _Reply:
+    """Return the answer to `off` and `hold`: the service's state, and which nodes do not know the target."""
+    name = instance.service
+    old_peers = [peer.node for peer in turn.peers.values() if not peer.follows_targets]
+    wanted = frozenset({State.FROZEN_STOP, State.FORCE_STOP}) if goal is TargetState.OFF else FROZEN | FAILED
+    may_run = [peer.node for peer in silent if goal is TargetState.OFF and _may_run_on(peer, instance)]
+    notes = [
+        f"{peer.node} does not answer for it now, and "
+        + ("may run it until it does" if peer.node in may_run else "follows as soon as it does")
+        for peer in silent
+    ]
+    errors = []
+    for node, state in states.items():
+        if node in old_peers and state not in UP:
+            notes.append(
+                f"{node} has a program that knows no such word, and starts it when this node is dead"
+            )
+        elif node in old_peers and state not in wanted:
+            verb = "freeze-stop" if goal is TargetState.OFF else "freeze-start"
+            errors.append(f"{node} runs it with a program that knows no such word: {verb} it there")
+        elif state is State.FROZEN_START and goal is TargetState.OFF:
+            errors.append(f"an operator froze it started on {node}: hbmgr unfreeze {name} there lets it stop")
+        elif node == turn.config.node and refusal(turn.state, name):
+            errors.append(f"{state.name} on {node}: {refusal(turn.state, name)}")
+        elif state not in wanted:
+            errors.append(f"{state.name} on {node}: hbmgr status there says why")
+    if errors:
+        return ExitCode.FAILED, f"target {goal.value}, but {'; '.join(errors + notes)}"
+    state_list = ", ".join(f"{state.name} on {node}" for node, state in states.items())
+    code = ExitCode.UNKNOWN if may_run else ExitCode.DONE
+    return code, "; ".join([f"{goal.value}: {state_list}", *notes])
+
+
+def _may_run_on(peer: Peer, instance: Instance) -> bool:
+    """Tell whether a service may run on a silent peer: it ran there last, or was about to start."""
+    entry = peer.table.get(instance.service)
+    if peer.confirmed_dead:
+        return False
+    if entry is None:
+        return instance.epoch < instance.highest_epoch
+    runs = entry.state in RUNNING and entry.epoch >= instance.epoch
+    return runs or entry.state is State.START_READY
+
+
+def _on_reply(turn: Turn, instance: Instance, states: Mapping[str, State]) -> Optional[_Reply]:
+    """Return the answer to `on`: where the service runs, or why it does not; None while undecided."""
+    name = instance.service
+    active = [node for node, state in states.items() if state in UP]
+    failed = ", ".join(f"{state.name} on {node}" for node, state in states.items() if state in FAILED)
+    repair = f"{failed}: see hbmgr status there; after the repair{_retry_advice(turn, name)}"
+    if instance.next_start.retry_requested and instance.state in UP:
+        return None  # the probe is still running
+    if active:
+        notes = [repair] if failed and not instance.next_start.retry_requested else []
+        failures = _failures_text(turn, instance, active[0])
+        parts = [f"on: {states[active[0]].name} on {active[0]}{failures}", *notes, *_frozen_notes(turn, name)]
+        return ExitCode.FAILED if failures else ExitCode.DONE, "; ".join(parts)
+    if instance.next_start.retry_requested or any(state in UNDER_WAY for state in states.values()):
+        return None
+    rule = matching_rule(turn.current(), instance, turn.now)
+    if failed:
+        is_tried = rule.verdict is Verdict.OFFER or _is_tried_elsewhere(turn, instance)
+        return None if is_tried else (ExitCode.FAILED, repair)
+    if rule.id == CONSENT_RULE_ID and not instance.next_start.takeover_requested:
+        turn.put(next_start.request_takeover(instance))
+        return None
+    if instance.state is State.FROZEN_STOP and not frozen_by_target(instance) and not lost_disks(instance):
+        if State.STOPPED in states.values():
+            return None  # another node starts the service
+        if instance.freeze is not None and instance.freeze.who == FROZEN_BY_AGENT:
+            return ExitCode.REFUSED, f"target on, but frozen {thaw_hint(turn.config.services[name].svcname)}"
+        return ExitCode.REFUSED, f"target on, but frozen here{_frozen_by(instance)}: hbmgr unfreeze {name}"
+    if rule.verdict is not Verdict.HOLD or rule.id in _TRANSIENT_RULE_IDS:
+        return None
+    blocker = obstacle(turn.config.services[name], instance) if rule.when.obstructed else ""
+    why = f"{rule.sentence} (rule {rule.id}){f': {blocker}' if blocker else ''}"
+    return ExitCode.REFUSED, f"target on, but not started yet: {why}"
+
+
+def _failures_text(turn: Turn, instance: Instance, node: str) -> str:
+    """Return which resources are down on the node that runs the service, with the remedy; "" for none."""
+    name, svcname = instance.service, turn.config.services[instance.service].svcname
+    failures, state = failed_resources_text(instance), instance.state
+    if node != turn.config.node:
+        entry = turn.peers[node].table[name]
+        failures, state = entry.failed_resources, entry.state
+    command = (
+        f"svcmgr -s {svcname} --cluster start" if state is State.FROZEN_START else f"hbmgr switch {name}"
+    )
+    return f", but {failures}: repair it, or there: {command}" if failures else ""
+
+
+def _retry_advice(turn: Turn, name: str) -> str:
+    """Return the command that retries a failed start; an older peer needs its own command, typed there."""
+    for peer in turn.peers.values():
+        if not peer.follows_targets and peer.state_of(name) in FAILED:
+            return f", there: {command_for_peer(peer, name)}"
+    return f": hbmgr retry {name}"
+
+
+def _is_tried_elsewhere(turn: Turn, instance: Instance) -> bool:
+    """Tell whether another node will take over a service whose start failed here (row W2)."""
+    if instance.state is not State.START_FAILED or resources_up(instance):
+        return False
+    service = turn.config.services[instance.service]
+    return any(peer.follows_targets and could_take(peer, service) for peer in turn.peers.values())
+
+
+def _frozen_notes(turn: Turn, name: str) -> list[str]:
+    """Return a note for each peer that ignores targets and keeps the service frozen."""
+    old_peers = [peer for peer in turn.peers.values() if not peer.follows_targets and name in peer.table]
+    return [
+        f"{peer.node} has it frozen, and a program that knows no such word: unfreeze it there"
+        for peer in old_peers
+        if peer.liveness is Liveness.ALIVE and peer.table[name].state in FROZEN
+    ]
+
+
+def _frozen_by(instance: Instance) -> str:
+    """Return who froze an instance, and why."""
+    freeze = instance.freeze
+    if freeze is None:
+        return ""
+    return (f" by {freeze.who}" if freeze.who else "") + (f" ({freeze.reason})" if freeze.reason else "")

@@ -1,0 +1,1 @@
+"""This node's lease, and how this node acquires the lease of a silent peer."""

@@ -1,0 +1,86 @@
+"""When did a beat arrive? The silence of its link, and the age of its sender's lease, count from then.
+
+A busy event loop processes beats late, which would delay a takeover. So each listener reports the time of
+arrival, and a beat that arrives on several links counts from its first arrival.
+
+That time can be too early: datagrams are stamped by the wall clock, which people set, and an old write may
+reach a disk after a newer one. So a beat is backdated by a small share of the timeout at most. The lease has
+a far larger margin (`guardian_schedule.END_SHARE`).
+
+A silence that comes close to the timeout is journaled, to help operators choose the timeout.
+"""
+
+from __future__ import annotations
+
+from typing import Optional, Union
+
+from opensvc_hb.core.model.events import BeatReceived, OpenHaBeatReceived, SlotView
+from opensvc_hb.core.model.journal_entry import Facts
+from opensvc_hb.core.model.node_state import Peer, PeerLink
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.turn import Turn
+
+# A beat is backdated by at most these seconds, and by at most this share of its link's timeout.
+BACKDATE_MAX_S = 0.02
+BACKDATE_SHARE = 0.02
+
+NEAR_MISS_SHARE = 0.5  # a silence of this share of the timeout is journaled
+# A shorter silence than the last journaled one is journaled only after this time, to spare the journal.
+NEAR_MISS_REPEAT_S = 86_400.0
+
+
+def arrived_at(peer: Peer, event: Union[BeatReceived, OpenHaBeatReceived], now: float) -> float:
+    reported = event.at
+    if isinstance(event, BeatReceived):
+        first = _first_arrival(peer, event.beat.sequence)
+        reported = first if reported is None or (first is not None and first < reported) else reported
+    if reported is None:
+        return now
+    earliest = _earliest_arrival(peer, event.link_id, now)
+    return min(max(reported, earliest), now)
+
+
+def record_arrival(turn: Turn, peer: Peer, link_id: str, at: float) -> PeerLink:
+    """Return a link after a beat that arrived at `at`; journal it if the link was not UP."""
+    link = peer.links[link_id]
+    if not link.up:
+        facts = Facts(peer.node, link_id, after="UP")
+        turn.journal("", "link", f"{link_id} from {peer.node} is UP", facts=facts)
+    return replace(_note_near_miss(turn, peer, link, at), heard_at=at, up=True, error="")
+
+
+def _note_near_miss(turn: Turn, peer: Peer, link: PeerLink, at: float) -> PeerLink:
+    """If a link's silence came close to its timeout, journal that; return the updated link."""
+    if not link.up or link.heard_at is None:
+        return link
+    silent_s = at - max(link.heard_at, peer.silent_from)
+    if silent_s < NEAR_MISS_SHARE * link.timeout_s:
+        return link
+    if silent_s <= link.near_miss_s and at < link.near_miss_at + NEAR_MISS_REPEAT_S:
+        return link
+    text = f"{link.link_id} from {peer.node} was silent for {silent_s:.1f} s"
+    facts = Facts(peer.node, link.link_id, seconds=round(silent_s, 3))
+    turn.journal("", "link", text, f"its timeout is {link.timeout_s:g} s", facts=facts)
+    return replace(link, near_miss_s=silent_s, near_miss_at=at)
+
+
+def backdate_slot(peer: Peer, link_id: str, slot: Optional[SlotView]) -> Optional[SlotView]:
+    """Return the peer's slot, with `unchanged_since` moved back to the first arrival of its beat."""
+    # The node's lease counts from before that beat was sent, whenever the slot was written.
+    if slot is None or slot.problem or not slot.sequence or slot.incarnation != peer.incarnation:
+        return slot
+    first = _first_arrival(peer, slot.sequence)
+    if first is None or first >= slot.unchanged_since:
+        return slot
+    return replace(slot, unchanged_since=max(first, _earliest_arrival(peer, link_id, slot.unchanged_since)))
+
+
+def _first_arrival(peer: Peer, sequence: int) -> Optional[float]:
+    """Return when a beat of the peer with at least this sequence first arrived on any link."""
+    links = [link for link in peer.links.values() if link.sequence >= sequence]
+    return min((link.heard_at for link in links if link.heard_at is not None), default=None)
+
+
+def _earliest_arrival(peer: Peer, link_id: str, now: float) -> float:
+    backdate_s = min(BACKDATE_MAX_S, BACKDATE_SHARE * peer.links[link_id].timeout_s)
+    return max(now - backdate_s, peer.silent_from)

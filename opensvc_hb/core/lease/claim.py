@@ -1,0 +1,282 @@
+"""Claim a silent peer's lease: its services may start here only if its slot shows that the lease has expired.
+
+A living node keeps writing its slot. To claim, this node first writes its own slot and reads that back, and
+then reads the peer's slot. If that slot was unchanged for T, the longest timeout, the peer's lease has
+expired. Both nodes write before they read, so they cannot both succeed. Every beat is a write, so a recent
+beat serves as the claim, and a takeover needs only one or two reads. Otherwise a claim is written separately.
+
+The steps: `begin`, `_read_slot`, `_check_first_read`, then `_check_last_read` or `_refuse`.
+
+Called by `step` (every turn), `membership` (a slot was read), `negotiation` (a start waits for the claim).
+"""
+
+from __future__ import annotations
+
+from typing import Iterator, Optional
+
+from opensvc_hb.core.lease import poison_pill, renewal
+from opensvc_hb.core.lease.arrival import backdate_slot
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import LinkDrained, SlotWritten
+from opensvc_hb.core.model.guardian_schedule import END_SHARE
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.node_state import OVERDUE, Claim, DrainRequest, NodeState, Peer, SlotWrite
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import START_VERBS
+from opensvc_hb.core.queries.silence_times import claimable_at, slot_problem, takeover_timeout_s
+from opensvc_hb.core.rules.situation import ProofState
+from opensvc_hb.core.turn import Turn
+from opensvc_hb.core.writers import next_start
+from opensvc_hb.errors import ExitCode
+
+# A read of the peer's slot serves a claim for this share of T; after that the slot is read again.
+FRESH_READ_SHARE = 0.1
+
+# A write of our own slot counts as a claim for this share of T: a start must begin by `END_SHARE`.
+FRESH_WRITE_SHARE = 0.3
+
+CLAIM_RETRY_MAX_S = 30.0
+# A claim whose disk does not answer within this share of T, and at least so many seconds, is refused.
+CLAIM_ANSWER_SHARE = 0.5
+CLAIM_ANSWER_MIN_S = 0.5
+
+
+def proof_state(state: NodeState, peer: Peer, now: float) -> ProofState:
+    """Return the state of the lease claim that must succeed before a takeover from this peer."""
+    if not renewal.uses_lease(state) or peer.confirmed_dead:
+        return ProofState.NONE
+    claim = peer.claim
+    if claim is not None and claim.succeeded:
+        is_valid = claim.written_at is not None and now < claim.written_at + _validity_s(state)
+        return ProofState.PASSED if is_valid else ProofState.WANTED
+    if claim is not None and claim.refusal:
+        return ProofState.REFUSED if now < claim.retry_at else ProofState.WANTED
+    if claim is not None:
+        return ProofState.PENDING
+    return ProofState.EARLY if now < claimable_at(state, peer) else ProofState.WANTED
+
+
+def _validity_s(state: NodeState) -> float:
+    return END_SHARE * state.config.longest_timeout_s
+
+
+def valid_until(state: NodeState, peer: Peer) -> Optional[float]:
+    """Return until when our claim permits a start against this peer; None without a claim."""
+    if peer.claim is None or not peer.claim.succeeded or peer.claim.written_at is None:
+        return None
+    return peer.claim.written_at + _validity_s(state)
+
+
+def changes_at(state: NodeState) -> Iterator[Optional[float]]:
+    """Yield when the deadlines and retries of claims are due."""
+    for peer in state.peers.values():
+        if not renewal.uses_lease(state) or peer.liveness not in OVERDUE:
+            continue
+        claim = peer.claim
+        if claim is None:
+            yield claimable_at(state, peer)
+            continue
+        yield claim.retry_at if claim.refusal else claim.deadline
+        if claim.pending_read is not None:
+            yield claim.pending_read.deadline
+        yield valid_until(state, peer)
+
+
+# -- one claim -----------------------------------------------------------------------------------
+
+
+def begin(turn: Turn, node: str, after: float = 0.0) -> None:
+    """Begin to claim a silent peer's lease, with a recent read of its slot or a new one."""
+    # Reads of the slot up to the time `after` do not count.
+    peer = turn.peers[node]
+    timeout_s = takeover_timeout_s(turn.state, peer)
+    last = peer.claim if peer.claim is not None and peer.claim.refusal else None
+    refusals, last_refusal, is_writing = (
+        (last.refusals, last.refusal, last.peer_writes) if last is not None else (0, "", False)
+    )
+    deadline = turn.now + max(CLAIM_ANSWER_SHARE * timeout_s, CLAIM_ANSWER_MIN_S)
+    claim = Claim(
+        started_at=turn.now,
+        deadline=deadline,
+        refusals=refusals,
+        last_refusal=last_refusal,
+        peer_writes=is_writing,
+    )
+    peer = replace(peer, claim=claim)
+    slot = peer.slot
+    is_fresh = (
+        slot is not None
+        and slot.read_at > after
+        and turn.now - slot.read_at <= FRESH_READ_SHARE * timeout_s
+        and slot.read_at >= slot.unchanged_since + timeout_s
+    )
+    if is_fresh and refusals == 0:
+        _check_first_read(turn, peer, claim)
+    else:
+        _read_slot(turn, peer, claim)
+
+
+def _counts_as_claim(state: NodeState, write: SlotWrite, now: float) -> bool:
+    """Tell whether our newest write serves as a claim: the peer sees any change of our slot."""
+    is_recent = now < write.began_at + FRESH_WRITE_SHARE * state.config.longest_timeout_s
+    return is_recent and write.sequence >= state.longer_t_sequence
+
+
+def on_slot_written(turn: Turn, event: SlotWritten) -> None:
+    """Handle a verified write of our slot: renew the lease, and continue the claims that waited for it."""
+    if not renewal.renew_on_write(turn, event):
+        return
+    for peer in list(turn.peers.values()):
+        claim = peer.claim
+        waiting = claim is not None and not claim.refusal and claim.written_at is None
+        if claim is not None and waiting and claim.sequence is not None and event.sequence >= claim.sequence:
+            claim = replace(claim, written_at=event.began_at)
+            _read_slot(turn, replace(peer, claim=claim), claim)
+
+
+def on_link_drained(turn: Turn, node: str, event: LinkDrained) -> None:
+    """Record a listener's answer to `DrainLinks`, including what it read from the peer's slot."""
+    peer = turn.peers[node]
+    link = turn.config.lease_links.get(node)
+    if link is not None and link.id == event.link_id:
+        peer = replace(peer, slot=backdate_slot(peer, link.id, event.slot))
+    claim = peer.claim
+    if claim is not None and claim.pending_read is not None and claim.pending_read.token == event.token:
+        read = replace(claim.pending_read, pending=claim.pending_read.pending - {event.link_id})
+        peer = replace(peer, claim=replace(claim, pending_read=read))
+    turn.put_peer(peer)
+
+
+def on_slot_read(turn: Turn, node: str) -> None:
+    """Continue the claim if the lease link has answered and the other links have answered or timed out."""
+    # The lease link must answer; any other link that does not answer counts as silent.
+    peer = turn.peers[node]
+    claim = peer.claim
+    if claim is None or claim.refusal or claim.succeeded or claim.pending_read is None:
+        return
+    link = turn.config.lease_links.get(node)
+    is_waiting = bool(claim.pending_read.pending) and turn.now < claim.pending_read.deadline
+    if link is None or link.id in claim.pending_read.pending or is_waiting:
+        return
+    claim = replace(claim, pending_read=None)
+    if claim.written_at is None:
+        _check_first_read(turn, peer, claim)
+    else:
+        _check_last_read(turn, peer, claim)
+
+
+def progress(turn: Turn) -> None:
+    """Refuse claims whose disk does not answer, continue the others, and re-evaluate if one is due."""
+    for peer in list(turn.peers.values()):
+        claim = peer.claim
+        if peer.liveness in OVERDUE and proof_state(turn.state, peer, turn.now) is ProofState.WANTED:
+            turn.dirty.update(turn.summary().idle)
+        if claim is None or claim.refusal or claim.succeeded:
+            continue
+        if turn.now >= claim.deadline:
+            if claim.pending_read is None:
+                problem = "our own slot was not written and read back"
+            else:
+                problem = f"the slot of {peer.node} was not read"
+            _refuse(
+                turn,
+                peer,
+                claim,
+                f"{problem} within {turn.now - claim.started_at:.1f} s: it does not answer",
+            )
+        else:
+            on_slot_read(turn, peer.node)
+
+
+def _read_slot(turn: Turn, peer: Peer, claim: Claim) -> None:
+    """Have every listener of this peer deliver what has arrived, and read its slot again."""
+    token = turn.new_id()
+    turn.effects.append(fx.DrainLinks(token))
+    until = min(claim.deadline, turn.now + FRESH_READ_SHARE * takeover_timeout_s(turn.state, peer))
+    read = DrainRequest(token, frozenset(peer.links), until)
+    turn.put_peer(replace(peer, claim=replace(claim, pending_read=read)))
+
+
+def _check_first_read(turn: Turn, peer: Peer, claim: Claim) -> None:
+    """Evaluate the first read of the peer's slot: if it was unchanged for T, continue the claim."""
+    # Only the order keeps two nodes from taking each other's lease: each writes first, and then reads. After
+    # a recent write, this read or the next one decides; otherwise a claim is written first. After a refusal a
+    # claim is always written, because the disk must show that it accepts writes.
+    slot, problem = peer.slot, slot_problem(peer)
+    if slot is None or problem:
+        _refuse(turn, peer, claim, f"the slot of {peer.node}: {problem}")
+        return
+    if slot.read_at < slot.unchanged_since + takeover_timeout_s(turn.state, peer):
+        turn.put_peer(replace(peer, claim=None))  # too early: try again at `claimable_at`
+        turn.mark_all_dirty()
+        return
+    write = turn.state.last_write
+    if claim.refusals == 0 and write is not None and _counts_as_claim(turn.state, write, turn.now):
+        claim = replace(claim, first_read=slot, written_at=write.began_at)
+        if write.verified_at <= slot.read_at:
+            _check_last_read(turn, peer, claim)
+        else:
+            _read_slot(turn, peer, claim)
+        return
+    turn.put_peer(replace(peer, claim=replace(claim, first_read=slot, sequence=turn.next_sequence)))
+    turn.send()
+    if claim.refusals == 0:
+        why = f"it is silent, and its slot unchanged for {slot.read_at - slot.unchanged_since:.1f} s"
+        turn.journal("", "lease", f"the lease of {peer.node} is claimed", why, "U10")
+
+
+def _check_last_read(turn: Turn, peer: Peer, claim: Claim) -> None:
+    """Acquire the lease if the peer's slot is still unchanged in a read that began after our write."""
+    slot, problem, first_read = peer.slot, slot_problem(peer), claim.first_read
+    assert first_read is not None, "a claim is written after a first look"
+    assert claim.written_at is not None, "the second look follows the write"
+    if slot is None or problem:
+        _refuse(turn, peer, claim, f"the slot of {peer.node}: {problem}")
+        return
+    if slot.digest != first_read.digest or slot.unchanged_since != first_read.unchanged_since:
+        why = f"the slot of {peer.node} changed while it was claimed: it lives"
+        _refuse(turn, peer, claim, why, is_writing=True)
+        return
+    inputs = (
+        (f"slot of {peer.node}", f"unchanged for {slot.read_at - slot.unchanged_since:.1f} s"),
+        ("our claim", f"written and read back, begun {turn.now - claim.written_at:.3f} s ago"),
+    )
+    turn.put_peer(poison_pill.record_acquired(turn, replace(peer, claim=replace(claim, succeeded=True))))
+    turn.journal("", "lease", f"the lease of {peer.node} is ours", "it has expired", "U10", inputs)
+    turn.mark_all_dirty()
+
+
+def _refuse(turn: Turn, peer: Peer, claim: Claim, why: str, is_writing: bool = False) -> None:
+    pause_s = min(CLAIM_RETRY_MAX_S, turn.config.beat_interval_s * 2.0 ** min(claim.refusals, 10))
+    refused = replace(
+        claim,
+        pending_read=None,
+        sequence=None,
+        refusal=why,
+        retry_at=turn.now + pause_s,
+        refusals=claim.refusals + 1,
+        peer_writes=is_writing,
+    )
+    if why != claim.last_refusal:
+        turn.journal(
+            "",
+            "alarm",
+            f"the lease of {peer.node} was not acquired",
+            f"{why}; tried again in {pause_s:.1f} s, then more seldom",
+        )
+    turn.put_peer(replace(peer, claim=refused))
+    turn.mark_all_dirty()
+    for instance in list(turn.instances.values()):
+        if instance.next_start.takeover_requested or any(
+            each.verb in START_VERBS for each in instance.pending
+        ):
+            _refuse_takeover(turn, instance, why)
+
+
+def _refuse_takeover(turn: Turn, instance: Instance, why: str) -> None:
+    """Refuse the operator's takeover order, so that the service does not start later unattended."""
+    for waiter in instance.pending:
+        if waiter.verb in START_VERBS:
+            turn.reply(waiter.command_id, ExitCode.REFUSED, f"{instance.service}: not started: {why}")
+    waiting = tuple(w for w in instance.pending if w.verb not in START_VERBS)
+    turn.put(replace(next_start.request_takeover(instance, False), pending=waiting))

@@ -1,0 +1,230 @@
+"""The poison pill: how a node learns that a peer took over its services while the node was paused.
+
+A node measures its lease by its own clock. The clock of a virtual machine stands still while the machine is
+paused, or saved in a snapshot. So n1 may resume and believe that its lease is valid, although n2 has acquired
+the lease and runs the services. Only n2 can tell n1.
+
+So n2 sets `Ack.lease_acquired`, the pill, in every beat and in its slot, until n1 acknowledges such a beat.
+When n1 reads the pill, it stops all services that need the lease (row P1): the guardian gets a deadline in
+the past, and kills them. With `resets_at_once`, n1 is reset instead, so that it writes nothing more.
+
+A pill must not hit services that n1 started later, so n1 ignores three kinds. A repeat: n2 sent it before it
+heard n1's acknowledgement. An old one: the first pill that a new daemon reads, if nothing needed the lease
+when that daemon started. A superseded one: n1 has acquired n2's lease since, and n2 has neither restarted nor
+sent a beat without the pill after that.
+
+Called by `claim` (lease acquired), `membership` (a beat was read; silence), `startup` (a daemon begins).
+"""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.guardian_schedule import END_SHARE, RESET_SHARE
+from opensvc_hb.core.model.messages import Ack, Beat
+from opensvc_hb.core.model.node_state import AcquiredLease, Peer, Takeover
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import RUNNING, State
+from opensvc_hb.core.model.stored_state import Stored, StoredPeer
+from opensvc_hb.core.queries.owners import could_run
+from opensvc_hb.core.turn import Turn
+
+RESUMED_WITHIN_BEATS = 3  # a peer whose sequence has advanced by no more than this was paused
+# Value of `Peer.handled_pill` until the peer's first beat: no service from before this daemon runs any more.
+OLDER_THAN_DAEMON = (0, 0, 0)
+DID_NOT_NOTICE = "was paused, or brought back from a snapshot, and did not notice"
+
+# -- on the node that takes over -----------------------------------------------------------------
+
+
+def record_acquired(turn: Turn, peer: Peer, announce: bool = True) -> Peer:
+    """Record that we have acquired a peer's lease; if `announce`, our beats report that from now on."""
+    # `is_told` is False if only an operator declared the peer dead, which may be wrong.
+    incarnation = max(peer.incarnation, peer.slot.incarnation if peer.slot is not None else 0)
+    announce = announce or (peer.acquired is not None and peer.acquired.announce)
+    turn.persist()
+    return replace(peer, acquired=AcquiredLease(incarnation, _next_beat_id(turn), announce))
+
+
+def _next_beat_id(turn: Turn) -> tuple[int, int]:
+    return turn.state.incarnation, turn.next_sequence
+
+
+def check_restored_peer(turn: Turn, peer: Peer) -> Peer:
+    """Treat a restarted peer's lease as acquired if it runs a service that was started here later."""
+    # With a lease, a new daemon never runs a service that this node started later. So that machine was
+    # restored from a snapshot of an earlier incarnation, with its memory, and has forgotten our earlier pill.
+    state = turn.state
+    if peer.acquired is not None or not state.config.lease_links or state.lease.is_expired:
+        return peer
+    for name, entry in peer.table.items():
+        instance = turn.instances.get(name)
+        if instance is None or instance.state not in _UP_HERE or entry.state not in _STARTED_ON_PEER:
+            continue
+        if instance.epoch > entry.epoch and not instance.health.force_started:  # no real start
+            turn.send()
+            return replace(peer, acquired=AcquiredLease(peer.incarnation, _next_beat_id(turn)))
+    return peer
+
+
+# STOPPING counts: a peer that read our beat before sending its first one is already stopping, but slowly.
+_STARTED_ON_PEER = frozenset({State.STARTED, State.FROZEN_START, State.STOPPING})
+# STOP_FAILED does not count: an operator may have started the service on the peer by hand.
+_UP_HERE = RUNNING - {State.STOP_FAILED}
+
+
+def _resume_if_continued(turn: Turn, peer: Peer, beat: Beat) -> Peer:
+    """Resume an earlier daemon's report of an acquired lease if the peer continues where it paused."""
+    claim = peer.acquired
+    if claim is None or claim.sent_from is not None or beat.incarnation != claim.incarnation:
+        return peer
+    if beat.sequence > peer.stored_sequence + RESUMED_WITHIN_BEATS:
+        return peer
+    turn.send()
+    return _resume_pill(turn, peer, claim)
+
+
+def _alarm_if_resumed(turn: Turn, peer: Peer, beat: Beat) -> Peer:
+    """Raise an alarm if a peer whose lease we acquired is back and still runs services."""
+    claim = peer.acquired
+    if claim is None or not claim.announced or claim.resumed or beat.incarnation > claim.incarnation:
+        return peer
+    running = sorted(name for name, entry in peer.table.items() if entry.state in RUNNING)
+    if not running or not peer.table_current:
+        return peer
+    text = f"{peer.node} is back, and still runs {', '.join(running)}"
+    turn.journal("", "alarm", text, "its lease was acquired here meanwhile: it is told to end that")
+    turn.update(takeover=Takeover(peer.node, turn.now, was_our_lease=False))
+    return replace(peer, acquired=replace(claim, resumed=True))
+
+
+def _clear_if_acked(turn: Turn, peer: Peer) -> Peer:
+    """Stop reporting the acquired lease once the peer has acknowledged the report."""
+    claim = peer.acquired
+    if claim is None or peer.ack.sequence <= 0:
+        return peer
+    if claim.sent_from is not None and (turn.state.incarnation, peer.ack.sequence) < claim.sent_from:
+        return peer
+    turn.persist()
+    return replace(peer, acquired=None)
+
+
+# -- on the node whose lease was acquired --------------------------------------------------------
+
+
+def on_ack(turn: Turn, peer: Peer, beat: Beat, ack: Ack) -> Peer:
+    """Process a peer's report that it acquired our lease, and its acknowledgement of our own report."""
+    peer = _clear_if_acked(turn, _alarm_if_resumed(turn, _resume_if_continued(turn, peer, beat), beat))
+    is_first = peer.last_pill == OLDER_THAN_DAEMON
+    if not ack.lease_acquired:
+        if peer.acquired is not None and not peer.acquired.seen_clean:
+            peer = replace(peer, acquired=replace(peer.acquired, seen_clean=True))
+        return replace(peer, last_pill=None) if is_first else peer
+    pill_id = (beat.incarnation, ack.incarnation, ack.sequence)
+    claim = peer.acquired
+    is_stale = claim is not None and not claim.seen_clean and beat.incarnation <= claim.incarnation
+    is_repeat = peer.last_pill is not None and peer.last_pill[0] == pill_id[0] and pill_id < peer.last_pill
+    # No peer can have acquired the lease of a daemon that started less than T ago.
+    is_old = is_first and turn.now < turn.state.started_at + turn.config.longest_timeout_s
+    if not is_stale and not is_repeat and not is_old:
+        _self_fence(turn, peer)
+        if peer.acquired is not None:
+            turn.persist()  # the peer's pill is newer than ours, so ours is dropped
+            peer = replace(peer, acquired=None)
+    return peer if is_repeat else replace(peer, last_pill=(beat.incarnation, *_next_beat_id(turn)))
+
+
+def _self_fence(turn: Turn, peer: Peer) -> None:
+    """Stop at once all services that need our lease, because the peer has acquired it."""
+    _end_exemptions(turn, peer)
+    state, lease = turn.state, turn.state.lease
+    services = state.config.services
+    guarded = [name for name, _ in turn.summary().guarded]
+    if len(state.config.nodes) > 2:  # a peer cannot have taken over a service that it may not run
+        guarded = [name for name in guarded if name not in services or could_run(state.config, peer, name)]
+    if lease.taken_over_by or not (guarded or state.inherited):
+        return
+    timeout_s = min(state.config.longest_timeout_s, lease.timeout_s or state.config.longest_timeout_s)
+    # The guardian kills at once, and a moment later resets a node that still holds something.
+    past_deadline = turn.now - (RESET_SHARE - END_SHARE) * timeout_s
+    lease = replace(lease, until=past_deadline if lease.until is None else min(past_deadline, lease.until))
+    if lease.is_expired:
+        turn.update(lease=lease)  # the expiry was noticed here already: only speed up the stop
+        return
+    is_running = any(turn.instances[name].state in RUNNING - {State.STOP_FAILED} for name in guarded)
+    will_reset = is_running and state.config.policies.resets_at_once
+    turn.update(
+        lease=replace(lease, is_expired=True, taken_over_by=peer.node),
+        takeover=Takeover(peer.node, turn.now, will_reset=will_reset),
+    )
+    turn.persist()
+    names = ", ".join(sorted(guarded or (name for name, _ in state.inherited)))
+    text = f"{peer.node} has taken over: this node {DID_NOT_NOTICE}"
+    turn.journal("", "alarm", text, f"{'it is reset' if will_reset else 'ended here at once'}: {names}")
+    if will_reset:
+        turn.effects.append(fx.ResetNode("", False, text))
+
+
+def _end_exemptions(turn: Turn, peer: Peer) -> None:
+    """End the maintenance of services that the peer has started with a newer epoch."""
+    for name, entry in peer.table.items():
+        instance = turn.instances.get(name)
+        if instance is None or not instance.lease_exempt or entry.state not in _UP_HERE:
+            continue
+        if entry.epoch > instance.epoch:
+            turn.put(replace(instance, lease_exempt=False))
+
+
+# -- across a restart of the daemon --------------------------------------------------------------
+
+
+def from_store(record: StoredPeer, booted: bool) -> Optional[AcquiredLease]:
+    """Return the acquired lease that an earlier daemon stored for a peer; None after a boot."""
+    if booted or (record.acquired_incarnation is None and not record.confirmed_dead):
+        return None
+    should_announce = record.acquired_incarnation is not None
+    return AcquiredLease(record.acquired_incarnation or record.incarnation, None, should_announce)
+
+
+def on_daemon_start(turn: Turn) -> None:
+    """If nothing needs the lease at a daemon's start, mark the peers' first takeover reports as old."""
+    if not turn.state.inherited and not turn.summary().guarded:
+        for peer in list(turn.peers.values()):
+            turn.put_peer(replace(peer, last_pill=OLDER_THAN_DAEMON))
+
+
+def on_peer_timeout(turn: Turn, peer: Peer) -> Peer:
+    """Resume an earlier daemon's report of an acquired lease if the peer's slot is unchanged for T."""
+    # Silence is no proof: our own disk may hang while the peer lives. The peer may then have acquired our
+    # lease and started everything again.
+    claim, slot = peer.acquired, peer.slot
+    if claim is None or claim.sent_from is not None or slot is None or slot.problem:
+        return peer
+    if (
+        slot.incarnation > claim.incarnation
+        or slot.read_at < slot.unchanged_since + turn.config.longest_timeout_s
+    ):
+        return peer
+    return _resume_pill(turn, peer, claim)
+
+
+def _resume_pill(turn: Turn, peer: Peer, acquired: AcquiredLease) -> Peer:
+    return replace(peer, acquired=replace(acquired, sent_from=_next_beat_id(turn)))
+
+
+def report_reset(turn: Turn, stored: Stored, booted: bool) -> None:
+    """Report after a boot why this node was reset, in case the journal did not reach the disk."""
+    for node, record in stored.peers.items():
+        if record.has_reset_us and booted:
+            turn.update(takeover=Takeover(node, turn.now, was_reset=True))
+            why = f"{node} had taken over: this node {DID_NOT_NOTICE}"
+            turn.journal("", "alarm", "this node was reset", why)
+
+
+def on_reset_failed(turn: Turn) -> None:
+    """Record that the ordered reset did not happen, so that the next boot does not report one."""
+    takeover = turn.state.takeover
+    if takeover is not None and takeover.will_reset:
+        turn.update(takeover=replace(takeover, will_reset=False))
+        turn.persist()

@@ -1,0 +1,227 @@
+"""This node's lease: until when may it run its services, and what renews that permission?
+
+One lease covers all instances. Two proofs of contact renew it: every peer acknowledges a beat, or a write of
+our slot is read back (`SlotWritten`). The lease's age counts from just before that beat or write. At an age
+of `END_SHARE` of T, the longest timeout, this node stops its services (row L1), and the guardian enforces
+that. Only at an age of T may a peer claim the lease (`claim`) and start them.
+
+An expired lease is not renewed until its services have stopped, because a peer may have claimed it. Without
+slots there is no real lease: each beat renews the deadline, so the guardian only checks that the daemon
+lives. An idle peer acknowledges a beat at once, so a healthy lease is at most a tenth of T, or 1 s, old.
+
+A reload may change T. A claiming peer uses the T that it last read from us. So a longer T applies from the
+first beat that announces it, and a shorter T at once.
+"""
+
+from __future__ import annotations
+
+from typing import Iterator, Optional
+
+from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.events import SlotWritten
+from opensvc_hb.core.model.guardian_schedule import END_SHARE
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.node_state import Lease, NodeState, Phase, SlotWrite
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.queries.snapshot import sent_at
+from opensvc_hb.core.queries.summarise import needs_lease, summary_of
+from opensvc_hb.core.rules.situation import LeaseLoss
+from opensvc_hb.core.turn import Turn
+
+# After a restart promise of D seconds, services may run for the first share of D, minus the second share of
+# T.
+PROMISE_SHARE = 0.9
+PROMISE_STOP_SHARE = 0.3
+
+
+def uses_lease(state: NodeState) -> bool:
+    return bool(state.config.lease_links)
+
+
+def are_peers_dead(state: NodeState) -> bool:
+    """Tell whether every peer is confirmed dead, by an operator or by fencing."""
+    # Services then need no disk, since no peer can acknowledge or claim. The guardian still watches this
+    # daemon: without the daemon, nobody would notice that a dead node is back.
+    return bool(state.peers) and all(peer.confirmed_dead for peer in state.peers.values())
+
+
+def loss(state: NodeState, instance: Instance, now: float) -> LeaseLoss:
+    """Return why this instance has lost its permission to run; `LeaseLoss.NONE` if it has not."""
+    if not needs_lease(state, instance):
+        return LeaseLoss.NONE
+    if state.lease.taken_over_by:
+        return LeaseLoss.TAKEN_OVER
+    has_lease = uses_lease(state) and not are_peers_dead(state)
+    until = deadline(state)
+    if state.lease.is_expired or (until is not None and now >= until):
+        return LeaseLoss.LEASE if has_lease else LeaseLoss.STALLED
+    return LeaseLoss.NONE
+
+
+def deadline(state: NodeState) -> Optional[float]:
+    """Return when instances that need the lease must be stopped; None for never."""
+    # A new daemon may find a running service that, by all records, needed no lease. The daemon then has as
+    # long to get a lease as after a renewal, however fast the agent answers.
+    if state.lease.until is not None or not uses_lease(state):
+        return state.lease.until
+    if state.lease.is_expired:
+        return state.started_at
+    return state.started_at + END_SHARE * state.config.longest_timeout_s
+
+
+def is_valid(state: NodeState, now: float) -> bool:
+    """Tell whether this node's lease is valid, or no lease is needed."""
+    lease = state.lease
+    if lease.until is None:
+        return not uses_lease(state)
+    return not lease.is_expired and now < lease.until
+
+
+def is_known(state: NodeState) -> bool:
+    """Tell whether our lease is known; a new daemon knows it after its first beat or slot."""
+    return not uses_lease(state) or state.lease.until is not None or state.phase is not Phase.RUNNING
+
+
+# -- renewal ------------------------------------------------------------------------------------
+
+
+def check_expiry(state: NodeState, now: float) -> Lease:
+    """Return the lease at `now`, marked as broken if it has expired while instances need it."""
+    # Renewals that were queued during a pause must not count: a lease stays expired until its services stop.
+    lease = state.lease
+    if not guarded_services(state):
+        return replace(lease, is_expired=False, taken_over_by="") if lease.is_expired else lease
+    until = deadline(state)
+    if until is not None and now >= until and not lease.is_expired:
+        return replace(lease, is_expired=True)
+    return lease
+
+
+def guarded_services(state: NodeState) -> tuple[tuple[str, str], ...]:
+    """Return the instances that need this node's lease."""
+    # Until the agent has probed the services, those that an earlier daemon had guarded count as well,
+    # whatever the store says.
+    probed = summary_of(state).guarded
+    if not state.inherited:
+        return probed
+    names = {name for name, _ in probed}
+    return (*probed, *(pair for pair in state.inherited if pair[0] not in names))
+
+
+def _renew(state: NodeState, counts_from: float, renewed_by: str, timeout_s: float) -> Lease:
+    until = counts_from + END_SHARE * timeout_s
+    lease = state.lease
+    if lease.is_expired or (lease.until is not None and until <= lease.until):
+        return lease
+    return Lease(until, counts_from, renewed_by, timeout_s=timeout_s)
+
+
+def _sent_timeout_s(state: NodeState, sequence: int) -> float:
+    """Return the T that our beat with this sequence announced, or a lower bound of it."""
+    timeout_s = state.config.longest_timeout_s
+    return min(timeout_s, state.shorter_timeout_s) if sequence < state.longer_t_sequence else timeout_s
+
+
+def on_reconfigure(turn: Turn, previous: Config) -> None:
+    """Adjust the lease to a changed T: a shorter T applies at once, a longer one from the next beat."""
+    # A contender learns of a shorter T from a beat that this turn makes, or a later one.
+    old_s, new_s = previous.longest_timeout_s, turn.config.longest_timeout_s
+    lease = turn.state.lease
+    until = turn.now + END_SHARE * new_s
+    if new_s > old_s:
+        pending_s = turn.state.shorter_timeout_s
+        shorter_s = min(old_s, pending_s) if turn.state.longer_t_sequence else old_s
+        turn.update(longer_t_sequence=turn.next_sequence, shorter_timeout_s=shorter_s)
+        turn.update(lease=replace(lease, timeout_s=lease.timeout_s or old_s))
+    elif new_s < old_s and lease.until is not None and not lease.is_expired:
+        turn.update(lease=replace(lease, until=min(lease.until, until), timeout_s=new_s))
+
+
+def renew_on_write(turn: Turn, event: SlotWritten) -> bool:
+    """Renew the lease after a verified write of our slot; return False if the write does not count."""
+    state = turn.state
+    link = state.config.lease_links.get(state.config.node)
+    if link is None or link.id != event.link_id or event.incarnation != state.incarnation:
+        return False
+    write = SlotWrite(event.sequence, event.began_at, turn.now)
+    turn.update(last_write=write)
+    _renew_by_slot(turn, write)
+    return True
+
+
+def _renew_by_slot(turn: Turn, write: SlotWrite) -> None:
+    renewed_by, timeout_s = "its slot, written and read back", _sent_timeout_s(turn.state, write.sequence)
+    turn.update(lease=_renew(turn.state, write.began_at, renewed_by, timeout_s))
+
+
+def renew_after_stop(turn: Turn) -> None:
+    """Renew an expired lease from our recent beats, now that its services have stopped."""
+    # Otherwise the old deadline would at once stop a service that starts before the next renewal.
+    state = replace(turn.state, peers=turn.peers)
+    if uses_lease(state) and not are_peers_dead(state):
+        if state.last_write is not None:
+            _renew_by_slot(turn, state.last_write)
+        renew_on_ack(turn)
+        return
+    # Without a disk, or with all peers dead, our own beats renew the lease, and they never stopped.
+    beat_at = sent_at(state, state.sequence)
+    if beat_at is not None:
+        timeout_s = state.config.longest_timeout_s
+        turn.update(lease=_renew(state, beat_at, "this daemon sends", timeout_s))
+
+
+def renew_on_ack(turn: Turn) -> None:
+    """Renew the lease from the newest beat that every peer has acknowledged."""
+    state = turn.state
+    if not uses_lease(state):
+        return
+    peers = [peer for peer in turn.peers.values() if not peer.confirmed_dead]
+    times = [peer.ack.sent_at for peer in peers]
+    ack_times = [at for at in times if at is not None]
+    if ack_times and len(ack_times) == len(times):
+        names = " and ".join(peer.node for peer in peers)
+        timeout_s = _sent_timeout_s(state, min(peer.ack.sequence for peer in peers))
+        turn.update(lease=_renew(state, min(ack_times), f"{names} acknowledged our beat", timeout_s))
+
+
+def renew_on_beat(state: NodeState, now: float) -> Lease:
+    """Return the lease after a beat; the beat renews it if there is no disk or all peers are dead."""
+    # The first beat of this daemon also ends a restart promise: from then on the normal timeout applies.
+    until = now + END_SHARE * state.config.longest_timeout_s
+    lease = state.lease
+    if not uses_lease(state):
+        return lease if lease.is_expired else Lease(until, now, "this daemon sends")
+    if are_peers_dead(state):
+        return renew_if_peers_dead(state, now)
+    if state.sequence <= 1 and lease.until is not None and lease.until > until:
+        return replace(lease, until=until)
+    return lease
+
+
+def renew_if_peers_dead(state: NodeState, now: float) -> Lease:
+    """Return the lease, renewed if every peer is confirmed dead."""
+    if not are_peers_dead(state):
+        return state.lease
+    renewed_by = "every other node is known to be dead"
+    return _renew(state, now, renewed_by, state.config.longest_timeout_s)
+
+
+def extend_for_restart(turn: Turn) -> None:
+    """If every peer has acknowledged our restart, extend the lease to most of the promised time."""
+    state = turn.state
+    promised_at = None if state.last_seq is None else sent_at(state, state.last_seq)
+    # A dead peer, confirmed or not, has not acknowledged the promise, and may come back during the restart.
+    acked = all(state.last_seq is not None and p.ack.sequence >= state.last_seq for p in turn.peers.values())
+    lease = state.lease
+    if promised_at is None or not acked or lease.is_expired:
+        return
+    promised_s = PROMISE_SHARE * state.config.policies.restart_within_s
+    until = promised_at + promised_s - PROMISE_STOP_SHARE * state.config.longest_timeout_s
+    if lease.until is not None and until > lease.until:
+        renewed_by = "the restart that every peer acknowledged"
+        turn.update(lease=Lease(until, promised_at, renewed_by, timeout_s=state.config.longest_timeout_s))
+
+
+def changes_at(state: NodeState) -> Iterator[Optional[float]]:
+    if state.guard_order is not None and state.guard_order.services and not state.lease.is_expired:
+        yield deadline(state)

@@ -1,0 +1,115 @@
+"""Self-fencing: services that have lost their permission to run are stopped, by this daemon or the guardian.
+
+The daemon stops a service when the decision table says so (such as row L1). In case the daemon dies or hangs,
+it gives each deadline to the guardian, a process that outlives it. The guardian acts shortly after that.
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Optional
+
+from opensvc_hb.core.lease.renewal import deadline, guarded_services, loss, uses_lease
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import GuardianActed
+from opensvc_hb.core.model.guardian_schedule import END_SHARE, GuardOrder
+from opensvc_hb.core.model.instance import Instance, Purpose
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import CANCELLABLE
+from opensvc_hb.core.queries.evidence import lease_evidence
+from opensvc_hb.core.queries.summarise import summary_of
+from opensvc_hb.core.rules.situation import LeaseLoss
+from opensvc_hb.core.turn import ENDED_BY_GUARDIAN, Turn, begin_stop, guardian_timeout_s
+from opensvc_hb.core.writers import next_start, pending_stop
+
+ORDER_STEP_SHARE = 0.02  # the guardian gets a later deadline only if it is later by this share of T
+
+
+def with_stop_reason(instance: Instance, reason: str) -> Instance:
+    """Record why the instance is stopped, for the answer to operators who wait on another command."""
+    if not instance.pending:
+        return instance
+    waiting = [cmd if cmd.note else replace(cmd, note=reason) for cmd in instance.pending]
+    return replace(instance, pending=tuple(waiting))
+
+
+def stop_for_lease(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
+    """Run the stop action of an instance that must not run any more."""
+    instance, end_state = pending_stop.prepare(instance, Purpose.LEASE)
+    begin_stop(turn, instance, Purpose.LEASE, end_state, reason, rule, "alarm")
+
+
+def cancel_and_stop(
+    turn: Turn,
+    instance: Instance,
+    reason: str,
+    rule: str,
+    purpose: Purpose = Purpose.LEASE,
+    stop: Callable[[Turn, Instance, str, str], object] = stop_for_lease,
+) -> None:
+    """Stop an instance that must not run any more; a start that is running is cancelled first."""
+    # The stop does not wait for a check that an operator asked for: a program that hangs may take a minute
+    # to answer.
+    instance = with_stop_reason(instance, reason)
+    action = instance.action
+    if action is None or action.verb not in CANCELLABLE:
+        instance = turn.cancel_probe(instance, stops=True)
+        if instance.action is None:
+            stop(turn, instance, reason, rule)
+        return
+    is_expired = purpose is Purpose.LEASE  # an expired lease outranks any earlier reason to cancel
+    if instance.pending_stop.cancelled_for is None:
+        turn.effects.append(fx.CancelAction(instance.service, action.action_id))
+    elif not is_expired or instance.pending_stop.cancelled_for is purpose:
+        return
+    turn.put(pending_stop.cancel_for(instance, purpose))
+    kind = "wish" if purpose is Purpose.TARGET else "alarm"
+    evidence = lease_evidence(turn.state, turn.now) if is_expired else ()
+    text = f"{action.verb.value} cancelled"
+    turn.journal(instance.service, kind, text, reason, rule, evidence)
+
+
+def on_guardian_acted(turn: Turn, event: GuardianActed) -> None:
+    """Journal what the guardian did; if it is stopping an instance, stop that instance here as well."""
+    # A daemon that was stalled may renew the lease before it learns of the guardian's stop. The instance must
+    # not count as running then: nobody would start it again.
+    kind = "alarm" if event.alarm else "guardian"
+    for name in event.services or ("",):
+        turn.journal(name, kind, event.text, "told by the guardian")
+    for name in event.services if event.alarm else ():
+        instance = turn.instances.get(name)
+        if instance is None:
+            continue
+        instance = turn.put_quiet(next_start.note_guardian_kill(instance, turn.now))
+        if not instance.verified or instance.state not in ENDED_BY_GUARDIAN:
+            continue
+        if loss(turn.state, instance, turn.now) is LeaseLoss.NONE:  # else row L1 or L2 stops it
+            cancel_and_stop(turn, instance, event.text, "")
+
+
+def guardian_order(state: NodeState, now: float) -> Optional[GuardOrder]:
+    """Return the order that the guardian must have now; None if it never needed one."""
+    # An unknown deadline counts from now, so that an instance that may run without permission is stopped.
+    services = guarded_services(state)
+    if not services and state.guard_order is None:
+        return None
+    until = deadline(state)
+    if until is None:
+        until = now + END_SHARE * state.config.longest_timeout_s
+    return GuardOrder(until, guardian_timeout_s(state), services, summary_of(state).ending)
+
+
+def deadline_before_beat(state: NodeState, order: GuardOrder) -> float:
+    """Return the guardian's deadline until this turn's beat is sent; without a lease it cannot grow."""
+    previous = state.guard_order
+    if uses_lease(state) or previous is None or not previous.services:
+        return order.until
+    return min(order.until, previous.until)
+
+
+def guardian_needs_update(previous: Optional[GuardOrder], order: GuardOrder) -> bool:
+    """Tell whether the guardian needs the new order; a slightly later deadline is not reason enough."""
+    if previous is None or replace(previous, until=order.until) != order:
+        return True
+    extension_s = order.until - previous.until
+    return bool(order.services) and (extension_s < 0 or extension_s >= ORDER_STEP_SHARE * order.timeout_s)

@@ -1,0 +1,1 @@
+"""How a daemon starts, stores its state, takes a new configuration, and stops."""

@@ -1,0 +1,33 @@
+"""When may a service be dropped? When none of its resources runs here, or when an operator orders it.
+
+A running service must stay managed if its file is moved away, empty or half written. Otherwise it would have
+no lease and no guardian, and another node could start it a second time. Pure.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Mapping
+
+from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import State
+
+FILE_GONE = "its file is gone, or does not give it to the heartbeat any more"
+
+
+def may_be_dropped(instance: Instance) -> bool:
+    """Tell whether an instance is certainly stopped here, with no action in progress."""
+    is_down = instance.state in (State.STOPPED, State.FROZEN_STOP)
+    return is_down and instance.action is None and not instance.health.status_unknown
+
+
+def with_running_services(config: Config, previous: Config, instances: Mapping[str, Instance]) -> Config:
+    """Return `config` plus the services of the previous configuration that may still run here."""
+    retained = {
+        name: replace(previous.services[name], obstacle=previous.services[name].obstacle or FILE_GONE)
+        for name, instance in instances.items()
+        if name not in config.services and name in previous.services and not may_be_dropped(instance)
+    }
+    return dataclasses.replace(config, services={**config.services, **retained}) if retained else config

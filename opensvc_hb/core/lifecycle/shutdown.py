@@ -1,0 +1,181 @@
+"""A daemon stops: its services keep running (restart), or are stopped first (leave).
+
+A restart is a promise to be back, which beats announce and the peer stores. Leaving ends with LEFT, the final
+beat of this incarnation, which lets the peer start at once. In both cases the daemon exits when every live
+peer has acknowledged that beat, or when this takes too long. The peer then waits for the ordinary timeout, as
+for a daemon that was killed.
+"""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.lease import renewal
+from opensvc_hb.core.lease.self_fencing import with_stop_reason
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import DaemonStopping, StopKind
+from opensvc_hb.core.model.instance import Instance, Purpose
+from opensvc_hb.core.model.node_state import OVERDUE, Liveness, Phase, Shutdown
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import CANCELLABLE, RUNNING, RUNS_OR_CHANGES, UP, State
+from opensvc_hb.core.peers import restart_promises
+from opensvc_hb.core.queries.owners import listed_peers
+from opensvc_hb.core.queries.summarise import resources_up
+from opensvc_hb.core.queries.takeover_candidates import outage_reason
+from opensvc_hb.core.turn import Turn, begin_stop
+from opensvc_hb.core.writers import pending_stop
+from opensvc_hb.errors import ExitCode
+
+# The longest wait for the acknowledgement of the final beat; the timeout if that is shorter.
+FINAL_ACK_MAX_S = 5.0
+
+# Peers whose acknowledgement is not awaited. A peer that may be heard any moment is waited for.
+_GONE = OVERDUE | {Liveness.LEFT, Liveness.NOT_UNDERSTOOD}
+
+_LEAVE_REASON = "this node leaves"
+
+
+def on_stop(turn: Turn, event: DaemonStopping) -> None:
+    """Begin the daemon's shutdown, as a restart or a leave; a second request can make a leave final."""
+    may_stay = event.kind is StopKind.TRY_LEAVE
+    if turn.is_stopping:
+        turn.update(shutdown=replace(turn.state.shutdown, may_stay=may_stay and turn.state.shutdown.may_stay))
+        turn.reply(event.command_id, ExitCode.DONE, "already stopping")
+        return
+    is_early = turn.state.phase is Phase.VERIFYING  # a final beat needs a true table
+    turn.update(shutdown=Shutdown(event.command_id, event.kind if is_early else None, may_stay=may_stay))
+    if is_early:
+        return
+    turn.mark_all_dirty()
+    if event.kind is not StopKind.RESTART:
+        enter_phase(turn, Phase.LEAVING, turn.now + turn.config.policies.leave_within_s)
+        turn.journal("", "node", "this node leaves", "its instances end here first")
+        _journal_outages(turn)
+        return
+    within_s = turn.config.policies.restart_within_s
+    turn.journal(
+        "", "node", "the daemon stops, services run on", f"the peers are asked to wait {within_s:g} s"
+    )
+    _send_final_beat(turn, Phase.RESTARTING)
+
+
+def _journal_outages(turn: Turn) -> None:
+    """Journal which services no other node will take over when this node leaves, and why."""
+    for name, instance in turn.instances.items():
+        why_down = outage_reason(turn.current(), name) if instance.state in RUNS_OR_CHANGES else ""
+        if why_down:
+            kind = "alarm" if listed_peers(turn.current(), name) else "node"
+            turn.journal(name, kind, "it will be down: this node leaves, and no other takes it", why_down)
+
+
+def enter_phase(turn: Turn, phase: Phase, until: Optional[float]) -> None:
+    turn.update(phase=phase, shutdown=replace(turn.state.shutdown, phase_until=until))
+
+
+def _send_final_beat(turn: Turn, phase: Phase) -> None:
+    wait_s = min(FINAL_ACK_MAX_S, turn.config.longest_timeout_s)
+    enter_phase(turn, phase, turn.now + wait_s)
+    turn.update(last_seq=turn.next_sequence)
+    turn.send()
+
+
+def progress(turn: Turn) -> None:
+    """Continue the shutdown: stop services if leaving, then exit once the last beat is acknowledged."""
+    if turn.state.phase is Phase.LEAVING:
+        _stop_instances(turn)
+    if turn.state.phase not in (Phase.RESTARTING, Phase.LEFT):
+        return
+    final_sequence = turn.state.last_seq
+    assert final_sequence is not None, "a farewell is said before its acknowledgement is awaited"
+    # During the duplicate name check no beat is sent, so no acknowledgement is awaited.
+    sends_beats = turn.state.dup_check is None
+    listening = [p for p in turn.peers.values() if sends_beats and p.liveness not in _GONE]
+    openha_peers = [peer for peer in listening if peer.is_openha]
+    if turn.state.phase is Phase.RESTARTING:
+        # The C program knows no restart: the sooner the next daemon is back, the better.
+        listening = [peer for peer in listening if not peer.is_openha]
+    is_acked = all(peer.ack.sequence >= final_sequence for peer in listening)
+    if turn.state.phase is Phase.LEFT:
+        # While the store is slow, beats repeat older states: the peers must also hold the final table.
+        is_acked = is_acked and all(peer.ack.table_digest == turn.previous_digest for peer in listening)
+    if turn.state.phase is Phase.RESTARTING and listening:
+        # A peer that acknowledged the promise may forget it: see `peers/restart_promises`.
+        is_acked = is_acked and restart_promises.is_written(turn.state, final_sequence, turn.now)
+    until = turn.state.shutdown.phase_until
+    if not is_acked and (until is None or turn.now < until):
+        return
+    if not listening:
+        text = "the C program on another node answers nothing" if openha_peers else "no peer hears this node"
+    else:
+        text = "acknowledged by every live peer" if is_acked else "not acknowledged in time"
+    is_leaving = turn.state.phase is Phase.LEFT
+    stop_kind = "LEFT" if is_leaving else "the restart"
+    still_running = _still_running(turn) if is_leaving else []
+    if still_running:
+        proof = (
+            "the lease of this one has expired" if renewal.uses_lease(turn.state) else "it knows this one off"
+        )
+        names = ", ".join(still_running)
+        text += f"; but what has not ended here, no other node starts before {proof}: {names}"
+    down = _outage_texts(turn) if is_leaving else []
+    text += f"; nobody takes {', '.join(down)}" if down else ""
+    turn.journal("", "node", "the daemon exits", f"{stop_kind}: {text}")
+    code = ExitCode.FAILED if still_running else ExitCode.DONE
+    if turn.state.phase is Phase.RESTARTING:
+        renewal.extend_for_restart(turn)
+    command_id = turn.state.shutdown.command_id
+    reply = None if command_id is None else fx.Reply(command_id, code, f"{stop_kind}: {text}")
+    turn.effects.append(fx.Exit(f"{stop_kind}: {text}", reply))
+    enter_phase(turn, Phase.EXITED, None)
+
+
+def _outage_texts(turn: Turn) -> list[str]:
+    """Return the services that are stopped here and that no peer takes over, each with the reason."""
+    stopped = [instance.service for instance in turn.instances.values() if instance.state is State.STOPPED]
+    return [f"{name} ({why})" for name in stopped if (why := outage_reason(turn.current(), name))]
+
+
+def _still_running(turn: Turn) -> list[str]:
+    """Return the instances that may still run although the node leaves, each with its state."""
+    return [
+        f"{inst.service} ({inst.state.name})" for inst in turn.instances.values() if inst.state in RUNNING
+    ]
+
+
+def _stop_instances(turn: Turn) -> None:
+    for instance in list(turn.instances.values()):
+        _stop_instance(turn, instance)
+    until = turn.state.shutdown.phase_until
+    is_late = until is not None and turn.now >= until
+    running = [i.service for i in turn.instances.values() if i.state in RUNS_OR_CHANGES]
+    if running and not is_late:
+        return
+    if running:
+        turn.journal("", "alarm", "leaving with instances not ended", ", ".join(running))
+    _send_final_beat(turn, Phase.LEFT)
+
+
+def _stop_instance(turn: Turn, instance: Instance) -> None:
+    """Stop one instance; a start under way is cancelled first."""
+    instance = with_stop_reason(instance, _LEAVE_REASON)
+    action = instance.action
+    if action is not None and action.verb in CANCELLABLE and instance.pending_stop.cancelled_for is None:
+        turn.effects.append(fx.CancelAction(instance.service, action.action_id))
+        turn.put(pending_stop.cancel_for(instance, Purpose.LEAVE))
+        return
+    if instance.state not in UP and not _has_leftovers(instance):
+        return
+    instance = turn.cancel_probe(instance, stops=True)
+    if instance.action is None:
+        stop_to_leave(turn, instance, _LEAVE_REASON)
+
+
+def _has_leftovers(instance: Instance) -> bool:
+    """Tell whether a failed start may have left resources up, which blocks a start on another node."""
+    return instance.state is State.START_FAILED and resources_up(instance)
+
+
+def stop_to_leave(turn: Turn, instance: Instance, reason: str) -> None:
+    """Stop an instance because its node leaves; a frozen instance stays frozen."""
+    instance, end_state = pending_stop.prepare(instance, Purpose.LEAVE)
+    begin_stop(turn, instance, Purpose.LEAVE, end_state, reason)

@@ -1,0 +1,301 @@
+"""Which services run here when a daemon starts or a service is added, whatever the store says?
+
+The agent probes every service before a beat announces its state. Until then the service is not in the table,
+which permits nothing. The daemon's shell distinguishes a boot from a restart. A node never announces STOPPED
+or FROZEN_STOP while an instance may be active here, since these states permit a start elsewhere.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Mapping, Optional
+
+from opensvc_hb.core.lease import poison_pill
+from opensvc_hb.core.lifecycle.service_removal import FILE_GONE
+from opensvc_hb.core.lifecycle.shutdown import on_stop
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.events import DaemonStarted, DaemonStopping
+from opensvc_hb.core.model.instance import Freeze, Instance, Purpose
+from opensvc_hb.core.model.journal_entry import BOOTED, RESTARTED, Facts
+from opensvc_hb.core.model.monitored_resources import MonitoredResources
+from opensvc_hb.core.model.node_state import Lease, NodeState, Peer, Phase
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import FROZEN, RUNNING, UP, ActionVerb, Avail, State
+from opensvc_hb.core.model.stored_state import StoredInstance
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.peers import duplicate_node, restart_promises
+from opensvc_hb.core.peers.membership import new_peer
+from opensvc_hb.core.queries.owners import uninformed_peers
+from opensvc_hb.core.rules import retry
+from opensvc_hb.core.turn import Turn, stop_verb
+from opensvc_hb.core.writers import instance_health, pending_stop
+from opensvc_hb.core.writers.next_start import with_last_error
+
+VERIFY_LIMIT_S = 60.0  # time limit of the agent's probe; after it the status is unknown
+
+# `Freeze.reason` of a new service; release 0.1.0 stored the same text.
+NEW_SERVICE_REASON = "a new service is frozen"
+
+
+def adopted_state(stored_state: State, avail: Avail) -> State:
+    """Return the state of an instance from its record `stored_state` and the agent's answer."""
+    running = stored_state in (State.STARTED, State.STARTING, State.STOPPING)
+    if avail in (Avail.UP, Avail.MIXED) and stored_state in FROZEN:
+        return State.FROZEN_START
+    if avail is Avail.UP:
+        return stored_state if stored_state in (State.START_FAILED, State.STOP_FAILED) else State.STARTED
+    if avail is Avail.MIXED:
+        if running:
+            return State.STARTED
+        return stored_state if stored_state is State.START_FAILED else State.STOP_FAILED
+    if avail is Avail.DOWN:
+        return stored_state if stored_state in _STAYS_DOWN else State.STOPPED
+    if running:
+        return State.STARTED
+    if avail is Avail.UNKNOWN and stored_state in (State.STOPPED, State.START_READY, State.UNKNOWN):
+        return State.UNKNOWN
+    return State.STOPPED if stored_state in (State.START_READY, State.UNKNOWN) else stored_state
+
+
+# States that an operator must clear even though the resources are down.
+_STAYS_DOWN = frozenset(
+    {State.FROZEN_STOP, State.FROZEN_START, State.START_FAILED, State.STOP_FAILED, State.FORCE_STOP}
+)
+
+
+def on_start(turn: Turn, event: DaemonStarted) -> None:
+    """Initialise a new daemon: take a new incarnation, and probe all instances."""
+    # If a verify hangs, or waits for a start that an earlier daemon began, this node decides nothing, but
+    # still sends beats. The first beat fulfils the restart promise.
+    check = duplicate_node.initial_check(event, turn.now)
+    state = NodeState(
+        config=event.config,
+        started_at=turn.now,
+        step_at=turn.now,
+        phase=Phase.VERIFYING,
+        incarnation=event.stored.incarnation + 1,
+        lease=_inherited_lease(event, turn.now),
+        inherited=event.lease_services,
+        # Running services need the lease renewed soon, so the first beat does not wait.
+        next_beat_at=turn.now
+        + (event.config.beat_interval_s if event.lease_until is None and not check else 0.0),
+        dup_check=check,
+        duplicates=duplicate_node.initial_signs(event),
+    )
+    turn.state = state
+    turn.instances = {}
+    turn.peers = {
+        node: _stored_peer(new_peer(state, node, turn.now), event, turn.now) for node in event.config.peers
+    }
+    turn.journal(
+        "",
+        "node",
+        f"daemon started, incarnation {state.incarnation}",
+        "the node was booted" if event.booted else "the daemon was restarted, the node was not",
+        facts=Facts(after=BOOTED if event.booted else RESTARTED, life=state.incarnation),
+    )
+    poison_pill.report_reset(turn, event.stored, event.booted)
+    records = {n: _after_boot(r, turn.now) if event.booted else r for n, r in event.stored.instances.items()}
+    keep_orphans(turn, records, event.is_complete)
+    for name in event.config.services:
+        add_service(turn, name, event.stored.instances.get(name), event.booted)
+    prune_inherited(turn)
+    poison_pill.on_daemon_start(turn)
+    turn.persist()
+    end_verify(turn)
+
+
+def _inherited_lease(event: DaemonStarted, now: float) -> Lease:
+    """Return our lease as the guardian kept it."""
+    # With a disk, an unknown or past deadline stops the services here. Without one, the daemon's return is
+    # all the proof that there can be.
+    until = event.lease_until
+    leased = bool(event.config.lease_links)
+    is_unknown = leased if until is None else now >= until
+    renewed_by = "the guardian kept it" if until is not None else ""
+    # The timeout is T as the guardian counts it (0: the present one).
+    return Lease(until, None, renewed_by, is_expired=is_unknown, timeout_s=event.lease_timeout_s)
+
+
+def _stored_peer(peer: Peer, event: DaemonStarted, now: float) -> Peer:
+    """Return the peer, completed with what an earlier daemon stored about it."""
+    # A stored `confirm-dead` is old news. It holds only once this daemon has heard nothing of the peer for
+    # the timeout, and not across a boot of this node: the peer may well be back after so long.
+    record = event.stored.peers.get(peer.node)
+    if record is None:
+        return peer
+    return replace(
+        peer,
+        incarnation=record.incarnation,
+        stored_sequence=record.sequence,
+        promise=restart_promises.counted_from(now, record.restarting_for_s),
+        maintenance=frozenset(record.maintenance),
+        failed_to_stop=frozenset(record.failed_to_stop),
+        confirmed_dead=record.confirmed_dead and not event.booted,
+        longest_timeout_s=record.longest_timeout_s,
+        acquired=poison_pill.from_store(record, event.booted),
+    )
+
+
+def _after_boot(record: StoredInstance, now: float) -> StoredInstance:
+    """Return a stored record as it applies after a boot: STOPPED, or FROZEN_STOP if it was frozen."""
+    # Source: OpenHA resets every state but FROZEN_STOP to STOPPED at boot; a new service is FROZEN_STOP. An
+    # instance that was frozen while started stays frozen across a boot: FROZEN_STOP.
+    is_frozen = record.state in FROZEN or record.ends_as is State.FROZEN_STOP
+    state = State.FROZEN_STOP if is_frozen else State.STOPPED
+    sequence = record.state_sequence + (state is not record.state)
+    moves = (now,) * len(record.moves)  # no clock tells how long the node was off: each window begins again
+    return replace(record, state=state, state_sequence=sequence, ends_as=None, moves=moves)
+
+
+def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted: bool) -> None:
+    """Begin to manage a service; it is announced only after the agent has probed it."""
+    is_new = record is None
+    if record is None:
+        record = StoredInstance(State.FROZEN_STOP, 0, 0, 0, "", NEW_SERVICE_REASON, "")
+    if booted:
+        record = _after_boot(record, turn.now)
+    stored_state = record.state
+    # A peer may have announced the service before this node knew it.
+    entries = [peer.table[name] for peer in turn.peers.values() if name in peer.table]
+    highest_epoch = max([record.highest_epoch, *(max(e.epoch, e.highest_epoch) for e in entries)])
+    freeze, will_freeze = None, record.ends_as is State.FROZEN_STOP
+    if stored_state in FROZEN or will_freeze:
+        until_on = record.until_on or (record.frozen_by, record.frozen_reason) == ("", NEW_SERVICE_REASON)
+        freeze_texts = (record.frozen_by, record.frozen_reason, record.frozen_wall)
+        freeze = Freeze(*freeze_texts, until_on, record.frozen_taken)
+    instance = Instance(
+        service=name,
+        state=stored_state,
+        state_sequence=record.state_sequence,
+        epoch=record.epoch,
+        highest_epoch=highest_epoch,
+        since=turn.now,
+        verified=False,
+        freeze=None if will_freeze else freeze,
+        lease_exempt=record.lease_exempt and stored_state is State.FROZEN_START,
+        target=record.target,
+        monitored=MonitoredResources(moves=tuple(min(at, turn.now) for at in record.moves)),
+        uninformed=frozenset(record.uninformed_peers) | uninformed_peers(turn.current(), name, is_new),
+    )
+    instance = pending_stop.then_become(instance, record.ends_as, freeze if will_freeze else None)
+    instance = instance_health.note_adoption(with_last_error(instance, record.start_error), after_boot=booted)
+    turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, stored_state, VERIFY_LIMIT_S)
+
+
+def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
+    """Set an instance's state from the agent's probe, and announce it from now on."""
+    stored_state = instance.state
+    ends_as, end_state = instance.pending_stop.final_state, _state_after_old_stop(instance, avail)
+    new_state = adopted_state(stored_state, avail) if end_state is None else end_state
+    if instance.health.after_boot and avail is Avail.MIXED:
+        # The boot activated a reserved disk, a volume group or a mount. No node may start the service before
+        # that is stopped, which row O12 does.
+        ends_as = State.FROZEN_STOP if stored_state in FROZEN else State.STOPPED
+        new_state = State.STOP_FAILED
+    is_half_done = _is_half_stopped(instance, avail)
+    new_state = State.STOPPING if is_half_done else new_state
+    failed, start_failed = new_state is State.STOP_FAILED, new_state is State.START_FAILED
+    freeze = instance.freeze or instance.pending_stop.freeze
+    instance = pending_stop.then_become(instance, ends_as if failed else None, freeze if failed else None)
+    if start_failed:
+        instance = retry.note_failure(turn.current(), instance, turn.now)
+    elif avail is Avail.UP and new_state in UP:
+        instance = with_last_error(instance, None)
+    after_boot = instance.health.after_boot and avail in (Avail.MIXED, Avail.UNKNOWN)
+    is_unknown = avail is Avail.UNKNOWN and new_state is State.FROZEN_STOP
+    # An adopted running instance keeps the epoch it was started with: it was not started now.
+    instance = replace(
+        instance_health.note_adoption(instance, after_boot, is_unknown),
+        verified=True,
+        state=new_state,
+        state_sequence=instance.state_sequence + (new_state is not stored_state),
+        resources=avail,
+        freeze=freeze if new_state in FROZEN else None,
+        freeze_seq=turn.next_sequence if new_state is State.FROZEN_START else None,
+        lease_exempt=instance.lease_exempt and new_state is State.FROZEN_START,
+        since=turn.now,
+    )
+    turn.put(instance)
+    turn.journal(
+        instance.service,
+        "adopt",
+        f"{stored_state.name} -> {new_state.name}" if stored_state is not new_state else f"{new_state.name}",
+        f"stored {stored_state.name}, the agent reports resources as {avail.value}"
+        + (f": {instance.health.detail}" if instance.health.detail else ""),
+        facts=Facts(before=stored_state.name, after=new_state.name),
+    )
+    if is_half_done:
+        limit_s = turn.config.services[instance.service].stop_limit_s
+        verb = stop_verb(turn, instance, Purpose.SWITCHOVER)
+        turn.run(instance, verb, Purpose.SWITCHOVER, State.STOPPED, limit_s)
+    prune_inherited(turn)
+    turn.persist()
+    turn.send()
+    end_verify(turn)
+
+
+def _is_half_stopped(instance: Instance, avail: Avail) -> bool:
+    """Tell whether an operator's stop was interrupted by the daemon's exit and must be finished."""
+    # The stop action died with the daemon. Half of the service may be down, or may still go down, as a
+    # systemd unit does.
+    is_wanted = instance.target is None or instance.target.state is TargetState.ON  # else the table stops it
+    by_operator = instance.state is State.STOPPING and instance.pending_stop.final_state is None
+    return by_operator and not instance.health.after_boot and is_wanted and avail in (Avail.UP, Avail.MIXED)
+
+
+def _state_after_old_stop(instance: Instance, avail: Avail) -> Optional[State]:
+    """Return the state of an instance that an earlier daemon was stopping; None if no special case."""
+    if instance.pending_stop.final_state is not None and avail is Avail.DOWN:
+        return instance.pending_stop.final_state
+    is_frozen = instance.pending_stop.final_state is State.FROZEN_STOP and instance.state is State.STOPPING
+    return State.FROZEN_START if is_frozen else None
+
+
+def keep_orphans(
+    turn: Turn, records: Mapping[str, StoredInstance], is_complete: bool, is_final: bool = False
+) -> None:
+    """Keep the records of unconfigured services while their files may merely be unreadable."""
+    # A file with a typing error, or an agent that does not answer, must not cost a service its freeze, its
+    # epoch or the guardian's care. Nor must a missing directory: if no service at all is found, that is not
+    # believed. `is_whole`: every service's file was read. `is_final`: an operator wants the records
+    # forgotten, whatever runs.
+    is_complete = is_complete and bool(turn.config.services)
+    orphans = {n: r for n, r in records.items() if n not in turn.config.services}
+    turn.update(orphans={} if is_complete else orphans, config_is_complete=is_complete)
+    for name, record in orphans.items() if is_complete and not is_final else ():
+        if record.state in RUNNING:
+            _manage_without_file(turn, name, record)
+
+
+def _manage_without_file(turn: Turn, name: str, record: StoredInstance) -> None:
+    """Keep managing a service that an earlier daemon ran here, although its file is gone or invalid."""
+    # Otherwise nobody would tell the other nodes that it may run here, and one of them would start it.
+    svcname = dict(turn.state.inherited).get(name, name)
+    service = Service(name, svcname, (turn.config.node,), obstacle=FILE_GONE)
+    services = {**turn.config.services, name: service}
+    turn.update(config=dataclasses.replace(turn.config, services=services))
+    turn.journal(name, "alarm", f"it was {record.state.name} here, and stays protected", FILE_GONE)
+    add_service(turn, name, record, False)
+
+
+def prune_inherited(turn: Turn) -> None:
+    """Drop the inherited guardian entries of services that are now probed or no longer configured."""
+    instances, is_complete = turn.instances, turn.state.config_is_complete
+
+    def is_pending(name: str) -> bool:
+        return not instances[name].verified if name in instances else not is_complete
+
+    if turn.state.inherited:
+        turn.update(inherited=tuple(pair for pair in turn.state.inherited if is_pending(pair[0])))
+
+
+def end_verify(turn: Turn) -> None:
+    """Enter the RUNNING phase once all services have been probed."""
+    if turn.state.phase is Phase.VERIFYING and all(i.verified for i in turn.instances.values()):
+        turn.update(phase=Phase.RUNNING)
+        turn.journal("", "node", "ready", f"{len(turn.instances)} services verified")
+        turn.send()
+        turn.mark_all_dirty()
+        if turn.state.shutdown.deferred is not None:
+            on_stop(turn, DaemonStopping(turn.state.shutdown.deferred, turn.state.shutdown.command_id))

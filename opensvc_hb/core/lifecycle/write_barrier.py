@@ -1,0 +1,120 @@
+"""What may be sent and begun while a state is being written to the disk?
+
+Whatever a node announces or starts must survive a power cut, so it waits for its record. Beats meanwhile
+repeat what is stored, because the peers would take over from a silent node.
+
+The only mutable object of the core: the daemon and the simulator keep one `WriteBarrier` each.
+"""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.messages import Beat, repeat_beat
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.core.model.stored_state import Stored, StoredPeer
+from opensvc_hb.errors import ExitCode
+
+# How long the event loop waits for a write; most finish by then. A beat is late by this at most.
+STORE_WAIT_S = 0.03
+
+
+class WriteBarrier:
+    """Delays effects that depend on records not yet stored. Records are numbered from 1."""
+
+    def __init__(self) -> None:
+        self._requested = 0
+        self._stored = 0
+        self._failed = 0
+        # By record number, the newest beat that depends on the record: the stored record, and later ones.
+        self._beats: dict[int, Beat] = {}
+        self._deferred: list[tuple[int, fx.Effect]] = []
+
+    @property
+    def is_open(self) -> bool:
+        return self._stored == self._requested
+
+    @property
+    def has_failed(self) -> bool:
+        """Tell whether the write of the newest record has failed and must be retried."""
+        return not self.is_open and self._failed == self._requested
+
+    def next_record(self) -> int:
+        """Return the number of a new record, which includes all earlier ones."""
+        self._requested += 1
+        return self._requested
+
+    def advance(self, stored: int, failed: int = 0) -> tuple[tuple[fx.Effect, ...], tuple[fx.RunAction, ...]]:
+        """Process the store's progress; return the due effects, and the starts that must not begin."""
+        # `stored` is the highest number that is stored, `failed` that of the newest write if it failed:
+        # then nothing waits any longer.
+        if (stored, failed) == (self._stored, self._failed):
+            return (), ()
+        self._stored, self._failed = stored, failed
+        waiting, self._deferred = self._deferred, []
+        ready: list[fx.Effect] = []
+        refused: list[fx.RunAction] = []
+        for number, effect in waiting:
+            if number > stored and not self.has_failed:
+                self._deferred.append((number, effect))
+            elif number > stored and isinstance(effect, fx.RunAction):
+                refused.append(effect)
+            else:
+                ready.append(effect)
+        return tuple(ready), tuple(refused)
+
+    def defers(self, effect: fx.Effect) -> bool:
+        """Tell whether an effect must wait for the newest record; `advance` returns it later."""
+        # A start waits, because its epoch must be known after a power cut. An operator's reply waits, because
+        # it reports something as done. The daemon's exit does not wait: states that were never announced may
+        # be lost.
+        if self.is_open or self.has_failed:
+            return False
+        is_done = isinstance(effect, fx.Reply) and effect.code is ExitCode.DONE
+        if not is_done and not _is_start(effect):
+            return False
+        self._deferred.append((self._requested, effect))
+        return True
+
+    def refuses(self, effect: fx.Effect) -> bool:
+        """Tell whether an effect is a start whose record could not be stored."""
+        return self.has_failed and _is_start(effect)
+
+    def cancel(self, action_id: int) -> Optional[fx.RunAction]:
+        """Remove a delayed start and return it; None if no such start is waiting."""
+        for item in self._deferred:
+            effect = item[1]
+            if isinstance(effect, fx.RunAction) and effect.action_id == action_id:
+                self._deferred.remove(item)
+                return effect
+        return None
+
+    def beat_to_send(self, send: fx.SendNow) -> Optional[fx.SendNow]:
+        """Return the beat to send: the newest, or a repeat of the stored states; None to send nothing."""
+        last_stored = max((number for number in self._beats if number <= self._stored), default=0)
+        self._beats = {number: beat for number, beat in self._beats.items() if number >= last_stored}
+        self._beats[self._requested] = send.beat
+        if self.is_open:
+            return send
+        stored = self._beats.get(last_stored)
+        beat = None if stored is None else repeat_beat(stored, send.beat)
+        return None if beat is None else fx.SendNow(beat, with_table=True)
+
+
+def can_lose(on_disk: Stored, new: Stored) -> bool:
+    """Tell whether it is safe to lose `new` in a power cut and fall back to `on_disk`."""
+    # After a power cut our own instances have stopped, and the peers know their epochs. But a peer relies on
+    # three stored facts: its services in maintenance, its restart promise, and the length of its lease.
+    for node, peer in new.peers.items():
+        old = on_disk.peers.get(node, StoredPeer())
+        frozen, old_frozen = (set(record.maintenance) - set(record.failed_to_stop) for record in (peer, old))
+        if not (frozen <= old_frozen and set(peer.maintenance) <= set(old.maintenance)):
+            return False
+        if peer.restarting_for_s > old.restarting_for_s or peer.longest_timeout_s > old.longest_timeout_s:
+            return False
+    return True
+
+
+def _is_start(effect: fx.Effect) -> bool:
+    return isinstance(effect, fx.RunAction) and effect.verb is ActionVerb.START

@@ -1,0 +1,209 @@
+"""The effects that the core orders. The daemon's shell performs them in order."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Optional, Union
+
+from opensvc_hb.core.model.journal_entry import NO_FACTS, Facts
+from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.core.model.stored_state import Stored
+from opensvc_hb.errors import ExitCode
+
+
+@dataclass(frozen=True)
+class SendNow:
+    """Send this beat on every link of ours. Without `with_table` its steady form is enough."""
+
+    beat: Beat
+    with_table: bool
+
+
+@dataclass(frozen=True)
+class SendNameQuery:
+    """Send this name query (`Beat.is_name_query`) on all our networks; nothing is written to a disk."""
+
+    beat: Beat
+
+
+@dataclass(frozen=True)
+class DrainLinks:
+    """Have every listener hand over what has arrived, then answer `LinkDrained(token)`."""
+
+    token: int
+
+
+@dataclass(frozen=True)
+class ArmTimer:
+    """Deliver `Ticked` at `at` (seconds of this node's clock). Replaces the previous timer."""
+
+    at: float
+
+
+@dataclass(frozen=True)
+class RunAction:
+    """Have the agent act on a service; `ActionFinished` with `action_id` must follow, always."""
+
+    service: str
+    svcname: str
+    action_id: int
+    verb: ActionVerb
+    limit_s: float  # time limit, counted from when a worker begins the action
+    # latest begin, by this node's clock; after that the action is answered with `NOT_RUN` instead. None for
+    # no limit.
+    begin_by: Optional[float] = None
+    rid: str = ""  # for a restart: the resource
+    attempt: str = ""  # the attempt's number, such as `1/2`, for the service's log
+    at_once: bool = False  # for a stop: processes get a moment to exit, not their `stop_timeout`
+    # for a stop: another node takes the service next. That node probes the addresses before this node
+    # releases anything, which shortens the outage.
+    gives_notice: bool = False
+    pause_s: float = 0.0  # of a stop that is tried again: the wait before it begins
+    checks_first: bool = False  # of a stop: it is `NOT_RUN` if something would keep a resource busy
+
+
+@dataclass(frozen=True)
+class PrefetchServices:
+    """Do in advance what the starts of these services only read; they may follow soon (see `services/prefetch`)."""
+
+    svcnames: tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class CancelAction:
+    """End the action's process group; its `ActionFinished` still follows."""
+
+    service: str
+    action_id: int
+
+
+@dataclass(frozen=True)
+class KillProgram:
+    """End the program that a service's stop waits for; the stop goes on, and its `ActionFinished` follows."""
+
+    service: str
+    svcname: str
+    action_id: int
+
+
+@dataclass(frozen=True)
+class Persist:
+    """Store this record. Effects that depend on it wait until it is stored: see `write_barrier.WriteBarrier`.
+
+    Beats do not wait for a disk that takes long; `StatesStored` must follow when that is over.
+    """
+
+    stored: Stored
+
+
+@dataclass(frozen=True)
+class ArmGuardian:
+    """Give the guardian a deadline; every order replaces the previous one.
+
+    An order that adds a service is confirmed by the guardian before any later effect is
+    performed; a start that it did not confirm is not begun (`NOT_RUN`).
+    """
+
+    # when these instances must be stopped, unless a later order extends it; the guardian's own deadlines
+    # follow from this and `timeout_s`
+    until: float
+    timeout_s: float  # T, the longest timeout of the monitor file
+    # hb name and svcname of each instance that may be active here and needs the lease
+    services: tuple[tuple[str, str], ...]
+    ending: tuple[str, ...] = ()  # hb names of the services that this daemon is stopping itself
+
+
+@dataclass(frozen=True)
+class Journal:
+    """Write one entry of the event journal."""
+
+    service: str  # "" for an entry about the node or a link
+    kind: str
+    rule: str  # id of the rule that decided, "" when no rule was involved
+    text: str  # what happened, one line
+    reason: str  # the rule's sentence, or the operator's words
+    # (name, value) pairs: states on both sides, age of the last beat on each link
+    inputs: tuple[tuple[str, str], ...] = ()
+    facts: Facts = NO_FACTS  # the machine-readable form of the entry
+
+
+@dataclass(frozen=True)
+class Reply:
+    """Answer an operator's command; `text` is one line or several."""
+
+    command_id: int
+    code: ExitCode
+    text: str
+
+
+@dataclass(frozen=True)
+class WatchServices:
+    """Evaluate these services at the resource monitor's interval, all others at the normal interval."""
+
+    # hb name and svcname of each service that runs here and has monitored resources
+    services: tuple[tuple[str, str], ...]
+
+
+@dataclass(frozen=True)
+class ProbeService:
+    """Have a service evaluated next; its `ResourcesReported` follows."""
+
+    service: str
+    svcname: str
+
+
+@dataclass(frozen=True)
+class ResetNode:
+    """Reset this node: nothing of what runs here lives on."""
+
+    service: str  # the service whose monitored resource is down; "" if a peer acquired our lease
+    crashes: bool  # reset by a crash of the kernel
+    reason: str  # one line, for the kernel's log
+
+
+@dataclass(frozen=True)
+class FenceNode:
+    """Power off a silent node through its fencing device; `FenceResult` with `token` must always follow."""
+
+    token: int
+    node: str
+    status_only: bool = False  # only query whether the node is off
+
+
+@dataclass(frozen=True)
+class CancelFencing:
+    """Cancel the `FenceNode` with this token: no further device is asked. `FenceResult` still follows."""
+
+    token: int
+    node: str
+
+
+@dataclass(frozen=True)
+class Exit:
+    """The last beat has been sent: the daemon may exit."""
+
+    reason: str
+    reply: Optional[Reply] = None  # for the operator who ordered the exit, if any
+
+
+Effect = Union[
+    SendNow,
+    SendNameQuery,
+    DrainLinks,
+    ArmTimer,
+    RunAction,
+    PrefetchServices,
+    CancelAction,
+    KillProgram,
+    Persist,
+    ArmGuardian,
+    Journal,
+    Reply,
+    WatchServices,
+    ProbeService,
+    ResetNode,
+    FenceNode,
+    CancelFencing,
+    Exit,
+]

@@ -1,0 +1,301 @@
+"""What can happen to a node: the events that `step` takes, as past participles.
+
+This module has the events of services, of operators' commands, and of the daemon's start and stop. Events
+from links are in `link_events`.
+"""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass
+from typing import Optional, Union
+
+from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.link_events import (
+    BeatReceived,
+    BeatRefused,
+    DuplicateNodeDetected,
+    Event,
+    LinkDrained,
+    LinkFailed,
+    LinkWorks,
+    OpenHaBeatReceived,
+    OwnLinkListening,
+    PromiseFound,
+    SlotFound,
+    SlotView,
+    SlotWritten,
+)
+from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, Verb
+from opensvc_hb.core.model.stored_state import Stored, StoredInstance, StoredPeer
+
+# Names that are defined elsewhere and re-exported here.
+__all__ = [
+    "BeatReceived",
+    "BeatRefused",
+    "Event",
+    "OpenHaBeatReceived",
+    "LinkDrained",
+    "LinkFailed",
+    "LinkWorks",
+    "DuplicateNodeDetected",
+    "OwnLinkListening",
+    "PromiseFound",
+    "SlotFound",
+    "SlotView",
+    "SlotWritten",
+    "StoredInstance",
+    "StoredPeer",
+    "Stored",
+]
+
+
+@dataclass(frozen=True)
+class GuardianActed(Event):
+    """The guardian did something to instances of this node, or cannot be reached."""
+
+    services: tuple[str, ...]  # the services concerned, () for all
+    text: str  # what the guardian did, one line
+    alarm: bool = True  # needs attention; with `services`: the guardian stops them, or failed to
+
+
+@dataclass(frozen=True)
+class Ticked(Event):
+    """The timer that core armed is due."""
+
+
+@dataclass(frozen=True)
+class StatesStored(Event):
+    """A slow write of the store has finished: its states may be announced."""
+
+
+class ActionResult(enum.Enum):
+    """How an action ended."""
+
+    DONE = "done"
+    FAILED = "failed"
+    TIMED_OUT = "timed out"  # the action timed out or was cancelled; its process group was killed
+    NOT_RUN = "not begun"  # the action's permit had expired: nothing was done
+    # The state could not be stored, which every start requires: nothing was done.
+    UNSTORED = "not stored"
+
+
+@dataclass(frozen=True)
+class ActionFinished(Event):
+    """An action that core asked for has ended, and nothing of it runs any more."""
+
+    service: str
+    action_id: int  # the id of the `RunAction`
+    verb: ActionVerb
+    outcome: ActionResult
+    avail: Avail  # the service's status after the action, as the agent reports it
+    exit_status: int = 0  # exit status of the action; 0 when it has none
+    detail: str = ""  # one line for people, "" when there is nothing to add
+
+
+@dataclass(frozen=True)
+class StartWaits(Event):
+    """A start action has succeeded, but some resources are not up yet and still have time to get ready.
+
+    Its `ActionFinished` still follows: when all is up, when the time is over, or when it is cancelled.
+    """
+
+    service: str
+    action_id: int  # the id of the start action
+    unready: str  # which resources are not up yet, for people
+    until: float  # when the first of these resources reaches its `ready_timeout`
+
+
+@dataclass(frozen=True)
+class CommandGiven(Event):
+    """An operator's command on one service."""
+
+    command_id: int  # echoed in the `Reply`
+    service: str
+    verb: Verb
+    force: bool = False
+    who: str = ""  # who asked, as the control socket knows (user name, or uid)
+    reason: str = ""  # why, in the operator's words; "" when none was given
+    wall: str = ""  # wall-clock text of the moment, for people only
+    waits: bool = True  # reply when the result is known; False: as soon as the work has begun
+    at: float = 0.0  # when the core received the command
+    to: str = ""  # for `switch`: the target node; "" for the next node that can take the service
+
+
+@dataclass(frozen=True)
+class OrderGiven(Event):
+    """Records who gave an order whose own event has no such field; `command` is the order, such as "leave"."""
+
+    command: str
+    who: str
+
+
+@dataclass(frozen=True)
+class PeerConfirmedDead(Event):
+    """An operator confirms that a node is dead (the one audited way around a guard)."""
+
+    command_id: int
+    node: str
+    who: str
+    reason: str
+    force: bool = False
+
+
+Order = Union[CommandGiven, PeerConfirmedDead]  # an operator's order, which gets a `Reply`
+
+
+@dataclass(frozen=True)
+class ResourceReport:
+    """What the agent says of one resource; `detail` is its own message, one line, or ""."""
+
+    rid: str
+    status: ProbeStatus
+    detail: str = ""
+
+
+@dataclass(frozen=True)
+class ResourcesReported(Event):
+    """The background evaluation of a service ended: what the agent says of it here."""
+
+    service: str
+    avail: Avail
+    resources: tuple[ResourceReport, ...] = ()  # the monitored resources; one is missing if its probe failed
+    restarts_spent: bool = False  # the reporter has already restarted them without success
+    # the needed resources that are down or unknown; None if there is no result, because another action was
+    # working on the service
+    failed: Optional[tuple[ResourceReport, ...]] = None
+    all_up: bool = False  # every needed resource reports that it is up
+    missing: Optional[str] = None  # why a start here would fail; None if not checked
+
+
+@dataclass(frozen=True)
+class DisksTaken(Event):
+    """Another node has reserved disks of a service that runs here: they refuse this node's writes.
+
+    Told again and again as long as it is so.
+    """
+
+    service: str
+    epoch: int  # the epoch of the instance that had the disks
+    detail: str  # which disk, and whose it is, one line
+
+
+@dataclass(frozen=True)
+class DisksReleased(Event):
+    """No other node has reserved the disks any more of a service that was blocked here for that reason.
+
+    Told again and again as long as it is so.
+    """
+
+    service: str
+    epoch: int  # as in `DisksTaken`
+
+
+@dataclass(frozen=True)
+class ReplicaReported(Event):
+    """The state of this node's replica of a service's disks has changed."""
+
+    service: str
+    lacks: str = ""  # why the replica is unusable without the other one: outdated or inconsistent; else ""
+    # the replica is consistent, but the other node is not connected, and it is unknown which is older
+    is_cut: bool = False
+    # the replica is consistent and idle, but does not receive the other node's writes
+    is_behind: bool = False
+    # split brain: both replicas may have changed, and stay apart until an operator chooses one
+    is_split: bool = False
+    # clock seconds from before the last probe that found both replicas connected; None if none did
+    connected_at: Optional[float] = None
+    wall: str = ""  # wall-clock text of the moment, for people only
+
+
+@dataclass(frozen=True)
+class AgentFlagsSeen(Event):
+    """These services, by hb name, are frozen in the agent of this node, and no others."""
+
+    services: frozenset[str]
+
+
+@dataclass(frozen=True)
+class NodeNotReset(Event):
+    """`ResetNode` was not carried out; `why` is one line."""
+
+    service: str
+    why: str
+
+
+@dataclass(frozen=True)
+class FenceResult(Event):
+    """The fencing device has answered `FenceNode`; `detail` is one line."""
+
+    token: int
+    node: str
+    is_off: bool  # the node is proven off; False, also for a missing answer, proves nothing
+    detail: str
+    is_on: bool = False  # a device reports that the node has power
+    taken_by: str = ""  # devices that had the order before it was cancelled, and may still obey it
+
+
+@dataclass(frozen=True)
+class MacAddressesSeen(Event):
+    """The MAC addresses of this node's network interfaces, concatenated."""
+
+    mac_addresses: bytes
+
+
+@dataclass(frozen=True)
+class NodeHealthChanged(Event):
+    """A start may fail on this node, whatever the service; `why` is one line, "" when that is over."""
+
+    why: str
+
+
+@dataclass(frozen=True)
+class ConfigurationChanged(Event):
+    """The configuration was reloaded, and is valid."""
+
+    config: Config
+    is_complete: bool = True  # as in `DaemonStarted`
+    is_final: bool = False  # forced by an operator: drop unconfigured services even if they run
+    has_new_links: bool = False  # this node has closed all links and reopened them
+
+
+@dataclass(frozen=True)
+class DaemonStarted(Event):
+    """A daemon has started. `booted` distinguishes a boot of the node from a restart of the daemon."""
+
+    config: Config
+    stored: Stored
+    booted: bool
+    # the deadline at which the guardian stops this node's instances. None if the guardian has none: it guards
+    # nothing, or has just started.
+    lease_until: Optional[float] = None
+    lease_timeout_s: float = 0.0  # the T with which that deadline was computed; 0 without one
+    # hb name and svcname of each instance to which the deadline applies
+    lease_services: tuple[tuple[str, str], ...] = ()
+    # whether the agent has read every service's file; if not, a service that is missing in the configuration
+    # may still run here
+    is_complete: bool = True
+    first_start: bool = False  # no beat was sent since this machine booted: it may be a clone
+
+
+class StopKind(enum.Enum):
+    """Why a daemon stops."""
+
+    RESTART = "restart"  # the services keep running; the peers are asked to wait `restart_within`
+    LEAVE = "leave"  # the node leaves: its instances stop first, then the peers may start them at once
+    TRY_LEAVE = "try to leave"  # the same, but the node stays if a service does not stop
+
+
+@dataclass(frozen=True)
+class DaemonStopping(Event):
+    """The daemon was asked to stop; `command_id` is None when a signal asked."""
+
+    kind: StopKind
+    command_id: Optional[int] = None
+
+
+@dataclass(frozen=True)
+class StallDetected(Event):
+    """This process did not run for `seconds` although it should have."""
+
+    seconds: float

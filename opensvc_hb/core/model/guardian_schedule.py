@@ -1,0 +1,187 @@
+"""When does the guardian act? The deadlines of a lease, for the process that outlives the daemon.
+
+The daemon stops its services when the lease is `END_SHARE` of T old. Whatever became of the daemon, the
+guardian then runs the missing stop actions, kills what is left, ends the last stop action, and at
+`RESET_SHARE` resets the node unless it can show that every instance has gone: from T on the peer may start.
+An instance that is not seen has not necessarily gone (`proven_stopped`): a start script may have had other
+programs start something.
+
+Pure: `next_actions` remembers only what it returns. Called by the guardian process and by the simulator.
+"""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass, field
+from typing import Mapping, NamedTuple, Optional, Union
+
+from opensvc_hb.core.model.replace import replace
+
+END_SHARE = 0.6  # the daemon begins to stop its instances when the lease is this share of T old
+SCAN_SHARE = 0.5  # the guardian scans the services, while their processes can still be seen
+STOP_SHARE = 0.65  # the guardian runs the stop action of services that the daemon is not stopping
+KILL_SHARE = 0.75  # the guardian kills what is left, and runs the stop action once more
+# The guardian logs what is still active and will cause a reset; at the reset there is no time for that.
+NOTICE_SHARE = 0.85
+ABORT_SHARE = 0.87  # the guardian kills stop actions that still run: they could disturb the peer
+RESET_SHARE = 0.9  # the guardian resets the node unless all services are proven stopped
+# The node is reset if the guardian has not reported by then that nothing is active: it may hang itself.
+HUNG_RESET_SHARE = 0.95
+
+# Text in the guardian's notice of a reset; the daemon of the next boot searches for it.
+RESET_NOTICE = "this node is about to be reset"
+# Start of the line that the guardian logs as soon as its kill has left something active.
+RESET_WARNING = "this node will be reset"
+RESET_CANCELLED = "the node is not reset"  # text of a later log line, if the reset was not needed
+
+POLLS_PER_TIMEOUT = 50
+POLL_MAX_S = 0.2
+
+
+class Level(enum.IntEnum):
+    """How far the guardian has gone with one instance."""
+
+    NOTHING = 0
+    STOPPED = 1
+    KILLED = 2
+    ABORTED = 3
+    RESET = 4
+
+
+class Observation(NamedTuple):
+    """What the guardian sees of an instance."""
+
+    has_processes: bool = False  # a process of the service is alive
+    has_holdings: bool = False  # a file system, volume group or address of the service is active
+    is_stopping: bool = False  # a stop action of the service is running
+    was_stopped: bool = False  # the last stop action has reported the whole service as stopped
+    # each start script has left visible processes, and no other program has started anything for the service
+    is_tracked: bool = False
+
+
+@dataclass(frozen=True)
+class GuardOrder:
+    """The daemon's last order to the guardian; see `effects.ArmGuardian`."""
+
+    until: float
+    timeout_s: float
+    services: tuple[tuple[str, str], ...] = ()
+    ending: tuple[str, ...] = ()
+
+    def at(self, share: float) -> float:
+        """Return the time at which the lease is `share` of T old."""
+        return self.until + (share - END_SHARE) * self.timeout_s
+
+
+@dataclass(frozen=True)
+class StopInstance:
+    """Run the stop action of this service now; the next kill of the service ends it."""
+
+    service: str
+    svcname: str
+
+
+@dataclass(frozen=True)
+class KillInstance:
+    """Kill every process of this service now, those of its actions too; `then_stops`: run the stop action."""
+
+    service: str
+    svcname: str
+    then_stops: bool = False
+
+
+@dataclass(frozen=True)
+class ResetNode:
+    """Reset the node now: these instances still hold something here."""
+
+    services: tuple[str, ...]
+
+
+GuardianAction = Union[StopInstance, KillInstance, ResetNode]
+
+
+@dataclass(frozen=True)
+class GuardianMemory:
+    """What the guardian knows: the order in force, how far it went with each service, when it killed."""
+
+    order: Optional[GuardOrder] = None
+    levels: Mapping[str, Level] = field(default_factory=dict)
+    killed_at: Mapping[str, float] = field(default_factory=dict)
+
+
+def apply_order(memory: GuardianMemory, order: GuardOrder) -> GuardianMemory:
+    """Record the daemon's order; if the deadline is extended, forget the measures taken so far."""
+    if memory.order is None or order.until > memory.order.until:
+        return GuardianMemory(order)
+    names = {name for name, _ in order.services}
+    return replace(memory, order=order, levels={n: step for n, step in memory.levels.items() if n in names})
+
+
+def proven_stopped(memory: GuardianMemory, observed: Mapping[str, Observation]) -> frozenset[str]:
+    """Return the services whose instances are proven to have stopped."""
+    # A stop that reports success is believed if nothing contradicts it. Without such a stop, every part of
+    # the service must have been seen and killed.
+    return frozenset(
+        service
+        for service, remains in observed.items()
+        if not (remains.has_processes or remains.has_holdings or remains.is_stopping)
+        and (
+            remains.was_stopped
+            or (remains.is_tracked and memory.levels.get(service, Level.NOTHING) >= Level.KILLED)
+        )
+    )
+
+
+def hung_reset_at(memory: GuardianMemory, stopped: frozenset[str], now: float) -> Optional[float]:
+    """Return when the node must be reset if the guardian hangs; None if no reset is needed."""
+    # There is no reset for an instance of which nothing is left, or for which the node was reset already.
+    order = memory.order
+    if order is None or now < order.at(STOP_SHARE):
+        return None
+    remaining = [service for service, _ in order.services if service not in stopped]
+    is_settled = all(memory.levels.get(service) is Level.RESET for service in remaining)
+    return None if is_settled else order.at(HUNG_RESET_SHARE)
+
+
+def next_actions(
+    memory: GuardianMemory, seen: Mapping[str, Observation], now: float
+) -> tuple[GuardianMemory, tuple[GuardianAction, ...], Optional[float]]:
+    """Return the new memory, the actions due now, and the time of the next check (None: no timer)."""
+    # `observed` has the remains of each service; a service that was not scanned counts as running. This
+    # matters only from the deadline on.
+    order = memory.order
+    if order is None or not order.services:
+        return memory, (), None
+    if now < order.at(STOP_SHARE):
+        return memory, (), order.at(STOP_SHARE)
+    actions: list[GuardianAction] = []
+    levels, killed_at = dict(memory.levels), dict(memory.killed_at)
+    poll_s = min(POLL_MAX_S, order.timeout_s / POLLS_PER_TIMEOUT)
+    stopped = proven_stopped(memory, seen)
+    remaining = [(service, svcname) for service, svcname in order.services if service not in stopped]
+    for service, svcname in remaining:
+        level = levels.get(service, Level.NOTHING)
+        if now >= order.at(ABORT_SHARE) and level < Level.ABORTED:
+            levels[service] = Level.ABORTED
+            killed_at.setdefault(service, now)
+            actions.append(KillInstance(service, svcname))
+        elif now >= order.at(KILL_SHARE) and level < Level.KILLED and not _in_stop(level, seen.get(service)):
+            levels[service] = Level.KILLED
+            killed_at[service] = now
+            actions.append(KillInstance(service, svcname, then_stops=True))
+        elif level < Level.STOPPED and service not in order.ending:
+            levels[service] = Level.STOPPED
+            actions.append(StopInstance(service, svcname))
+    # A node that slept through all deadlines kills first, and gives the kill one poll interval before a
+    # reset.
+    active = tuple(s for s, _ in remaining if levels.get(s) is Level.ABORTED and now >= killed_at[s] + poll_s)
+    if now >= order.at(RESET_SHARE) and active:
+        levels.update(dict.fromkeys(active, Level.RESET))
+        actions.append(ResetNode(active))
+    next_at = now + poll_s if remaining else None
+    return replace(memory, levels=levels, killed_at=killed_at), tuple(actions), next_at
+
+
+def _in_stop(level: Level, seen: Optional[Observation]) -> bool:
+    """Tell whether the guardian's stop action runs, and no process of the service is left."""
+    return level is Level.STOPPED and seen is not None and seen.is_stopping and not seen.has_processes

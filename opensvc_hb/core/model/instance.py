@@ -1,0 +1,238 @@
+"""What one node knows of its own instance of a service. Frozen; `turn` makes a new one with each change."""
+
+from __future__ import annotations
+
+import enum
+import math
+from dataclasses import dataclass
+from typing import Optional
+
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.events import ReplicaReported, ResourceReport
+from opensvc_hb.core.model.monitored_resources import NO_RECORDS, MonitoredResources
+from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
+from opensvc_hb.core.model.target import TargetOrder
+
+
+@dataclass(frozen=True)
+class Freeze:
+    """Who froze an instance, why, and when (wall-clock text, for people)."""
+
+    who: str
+    reason: str
+    wall: str
+    # no operator froze this very instance: the service's wish did, or it is new. The wish `on` lifts that;
+    # every other freeze stays until its own operator's unfreeze.
+    until_on: bool = False
+    # why the service's disks may be another node's, known before or as it was frozen; "" if they are not.
+    # It stays away from them when the freeze is lifted.
+    disks_lost: str = ""
+
+
+@dataclass(frozen=True)
+class StartFailure:
+    """Consecutive failed starts on this node; see `rules/retry`."""
+
+    count: int
+    at: float  # when the last one failed
+    retry_at: Optional[float]  # it is tried again then; None: an operator has to fix something
+    context: tuple[str, ...] = ()  # what it depended on besides, as it was then
+
+
+@dataclass(frozen=True)
+class Replica:
+    """This node's copy of the disks of a service; see `replica`."""
+
+    report: ReplicaReported  # what was seen of it last
+    disconnected_at: float = 0.0  # when it became known that the other copy is away
+    cut_seq: int = 0  # our first beat since
+    must_outdate: bool = False  # the watching process must mark it as outdated, and reports that
+    problem_since: str = ""  # when the problem began, for people; "" if there is none or the time is unknown
+
+    @property
+    def problem(self) -> str:
+        """Return why the replica cannot be used, and since when; "" if it is usable."""
+        return f"{self.report.lacks}, since {self.problem_since}" if self.problem_since else self.report.lacks
+
+
+# Who froze an instance that the agent of its node refuses to act on, as status and journal show it.
+FROZEN_BY_AGENT = "the agent"
+
+
+@dataclass(frozen=True)
+class Offer:
+    """A START_READY that asks the peers for permission to start."""
+
+    # incarnation, sequence: the stamp: our first beat that carries the offer
+    incarnation: int
+    sequence: int
+    made_at: float
+
+
+class Purpose(enum.Enum):
+    """Why an action runs; this decides how its result is handled."""
+
+    RULE = "rule"  # the decision table, or an operator through it
+    OPERATOR = "operator"
+    SPLIT_BRAIN = "heal"  # this side of a double start yields
+    LEAVE = "leave"  # the node goes
+    LEASE = "lease"  # this node's lease has run out: what it runs ends before another node may start it
+    ADOPT = "adopt"  # a new daemon, or a new service: what runs here?
+    PROBE = "look"  # an evaluation found nothing up of what had failed here: is nothing held either?
+    FORCE_STOP = "force-stop"  # are the resources down, as the operator says?
+    ANNOUNCE = "announce"
+    SWITCHOVER = "hand over"  # an operator, or the resource monitor, switches it to another node
+    MONITOR = "monitor"  # a monitored resource is down here
+    TARGET = "wish"  # the service is to be off, or what failed is to be tried again
+    REPAIR = "mend"  # it is to be on, and runs here: all of it? See `services/partial_restart`
+
+
+# Another node may run the service, or does: what ends here for that has no time to be orderly.
+URGENT = frozenset({Purpose.LEASE, Purpose.SPLIT_BRAIN})
+
+
+@dataclass(frozen=True)
+class RunningAction:
+    """The one action that runs for a service on this node."""
+
+    action_id: int
+    verb: ActionVerb
+    purpose: Purpose
+    success_state: State  # the state that success means
+    started_at: float
+    # of a start that has ended well, what is not up yet, for people; it has time `until` then
+    unready: str = ""
+    ready_by: Optional[float] = None
+
+
+@dataclass(frozen=True)
+class Waiter:
+    """An operator waits for the outcome of a command."""
+
+    command_id: int
+    verb: Verb
+    note: str = ""  # why the service was ended before that: told with the outcome
+    deadline: float = math.inf  # it is answered then, whatever has come of it
+
+
+@dataclass(frozen=True)
+class SwitchRequest:
+    """An operator here waits for the switch of a service that runs on another node."""
+
+    node: str  # where it runs
+    epoch: int  # the run that is to end
+    to: str
+    who: str
+    deadline: float
+    is_accepted: bool = False  # that run has ended or is ending, so the request is withdrawn
+
+
+@dataclass(frozen=True)
+class PendingStop:
+    """A stop that is due, runs or has failed, and its planned result. Only `pending_stop` changes it."""
+
+    freeze: Optional[Freeze] = None  # the freeze that follows the running stop, or the running start
+    cancelled_for: Optional[Purpose] = None  # the purpose of the stop that follows a cancelled action
+    restart_cancelled: bool = False  # whether a waiting command has cancelled the restart of a resource
+    requested_state: Optional[State] = None  # the goal of an operator whose start or probe was cancelled
+    # The state after a stop that no operator ordered. It applies as soon as nothing is active, even after
+    # STOP_FAILED. A change to any state but STOPPING or STOP_FAILED clears it.
+    final_state: Optional[State] = None
+    retry_until: Optional[float] = None  # the end of the retries of a planned move's failed stop
+    why_stayed: str = ""  # the reason why a planned move was given up; set only in STARTED
+
+
+@dataclass(frozen=True)
+class NextStart:
+    """The permissions and delays for the next start on this node. Only `next_start` changes it."""
+
+    offer: Optional[Offer] = None  # our request for the peers' permission; set only in START_READY
+    takeover_requested: bool = False  # an operator's consent for `takeover = ask`; cleared by the start
+    waits_for: tuple[tuple[str, float], ...] = ()  # the nodes that go first, each with its deadline
+    paused_until: Optional[float] = None  # the end of the pause after a permitted start could not begin
+    failure: Optional[StartFailure] = None  # the consecutive failed starts, which decide the next retry
+    last_error: Optional[str] = None  # the message of the last failed start; stored until a start succeeds
+    retry_requested: bool = False  # an operator's order to retry a failure, or to probe a running service
+    guardian_killed_at: Optional[float] = None  # the time of the guardian's last kill, which may hit a start
+    awaited_file: str = ""  # the digest of the complete file, if the last start may have read only a part
+
+
+@dataclass(frozen=True)
+class DiskLoss:
+    """The loss of a service's reserved disks to another host. Only `disk_loss` changes it."""
+
+    freeze: Optional[Freeze] = None  # the freeze that may follow the stop; set if the disks were taken
+    released: bool = False  # whether the lost disks are free again
+    dead_nodes: frozenset[str] = frozenset()  # the nodes that were confirmed dead after the loss
+    foreign_preemptions: tuple[float, ...] = ()  # the recent times when a foreign host took the disks
+    unsure_until: Optional[float] = None  # the time until which the taker may seem alive by its old beats
+
+
+@dataclass(frozen=True)
+class Switchover:
+    """A planned move of the service. Only `services/switchover` changes it."""
+
+    to: str = ""  # the node that is to start the service; "" for the next node that can
+    until: Optional[float] = None  # the time until which that node goes first; None until our stop has ended
+    request: Optional[SwitchRequest] = None  # our request to the peer that runs the service
+    answered: tuple[tuple[str, int], ...] = ()  # the sequence of each peer's last request that we decided
+
+
+@dataclass(frozen=True)
+class InstanceHealth:
+    """The known condition of the service's resources on this node. Only `writers/instance_health` changes it."""
+
+    failed_resources: tuple[ResourceReport, ...] = ()  # the needed resources that are down or unknown
+    all_up: bool = False  # whether each needed resource is up
+    missing_prerequisite: str = ""  # the reason why a start would fail here; it never prevents a takeover
+    detail: str = ""  # the message of the last action, for people
+    status_unknown: bool = False  # whether the probe of a FROZEN_STOP failed; beats then announce UNKNOWN
+    force_started: bool = False  # whether only `force-start` says that it runs; then nothing is restarted
+    after_boot: bool = False  # whether only this node's boot can have activated resources so far
+
+
+@dataclass(frozen=True)
+class Instance:
+    """This node's instance of one service."""
+
+    service: str  # the service's hb name
+    state: State  # the instance's state on this node
+    state_sequence: int = 0  # the version of our table entry; it only grows, and survives restarts
+    epoch: int = 0  # the epoch of the last start on this node
+    highest_epoch: int = 0  # the highest epoch seen on any node; never below `epoch`
+    since: float = 0.0  # the time of the last change of state
+    verified: bool = True  # whether this daemon has probed the service; beats omit the service until then
+    resources: Avail = Avail.NOT_EVALUATED  # the last known combined status of the resources
+    freeze: Optional[Freeze] = None  # the freeze in force; set only in a frozen state
+    freeze_seq: Optional[int] = None  # of our first beat with FROZEN_START; None in other states
+    lease_exempt: bool = False  # whether every peer has acknowledged FROZEN_START, so that no lease is needed
+    action: Optional[RunningAction] = None  # the running action; a service has at most one
+    pending: tuple[Waiter, ...] = ()  # the operators' commands that wait for an answer
+    contested: bool = False  # whether a peer may have run it too; its addresses are then announced again
+    holding_rule_id: str = ""  # the ID of the rule that last held the instance; the journal gets only changes
+    monitored: MonitoredResources = NO_RECORDS  # the monitored resources, with their restarts and the moves
+    target: Optional[TargetOrder] = None  # the newest known target; None if no operator has set one
+    replica: Optional[Replica] = None  # this node's copy of replicated disks; None before the first probe
+    uninformed: frozenset[str] = frozenset()  # peers that do not know yet that this node has the service
+    pending_stop: PendingStop = PendingStop()  # the stop that is due or under way
+    next_start: NextStart = NextStart()  # the conditions of the next start
+    disk_loss: DiskLoss = DiskLoss()  # the loss of the reserved disks
+    switchover: Switchover = Switchover()  # the planned move
+    health: InstanceHealth = InstanceHealth()  # the condition of the resources
+
+
+def has_released(instance: Instance) -> bool:
+    """Tell whether a switch has stopped an instance; on a drained node the agent's freeze follows at once."""
+    is_drained = instance.freeze is not None and instance.freeze.who == FROZEN_BY_AGENT
+    return instance.state is State.STOPPED or (instance.state is State.FROZEN_STOP and is_drained)
+
+
+def obstacle(service: Service, instance: Instance) -> str:
+    """Return why a service cannot be started on this node; "" if it can."""
+    if service.obstacle or not service.replicates:
+        return service.obstacle
+    if instance.replica is None:
+        return "nobody has looked at its replicated disk yet"
+    if instance.replica.must_outdate:
+        return "its data may be old: the other node may have gone on without this one"
+    return instance.replica.problem

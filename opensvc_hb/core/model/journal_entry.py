@@ -1,0 +1,73 @@
+"""What does a journal entry contain? A text and a reason for people, and the same as facts for programs.
+
+The core gives the facts with each entry. Entries of earlier releases have none: only
+`daemon/journal/old_entries` parses their sentences, into the same facts.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any, Mapping, Optional
+
+VERSION = 1
+
+# Values of `Facts.after`: a daemon starts after a boot, or without one; a peer's new daemon is first heard.
+BOOTED, RESTARTED, HEARD = "booted", "restarted", "heard"
+SILENT = "unknown"  # a node that is silent on every link for the timeout
+_TEXT_FACTS = ("node", "part", "before", "after", "who")
+
+
+@dataclass(frozen=True)
+class Facts:
+    """The machine-readable fields of an entry; a field that does not apply has its default."""
+
+    node: str = ""  # the peer that the entry is about; for a start: the silent node that had the service
+    part: str = ""  # the link, resource or action that the entry is about
+    before: str = ""  # the previous state of the service, else of the part, the node or the daemon
+    after: str = ""  # the new state
+    seconds: Optional[float] = None  # how long an action took, or a node or a link had been silent
+    life: int = 0  # the incarnation of the daemon of `node`
+    sent_at_s: Optional[float] = None  # the clock of `node` when it sent the beat that reported this
+    who: str = ""  # who gave the order
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the fields that differ from their defaults, as the journal stores them."""
+        return {name: value for name, value in self.__dict__.items() if value != getattr(Facts, name)}
+
+
+NO_FACTS = Facts()
+
+
+def parse_facts(fields: Mapping[str, Any]) -> Facts:
+    """Parse the result of `as_json`; raises ValueError or TypeError for an invalid object."""
+    seconds, sent_at_s = (
+        None if (n := fields.get(k)) is None else float(n) for k in ("seconds", "sent_at_s")
+    )
+    texts = {name: str(fields.get(name, "")) for name in _TEXT_FACTS}
+    return Facts(**texts, seconds=seconds, sent_at_s=sent_at_s, life=int(fields.get("life", 0)))
+
+
+# The keys of an entry whose values are texts, in their order.
+TEXT_KEYS = ("wall", "node", "service", "kind", "rule", "text", "reason")
+
+
+@dataclass(frozen=True)
+class JournalRecord:
+    """One entry as written."""
+
+    at_s: float  # CLOCK_BOOTTIME of the node that wrote it, seconds
+    wall: str  # the same moment, RFC 3339 in UTC
+    node: str
+    service: str  # this and the fields below: as in the `Journal` effect
+    kind: str
+    rule: str
+    text: str
+    reason: str
+    inputs: tuple[tuple[str, str], ...] = ()
+    facts: Facts = NO_FACTS
+
+    def as_json(self) -> dict[str, Any]:
+        """Return the JSON object of the journal line, which commands also print."""
+        texts = {name: getattr(self, name) for name in TEXT_KEYS}
+        rest = {"inputs": dict(self.inputs), "facts": self.facts.as_json()}
+        return {"version": VERSION, "at": self.at_s, **texts, **rest}

@@ -1,0 +1,160 @@
+"""Events from links: beats, reads of slots, and links that fail or recover.
+
+The module `events` re-exports them.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Optional
+
+from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.core.model.states import State
+
+# How often in a timeout a link sends `BeatRefused` while unreadable messages keep arriving.
+REFUSAL_EVENTS_PER_TIMEOUT = 4
+
+
+class Event:
+    """Something that has happened to a node; `step.HANDLERS` has the handlers of each kind."""
+
+
+@dataclass(frozen=True)
+class BeatReceived(Event):
+    """An authentic beat, newer than the last one on this link, was read from it."""
+
+    link_id: str
+    beat: Beat
+    # when the beat arrived, by this node's clock; None if unknown. See `core.arrival`.
+    at: Optional[float] = field(default=None, compare=False)
+
+
+@dataclass(frozen=True)
+class OpenHaBeatReceived(Event):
+    """A beat of a node that runs the C program, fresh on this link: no dialogue, states only."""
+
+    link_id: str
+    node: str  # the sender: the link's node, never this node
+    # the sender's services and their states, in its order, including services unknown here
+    states: tuple[tuple[str, State], ...]
+    elapsed: int  # the sender's wall clock, seconds; compared for equality only
+    pid: int  # the sending process
+    at: Optional[float] = field(default=None, compare=False)  # as in `BeatReceived`
+
+
+@dataclass(frozen=True)
+class LinkFailed(Event):
+    """A link's thread reports an error; the path counts as silent."""
+
+    link_id: str
+    reason: str  # one line
+    # for a listener: beats may arrive, but this node cannot receive them, for example because another program
+    # has the port. False if the interface or the disk itself is missing.
+    is_deaf: bool = False
+
+
+@dataclass(frozen=True)
+class LinkWorks(Event):
+    """A failed link works again."""
+
+    link_id: str
+
+
+@dataclass(frozen=True)
+class BeatRefused(Event):
+    """A message in a node's name arrived that we cannot read: it has another key, or is the C program's.
+
+    Anybody could send it. Told again as long as it goes on, `REFUSAL_EVENTS_PER_TIMEOUT`.
+    """
+
+    link_id: str
+    why: str  # one line
+
+
+@dataclass(frozen=True)
+class SlotView:
+    """The state of a peer's slot, as the listener's periodic reads show it."""
+
+    read_at: float  # when the newest read began, which was after the drain request
+    # when the first read that showed the present content had ended. It is the newest read's end, however
+    # often the content was seen, for a first read and for content that is unreadable, torn, foreign, blank or
+    # of an older incarnation.
+    unchanged_since: float
+    digest: bytes  # of the whole slot; equal for equal content
+    problem: str = ""  # why the content is no valid lease, one line; "" for a slot that our peer wrote
+    longest_timeout_s: float = 0.0  # the T in the slot's lease block; 0 if there is none
+    incarnation: int = 0  # the writer's incarnation; 0 if unknown
+    sequence: int = 0  # the beat in the slot, from whose creation the lease counts; 0 if unknown
+    is_blank: bool = False  # the slot has never been written
+
+
+@dataclass(frozen=True)
+class LinkDrained(Event):
+    """A listener answers `DrainLinks`: all that had arrived was handed over before this event."""
+
+    link_id: str
+    token: int
+    # for a slot link: the result of a read that began after the request. None for other links, and if the
+    # slot could not be read.
+    slot: Optional[SlotView] = None
+
+
+@dataclass(frozen=True)
+class SlotWritten(Event):
+    """Our slot was written, read back past every cache, and is as we wrote it."""
+
+    link_id: str
+    # incarnation, sequence: of the beat that was written
+    incarnation: int
+    sequence: int
+    began_at: float  # clock seconds, from before the write, and before that beat left on any link
+
+
+@dataclass(frozen=True)
+class SlotFound(Event):
+    """Our own slot holds an authentic beat of this node, above the one to be written there.
+
+    Nobody who has read it accepts less. The slot is left as it is until our beats are above it; as
+    long as they are not, each of them brings this event again.
+    """
+
+    link_id: str
+    # incarnation, sequence: of the beat found there
+    incarnation: int
+    sequence: int
+
+
+@dataclass(frozen=True)
+class PromiseFound(Event):
+    """The first read of a peer's slot showed a restart promise.
+
+    The promise predates our first read, so it is no beat, and its age is unknown.
+    """
+
+    link_id: str
+    # incarnation, sequence: of the beat that has the promise
+    incarnation: int
+    sequence: int
+    restarting_for_s: float  # the time within which the peer's daemon promised to be back
+
+
+@dataclass(frozen=True)
+class OwnLinkListening(Event):
+    """During the duplicate name check, this node has begun, or failed, to listen on one of its own links."""
+
+    link_id: str
+    is_listening: bool
+    # a restart promise in our own slot: the time within which a daemon of our name will be back
+    restarting_for_s: float = 0.0
+
+
+@dataclass(frozen=True)
+class DuplicateNodeDetected(Event):
+    """A second machine uses the name of the node that owns this link.
+
+    On one of our own links that is any other sender with our key, or any other writer of our slot. On a
+    peer's link it is a name query (`Beat.is_name_query`).
+    """
+
+    link_id: str
+    restarting_for_s: float = 0.0  # the other machine's restart promise, in seconds; 0 for none

@@ -1,0 +1,199 @@
+"""What one node tells the others: the beat, as core makes and reads it.
+
+A beat is one snapshot of the sender's core: its states and its acknowledgements were true
+together. Codecs turn a beat into bytes and back; they never change what it says.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import zlib
+from dataclasses import dataclass, field
+from typing import Optional
+
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import PERMISSIVE, UP, State
+from opensvc_hb.core.model.target import TargetOrder
+
+DIGEST_BYTES = 8
+FILE_DIGEST_CHARS = 3  # base 64: two versions of a file have the same digest once in 262,144 times
+# Prefix of the digest of a service without a file (more than two nodes): the digest is of its `services`
+# line.
+NO_FILE_PREFIX = "~"
+# Sent instead of a file's digest: the service cannot start on the sender; `TableEntry.problem` has why.
+CANNOT_START = "!" * FILE_DIGEST_CHARS
+# As `CANNOT_START`, because the sender's replica of the service's disks is known to be outdated.
+COPY_IS_OLD = "!<!"
+UNABLE_MARKS = frozenset({CANNOT_START, COPY_IS_OLD})
+
+PROBING = "?"  # as `TableEntry.problem`: the running service is being probed, after an `on`
+# in `Entry.switch_request`, before the reason why a move was given up; older releases ignore it
+STAYED = "- "
+
+
+@dataclass(frozen=True)
+class Entry:
+    """One instance in the table of a beat."""
+
+    service: str  # the service's hb name, 1 to 63 bytes of UTF-8
+    state: State
+    state_sequence: int  # grows by one with each change of state in this incarnation or before
+    epoch: int  # the service's epoch that this instance holds; 0 before its first start
+    highest_epoch: int = 0
+    resources_up: bool = True  # the agent's last report; in a split brain the side without it yields
+    confirmed: bool = True  # false after this node was paused, until a peer acknowledged a later beat
+    # the service's target, as the sender knows it; None if no operator has set one
+    target: Optional[TargetOrder] = None
+    file_digest: str = ""  # digest of the service's file there, or one of `UNABLE_DIGESTS`; "" if none
+    # why the service cannot start on the sender, one line; "" if it can. For a running service: its failed
+    # resources, or `BEING_PROBED`.
+    problem: str = ""
+    file_mtime: int = 0  # as `Service.file_at`; not part of the table's digest
+    # the target node of a switchover, if more than two nodes may run the service; else "". Not part of the
+    # digest, because `state_sequence` changes with it.
+    switchover_to: str = ""
+    switch_request: str = ""  # `EPOCH NODE WHO`, or ""; `state_sequence` changes with it
+    monitor_moves: int = 0  # the moves that the sender's monitor began lately; changes with `state_sequence`
+    start_failed: bool = False  # whether the last start on the sender failed; changes with `state_sequence`
+
+    @property
+    def failed_resources(self) -> str:
+        """The failed resources of the service, if it runs on the sender; "" for none."""
+        is_known = self.state in UP and self.file_digest not in UNABLE_MARKS and self.problem != PROBING
+        return self.problem if is_known else ""
+
+
+Table = tuple[Entry, ...]  # entries sorted by service name
+
+
+@dataclass(frozen=True)
+class LinkAck:
+    """A link of a peer that is UP at the sender, by tag, and the last sequence read on it."""
+
+    tag: int
+    sequence: int
+
+
+@dataclass(frozen=True)
+class Ack:
+    """The sender's acknowledgement of one peer's beats, as its core has processed them."""
+
+    node: str  # the peer that is acknowledged
+    incarnation: int  # the highest incarnation of that peer ever accepted, 0 for none
+    sequence: int  # the highest sequence of that incarnation that was processed
+    table_digest: bytes  # digest of that peer's table as the sender holds it; b"" for none
+    # the peer's links that the sender hears; also silent ones while the peer may still run services
+    links: tuple[LinkAck, ...] = ()
+    # the poison pill: the sender has acquired the peer's lease, and the peer has not acknowledged this
+    lease_acquired: bool = False
+    # the sender cannot read the peer's slot, so the peer's lease may still be valid
+    slot_unreadable: bool = False
+
+
+@dataclass(frozen=True)
+class Beat:
+    """One beat. `(incarnation, sequence)` never repeats for a sender."""
+
+    sender: str
+    incarnation: int
+    sequence: int
+    table_digest: bytes
+    table: Optional[Table]  # None in a steady beat: the table is then the known one with `table_digest`
+    acks: tuple[Ack, ...] = ()
+    config_digest: bytes = b""  # digest of the shared configuration, as the sender read it
+    longest_timeout_s: float = 0.0  # T, the longest timeout of the sender's monitor file
+    restarting_for_s: float = 0.0  # restart promise: how long peers should wait for the daemon; 0: none
+    left: bool = False  # final beat of this incarnation: the table has each instance's last state
+    # the silent node whose lease the sender claims; "" for none. Written to the lease block of a slot only,
+    # never sent over a network.
+    claimed_node: str = ""
+    knows_targets: bool = True  # whether the sender obeys targets; release 0.1.0 and OpenHA do not
+    # whether this is only a name query: a machine that has just booted asks if another machine has its name
+    # (see `peers/duplicate_node`). A query is no sign of life.
+    is_name_query: bool = False
+    sees_duplicate: bool = False  # the sender hears two machines that use the name of one peer
+    node_degraded: bool = False  # a start of any service may fail on the sender's node
+    # whether the sender may run services that the table omits: the agent has not probed them yet, or an
+    # operator removed them from the configuration while they ran
+    partial: bool = False
+    # the sender's clock when the beat was made, in seconds; 0 from an older release. Used only to merge the
+    # journals of several nodes.
+    sent_at: float = field(default=0.0, compare=False)
+    # fingerprints of the keys with which the sender can open beats, concatenated; b"" if unknown. The codec
+    # adds them when it seals the beat.
+    key_fingerprints: bytes = field(default=b"", compare=False)
+    # MAC addresses of the sender's node, 6 bytes each; b"" if unknown. If that node hangs, its peers
+    # recognise its answers to ARP by these.
+    macs: bytes = b""
+
+    def ack_for(self, node: str) -> Optional[Ack]:
+        """Return the sender's acknowledgement for `node`; None if the beat has none."""
+        return next((ack for ack in self.acks if ack.node == node), None)
+
+
+@dataclass(frozen=True)
+class LeaseBlock:
+    """What a node's slot says of its lease, in a block of its own, in every write."""
+
+    node: str
+    incarnation: int
+    sequence: int  # the sequence of the beat in the same write
+    write_count: int  # grows with each write of this incarnation: no two writes are alike
+    longest_timeout_s: float  # T of the writer: a contender uses the larger of both
+    claimed_node: str = ""  # the silent node whose lease the writer claims, "" for none
+    # whether the lease counts from before the beat was sent on any link, and not only from this write
+    counts_from_beat: bool = False
+
+
+def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
+    """Return the beat to send while the states in `newest` are not stored yet; None to send nothing."""
+    # A silent node would lose its services to the peers. So the previous beat is repeated with the newest
+    # sequence, without new states or acks. Fields that need no store are new: a restart promise, T, a claim,
+    # an acquired lease, this node's health. A peer that acknowledges this beat has read them. A state that
+    # permits a peer to start, and that we have left, becomes UNKNOWN, which permits nothing. `left` is set
+    # only together with its own table.
+    if newest.incarnation != announced.incarnation:
+        return None  # the new incarnation is not stored yet either
+    states = {entry.service: entry.state for entry in newest.table or ()}
+    table = tuple(
+        replace(entry, state=State.UNKNOWN)
+        if entry.state in PERMISSIVE and states.get(entry.service) is not entry.state
+        else entry
+        for entry in announced.table or ()
+    )
+    digest = table_digest(table)
+    acquired = {ack.node for ack in newest.acks if ack.lease_acquired}
+    return replace(
+        announced,
+        acks=tuple([replace(ack, lease_acquired=ack.node in acquired) for ack in announced.acks]),
+        sequence=newest.sequence,
+        table=table,
+        table_digest=digest,
+        longest_timeout_s=newest.longest_timeout_s,
+        restarting_for_s=newest.restarting_for_s,
+        left=newest.left and digest == newest.table_digest,
+        claimed_node=newest.claimed_node,
+        node_degraded=newest.node_degraded,
+        sent_at=newest.sent_at,
+    )
+
+
+def link_tag(link_id: str) -> int:
+    """Return the 32-bit tag by which beats name a link (both ends read the same monitor file)."""
+    return zlib.crc32(link_id.encode())
+
+
+def digest_line(entry: Entry) -> str:
+    line = (
+        f"{entry.service} {int(entry.state)} {entry.state_sequence} {entry.epoch} {entry.highest_epoch} "
+        f"{entry.resources_up:d}{entry.confirmed:d}"
+    )
+    line = line if entry.target is None else f"{line} {entry.target}"
+    line = f"{line} {entry.file_digest}" if entry.file_digest else line
+    return f"{line} {entry.problem}" if entry.problem else line
+
+
+def table_digest(table: Table) -> bytes:
+    """Return the digest of a table, `DIGEST_BYTES` bytes long."""
+    text = "\n".join(digest_line(entry) for entry in table)
+    return hashlib.blake2b(text.encode(), digest_size=DIGEST_BYTES).digest()

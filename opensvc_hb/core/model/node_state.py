@@ -1,0 +1,376 @@
+"""What one node's core remembers between two steps. Frozen; `step` makes a new one.
+
+Nothing here can be derived from the rest, except where a comment says why it is kept.
+"""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass, field
+from typing import Mapping, Optional
+
+from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.duplicate_check import DuplicateCheck
+from opensvc_hb.core.model.events import OpenHaBeatReceived, Order, SlotView, StopKind
+from opensvc_hb.core.model.guardian_schedule import GuardOrder
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.messages import Entry, Table
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.stored_state import StoredInstance
+from opensvc_hb.core.model.summary import Summary
+
+
+class Liveness(enum.Enum):
+    """Is the peer alive? Answered from the age of its beats by our own clock, nothing else."""
+
+    NOBODY = "nobody"  # there is no other node that may run the service
+
+    ALIVE = "alive"
+    ONE_WAY = "one-way"  # heard, but it does not hear us: it lives
+    UNPROVEN = "unproven"  # not heard, and not silent for the timeout since this daemon started or woke
+    WAITING = "waiting"  # silent since this daemon started; `wait_for_peer` still runs
+    RESTARTING = "restarting"  # silent, and its promise to come back has not run out
+    LEFT = "left"  # it said its last word in good time: its instances have ended as its table says
+    # Beats arrive from it that we cannot read, with another key or of the C program: it lives.
+    NOT_UNDERSTOOD = "not understood"
+    # Not heard, but this node could not listen for the timeout: that is no silence.
+    NOT_LISTENED = "not listened to"
+    UNKNOWN = "unknown"  # silent on every link for the timeout
+
+
+# Not heard for the timeout: only a lease can tell more.
+OVERDUE = frozenset({Liveness.UNKNOWN, Liveness.WAITING, Liveness.NOT_LISTENED})
+
+
+@dataclass(frozen=True)
+class PeerLink:
+    """One link on which this node listens to a peer."""
+
+    link_id: str
+    timeout_s: float
+    heard_at: Optional[float] = None  # when the last fresh beat arrived, None before the first
+    sequence: int = 0  # the sequence of that beat
+    up: bool = False  # kept to tell changes; a link is UP while heard_at is younger than its timeout
+    error: str = ""
+    listening_since: Optional[float] = 0.0  # start of unbroken listening on this link; None: cannot listen
+    # it could not, and what was sent may have arrived; until it has listened for the timeout
+    is_deaf: bool = False
+    refused_at: Optional[float] = None  # when something last arrived there that our key does not open
+    refused_since: float = 0.0  # since when for that reason alone, beside beats that we understand
+    refusal: str = ""  # why not
+    # near_s, near_at: the longest silence of late that was almost one of the timeout, and when it ended
+    near_miss_s: float = 0.0
+    near_miss_at: float = 0.0
+
+
+@dataclass(frozen=True)
+class DrainRequest:
+    """A request to all listeners for unprocessed beats, made before a peer is declared UNKNOWN."""
+
+    token: int
+    pending: frozenset[str]
+    deadline: float
+
+
+@dataclass(frozen=True)
+class Claim:
+    """Our attempt to acquire a silent peer's lease: read its slot, write ours, read its slot again."""
+
+    started_at: float
+    deadline: float  # the disk has until then to answer
+    pending_read: Optional[DrainRequest] = None  # the open request to the listeners, if any
+    sequence: Optional[int] = None  # our first beat that carries the claim; None before it was announced
+    first_read: Optional[SlotView] = None  # the peer's slot as of the first look
+    # from before the write of the claim that was read back; None until then
+    written_at: Optional[float] = None
+    succeeded: bool = False  # the second look showed the same: the lease is ours
+    refusal: str = ""  # why not, one line; tried again at `retry_at`
+    retry_at: float = 0.0
+    refusals: int = 0  # refusals in a row
+    last_refusal: str = ""  # why the last one was
+    peer_writes: bool = False  # it was refused since the peer was seen to write
+
+
+@dataclass(frozen=True)
+class Attempt:
+    """Our request to the fencing device of a silent peer, which must be off before a takeover."""
+
+    due_at: float  # it is asked from then on; a node that is not to go first waits
+    token: int = 0  # of the question that is out; 0: none is
+    refusal: str = ""  # why it is not known to be off, one line; tried again at `retry_at`
+    retry_at: float = 0.0
+    refusals: int = 0  # refusals in a row
+    last_refusal: str = ""  # why the last one was
+    was_on: bool = False  # a device said then that the node has power
+    powers_off: bool = False  # it is an order, and not only a question
+
+
+@dataclass(frozen=True)
+class AcquiredLease:
+    """This node has acquired a peer's lease, and the peer has not acknowledged that yet."""
+
+    incarnation: int  # the peer's highest incarnation known then
+    # our incarnation, and the sequence of our first beat after that; None: an earlier daemon's record,
+    # which counts once it is clear that the peer has not lived since
+    sent_from: Optional[tuple[int, int]]
+    # our beats say so. An operator's word alone, that the peer is dead, ends nothing there.
+    announce: bool = True
+    resumed: bool = False  # it was heard since, and still ran something
+    # it was heard since without that word: if it says so later, its word is the newer one
+    seen_clean: bool = False
+
+    @property
+    def announced(self) -> bool:
+        """Tell whether our next beat reports the acquisition."""
+        return self.announce and self.sent_from is not None
+
+
+@dataclass(frozen=True)
+class Takeover:
+    """A node acquired another node's lease, and the other node still ran services when it resumed."""
+
+    node: str  # the other one
+    at: float  # when this was found here, or this node began after the reset that followed
+    was_our_lease: bool = True  # it was our lease, and we did not notice
+    will_reset: bool = False  # this node is reset for it
+    was_reset: bool = False  # it was
+
+
+@dataclass(frozen=True)
+class SlotWrite:
+    """The newest write of our own slot that was read back."""
+
+    sequence: int  # of the beat in it
+    began_at: float  # from before the write
+    verified_at: float  # when core heard that it had been read back
+
+
+@dataclass(frozen=True)
+class Lease:
+    """This node's permission to run services; another node may claim it once it has expired."""
+
+    until: Optional[float] = None  # what needs it begins to end then; None: not known (yet)
+    renewed_at: Optional[float] = None  # the moment of its last renewal
+    renewed_by: str = ""  # how, for people
+    # it had run out, or its age was unknown when this daemon began, and what ran has not ended since:
+    # nothing renews it until that has
+    is_expired: bool = False
+    # T as this deadline counts it, which the guardian's must follow; 0 for that of now
+    timeout_s: float = 0.0
+    # the peer that has had it, as that one says; "" for none, and once what needed it has ended
+    taken_over_by: str = ""
+
+
+@dataclass(frozen=True)
+class OpenHaPeer:
+    """A peer that runs the C program, or did."""
+
+    is_active: bool = False  # its newest word is the C program's, and its table is of that
+    # by link, what the newest structure says in all: the sender's clock and process, and the states. One
+    # that says the same again is no sign of life.
+    last_packets: Mapping[str, tuple[int, int, tuple[tuple[str, State], ...]]] = field(default_factory=dict)
+    # by service, when its state there was seen to change, or first seen
+    changed_at: Mapping[str, float] = field(default_factory=dict)
+    # a structure that came while the peer spoke natively, and when: what it says counts as soon as it does
+    # not any more
+    deferred: Optional[tuple[OpenHaBeatReceived, float]] = None
+
+
+@dataclass(frozen=True)
+class PeerAck:
+    """What a peer has acknowledged of our present incarnation. Only `membership` fills it."""
+
+    sequence: int = 0  # the highest of our beats that the peer has processed; it only grows
+    sent_at: Optional[float] = None  # the time when we made that beat, or a little earlier
+    table_digest: bytes = b""  # the digest of our table as the peer holds it
+
+
+@dataclass(frozen=True)
+class RestartPromise:
+    """A peer's promise that its daemon comes back. Only `peers/restart_promises` fills it."""
+
+    within_s: float = 0.0  # the promised time; 0 without a promise
+    until: Optional[float] = None  # the end of that time by our clock; None without a promise
+
+
+@dataclass(frozen=True)
+class NameQueries:
+    """The queries of a machine that was switched on with a peer's name. Only `peers/duplicate_node` fills it."""
+
+    first_at: Optional[float] = None  # the time of the first query since the peer's incarnation began
+    last_at: Optional[float] = None  # the time of the newest query; None once a beat has followed it
+
+
+@dataclass(frozen=True)
+class Peer:
+    """What this node knows of another."""
+
+    node: str  # the peer's name
+    links: Mapping[str, PeerLink]  # the links on which we listen to the peer, by ID
+    silent_from: float  # the earliest time from which silence counts: our start, or the end of our stall
+    incarnation: int = 0  # the highest incarnation ever accepted; it is stored
+    heard: bool = False  # whether this daemon has read any beat of the peer
+    heard_since: float = 0.0  # the time since which at least one link has been up without a break
+    sequence: int = 0  # the sequence of the newest beat of that incarnation
+    settled_sequence: int = 0  # the newest beat whose table we hold, and acknowledge; at most `sequence`
+    stored_sequence: int = 0  # the highest sequence of that incarnation that an earlier daemon has stored
+    is_replaying: bool = False  # whether only beats up to `stored_sequence` arrive: a replay, or a lost store
+    awaits_first_table: bool = False  # whether the first table of the peer's new incarnation is still missing
+    table: Mapping[str, Entry] = field(default_factory=dict)  # the peer's instances at `settled_sequence`
+    table_digest: bytes = b""  # the digest of `table`; b"" before the first table
+    table_current: bool = False  # whether `table` is also the table of the newest beat
+    services: Optional[frozenset[str]] = None  # the services in the peer's last complete table, if any
+    ack: PeerAck = PeerAck()  # the peer's acknowledgement of our beats
+    trusted_until: float = 0.0  # the end of the peer's permissions; it cannot take us for dead earlier
+    acked_links: Mapping[int, float] = field(default_factory=dict)  # time of the peer's last ack, by link tag
+    acked_at: Optional[float] = None  # the time of the peer's last ack of any link of ours
+    last_sent_table: Optional[Table] = None  # our own table at the time of the peer's last beat
+    promise: RestartPromise = RestartPromise()  # the peer's restart promise; it is stored before our ack
+    left_until: Optional[float] = None  # the end of the permission that its LEFT gives; None if not left
+    # the services that are FROZEN_START there, or in `failed_to_stop`
+    maintenance: frozenset[str] = frozenset()
+    failed_to_stop: frozenset[str] = frozenset()  # the services that the peer failed to stop when it left
+    confirmed_dead: bool = False  # whether an operator or fencing confirmed its death; a beat clears it
+    liveness: Liveness = Liveness.UNPROVEN  # the last verdict on whether the peer is alive
+    drain: Optional[DrainRequest] = None  # our request for unprocessed beats; at most one for each silence
+    config_digest: bytes = b""  # the digest of the peer's configuration; b"" if unknown
+    longest_timeout_s: float = 0.0  # the peer's timeout T; 0 if unknown
+    slot: Optional[SlotView] = None  # the last read of the peer's slot on the lease disk
+    claim: Optional[Claim] = None  # our claim of the peer's lease; a beat clears it
+    fence: Optional[Attempt] = None  # our request to the peer's fencing device
+    openha: Optional[OpenHaPeer] = None  # the peer's OpenHA beats; None if it sends only native beats
+    knows_targets: bool = True  # whether the newest native beat says that the peer obeys targets
+    name_queries: NameQueries = NameQueries()  # the duplicate name queries in the peer's name
+    duplicate_at: Optional[float] = None  # the time of the last sign that two machines use the peer's name
+    node_degraded: bool = False  # whether the newest beat says that a start may fail on the peer
+    key_prints: bytes = b""  # the fingerprints of the keys with which the peer opens beats
+    mac_addresses: bytes = b""  # the peer's MAC addresses, 6 bytes each
+    acquired: Optional[AcquiredLease] = None  # the lease that we acquired from it; cleared by its ack
+    # The poison pill that we last handled: the peer's incarnation, ours, and our first beat after the pill.
+    last_pill: Optional[tuple[int, int, int]] = None
+
+    def state_of(self, service: str) -> Optional[State]:
+        """Return the state that the peer reports for a service; None if its table lacks the service."""
+        entry = self.table.get(service)
+        return None if entry is None else entry.state
+
+    @property
+    def is_gone(self) -> bool:
+        """Tell whether the peer provably runs nothing: it has left, is dead, or has lost its lease to us."""
+        is_over = self.acquired is not None or self.confirmed_dead
+        return self.liveness is Liveness.LEFT or (self.liveness in OVERDUE and is_over)
+
+    @property
+    def follows_targets(self) -> bool:
+        """Tell whether the peer obeys targets, which release 0.1.0 and the C program do not."""
+        return self.knows_targets and not self.is_openha
+
+    @property
+    def is_openha(self) -> bool:
+        """Tell whether the peer's newest beat came from the C program."""
+        return self.openha is not None and self.openha.is_active
+
+    def without_dialogue(self) -> Peer:
+        """Return the peer without its table, its final beat, and all that it has acknowledged."""
+        peer = replace(self, sequence=0, settled_sequence=0, table={}, table_digest=b"", left_until=None)
+        return replace(peer, ack=PeerAck(), acked_links={}, acked_at=None, trusted_until=0.0)
+
+
+class Phase(enum.Enum):
+    """Where a daemon is in its life."""
+
+    NEW = "born"  # before `DaemonStarted`
+    # Asking the agent what runs here; a beat says of a service nothing until that is known.
+    VERIFYING = "verifying"
+    RUNNING = "running"
+    RESTARTING = "restarting"  # services run on; the peers are asked to wait
+    LEAVING = "leaving"  # instances end here first
+    LEFT = "left"  # the last word is said; waiting for its acknowledgement
+    EXITED = "gone"
+
+
+def is_stopping(phase: Phase) -> bool:
+    """Tell whether a daemon in this phase starts no services: it is stopping, or has not begun."""
+    return phase not in (Phase.RUNNING, Phase.VERIFYING)
+
+
+@dataclass(frozen=True)
+class Sent:
+    """When a beat of ours was made (at the latest when it was sent)."""
+
+    sequence: int
+    at: float
+
+
+@dataclass(frozen=True)
+class DuplicateSigns:
+    """The signs that another machine uses this node's name. Only `peers/duplicate_node` fills it."""
+
+    check_done: bool = True  # whether the duplicate name check has run since this node was switched on
+    check_ended_at: Optional[float] = None  # the end of the first such check
+    raised_by_peer_at: Optional[float] = None  # the last time when a peer knew a higher incarnation of ours
+    raised_by_slot_at: Optional[float] = None  # the last time when our slot held a higher incarnation
+    seen_at: Optional[float] = None  # the last time when a duplicate node was noticed
+
+
+@dataclass(frozen=True)
+class Shutdown:
+    """The request to stop this daemon. Only `shutdown` fills it."""
+
+    command_id: Optional[int] = None  # the command that is answered at the exit; None for a signal
+    deferred: Optional[StopKind] = None  # the kind of a stop that waits until all services are probed
+    phase_until: Optional[float] = None  # the time when the present phase ends at the latest
+    may_stay: bool = False  # whether a service that does not stop calls the leave off
+
+
+@dataclass(frozen=True)
+class NodeState:
+    """The whole state of one node's core."""
+
+    config: Config  # the configuration in force
+    started_at: float = 0.0  # the time when this daemon started
+    step_at: float = 0.0  # the time of the last step
+    phase: Phase = Phase.NEW  # the daemon's phase, from its start to its exit
+    incarnation: int = 0  # the number of this run of the daemon; it only grows, and is stored
+    sequence: int = 0  # the sequence of our newest beat in this incarnation
+    sent_beats: tuple[Sent, ...] = ()  # the coarse times of our recent beats, oldest first
+    next_beat_at: float = 0.0  # the time when our next beat is due
+    instances: Mapping[str, Instance] = field(default_factory=dict)  # our instances, by hb name
+    peers: Mapping[str, Peer] = field(default_factory=dict)  # the other nodes, by name
+    next_id: int = 1  # the next unused ID for an action or a request
+    unconfirmed_from: Optional[int] = None  # our first beat after a stall; None once a peer acknowledges it
+    stalled_s: float = 0.0  # the length of this daemon's last stall
+    stalled_at: Optional[float] = None  # the end of that stall; None if there was none
+    deferred_orders: tuple[Order, ...] = ()  # the operators' orders that are deferred, oldest first
+    frozen_in_agent: Optional[frozenset[str]] = None  # the services frozen in the agent; None if unknown
+    config_is_complete: bool = True  # whether every service's file could be read
+    # The stored records of services that are not configured; empty if `config_is_complete`.
+    orphans: Mapping[str, StoredInstance] = field(default_factory=dict)
+    # The services that the guardian guarded at our start, by hb name and svcname, until they are probed.
+    inherited: tuple[tuple[str, str], ...] = ()
+    # The services that were removed from the configuration while they ran here, with their last states.
+    abandoned: Mapping[str, State] = field(default_factory=dict)
+    duplicates: DuplicateSigns = DuplicateSigns()  # the signs of a duplicate of this node
+    dup_check: Optional[DuplicateCheck] = None  # the running name check; no beats are sent meanwhile
+    lease: Lease = Lease()  # this node's lease
+    lease_since: Optional[float] = None  # the time since which our lease was held without a break
+    takeover: Optional[Takeover] = None  # the last takeover that the previous owner did not notice
+    longer_t_sequence: int = 0  # our first beat that announces a longer timeout T; 0 if T was not raised
+    shorter_timeout_s: float = 0.0  # the shortest T that our beats before `longer_t_sequence` announced
+    summary: Optional[Summary] = field(default=None, compare=False, repr=False)  # a cache of `summary_of`
+    disputed: frozenset[str] = frozenset()  # the services that an unlisted peer could run; set in each turn
+    last_write: Optional[SlotWrite] = None  # the newest verified write of our slot in this incarnation
+    guard_order: Optional[GuardOrder] = None  # the last order to the guardian, which gets only changes
+    watched: tuple[tuple[str, str], ...] = ()  # the monitored services, as last reported to the daemon
+    degraded_reason: str = ""  # the reason why any start may fail on this node; "" for none
+    mac_addresses: bytes = b""  # this node's MAC addresses, 6 bytes each
+    # The services that may start here soon, each with the time when its start was prepared.
+    prefetched: Mapping[str, float] = field(default_factory=dict)
+    last_seq: Optional[int] = None  # the sequence of our final beat; its ack lets the daemon exit
+    shutdown: Shutdown = Shutdown()  # the request to stop this daemon
+
+
+def new_node(config: Config) -> NodeState:
+    """Return the state of a node whose daemon has not started yet."""
+    return NodeState(config=config)

@@ -1,0 +1,344 @@
+"""Does another machine use this node's name?
+
+A clone or a restored copy has the name, key, store and services of its original. Its first beat would be
+newer than all others, and report that nothing runs. So a node that was switched on sends nothing at first: it
+listens to its own lines, reads its own slot and the peers' reports (`DuplicateCheck`). If another machine
+speaks there, nothing starts here (rows T1 and T2) until that one has been silent for the timeout T.
+
+`SHORT_CHECK_SHARE` of T suffices if a peer's present daemon has missed a node of our name for the timeout and
+saw that its lease was not renewed, or if services run here already. A daemon that restarts makes no check:
+its services need beats.
+
+Remaining duplicates are found by numbers: a peer, or our own slot, knows a higher incarnation than we ever
+had. The first time our store was lost, and we begin above it. If the peer had acknowledged us before, it is
+another machine: of the two, the one with the lower number that runs nothing falls silent and checks.
+"""
+
+from __future__ import annotations
+
+from typing import Iterator, Optional
+
+from opensvc_hb.core.lease.renewal import loss
+from opensvc_hb.core.model.config import Protocol
+from opensvc_hb.core.model.duplicate_check import DuplicateCheck
+from opensvc_hb.core.model.events import DaemonStarted, DuplicateNodeDetected, OwnLinkListening, SlotFound
+from opensvc_hb.core.model.instance import Instance, Offer
+from opensvc_hb.core.model.messages import Ack
+from opensvc_hb.core.model.node_state import DuplicateSigns, NameQueries, NodeState, Peer, PeerAck, Phase
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import RUNNING
+from opensvc_hb.core.rules.situation import DuplicateNode, LeaseLoss
+from opensvc_hb.core.turn import PROBE_PURPOSES, Turn
+from opensvc_hb.core.writers import next_start
+
+# A machine that has booted sends name queries for T before its first beat. Queries without beats count as
+# signs of life for only this many T, because anybody could replay them.
+GRACE_TIMEOUTS = 2.0
+
+SHORT_CHECK_SHARE = 0.35  # within this share of T a living node sends three beats, even as a follower
+
+RAISE_PAUSE_S = 10.0  # the shortest time between two raises of our incarnation
+
+NO_QUERIES = NameQueries()
+_NEVER = float("inf")
+_NO_STORE = "its store was lost"
+_DUPLICATE = "another machine sends beats in its name"
+
+
+# -- listening before the first beat -----------------------------------------------------------
+
+
+def initial_check(event: DaemonStarted, now: float) -> Optional[DuplicateCheck]:
+    """Return the duplicate name check with which a daemon begins; None if it may send beats at once."""
+    # If the guardian holds a deadline, services run here and need our beats. If the other node runs the C
+    # program, no peer can report on us, and there is no lease. A node without a store has a lower incarnation
+    # than every other machine of its name: nobody mistakes its beats for theirs, and its slot reveals it to
+    # them.
+    config = event.config
+    is_new = event.stored.incarnation == 0 and bool(config.lease_links)
+    needs_check = event.first_start and not event.lease_services and config.protocol is Protocol.NATIVE
+    return DuplicateCheck(now) if needs_check and not is_new and config.links_from(config.node) else None
+
+
+def initial_signs(event: DaemonStarted) -> DuplicateSigns:
+    return DuplicateSigns(check_done=event.booted and not event.first_start)
+
+
+def check_state(state: NodeState) -> DuplicateNode:
+    if state.dup_check is None:
+        return DuplicateNode.NONE
+    return DuplicateNode.CHECKING if state.dup_check.evidence_at is None else DuplicateNode.FOUND
+
+
+def on_own_link(turn: Turn, event: OwnLinkListening) -> None:
+    check = turn.state.dup_check
+    if check is not None:
+        since = turn.now if event.is_listening else None
+        until = max(check.promised_at, turn.now + event.restarting_for_s)
+        turn.update(
+            dup_check=replace(check, listening={**check.listening, event.link_id: since}, promised_at=until)
+        )
+
+
+def on_duplicate(turn: Turn, event: DuplicateNodeDetected) -> None:
+    """Handle a duplicate name: another machine sends on our link, or calls on a peer's link."""
+    if event.link_id in [link.id for link in turn.config.links_from(turn.config.node)]:
+        if turn.state.dup_check is None:
+            _handle_duplicate(turn, f"it writes to {event.link_id}")
+        else:
+            _record_duplicate(turn, f"it speaks on {event.link_id}", event.restarting_for_s)
+        return
+    for peer in list(turn.peers.values()):
+        if event.link_id in peer.links:
+            # A peer that was never heard is about to send beats. For any other peer, and after a while, a
+            # replayed query must not delay a takeover.
+            since = turn.now if peer.name_queries.first_at is None else peer.name_queries.first_at
+            is_alive = not peer.heard and turn.now < since + GRACE_TIMEOUTS * turn.config.longest_timeout_s
+            silent_from = turn.now if is_alive else peer.silent_from
+            turn.put_peer(replace(peer, name_queries=NameQueries(since, turn.now), silent_from=silent_from))
+
+
+def check_after_name_query(turn: Turn, peer: Peer) -> Peer:
+    """Return the peer; if another machine called in its name before this beat, raise an alarm."""
+    if peer.name_queries.last_at is None:
+        return peer
+    if peer.duplicate_at is None:
+        text = f"two machines use the name {peer.node}"
+        turn.journal("", "alarm", text, "one of them was just switched on, and starts nothing")
+    return replace(peer, name_queries=NameQueries(peer.name_queries.first_at), duplicate_at=turn.now)
+
+
+def on_peer_warning(turn: Turn, peer: Peer) -> None:
+    """Raise an alarm because a peer hears another machine with our name; our services keep running."""
+    if turn.state.dup_check is None:
+        if turn.state.duplicates.seen_at is None:
+            text = f"another machine was switched on as {turn.config.node}"
+            turn.journal(
+                "", "alarm", text, f"{peer.node} hears it: it starts nothing, what runs here goes on"
+            )
+        turn.update(duplicates=replace(turn.state.duplicates, seen_at=turn.now))
+
+
+def note_report(turn: Turn, peer: Peer, ack: Ack) -> None:
+    """Record what a peer reports about our node name during the duplicate name check."""
+    check = turn.state.dup_check
+    assert check is not None, "asked by `membership`"
+    node = peer.node
+    beat_id = (ack.incarnation, max([ack.sequence, *(heard.sequence for heard in ack.links)]))
+    previous = check.acked_by.get(node)
+    is_heard = bool(ack.links)
+    is_gone = not is_heard and not ack.slot_unreadable and bool(ack.table_digest)
+    check = replace(
+        check,
+        acked_by={**check.acked_by, node: beat_id},
+        heard_by=check.heard_by | {node} if is_heard else check.heard_by - {node},
+        missed_by=check.missed_by | {node} if is_gone else check.missed_by - {node},
+        highest=max(check.highest, ack.incarnation),
+    )
+    turn.update(dup_check=check)
+    if is_heard and previous is not None and beat_id > previous:
+        _record_duplicate(turn, f"{node} hears it")
+
+
+def _record_duplicate(turn: Turn, evidence: str, restarting_for_s: float = 0.0) -> None:
+    check = turn.state.dup_check
+    assert check is not None, "only a node that looks finds"
+    if check.evidence_at is None:
+        text = f"another machine uses the name {turn.config.node}"
+        turn.journal("", "alarm", text, f"{evidence}: nothing starts here until it is silent")
+        turn.mark_all_dirty()
+    until = turn.now + restarting_for_s
+    turn.update(dup_check=replace(check, evidence_at=turn.now, evidence=evidence, promised_at=until))
+
+
+def check_ends_at(state: NodeState) -> float:
+    """Return when the check ends if nothing more is heard; infinite while a peer hears our name."""
+    check = state.dup_check
+    assert check is not None, "there is one"
+    timeout_s = state.config.longest_timeout_s
+    heard = {peer.node for peer in state.peers.values() if any(link.up for link in peer.links.values())}
+    runs = any(i.verified and i.state in RUNNING and _has_permit(state, i) for i in state.instances.values())
+    if check.heard_by & heard and not runs:
+        return _NEVER
+    if check.evidence_at is not None:
+        return max(check.evidence_at + timeout_s, check.promised_at)
+    start_times = [since for since in check.listening.values() if since is not None]
+    if check.listening and not start_times:
+        # No link can be listened on. A node whose links never come up must not wait for ever.
+        return check.since + max(timeout_s, state.config.policies.wait_for_peer_s)
+    since = min(start_times, default=check.since)
+    if runs or (heard and check.missed_by & heard == frozenset(state.peers)):
+        return since + SHORT_CHECK_SHARE * timeout_s
+    return max(since + timeout_s, check.promised_at)
+
+
+def progress(turn: Turn) -> None:
+    """Begin to send beats once the duplicate name check is over."""
+    check = turn.state.dup_check
+    if check is None or turn.now < check_ends_at(turn.current()):
+        return
+    state = turn.state
+    ended_at = None if state.duplicates.check_done else turn.now
+    turn.update(
+        dup_check=None, duplicates=replace(state.duplicates, check_done=True, check_ended_at=ended_at)
+    )
+    for peer in list(turn.peers.values()):
+        turn.put_peer(replace(peer, heard_since=turn.now))  # the peer could not hear us until now
+    text = f"no other machine uses the name {state.config.node}"
+    turn.journal("", "node", text, f"listened for {turn.now - check.since:.1f} s")
+    if check.highest >= state.incarnation:
+        why = _NO_STORE if check.evidence_at is None else "another machine spoke in its name"
+        _reincarnate(turn, check.highest, f"{check.highest} was known of this node: {why}")
+    turn.send()
+    turn.mark_all_dirty()
+
+
+def changes_at(state: NodeState) -> Iterator[float]:
+    if state.dup_check is not None:
+        yield check_ends_at(state)
+
+
+# -- beats in our name that we never sent -----------------------------------------------------
+
+
+def on_higher_ack(turn: Turn, peer: Peer, ack: Ack) -> Peer:
+    """Handle a peer that accepted beats in our name that we never sent; return the updated peer."""
+    # Either our stored incarnation was lost, or another machine sends those beats. It is another machine if
+    # the peer hears that one now, or had acknowledged us in this incarnation.
+    state = turn.state
+    was_acked = peer.ack.sequence > 0 or state.duplicates.raised_by_peer_at is not None
+    if _is_too_soon(state.duplicates.raised_by_peer_at, turn.now) or _is_still_probing(state):
+        return peer  # the peer's next beat repeats the report
+    turn.update(duplicates=replace(state.duplicates, raised_by_peer_at=turn.now))
+    _end_exemptions(turn)
+    why = f"{peer.node} had accepted {ack.incarnation} from this node"
+    if (was_acked or ack.links) and not _runs_something(turn):
+        _start_check(turn, ack.incarnation, why)
+        note_report(turn, peer, ack)
+    else:
+        _reincarnate(turn, ack.incarnation, f"{why}: {_NO_STORE if not was_acked else _DUPLICATE}", was_acked)
+    return _without_acks(peer)
+
+
+def _is_still_probing(state: NodeState) -> bool:
+    """Tell whether a daemon that skipped the duplicate name check is still probing its services."""
+    had_permit = bool(state.inherited) and not state.lease.is_expired
+    return state.phase is Phase.VERIFYING and not state.duplicates.check_done and not had_permit
+
+
+def _handle_duplicate(turn: Turn, evidence: str) -> None:
+    """Handle a duplicate of our name: raise an alarm, and stop sending beats if nothing runs here."""
+    _end_exemptions(turn)
+    if _runs_something(turn):
+        if turn.state.duplicates.seen_at is None:
+            text = f"another machine uses the name {turn.config.node}"
+            turn.journal("", "alarm", text, f"{evidence}: what runs here goes on")
+        turn.update(duplicates=replace(turn.state.duplicates, seen_at=turn.now))
+        return
+    _start_check(turn, 0, evidence)
+    _record_duplicate(turn, evidence)
+
+
+def _end_exemptions(turn: Turn) -> None:
+    """Make services in maintenance need the lease again: the peers may have heard the duplicate."""
+    for instance in list(turn.instances.values()):
+        if instance.lease_exempt:
+            turn.put(replace(instance, lease_exempt=False, freeze_seq=turn.next_sequence))
+            turn.persist()
+
+
+def _start_check(turn: Turn, highest: int, why: str) -> None:
+    """Stop sending beats, and begin the duplicate name check."""
+    turn.update(dup_check=DuplicateCheck(turn.now, highest=highest))
+    turn.journal("", "node", f"listens whether another machine uses the name {turn.config.node}", why)
+    turn.mark_all_dirty()
+
+
+def _runs_something(turn: Turn) -> bool:
+    """Tell whether any service may be running here, or has an action in progress."""
+    state = turn.current()
+    return any(
+        not i.verified
+        or (
+            (i.state in RUNNING or (i.action is not None and i.action.purpose not in PROBE_PURPOSES))
+            and _has_permit(state, i)
+        )
+        for i in turn.instances.values()
+    )
+
+
+def _has_permit(state: NodeState, instance: Instance) -> bool:
+    """Tell whether an instance is still permitted to run here."""
+    # An instance without a lease is being stopped. The duplicate may have taken it over while this machine
+    # was stalled: if we kept sending beats, our STOPPED would let a peer start it a second time.
+    return loss(state, instance, state.step_at) is LeaseLoss.NONE
+
+
+def on_slot_found(turn: Turn, event: SlotFound) -> None:
+    """Handle a beat in our slot that we never sent: check for a duplicate, or raise our incarnation."""
+    # If our stored incarnation was lost and the nodes share only disks, no peer may be able to tell us: a
+    # peer that also lost its store never heard us, and accepts only beats above the one that it found in our
+    # slot. The slot is no report of a peer: it acknowledges, permits and renews nothing.
+    state = turn.state
+    is_ours = (event.incarnation, event.sequence) <= (state.incarnation, state.sequence)
+    if is_ours or state.phase is Phase.NEW or state.dup_check is not None:
+        return
+    if _is_still_probing(state):
+        return  # our next beat causes this event again
+    if (not state.duplicates.check_done or _has_just_checked(state, turn.now)) and not _runs_something(turn):
+        turn.update(duplicates=replace(state.duplicates, check_ended_at=None))
+        _start_check(turn, event.incarnation, f"its slot {event.link_id} held {event.incarnation}")
+        return
+    if not _is_too_soon(state.duplicates.raised_by_slot_at, turn.now):
+        is_first = state.duplicates.raised_by_slot_at is None
+        turn.update(duplicates=replace(state.duplicates, raised_by_slot_at=turn.now))
+        why = f"its slot {event.link_id} held {event.incarnation}"
+        _reincarnate(turn, event.incarnation, f"{why}: {_NO_STORE if is_first else _DUPLICATE}", not is_first)
+
+
+def _has_just_checked(state: NodeState, now: float) -> bool:
+    """Tell whether our duplicate name check has only just ended, as another machine's may have."""
+    # Then a newer beat in our slot means a lost store only after another check has found nobody. The same
+    # holds until the disk has taken one of our beats, because nobody can have heard us there.
+    ended_at = state.duplicates.check_ended_at
+    if ended_at is None or state.phase is not Phase.RUNNING:
+        return False
+    return state.last_write is None or now < ended_at + SHORT_CHECK_SHARE * state.config.longest_timeout_s
+
+
+def _is_too_soon(raised_at: Optional[float], now: float) -> bool:
+    """Tell whether the incarnation was raised too recently to be raised again."""
+    # One raise is enough for a daemon. If more are needed, another machine probably uses our name, and two
+    # machines that outbid each other must not flood the journals and the peer.
+    return raised_at is not None and now - raised_at < RAISE_PAUSE_S
+
+
+def _reincarnate(turn: Turn, above: int, why: str, is_duplicate: bool = False) -> None:
+    """Take the incarnation `above` + 1, and reset sequences, acknowledgements and claims."""
+    state = turn.state
+    turn.update(incarnation=above + 1, sequence=0, sent_beats=(), longer_t_sequence=0, last_write=None)
+    if is_duplicate:
+        turn.update(duplicates=replace(turn.state.duplicates, seen_at=turn.now))
+    text = f"incarnation {state.incarnation} -> {above + 1}"
+    turn.journal("", "alarm" if is_duplicate else "node", text, why)
+    stamp = Offer(turn.state.incarnation, turn.next_sequence, turn.now)
+    for instance in list(turn.instances.values()):
+        if instance.freeze_seq is not None:
+            turn.put(replace(instance, freeze_seq=stamp.sequence))
+        if instance.next_start.offer is not None:
+            turn.put(next_start.with_offer(turn.instances[instance.service], stamp))
+    if state.last_seq is not None:
+        turn.update(last_seq=turn.next_sequence)
+    if state.unconfirmed_from is not None:
+        turn.update(unconfirmed_from=turn.next_sequence)
+    for peer in list(turn.peers.values()):
+        turn.put_peer(_without_acks(peer))
+    turn.persist()
+    turn.send()
+
+
+def _without_acks(peer: Peer) -> Peer:
+    """Return the peer with its acknowledgements and our claim on its lease cleared."""
+    # That we acquired its lease is forgotten as well: this node may have been restored from a snapshot, and
+    # the peer may have acquired ours since.
+    return replace(peer, ack=PeerAck(), trusted_until=0.0, claim=None, acquired=None)

@@ -1,0 +1,248 @@
+"""Is a silent node powered off? Its devices are asked before any of its services starts here.
+
+If `hb.conf` names devices that power a node off, silence alone permits no start: the node must be off. Then
+it counts as confirmed dead until it is heard again.
+
+Two nodes that do not hear each other must not power each other off. With a lease on a shared disk only one of
+them gets it, and acts at once. Without a lease the node that ran fewer services waits for `fence_delay`
+first; of two equal nodes the later one in the list waits. So a node that only keeps its services acts as
+well.
+
+A node that has not heard its peer since its daemon began may itself be the one that was powered off. Without
+a lease it only asks whether the peer is off.
+
+An order is called off if the node is heard again or confirmed dead, because a slow device would power it off
+after its boot. An order that a device has received already may still be carried out.
+"""
+
+from __future__ import annotations
+
+from typing import Iterator
+
+from opensvc_hb.core.lease import claim, renewal
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import TakeoverPolicy
+from opensvc_hb.core.model.events import FenceResult
+from opensvc_hb.core.model.guardian_schedule import END_SHARE
+from opensvc_hb.core.model.node_state import OVERDUE, Attempt, Liveness, NodeState, Peer, RestartPromise
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import RUNNING, State
+from opensvc_hb.core.peers.membership import update_liveness
+from opensvc_hb.core.queries.owners import could_run
+from opensvc_hb.core.queries.summarise import summary_of
+from opensvc_hb.core.rules.situation import ProofState
+from opensvc_hb.core.storage import reservations
+from opensvc_hb.core.turn import Turn
+
+# Pause before a failed device is tried again; the pause doubles each time.
+RETRY_MIN_S = 5.0
+RETRY_MAX_S = 60.0
+
+# A peer that stopped hearing us this share of T before it fell silent has a head start. Two beats take less.
+DEAF_SHARE = 0.25
+
+_LEASE_SETTLED = frozenset({ProofState.NONE, ProofState.PASSED})
+
+
+def proof_state(state: NodeState, peer: Peer, now: float) -> ProofState:
+    """Return the state of the proofs needed for a takeover from this peer: its lease, then fencing."""
+    if peer.confirmed_dead or peer.node not in state.config.fenced:
+        return claim.proof_state(state, peer, now)
+    fence = peer.fence
+    if fence is not None and not fence.refusal:
+        return ProofState.FENCING
+    if fence is not None and now < fence.retry_at:
+        # a peer that we still wait for (`wait_for_peer`) may be booting
+        return ProofState.NONE if peer.liveness is Liveness.WAITING else ProofState.NOT_OFF
+    lease_proof = claim.proof_state(state, peer, now)
+    return ProofState.FENCE if lease_proof in _LEASE_SETTLED else lease_proof
+
+
+def is_pinned_to_peer(state: NodeState, peer: Peer, service: str) -> bool:
+    """Tell whether a service that a silent peer froze or could not stop must not be taken over."""
+    # A service that was frozen while started is under maintenance. A service that failed to stop while its
+    # node left is different: it has stopped once the node's lease has expired, which the node's guardian
+    # ensures, or once the node is powered off.
+    if service not in peer.maintenance or peer.confirmed_dead:
+        return False
+    if service in peer.failed_to_stop:
+        return not (renewal.uses_lease(state) or peer.node in state.config.fenced)
+    is_frozen = peer.state_of(service) is State.FROZEN_START
+    return not (is_frozen and state.config.policies.takeover_frozen)
+
+
+def order_power_off(turn: Turn, node: str) -> None:
+    """Order the fencing of a silent peer, after a delay if the peer has precedence."""
+    peer = turn.peers[node]
+    last = peer.fence
+    wait_s = fence_delay_s(turn.state, peer) if last is None and _may_power_off(turn.state, peer) else 0.0
+    fence = Attempt(turn.now + wait_s)
+    if last is not None:
+        fence = replace(fence, refusals=last.refusals, last_refusal=last.refusal, was_on=last.was_on)
+    if wait_s:
+        turn.journal(
+            "",
+            "fence",
+            f"{node} is to be powered off in {wait_s:g} s",
+            "if it lives, it goes first: it ran more services, is listed first, or was not stalled",
+            "U16",
+        )
+    turn.put_peer(replace(peer, fence=fence))
+    progress(turn)
+
+
+def fence_delay_s(state: NodeState, peer: Peer) -> float:
+    """Return this node's fencing delay, which keeps two nodes from powering each other off at once."""
+    # A node that was stalled until its services stopped knows nothing of that time, and the peer may be about
+    # to fence. So it comes after a peer that kept running; if both were stalled, their order decides. A peer
+    # that we heard but that did not hear us has waited longer than we have, so it goes first as well.
+    delay_s = state.config.policies.fence_delay_s
+    wait_s = 0.0 if _goes_first(state, peer) else delay_s
+    heard_at = max(
+        (link.heard_at for link in peer.links.values() if link.heard_at is not None), default=peer.silent_from
+    )
+    if renewal.uses_lease(state):
+        return wait_s
+    timeout_s = state.config.longest_timeout_s
+    deaf_s = heard_at - (peer.ack.sent_at if peer.ack.sent_at is not None else peer.heard_since)
+    if deaf_s >= DEAF_SHARE * timeout_s:
+        wait_s = max(wait_s, 2 * delay_s - deaf_s)
+    stalled_s = peer.silent_from - heard_at
+    if stalled_s < END_SHARE * timeout_s:
+        return wait_s
+    return max(wait_s, wait_s + 2 * delay_s - stalled_s)
+
+
+def fence_preemptively(turn: Turn) -> None:
+    """Without a lease, fence a silent peer that could fence this node to take over its services."""
+    state = turn.state
+    if renewal.uses_lease(state) or state.config.policies.takeover is TakeoverPolicy.ASK:
+        return
+    for peer in list(turn.peers.values()):
+        if peer.liveness is not Liveness.UNKNOWN or not peer.heard or _exited_cleanly(peer):
+            continue
+        if proof_state(state, peer, turn.now) is ProofState.FENCE and _runs_shared_service(turn, peer):
+            order_power_off(turn, peer.node)
+
+
+def _exited_cleanly(peer: Peer) -> bool:
+    """Tell whether the peer's daemon exited cleanly; a new daemon fences only after hearing this node."""
+    return peer.left_until is not None or peer.promise.within_s > 0
+
+
+def _runs_shared_service(turn: Turn, peer: Peer) -> bool:
+    running = (name for name, instance in turn.instances.items() if instance.state in RUNNING)
+    return any(could_run(turn.config, peer, name) for name in running)
+
+
+def _may_power_off(state: NodeState, peer: Peer) -> bool:
+    """Tell whether this node may power a peer off; otherwise it only queries the power state."""
+    return renewal.uses_lease(state) or (peer.heard and peer.liveness is Liveness.UNKNOWN)
+
+
+def _goes_first(state: NodeState, peer: Peer) -> bool:
+    """Tell whether this node should win a fencing race against the peer."""
+    # Both nodes count from their last exchanged beats. The peer cannot know what was started or stopped here
+    # since, or which services the agent is still probing.
+    if renewal.uses_lease(state):
+        return True
+    sent_table = peer.last_sent_table if peer.last_sent_table is not None else summary_of(state).table
+    own = sum(entry.state in RUNNING for entry in sent_table)
+    other = sum(entry.state in RUNNING for entry in peer.table.values())
+    nodes = state.config.nodes
+    return own > other or (own == other and nodes.index(state.config.node) < nodes.index(peer.node))
+
+
+def progress(turn: Turn) -> None:
+    """Send the fencing orders that are due, cancel obsolete ones, and re-evaluate waiting services."""
+    for peer in list(turn.peers.values()):
+        fence = peer.fence
+        if fence is None:
+            if peer.liveness in OVERDUE and proof_state(turn.state, peer, turn.now) is ProofState.FENCE:
+                turn.dirty.update(turn.summary().idle)
+        elif peer.liveness not in OVERDUE:
+            is_heard = any(link.up for link in peer.links.values())
+            _cancel(turn, peer, "it is heard again" if is_heard else "its silence is counted from zero")
+            turn.put_peer(replace(peer, fence=None))
+        elif fence.refusal:
+            if turn.now >= fence.retry_at:
+                turn.dirty.update(turn.summary().idle)
+        elif not fence.token and turn.now >= fence.due_at:
+            token = turn.new_id()
+            powers_off = _may_power_off(turn.state, peer)
+            turn.effects.append(fx.FenceNode(token, peer.node, status_only=not powers_off))
+            turn.put_peer(replace(peer, fence=replace(fence, token=token, powers_off=powers_off)))
+            if not fence.refusals:
+                text = f"{peer.node} is being powered off" if powers_off else f"is {peer.node} off?"
+                turn.journal("", "fence", text, "it is silent on every link for the timeout", "U16")
+
+
+def on_stall(turn: Turn) -> None:
+    """Cancel all fencing after a stall of this node: the results are outdated, and a peer may be back."""
+    for peer in list(turn.peers.values()):
+        if peer.fence is not None:
+            _cancel(turn, peer, "its silence is counted from zero")
+            turn.put_peer(replace(peer, fence=None))
+
+
+def _cancel(turn: Turn, peer: Peer, why: str) -> None:
+    """Cancel a pending power-off order or power query for a peer."""
+    fence = peer.fence
+    if fence is None or not fence.token:
+        return
+    turn.effects.append(fx.CancelFencing(fence.token, peer.node))
+    if fence.powers_off:
+        turn.journal("", "fence", f"{peer.node} is not powered off: the order is cancelled", why)
+
+
+def on_fence_result(turn: Turn, event: FenceResult) -> None:
+    peer = turn.peers.get(event.node)
+    if peer is None or peer.fence is None or peer.fence.token != event.token:
+        if event.is_off:
+            turn.journal(
+                "", "alarm", f"{event.node} was powered off", f"{event.detail}; nobody waits for that"
+            )
+        elif event.taken_by:
+            why = f"{event.taken_by} had the order before it was cancelled"
+            turn.journal("", "alarm", f"{event.node} may still be powered off", why)
+        return
+    if event.is_off:
+        turn.journal("", "fence", f"{event.node} is off", event.detail, "U16")
+        declare_dead(turn, replace(peer, fence=None))
+        return
+    fence = peer.fence
+    pause_s = min(RETRY_MAX_S, RETRY_MIN_S * 2.0 ** min(fence.refusals, 10))
+    if event.detail != fence.last_refusal:
+        turn.journal(
+            "",
+            "fence" if peer.liveness is Liveness.WAITING else "alarm",
+            f"{event.node} is not known to be off",
+            f"{event.detail}; tried again in {pause_s:g} s, then more seldom",
+        )
+    refused = Attempt(
+        fence.due_at, 0, event.detail, turn.now + pause_s, fence.refusals + 1, was_on=event.is_on
+    )
+    turn.put_peer(replace(peer, fence=refused))
+    turn.mark_all_dirty()
+
+
+def declare_dead(turn: Turn, peer: Peer) -> None:
+    """Mark a silent peer as confirmed dead, and re-evaluate all services."""
+    silence_s = max((link.timeout_s for link in peer.links.values()), default=0.0)
+    _cancel(turn, peer, "somebody confirms that it is dead")
+    # The peer was silent for long enough, whatever we heard of it ourselves: no need to listen first.
+    peer = replace(peer, confirmed_dead=True, silent_from=min(peer.silent_from, turn.now - silence_s))
+    turn.put_peer(replace(peer, promise=RestartPromise(), left_until=None, claim=None, fence=None))
+    reservations.on_owner_dead(turn, peer.node)
+    # From now on services here need no disk, including those that start in this turn.
+    turn.update(lease=renewal.renew_if_peers_dead(turn.current(), turn.now))
+    turn.send()
+    turn.persist()
+    update_liveness(turn, peer.node)
+    turn.mark_all_dirty()
+
+
+def changes_at(state: NodeState) -> Iterator[float]:
+    for peer in state.peers.values():
+        if peer.fence is not None and not peer.fence.token:
+            yield peer.fence.retry_at if peer.fence.refusal else peer.fence.due_at

@@ -1,0 +1,54 @@
+"""Which services are under maintenance, and need no lease since every peer leaves them alone?
+
+Services that are FROZEN_START here, once every peer has acknowledged that state.
+
+Called by `step`, every turn.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.node_state import Peer
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.peers import openha_peer
+from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.turn import Turn
+
+
+def progress(turn: Turn) -> None:
+    """Mark FROZEN_START instances as needing no lease once no peer would start them."""
+    # An acknowledged beat does not suffice. While our store fails, beats repeat older states
+    # (`messages.repeat_beat`), so the peers must hold exactly this table. The C program acknowledges nothing:
+    # it leaves a service alone for as long as the service is frozen on its node.
+    summary = turn.summary()
+    if any(peer.is_openha for peer in turn.peers.values()):
+        _revoke_exemptions(turn)
+    if not summary.awaiting_exemption:
+        return
+    state = turn.current()
+    for name in summary.awaiting_exemption:
+        instance = turn.instances[name]
+        if instance.freeze_seq is None:
+            continue
+        peers = rivals(state, instance)
+        if peers and all(_will_not_start(peer, instance, summary.digest) for peer in peers):
+            turn.put(replace(instance, lease_exempt=True))
+            turn.persist()
+
+
+def _will_not_start(peer: Peer, instance: Instance, digest: bytes) -> bool:
+    """Tell whether a peer is certain not to start a service that is FROZEN_START here."""
+    if peer.is_openha:
+        return openha_peer.never_starts(peer, instance.service)
+    freeze_seq = instance.freeze_seq
+    return freeze_seq is not None and peer.ack.sequence >= freeze_seq and peer.ack.table_digest == digest
+
+
+def _revoke_exemptions(turn: Turn) -> None:
+    """Make a service need the lease again if a peer that runs the C program has unfrozen it."""
+    for peer in [peer for peer in turn.peers.values() if peer.is_openha]:
+        for name in peer.table:
+            instance = turn.instances.get(name)
+            if instance is not None and instance.lease_exempt and not openha_peer.never_starts(peer, name):
+                turn.put(replace(instance, lease_exempt=False))
+                turn.persist()

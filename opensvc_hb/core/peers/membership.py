@@ -1,0 +1,479 @@
+"""Is the peer alive? Beats, links, silence, restart promises and final beats.
+
+Liveness depends only on the age of the last authentic, advancing beat, by our own clock and from its arrival.
+A link that fails, hangs or has lost its thread counts as silent. Silence counts only once every received beat
+has been processed: before a peer becomes UNKNOWN, its listeners are drained.
+"""
+
+from __future__ import annotations
+
+from typing import Iterator, Optional, Sequence
+
+from opensvc_hb.core.lease import claim, poison_pill, renewal
+from opensvc_hb.core.lease.arrival import arrived_at, record_arrival
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model import events as ev
+from opensvc_hb.core.model.journal_entry import HEARD, Facts
+from opensvc_hb.core.model.messages import Ack, Beat, Entry, link_tag
+from opensvc_hb.core.model.node_state import (
+    OVERDUE,
+    DrainRequest,
+    Liveness,
+    NodeState,
+    Peer,
+    PeerAck,
+    PeerLink,
+)
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import RUNNING, State
+from opensvc_hb.core.peers import duplicate_node, openha_peer, restart_promises
+from opensvc_hb.core.queries.evidence import age_text
+from opensvc_hb.core.queries.owners import is_configured_on
+from opensvc_hb.core.queries.silence_times import (
+    claimable_at,
+    last_readable_at,
+    listened_enough_at,
+    silent_at,
+    unreadable_until,
+)
+from opensvc_hb.core.queries.snapshot import sent_at
+from opensvc_hb.core.turn import Turn, silent_s
+
+# A peer's permission to start expires at this share of the timeout, counted from the beat that it
+# acknowledged.
+PERMISSION_SHARE = 0.6
+
+# Link timeouts and a lease expiry that lie this close together are handled in one turn, with one drain.
+COALESCE_S = 0.003
+
+# How long listeners have to answer a drain request: a share of the timeout, at most these seconds. A listener
+# that does not answer (a hung disk) counts as silent.
+DRAIN_SHARE = 0.05
+DRAIN_MAX_S = 0.25
+
+
+def new_peer(state: NodeState, node: str, now: float) -> Peer:
+    """Return the record of a peer that has not been heard yet."""
+    links = {link.id: PeerLink(link.id, link.timeout_s) for link in state.config.links_from(node)}
+    return Peer(node=node, links=links, silent_from=now)
+
+
+# -- a beat arrives -------------------------------------------------------------------------
+
+
+def on_beat(turn: Turn, event: ev.BeatReceived) -> None:
+    """Process a beat: it proves that its link works, and its content counts if it is the newest."""
+    beat = event.beat
+    peer = turn.peers.get(beat.sender)
+    if peer is None or event.link_id not in peer.links or beat.incarnation < peer.incarnation:
+        return
+    if _is_replay(peer, beat):
+        if not peer.is_replaying:
+            turn.put_peer(replace(peer, is_replaying=True))
+            turn.journal("", "peer", f"old beats of {peer.node} arrive", "an earlier daemon has read them")
+            turn.send()
+        return
+    has_restarted = peer.heard and beat.incarnation > peer.incarnation
+    is_first = not peer.heard or has_restarted or peer.is_openha
+    if is_first:
+        peer = replace(_on_first_beat(turn, peer, beat), openha=None, awaits_first_table=has_restarted)
+    else:
+        peer = duplicate_node.check_after_name_query(turn, peer)
+    peer = _update_link(turn, peer, event)
+    is_newest = beat.sequence > peer.sequence
+    adds_table = beat.sequence == peer.sequence and beat.table is not None and not peer.table_current
+    if is_newest or adds_table:
+        peer = _apply_beat(turn, peer, beat)
+    if peer.awaits_first_table and peer.table_digest:  # a long table comes in pieces, after the first beat
+        peer = poison_pill.check_restored_peer(turn, replace(peer, awaits_first_table=False))
+    if is_newest:
+        turn.ack_promptly()
+    if peer.confirmed_dead:
+        turn.persist()
+    sent_table = turn.state.summary.table if turn.state.summary is not None else None
+    peer = replace(peer, drain=None, confirmed_dead=False, claim=None, last_sent_table=sent_table)
+    turn.put_peer(peer)
+    update_liveness(turn, peer.node)
+
+
+def on_openha_beat(turn: Turn, event: ev.OpenHaBeatReceived) -> None:
+    """Process a beat from a node that runs the C program."""
+    peer = turn.peers.get(event.node)
+    if peer is None or event.link_id not in peer.links:
+        return
+    if peer.confirmed_dead:
+        turn.persist()
+    turn.put_peer(openha_peer.apply_packet(turn, peer, event))
+    update_liveness(turn, peer.node)
+
+
+def _is_replay(peer: Peer, beat: Beat) -> bool:
+    """Tell whether a beat is a replay: an earlier daemon here has already read it or a later one."""
+    return not peer.heard and beat.incarnation == peer.incarnation and beat.sequence <= peer.stored_sequence
+
+
+def _on_first_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
+    if beat.incarnation != peer.incarnation:
+        turn.persist()
+    facts = Facts(peer.node, after=HEARD, life=beat.incarnation, sent_at_s=beat.sent_at or None)
+    turn.journal("", "peer", f"{peer.node} heard", f"incarnation {beat.incarnation}", facts=facts)
+    return replace(
+        peer.without_dialogue(),
+        # Sequences of an earlier incarnation cannot be compared with this one's.
+        links={i: replace(link, sequence=0) for i, link in peer.links.items()},
+        incarnation=beat.incarnation,
+        heard=True,
+        is_replaying=False,
+        heard_since=turn.now,
+        table_current=False,
+        name_queries=duplicate_node.NO_QUERIES,
+    )
+
+
+def _update_link(turn: Turn, peer: Peer, event: ev.BeatReceived) -> Peer:
+    was_silent = not any(link.up for link in peer.links.values())
+    link = record_arrival(turn, peer, event.link_id, arrived_at(peer, event, turn.now))
+    links = {**peer.links, link.link_id: replace(link, sequence=event.beat.sequence)}
+    return replace(peer, links=links, heard_since=turn.now if was_silent else peer.heard_since)
+
+
+def _apply_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
+    """Process the newest beat: its table, its report on this node, its promises."""
+    table: Optional[dict[str, Entry]] = None
+    if beat.table is not None:
+        table = {entry.service: entry for entry in beat.table}
+    is_current = table is not None or beat.table_digest == peer.table_digest
+    if 0 < beat.longest_timeout_s < peer.longest_timeout_s:
+        turn.send()  # the peer's timeout is shorter now, so our beats must come sooner
+    if beat.longest_timeout_s > peer.longest_timeout_s:
+        turn.persist()  # before we acknowledge it: the peer's lease then relies on the longer T
+    if table is not None and beat.table_digest != peer.table_digest:
+        _note_changes(turn, peer, table, beat)
+        peer = replace(peer, table=table, table_digest=beat.table_digest)
+        peer = _note_maintenance(turn, peer)
+    services = peer.services if beat.partial or not is_current else frozenset(peer.table)
+    if services != peer.services:
+        turn.mark_all_dirty()  # a service that the peer does not have may start here
+    peer = replace(
+        peer,
+        sequence=beat.sequence,
+        settled_sequence=beat.sequence if is_current else peer.settled_sequence,
+        table_current=is_current,
+        longest_timeout_s=beat.longest_timeout_s,
+        knows_targets=beat.knows_targets,
+        node_degraded=beat.node_degraded,
+        services=services,
+        key_prints=beat.key_fingerprints,
+        mac_addresses=beat.macs,
+    )
+    if beat.sees_duplicate:
+        duplicate_node.on_peer_warning(turn, peer)
+    ack = beat.ack_for(turn.config.node)
+    if ack is not None:
+        peer = _apply_ack(turn, peer, ack)
+        peer = poison_pill.on_ack(turn, peer, beat, ack)
+    peer = restart_promises.note_promise(turn, peer, beat)
+    if beat.left and is_current and turn.now < peer.trusted_until:
+        peer = _note_final_beat(turn, peer)
+        turn.send()  # the leaving peer waits for this acknowledgement
+    if beat.config_digest != peer.config_digest:
+        if beat.config_digest != turn.config.digest:
+            turn.journal(
+                "",
+                "alarm",
+                f"the configuration of {peer.node} differs from ours",
+                "compare nodes, monitor, hb.conf and the services' files on both nodes",
+            )
+        peer = replace(peer, config_digest=beat.config_digest)
+        turn.mark_all_dirty()  # who goes first may have changed
+    return peer
+
+
+def _note_changes(turn: Turn, peer: Peer, table: dict[str, Entry], beat: Beat) -> None:
+    """Journal the peer's state changes, record its epochs, and re-evaluate the changed services."""
+    for name, entry in table.items():
+        previous = peer.table.get(name)
+        if previous == entry:
+            continue
+        turn.dirty.add(name)
+        instance = turn.instances.get(name)
+        if instance is None:
+            continue
+        epoch = max(entry.epoch, entry.highest_epoch)
+        if epoch > instance.highest_epoch:
+            turn.put(replace(instance, highest_epoch=epoch))
+            turn.persist()
+        if previous is None or previous.state is not entry.state:
+            old_state = previous.state.name if previous else State.UNKNOWN.name
+            facts = Facts(
+                peer.node,
+                before=old_state,
+                after=entry.state.name,
+                life=beat.incarnation,
+                sent_at_s=beat.sent_at or None,
+            )
+            turn.journal(name, "peer state", f"{peer.node}: {old_state} -> {entry.state.name}", facts=facts)
+    turn.dirty.update(set(peer.table) - set(table))
+    turn.send()  # our acknowledgement is what the peer may be waiting for
+
+
+def _note_maintenance(turn: Turn, peer: Peer) -> Peer:
+    """Store which services are FROZEN_START on the peer, before we acknowledge its table."""
+    frozen = frozenset(n for n, e in peer.table.items() if e.state is State.FROZEN_START)
+    # A new daemon's table may still be incomplete: services missing from it stay in maintenance.
+    frozen |= peer.maintenance - frozenset(peer.table)
+    failed_to_stop = peer.failed_to_stop - frozenset(peer.table)
+    if (frozen, failed_to_stop) == (peer.maintenance, peer.failed_to_stop):
+        return peer
+    turn.persist()
+    return replace(peer, maintenance=frozen, failed_to_stop=failed_to_stop)
+
+
+def _note_final_beat(turn: Turn, peer: Peer) -> Peer:
+    """Record a peer's LEFT, which permits us to start all its services except those still active there."""
+    left_behind = frozenset(n for n, e in peer.table.items() if e.state in RUNNING)
+    stop_failed = frozenset(n for n in left_behind if peer.table[n].state is not State.FROZEN_START)
+    if peer.left_until is None:
+        text = (
+            f"not ended there: {', '.join(sorted(left_behind))}"
+            if left_behind
+            else "its instances have ended"
+        )
+        turn.journal("", "peer", f"{peer.node} left cleanly", text)
+    if not left_behind <= peer.maintenance or stop_failed != peer.failed_to_stop:
+        turn.persist()
+    maintenance = peer.maintenance | left_behind
+    return replace(peer, left_until=peer.trusted_until, maintenance=maintenance, failed_to_stop=stop_failed)
+
+
+def _apply_ack(turn: Turn, peer: Peer, peer_ack: Ack) -> Peer:
+    state = turn.state
+    if state.dup_check is not None:
+        duplicate_node.note_report(turn, peer, peer_ack)
+        return peer
+    if (peer_ack.incarnation, peer_ack.sequence) > (state.incarnation, state.sequence):
+        return duplicate_node.on_higher_ack(turn, peer, peer_ack)
+    if peer_ack.incarnation != state.incarnation:
+        return peer
+    timeouts = {link_tag(link.id): link.timeout_s for link in state.config.links_from(state.config.node)}
+    trusted = 0.0
+    acks = dict(peer.acked_links)
+    for link_ack in peer_ack.links:
+        at = sent_at(state, link_ack.sequence)
+        if link_ack.tag in timeouts and at is not None:
+            # The peer's monitor file may have shorter timeouts than ours, and release 0.1.0 uses only its
+            # own.
+            timeout_s = min(timeouts[link_ack.tag], peer.longest_timeout_s or timeouts[link_ack.tag])
+            trusted = max(trusted, at + PERMISSION_SHARE * timeout_s)
+        acks[link_ack.tag] = turn.now
+    if peer_ack.sequence > peer.ack.sequence:
+        turn.dirty.update(turn.summary().offering)
+    acked = max(peer.ack.sequence, peer_ack.sequence)
+    acked_at = None if acked == peer.ack.sequence else sent_at(state, acked)
+    ack = PeerAck(acked, peer.ack.sent_at if acked_at is None else acked_at, peer_ack.table_digest)
+    hears_us_at = turn.now if peer_ack.links else peer.acked_at
+    return replace(peer, ack=ack, trusted_until=trusted, acked_links=acks, acked_at=hears_us_at)
+
+
+def _extend_left(turn: Turn, peer: Peer, until: float) -> Peer:
+    """While services are starting here, extend a peer's LEFT for as long as our own lease is valid."""
+    # The peer has left and holds nothing. Its next daemon starts a service of this node only with our
+    # permission, or once our lease has expired. So many starts, or an agent that runs few at a time, may take
+    # their time.
+    own_lease = turn.state.lease
+    is_starting = any(instance.state is State.STARTING for instance in turn.instances.values())
+    if not is_starting or own_lease.until is None or own_lease.is_expired:
+        return peer
+    longest = turn.now + PERMISSION_SHARE * turn.config.longest_timeout_s
+    return replace(peer, left_until=max(until, min(own_lease.until, longest)))
+
+
+# -- silence --------------------------------------------------------------------------------
+
+
+def drain_at(state: NodeState, peer: Peer) -> float:
+    """Return when to ask the peer's listeners for unprocessed beats: after one timeout of silence."""
+    # If the peer's lease expires a moment later, the drain waits until then, and one answer proves both: the
+    # slot may have been seen to change a moment after the last beat.
+    silent = silent_at(state, peer)
+    claimable = claimable_at(state, peer) if renewal.uses_lease(state) else silent
+    return claimable if silent < claimable <= silent + COALESCE_S else silent
+
+
+def update_liveness(turn: Turn, node: str) -> None:
+    """Re-evaluate whether a peer is alive, and journal any change."""
+    peer = openha_peer.fall_back_to_openha(turn, _expire_links(turn, turn.peers[node]))
+    peer, liveness = _liveness(turn, peer)
+    previous = peer.liveness
+    peer = replace(peer, liveness=liveness)
+    turn.put_peer(poison_pill.on_peer_timeout(turn, peer) if liveness in OVERDUE else peer)
+    if previous is liveness:
+        return
+    turn.mark_all_dirty()
+    ages = tuple((f"last beat {i}", age_text(link.heard_at, turn.now)) for i, link in peer.links.items())
+    facts = Facts(node, "", previous.value, liveness.value, silent_s(peer, turn.now))
+    turn.journal("", "peer", f"{node} is {liveness.value}", f"was {previous.value}", inputs=ages, facts=facts)
+    if liveness is Liveness.ALIVE and previous in (Liveness.UNKNOWN, Liveness.ONE_WAY):
+        for instance in list(turn.instances.values()):
+            if instance.state is State.STARTED and is_configured_on(turn.config, peer, instance.service):
+                turn.put(replace(instance, contested=True))
+
+
+def _expire_links(turn: Turn, peer: Peer) -> Peer:
+    links = dict(peer.links)
+    for link_id, link in peer.links.items():
+        due = link.heard_at is None or turn.now >= link.heard_at + link.timeout_s
+        if link.up and due:
+            links[link_id] = replace(link, up=False)
+            turn.journal(
+                "",
+                "link",
+                f"{link_id} from {peer.node} is DOWN",
+                f"last beat {age_text(link.heard_at, turn.now)} ago",
+                facts=Facts(
+                    peer.node,
+                    link_id,
+                    after="DOWN",
+                    seconds=None if link.heard_at is None else round(turn.now - link.heard_at, 3),
+                ),
+            )
+    return replace(peer, links=links)
+
+
+def _liveness(turn: Turn, peer: Peer) -> tuple[Peer, Liveness]:
+    now = turn.now
+    if peer.left_until is not None and now < peer.left_until:
+        return _extend_left(turn, peer, peer.left_until), Liveness.LEFT
+    if peer.left_until is not None and now < silent_at(turn.state, peer):
+        return peer, Liveness.UNPROVEN  # the peer's LEFT has expired, but not yet the timeout
+    if any(link.up for link in peer.links.values()):
+        return peer, Liveness.ONE_WAY if not peer.is_openha and _is_one_way(turn, peer) else Liveness.ALIVE
+    if peer.promise.until is not None and now < peer.promise.until:
+        return peer, Liveness.RESTARTING
+    if now < silent_at(turn.state, peer):
+        return peer, Liveness.UNPROVEN
+    if peer.confirmed_dead:
+        return peer, Liveness.UNKNOWN
+    if unreadable_until(turn.state, peer) > now:
+        return replace(peer, drain=None), Liveness.NOT_UNDERSTOOD  # its silence counts from their end
+    if peer.liveness not in OVERDUE:
+        if now < drain_at(turn.state, peer):
+            return peer, peer.liveness
+        peer = _request_drain(turn, peer)
+        if peer.drain is not None and peer.drain.pending and now < peer.drain.deadline:
+            return peer, peer.liveness
+    if now < listened_enough_at(peer):
+        return peer, Liveness.NOT_LISTENED
+    if not peer.heard and now < turn.state.started_at + turn.config.policies.wait_for_peer_s:
+        return peer, Liveness.WAITING
+    return peer, Liveness.UNKNOWN
+
+
+def _is_one_way(turn: Turn, peer: Peer) -> bool:
+    """Tell whether a peer has been reporting, for a whole timeout, that it does not hear us."""
+    # The time counts up to the peer's newest beat: a peer that falls silent is silent, not deaf.
+    if turn.state.dup_check is not None:
+        return False  # we send no beats during the duplicate name check
+    timeouts = [link.timeout_s for link in turn.config.links_from(turn.config.node)]
+    since = max(peer.acked_at or 0.0, peer.heard_since, peer.silent_from)
+    newest = max((link.heard_at or 0.0 for link in peer.links.values()), default=0.0)
+    return newest >= since + max(timeouts, default=0.0)
+
+
+def _request_drain(turn: Turn, peer: Peer) -> Peer:
+    """Ask the peer's listeners for unprocessed beats, once per silence."""
+    if peer.drain is not None:
+        return peer
+    token = turn.new_id()
+    turn.effects.append(fx.DrainLinks(token))
+    limit = min(DRAIN_MAX_S, DRAIN_SHARE * max((link.timeout_s for link in peer.links.values()), default=0.0))
+    return replace(peer, drain=DrainRequest(token, frozenset(peer.links), turn.now + limit))
+
+
+def on_link_drained(turn: Turn, event: ev.LinkDrained) -> None:
+    """Record that a listener has no unprocessed beats, so that its link really is silent."""
+    for node in list(turn.peers):
+        claim.on_link_drained(turn, node, event)
+        peer = turn.peers[node]
+        drain = peer.drain
+        if drain is not None and drain.token == event.token and event.link_id in drain.pending:
+            turn.put_peer(replace(peer, drain=replace(drain, pending=drain.pending - {event.link_id})))
+            update_liveness(turn, node)
+
+
+def drain_is_incomplete(state: NodeState, events: Sequence[ev.Event]) -> bool:
+    """Tell whether the events are only listeners' answers, and every request still lacks an answer."""
+    # Some of the answers decide nothing: one turn processes them all as soon as the last one is there.
+    answers = {(event.token, event.link_id) for event in events if isinstance(event, ev.LinkDrained)}
+    slot_reads = [peer.claim.pending_read for peer in state.peers.values() if peer.claim is not None]
+    requests = [req for req in (*(peer.drain for peer in state.peers.values()), *slot_reads) if req]
+    complete = (all((req.token, link) in answers for link in req.pending) for req in requests)
+    return len(answers) == len(events) and not any(complete)
+
+
+def on_link_failed(turn: Turn, event: ev.LinkFailed) -> None:
+    """Record that a link has failed; its silence proves nothing until its listener works again."""
+    turn.journal("", "link", f"{event.link_id}: {event.reason}")
+    for peer, link in _peer_links(turn, event.link_id):
+        _put_link(turn, peer, replace(link, error=event.reason, listening_since=None, is_deaf=event.is_deaf))
+
+
+def on_link_works(turn: Turn, event: ev.LinkWorks) -> None:
+    """Record that a listener works again: silence on its link counts from now on."""
+    for peer, link in _peer_links(turn, event.link_id):
+        _put_link(turn, peer, replace(link, error="", listening_since=turn.now))
+
+
+def on_beat_refused(turn: Turn, event: ev.BeatRefused) -> None:
+    """Record an unreadable message in a peer's name; it may mean that the peer is alive."""
+    for peer, link in _peer_links(turn, event.link_id):
+        continues = link.refused_at is not None and turn.now < link.refused_at + link.timeout_s
+        if not continues:
+            turn.journal("", "alarm", f"beats of {peer.node} on {link.link_id} cannot be opened", event.why)
+        # Unreadable messages that precede readable beats may be the peer's own, if its key was restored
+        # since.
+        understood_by = min(link.refused_at or 0.0, link.refused_since + link.timeout_s)
+        is_foreign = continues and event.why == link.refusal and last_readable_at(peer) >= understood_by
+        since = link.refused_since if is_foreign else turn.now
+        _put_link(turn, peer, replace(link, refused_at=turn.now, refused_since=since, refusal=event.why))
+
+
+def _peer_links(turn: Turn, link_id: str) -> list[tuple[Peer, PeerLink]]:
+    return [(peer, peer.links[link_id]) for peer in turn.peers.values() if link_id in peer.links]
+
+
+def _put_link(turn: Turn, peer: Peer, link: PeerLink) -> None:
+    turn.put_peer(replace(peer, links={**peer.links, link.link_id: link}))
+
+
+def on_stall(turn: Turn, seconds: float) -> None:
+    """After a stall of this process, count silence from now and mark our states as unconfirmed."""
+    # Beats that wait in a queue have not been processed, so no node may be called dead yet. A LEFT that was
+    # read before or during the stall counts as silence.
+    turn.journal("", "stall", f"this node was stalled for {seconds:.1f} s", "silence is counted from zero")
+    turn.update(unconfirmed_from=turn.next_sequence, stalled_s=seconds, stalled_at=turn.now)
+    for peer in list(turn.peers.values()):
+        turn.put_peer(replace(peer, silent_from=turn.now, drain=None, left_until=None, claim=None))
+    turn.send()
+
+
+def confirm_states(turn: Turn) -> None:
+    """Mark our states as confirmed once a peer acknowledges a beat sent after the stall."""
+    since = turn.state.unconfirmed_from
+    if since is not None and any(peer.ack.sequence >= since for peer in turn.peers.values()):
+        turn.update(unconfirmed_from=None)
+        turn.send()
+
+
+def changes_at(state: NodeState) -> Iterator[Optional[float]]:
+    for peer in state.peers.values():
+        drain_time = drain_at(state, peer)
+        ends = (k.heard_at + k.timeout_s for k in peer.links.values() if k.up and k.heard_at is not None)
+        yield from (drain_time if drain_time - COALESCE_S <= end <= drain_time else end for end in ends)
+        if peer.liveness is not Liveness.UNKNOWN:
+            yield from (drain_time, listened_enough_at(peer), unreadable_until(state, peer))
+        if peer.liveness is Liveness.WAITING:
+            yield state.started_at + state.config.policies.wait_for_peer_s
+        yield from (peer.promise.until, peer.left_until)
+        if peer.drain is not None and peer.drain.pending:
+            yield peer.drain.deadline

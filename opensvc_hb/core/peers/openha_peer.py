@@ -1,0 +1,200 @@
+"""A peer that runs the C program (OpenHA): what its beats report, and what they permit.
+
+It announces states and nothing else: no incarnation, no acknowledgement, no epoch. So there is
+no dialogue with it; its rules are times. An offer stands for five seconds, in which both sides see
+each other's states, and becomes a start only if the peer kept the service stopped all that time.
+What cannot be known is not made up: it is alive while it is heard, never one-way, never LEFT, never
+restarting.
+
+Its word is not authentic, so nothing it says stops anything here, and a node that speaks natively
+is not taken for a legacy one before its own beats have been silent for the timeout. What it froze
+started is maintenance, as on any peer: its silence does not permit a takeover.
+
+Source: OpenHA's start procedure: START_READY, 5 s, both states read again; a secondary rolls back
+on any change of the peer's, a primary on STARTED and STARTING. We ask for stopped, unchanged, of both
+roles: what the C program would start, we start, some of it 5 s later.
+"""
+
+from __future__ import annotations
+
+from typing import Iterator, Mapping, Optional
+
+from opensvc_hb.core.lease.arrival import arrived_at, record_arrival
+from opensvc_hb.core.model.events import OpenHaBeatReceived
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.journal_entry import Facts
+from opensvc_hb.core.model.messages import Entry
+from opensvc_hb.core.model.node_state import Liveness, NodeState, OpenHaPeer, Peer, RestartPromise
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import PERMISSIVE, State
+from opensvc_hb.core.queries.summarise import summary_of
+from opensvc_hb.core.turn import Turn
+
+OFFER_S = 5.0  # how long an offer must be open before it may become a start
+# The C program's own offer ends within its five seconds, two of its rounds and a beat. A START_READY that
+# lasts longer means a service frozen while started, which has the same number.
+FROZEN_AFTER_S = 10.0
+# For this share of a link's timeout after its beat, the peer cannot have declared us dead on that link.
+_TRUSTED_SHARE = 0.6
+
+
+def apply_packet(turn: Turn, peer: Peer, event: OpenHaBeatReceived) -> Peer:
+    """Process a beat of the C program and return the peer; the caller re-evaluates its liveness."""
+    openha = peer.openha if peer.openha is not None else OpenHaPeer()
+    content = (event.elapsed, event.pid, event.states)
+    if openha.last_packets.get(event.link_id) == content:
+        return peer
+    openha = replace(openha, last_packets={**openha.last_packets, event.link_id: content})
+    at = arrived_at(peer, event, turn.now)
+    if not openha.is_active and any(link.up for link in peer.links.values()):
+        return replace(peer, openha=replace(openha, deferred=(event, at)))
+    return _accept_packet(turn, replace(peer, openha=openha), event, at)
+
+
+def fall_back_to_openha(turn: Turn, peer: Peer) -> Peer:
+    """If the peer's native beats have timed out, apply a recent beat of the C program from that peer."""
+    openha = peer.openha
+    if openha is None or openha.deferred is None or any(link.up for link in peer.links.values()):
+        return peer
+    event, at = openha.deferred
+    link = peer.links.get(event.link_id)
+    if link is None or turn.now >= at + link.timeout_s:
+        return replace(peer, openha=replace(openha, deferred=None))
+    return _accept_packet(turn, peer, event, at)
+
+
+def _accept_packet(turn: Turn, peer: Peer, event: OpenHaBeatReceived, at: float) -> Peer:
+    """Return the peer, updated from a beat of the C program that arrived at `at`."""
+    openha = peer.openha
+    assert openha is not None, "the structure was noted before it is believed"
+    if not openha.is_active:
+        turn.journal("", "peer", f"{peer.node} runs the C program", "its beats are OpenHA's structures")
+        peer = _without_native_data(peer)
+        turn.persist()
+        turn.mark_all_dirty()
+        openha = OpenHaPeer(is_active=True, last_packets=openha.last_packets)
+    if turn.state.unconfirmed_from is not None and all(
+        other.is_openha or other.node == peer.node for other in turn.peers.values()
+    ):
+        turn.update(unconfirmed_from=None)  # no native peer is left to confirm our states
+    link = record_arrival(turn, peer, event.link_id, at)
+    was_silent = not any(other.up for other in peer.links.values())
+    links = {**peer.links, link.link_id: link}
+    table, changed_at = _build_table(turn, peer, openha, event)
+    maintenance = _maintenance(peer, table)
+    if maintenance != peer.maintenance:
+        turn.persist()
+    return replace(
+        peer,
+        links=links,
+        maintenance=maintenance,
+        openha=replace(openha, changed_at=changed_at, deferred=None),
+        heard=True,
+        heard_since=at if was_silent else peer.heard_since,
+        table=table,
+        table_current=True,
+        services=frozenset(table),
+        trusted_until=max(peer.trusted_until, at + _TRUSTED_SHARE * link.timeout_s),
+        confirmed_dead=False,
+        drain=None,
+        claim=None,
+    )
+
+
+def _without_native_data(peer: Peer) -> Peer:
+    """Return the peer with all data from native beats cleared, except its highest incarnation."""
+    return replace(
+        peer.without_dialogue(),
+        promise=RestartPromise(),
+        failed_to_stop=frozenset(),
+        config_digest=b"",
+        longest_timeout_s=0.0,
+        slot=None,
+        node_degraded=False,
+    )
+
+
+def _build_table(
+    turn: Turn, peer: Peer, openha: OpenHaPeer, event: OpenHaBeatReceived
+) -> tuple[Mapping[str, Entry], Mapping[str, float]]:
+    """Return the peer's table for the services configured here, and when each state last changed."""
+    table: dict[str, Entry] = {}
+    changed_at: dict[str, float] = {}
+    for name, reported in event.states:
+        if name not in turn.config.services:
+            continue
+        previous = peer.table.get(name)
+        state = _interpret_state(reported, previous, openha.changed_at.get(name, turn.now), turn.now)
+        is_same = previous is not None and previous.state is state
+        table[name] = previous if previous is not None and is_same else Entry(name, state, 0, 0)
+        # An offer that turns out to be a freeze is no change of state on the peer.
+        is_unchanged = is_same or (previous is not None and previous.state is reported)
+        changed_at[name] = openha.changed_at.get(name, turn.now) if is_unchanged else turn.now
+        if not is_same:
+            old_state = previous.state.name if previous is not None else State.UNKNOWN.name
+            facts = Facts(peer.node, before=old_state, after=state.name)
+            turn.journal(name, "peer state", f"{peer.node}: {old_state} -> {state.name}", facts=facts)
+            turn.dirty.add(name)
+    turn.dirty.update(set(peer.table) - set(table))
+    return table, changed_at
+
+
+def _maintenance(peer: Peer, table: Mapping[str, Entry]) -> frozenset[str]:
+    """Return the peer's FROZEN_START services, and those in maintenance that its table omits."""
+    frozen = frozenset(name for name, entry in table.items() if entry.state is State.FROZEN_START)
+    return frozen | (peer.maintenance - frozenset(table))
+
+
+def _interpret_state(reported: State, previous: Optional[Entry], since: float, now: float) -> State:
+    """Distinguish START_READY from FROZEN_START, for which the C program has one number."""
+    if reported is not State.START_READY or previous is None:
+        return reported
+    if previous.state in (State.STARTED, State.FROZEN_START):
+        return State.FROZEN_START
+    is_lasting = previous.state is State.START_READY and now - since >= FROZEN_AFTER_S
+    return State.FROZEN_START if is_lasting else reported
+
+
+def never_starts(peer: Peer, service: str) -> bool:
+    """Tell whether a service is FROZEN_STOP on an OpenHA peer, which then never starts it."""
+    # Source: OpenHA's table of decisions; its init script declares all but FROZEN_STOP to be STOPPED.
+    return peer.state_of(service) is State.FROZEN_STOP
+
+
+def is_offer_mature(peer: Peer, instance: Instance, now: float) -> bool:
+    """Tell whether our offer has been open long enough for a start against an OpenHA peer."""
+    at = offer_matures_at(peer, instance)
+    return at is not None and at <= now < peer.trusted_until
+
+
+def offer_matures_at(peer: Peer, instance: Instance) -> Optional[float]:
+    """Return when our offer permits a start if the peer's state stays; None if it cannot."""
+    openha, offer, peer_state = peer.openha, instance.next_start.offer, peer.state_of(instance.service)
+    if openha is None or not openha.is_active or offer is None or peer_state not in PERMISSIVE:
+        return None
+    return max(offer.made_at, openha.changed_at.get(instance.service, offer.made_at)) + _offer_s(peer)
+
+
+def _offer_s(peer: Peer) -> float:
+    """Return how long an offer must be open for the peer to see it and for us to see the reaction."""
+    # The peer reads its disks only once in a timeout, and does not report which of our links it hears. If we
+    # hear it only on disks, we assume the same of the peer.
+    up = [link for link in peer.links.values() if link.up]
+    disk_times = [link.timeout_s for link in up] if up and all(_is_disk(link.link_id) for link in up) else []
+    return OFFER_S + max(disk_times, default=0.0)
+
+
+def _is_disk(link_id: str) -> bool:
+    return link_id.partition(":")[0] in ("dio", "disk")
+
+
+def reevaluate_offers(turn: Turn) -> None:
+    """Re-evaluate open offers if a peer runs the C program: such offers succeed by waiting."""
+    if any(peer.is_openha for peer in turn.peers.values()):
+        turn.dirty.update(turn.summary().offering)
+
+
+def changes_at(state: NodeState) -> Iterator[Optional[float]]:
+    for peer in state.peers.values():
+        if peer.is_openha and peer.liveness is Liveness.ALIVE:
+            yield from (offer_matures_at(peer, state.instances[name]) for name in summary_of(state).offering)

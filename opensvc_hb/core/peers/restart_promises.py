@@ -1,0 +1,67 @@
+"""Restart promises: a daemon that restarts cleanly asks its peers to wait while its services keep running.
+
+The other node stores the promise and acknowledges it. If that node then loses its store and boots, it would
+take the silence for death. So the promise is in the slot on the shared disk as well. A daemon that reads it
+there for the first time heeds it as if it were new, because the age of an unchanged slot is unknown.
+
+The price: if a node died for good after such a promise, a node that boots waits that long once, or until
+`confirm-dead`.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.core.model.events import PromiseFound
+from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.core.model.node_state import NodeState, Peer, RestartPromise
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.turn import Turn
+
+# If our slot was not written for this share of T, the promise will not reach it either.
+WRITE_WAIT_SHARE = 0.3
+
+
+def counted_from(now: float, within_s: float) -> RestartPromise:
+    return RestartPromise(within_s, now + within_s if within_s > 0 else None)
+
+
+def note_promise(turn: Turn, peer: Peer, beat: Beat) -> Peer:
+    """Record a peer's restart promise, counted from now; it is stored before it is acknowledged."""
+    if beat.restarting_for_s > 0:
+        if peer.promise.within_s != beat.restarting_for_s:
+            turn.persist()
+            turn.send()
+            turn.journal(
+                "", "peer", f"{peer.node} restarts its daemon", f"promised within {beat.restarting_for_s:g} s"
+            )
+        return replace(peer, promise=counted_from(turn.now, beat.restarting_for_s))
+    if peer.promise.within_s > 0:
+        turn.persist()
+        return replace(peer, promise=RestartPromise())
+    return peer
+
+
+def on_promise_found(turn: Turn, event: PromiseFound) -> None:
+    """Honour a restart promise found in a silent peer's slot, unless a newer beat was read."""
+    within_s = event.restarting_for_s
+    for peer in list(turn.peers.values()):
+        last_read = (peer.incarnation, peer.sequence if peer.heard else peer.stored_sequence)
+        is_newer = (event.incarnation, event.sequence) > last_read and peer.promise.within_s < within_s
+        if event.link_id not in peer.links or not is_newer or peer.confirmed_dead:
+            continue
+        text = f"{peer.node} had stopped its daemon, and promised to be back"
+        why = f"found in its slot: {within_s:g} s from now on. If that node is off"
+        turn.journal("", "peer", text, f"{why}: hbmgr confirm-dead {peer.node}")
+        turn.persist()
+        turn.put_peer(replace(peer, promise=counted_from(turn.now, within_s), claim=None, drain=None))
+
+
+def is_written(state: NodeState, sequence: int, now: float) -> bool:
+    """Tell whether a restart need not wait for our slot: the promise is written, or the disk is failing."""
+    if state.config.node not in state.config.lease_links:
+        return True
+    write = state.last_write
+    if write is not None and write.sequence >= sequence:
+        return True
+    return now >= (state.started_at if write is None else write.verified_at) + (
+        WRITE_WAIT_SHARE * state.config.longest_timeout_s
+    )

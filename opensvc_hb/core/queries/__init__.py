@@ -1,0 +1,1 @@
+"""Functions that read a node's state and change nothing."""

@@ -1,0 +1,168 @@
+"""What is a service's status on this node, given the status of its resources?
+
+A resource that is `optional` fails no service, one that warns fails nothing, and one that cannot tell
+is named as such. `always_on` resources are up where the service does not run: they are part of what a
+running service needs, and no sign that it runs.
+
+Pure. Called by the agent after each action, and by the daemon for each evaluation.
+"""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass
+from typing import Any, Iterable, Mapping, Optional
+
+from opensvc_hb.core.model.events import ResourceReport
+from opensvc_hb.core.model.states import Avail, ProbeStatus
+
+
+class AgentStatus(enum.Enum):
+    """What one resource says of itself."""
+
+    UP = "up"
+    DOWN = "down"
+    WARNS = "warns"  # the resource works, but its status has a warning
+    NOTHING = "nothing"  # the resource has no way to be probed
+    UNKNOWN = "unknown"  # the probe's result was neither up nor down, or there was none
+
+
+@dataclass(frozen=True)
+class ResourceProbe:
+    """One resource of a service, as it was found."""
+
+    rid: str
+    status: AgentStatus
+    needed: bool = True  # the service is not fully up without this resource
+    standby: bool = False  # the resource is up on this node even while the service is not
+    detail: str = ""  # the resource's own message, one line, or ""
+
+
+@dataclass(frozen=True)
+class Health:
+    """The combined status of a service's resources."""
+
+    avail: Avail  # whether the service runs here
+    failed: tuple[ResourceReport, ...] = ()  # the needed resources that are down or unknown
+    all_up: bool = False  # every needed resource reports that it is up; a warning counts as up
+
+    @property
+    def down(self) -> tuple[ResourceReport, ...]:
+        return tuple(report for report in self.failed if report.status is ProbeStatus.DOWN)
+
+
+def health_of(probes: Iterable[ResourceProbe], was_started: Optional[bool] = None) -> Health:
+    # `probes` has no disabled, hb or sync resources. `was_started` is the result of the last complete start
+    # or stop (None: unknown); it decides if no resource can be probed.
+    all_probes = tuple(probes)
+    needed = [probe for probe in all_probes if probe.needed]
+    statuses = {AgentStatus.DOWN: ProbeStatus.DOWN, AgentStatus.UNKNOWN: ProbeStatus.UNKNOWN}
+    bad = tuple(ResourceReport(p.rid, statuses[p.status], p.detail) for p in needed if p.status in statuses)
+    says = {probe.status for probe in needed}
+    all_up = AgentStatus.UP in says and says <= {AgentStatus.UP, AgentStatus.WARNS}
+    return Health(_avail([probe for probe in all_probes if not probe.standby], was_started), bad, all_up)
+
+
+def _avail(probes: list[ResourceProbe], was_started: Optional[bool]) -> Avail:
+    needed = {probe.status for probe in probes if probe.needed}
+    if any(probe.status is AgentStatus.UP for probe in probes):
+        if AgentStatus.DOWN in needed:
+            return Avail.MIXED
+        return Avail.UNKNOWN if AgentStatus.UNKNOWN in needed else Avail.UP
+    if needed <= {AgentStatus.NOTHING}:
+        if was_started is None:
+            return Avail.UNKNOWN
+        return Avail.UP if was_started else Avail.DOWN
+    return Avail.DOWN if needed <= {AgentStatus.DOWN, AgentStatus.NOTHING} else Avail.UNKNOWN
+
+
+_STATUS_BY_TEXT: Mapping[str, AgentStatus] = {
+    "up": AgentStatus.UP,
+    "stdby up": AgentStatus.UP,
+    "down": AgentStatus.DOWN,
+    "stdby down": AgentStatus.DOWN,
+    "n/a": AgentStatus.NOTHING,
+    "undef": AgentStatus.NOTHING,
+}
+# Prefix of a resource's message that does not affect its status, but raises an alarm on the node.
+ALARM_PREFIX = "alarm: "
+# Prefix of the message of a resource that was stopped cleanly; the rest names who is working on it.
+STOPPED_TEXT = "stopped cleanly, not by the cluster"
+_IGNORED_GROUPS = ("hb#", "sync#", "stonith#", "task#")
+
+
+def probes_of(document: Mapping[str, Any]) -> tuple[ResourceProbe, ...]:
+    """Return the resources in the agent's status document, except disabled, hb, sync, stonith, task."""
+    unknown = document.get("unknown", ())
+    return tuple(
+        ResourceProbe(
+            rid=rid,
+            status=AgentStatus.UNKNOWN
+            if rid in unknown
+            else _STATUS_BY_TEXT.get(str(resource.get("status")), AgentStatus.WARNS),
+            needed=not resource.get("optional"),
+            standby=bool(resource.get("standby")) or str(resource.get("status")).startswith("stdby"),
+            detail=first_message(str(resource.get("log", ""))),
+        )
+        for rid, resource in document.get("resources", {}).items()
+        if not resource.get("disable") and not rid.startswith(_IGNORED_GROUPS)
+    )
+
+
+def first_message(log: str) -> str:
+    """Return the first message of a resource in a status document, without its level."""
+    return next((text for text in _messages(log) if not text.startswith(ALARM_PREFIX)), "")
+
+
+def down_status(detail: str) -> ProbeStatus:
+    """Return the monitor's result for a resource that is down, from its first message."""
+    if not detail.startswith(STOPPED_TEXT):
+        return ProbeStatus.DOWN
+    return ProbeStatus.STOPPED if detail == STOPPED_TEXT else ProbeStatus.UPGRADING
+
+
+def alarms_of(document: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
+    """Return the rid and the text of each alarm that a resource reports, whatever its status."""
+    return tuple(
+        (rid, text[len(ALARM_PREFIX) :])
+        for rid, resource in document.get("resources", {}).items()
+        for text in _messages(str(resource.get("log", "")))
+        if text.startswith(ALARM_PREFIX)
+    )
+
+
+def _messages(log: str) -> list[str]:
+    return [line.partition(": ")[2] for line in log.split("\n")]
+
+
+def still_up(probes: Iterable[ResourceProbe]) -> str:
+    return "still up: " + ", ".join(it.rid for it in probes if it.status is AgentStatus.UP and not it.standby)
+
+
+def summary(reports: Iterable[ResourceReport]) -> str:
+    """Return the reports as one line: `app#1 is down, ip#2 is down (no such interface)`."""
+    texts = {
+        ProbeStatus.UP: "is up",
+        ProbeStatus.DOWN: "is down",
+        ProbeStatus.UNKNOWN: "cannot tell whether it is up",
+    }
+
+    def text(report: ResourceReport) -> str:
+        detail = f" ({report.detail})" if report.detail else ""
+        return (
+            f"{report.rid} {texts[report.status]}{detail}" if report.rid else report.detail or "not all is up"
+        )
+
+    return ", ".join(map(text, reports))
+
+
+@dataclass(frozen=True)
+class ProbeResult:
+    """The result of probing a service on this node, after an action or at a daemon's start."""
+
+    avail: Avail  # DOWN only if nothing of the service is active; MIXED if anything is
+    because: str = ""  # the reason for `avail`, one line for people, or ""
+    # after a successful start: each needed resource that is not up yet, with the seconds that it has from the
+    # end of the start
+    awaits: tuple[tuple[str, float], ...] = ()
+    document: Optional[Mapping[str, Any]] = None  # after a start: the service's status document

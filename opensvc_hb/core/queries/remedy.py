@@ -1,0 +1,47 @@
+"""Which command gets an instance out of a frozen or failed state, here or on another node?
+
+Another node may run another program: OpenHA, or, during an upgrade, release 0.1.0, which has no `retry`.
+
+Used to suggest commands, by `services/switchover`, `commands/target_commands` and the daemon's alarms. The
+simulator's operators type these commands.
+"""
+
+from __future__ import annotations
+
+from typing import Mapping
+
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.node_state import Peer
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.target import TargetState
+
+_CURRENT: Mapping[State, str] = {
+    State.UNKNOWN: "hbmgr status {0}",
+    State.FROZEN_STOP: "hbmgr unfreeze {0}",
+    State.START_FAILED: "hbmgr retry {0}",
+    State.STOP_FAILED: "hbmgr retry {0}",
+}
+_RELEASE_0_1: Mapping[State, str] = {
+    State.UNKNOWN: "hbmgr status",
+    State.FROZEN_STOP: "hbmgr unfreeze {0}",
+    State.START_FAILED: "hbmgr force-stop {0}",
+    State.STOP_FAILED: "hbmgr force-stop {0}",
+}
+_OPENHA: Mapping[State, str] = {
+    State.FROZEN_STOP: "openha service -A {0} unfreeze",
+    State.START_FAILED: "openha service -A {0} force-stop",
+    State.STOP_FAILED: "openha service -A {0} force-stop",
+}
+
+
+def retry_verb(instance: Instance) -> str:
+    """Return the command that retries a failed action; a held service needs `on`."""
+    is_held = instance.target is not None and instance.target.state is TargetState.HELD
+    return "on" if is_held else "retry"
+
+
+def command_for_peer(peer: Peer, service: str) -> str:
+    """Return the command to type on a peer to clear its instance's state; "" if there is none."""
+    entry = peer.table.get(service)
+    commands = _OPENHA if peer.is_openha else _CURRENT if peer.follows_targets else _RELEASE_0_1
+    return "" if entry is None else commands.get(entry.state, "").format(service)

@@ -1,0 +1,90 @@
+"""Since when is a peer silent, and what follows from that?
+
+T is the longest timeout of both nodes' monitor files. A path with a shorter timeout is DOWN earlier, which
+says nothing about its node.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.core.model.link_events import REFUSAL_EVENTS_PER_TIMEOUT
+from opensvc_hb.core.model.node_state import NodeState, Peer
+
+
+def takeover_timeout_s(state: NodeState, peer: Peer) -> float:
+    """Return the timeout T for a takeover from this peer: the longer of ours and the peer's."""
+    slot_timeout_s = peer.slot.longest_timeout_s if peer.slot is not None else 0.0
+    return max(state.config.longest_timeout_s, peer.longest_timeout_s, slot_timeout_s)
+
+
+def silent_at(state: NodeState, peer: Peer) -> float:
+    """Return when the peer will have been silent for T on all links."""
+    times = [link.heard_at for link in peer.links.values() if link.heard_at is not None]
+    return max([peer.silent_from, *times]) + takeover_timeout_s(state, peer)
+
+
+def claimable_at(state: NodeState, peer: Peer) -> float:
+    """Return when the peer's lease may be claimed: after T without a beat or a change of its slot."""
+    at = silent_at(state, peer)
+    if peer.slot is None or slot_problem(peer):
+        return at
+    return max(at, peer.slot.unchanged_since + takeover_timeout_s(state, peer))
+
+
+def slot_problem(peer: Peer) -> str:
+    """Return why a silent peer's slot proves nothing about its lease; "" if the slot is usable."""
+    # Two nodes may reach different disks by one name, or different etcds. The slot that we read then never
+    # changes, whether the peer lives or not. So a slot proves a death only if it was written in the peer's
+    # last heard incarnation. In one incarnation a node writes to only one disk (`links.slot_sender`).
+    slot = peer.slot
+    if slot is None:
+        return "it cannot be read"
+    if slot.problem or not slot.incarnation or slot.incarnation >= peer.incarnation:
+        return slot.problem
+    return f"it was stalled while {peer.node} was heard, which writes to another place, or to none"
+
+
+def may_hold_lease(state: NodeState, peer: Peer) -> bool:
+    """Tell whether the peer's lease may still be valid: its slot was not seen unchanged for T."""
+    if peer.node not in state.config.lease_links:
+        return False
+    slot = peer.slot
+    if slot is None or slot_problem(peer):
+        return True
+    return slot.read_at < slot.unchanged_since + takeover_timeout_s(state, peer)
+
+
+def listened_enough_at(peer: Peer) -> float:
+    """Return when we will have listened to the peer for a whole timeout; infinite if we cannot listen."""
+    # One listener suffices if a path is missing. A listener that could not hear what arrived, because
+    # another program had its port, must have listened for the timeout as well.
+    inf = float("inf")
+    times = {
+        link.link_id: inf if link.listening_since is None else link.listening_since + link.timeout_s
+        for link in peer.links.values()
+    }
+    deaf = [times[link.link_id] for link in peer.links.values() if link.is_deaf]
+    return max([min(times.values(), default=0.0), *deaf])
+
+
+def last_readable_at(peer: Peer) -> float:
+    """Return when the peer's last readable beat arrived."""
+    return max((link.heard_at or 0.0 for link in peer.links.values()), default=0.0)
+
+
+def unreadable_until(state: NodeState, peer: Peer) -> float:
+    """Return until when unreadable messages in a peer's name count as a sign of life."""
+    # Anybody can send such messages. If they came for a whole timeout next to readable beats, they are from
+    # somebody else, such as a copy of this cluster. With a lease, only the slot's link counts. Listeners
+    # report them at intervals, and half as often under a flood: the factor below allows for that gap.
+    valid_s = takeover_timeout_s(state, peer) * (1 + 2 / REFUSAL_EVENTS_PER_TIMEOUT)
+    slot = state.config.lease_links.get(peer.node)
+    return max(
+        (
+            link.refused_at + valid_s
+            for link in peer.links.values()
+            if link.refused_at is not None
+            and (slot is None or slot.id == link.link_id)
+            and last_readable_at(peer) < link.refused_since + link.timeout_s
+        ),
+        default=0.0,
+    )

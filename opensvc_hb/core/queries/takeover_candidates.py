@@ -1,0 +1,158 @@
+"""Which node could take a service over from this node now, and if none can, why not?
+
+Checked before an operator, a leaving node or the resource monitor stops a service here, and by `hbmgr check`.
+Only a peer's own beats count: they report its state, and why a start would fail there. Pure.
+"""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass
+from typing import Mapping
+
+from opensvc_hb.core.model.config import Config, Service
+from opensvc_hb.core.model.instance import Instance, obstacle
+from opensvc_hb.core.model.messages import UNABLE_MARKS, Entry
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
+from opensvc_hb.core.model.states import FAILED, FROZEN, State
+from opensvc_hb.core.queries.remedy import command_for_peer
+from opensvc_hb.core.queries.summarise import lease_block
+
+
+class TakeoverReadiness(enum.Enum):
+    """Can another node take the service? The best answer comes first."""
+
+    # The node is heard, hears us, has the service stopped and not frozen, and reports no obstacle to a start.
+    READY = "ready"
+    BUSY = "busy"  # the node reports a state from which it cannot take over, or none
+    FROZEN = "frozen"
+    FAILED = "failed"  # the service's start or stop failed on the node
+    UNABLE = "unable"  # a start there would fail: bad file, start script, interface or device
+    UNHEARD = "unheard"  # silent, or heard in one direction only
+    NOBODY = "nobody"  # no other node may run the service
+
+
+@dataclass(frozen=True)
+class Candidate:
+    """Another node of a service."""
+
+    node: str
+    readiness: TakeoverReadiness
+    why: str = ""  # why the node cannot take the service, one line; "" if it can
+    remedy: str = ""  # the command to type on that node; "" for none
+
+    @property
+    def text(self) -> str:
+        """Return why the node cannot take the service, and what to do about that."""
+        return f"{self.why}; there: {self.remedy}" if self.remedy else self.why
+
+
+_OWNING = frozenset({State.START_READY, State.STARTING, State.STARTED, State.FROZEN_START})
+_UNHEARD_TEXTS: Mapping[Liveness, str] = {
+    Liveness.ONE_WAY: "does not hear this node",
+    Liveness.RESTARTING: "is not heard while its daemon restarts",
+    Liveness.LEFT: "has left",
+}
+
+
+def candidates(state: NodeState, name: str) -> tuple[Candidate, ...]:
+    """Return the service's other nodes in their configured order, each with its readiness to take over."""
+    service = state.config.services[name]
+    return tuple(_candidate(service, state.peers[node]) for node in service.nodes if node in state.peers)
+
+
+def could_take(peer: Peer, service: Service) -> bool:
+    return _candidate(service, peer).readiness is TakeoverReadiness.READY
+
+
+def why_no_candidate(state: NodeState, name: str) -> str:
+    """Return why no other node could take a service over, with the remedies; "" if one could."""
+    nodes = candidates(state, name)
+    if any(candidate.readiness is TakeoverReadiness.READY for candidate in nodes):
+        return ""
+    return "; ".join(candidate.text for candidate in nodes) or "no other node may run it"
+
+
+def why_not_on(state: NodeState, name: str, node: str) -> str:
+    """Return why a service cannot be switched to the named peer; "" if it can."""
+    others = {candidate.node: candidate for candidate in candidates(state, name)}
+    if node not in others:
+        return f"{node} is no other node of it: {' or '.join(others) or 'there is none'}"
+    return "" if others[node].readiness is TakeoverReadiness.READY else others[node].text
+
+
+def outage_reason(state: NodeState, name: str) -> str:
+    """Return why no other node takes a service stopped here; "" if one runs it or could."""
+    heard = [peer for peer in state.peers.values() if peer.liveness is Liveness.ALIVE]
+    return "" if any(peer.state_of(name) in _OWNING for peer in heard) else why_no_candidate(state, name)
+
+
+def start_obstacles(state: NodeState, instance: Instance) -> dict[str, str]:
+    """Return for each node, this one first, why it could not start the service now; "" if it could."""
+    service = state.config.services[instance.service]
+    own = obstacle(service, instance) or instance.health.missing_prerequisite or lease_block(state, instance)
+    local = refusal(state, instance.service) or own
+    return {state.config.node: local, **{c.node: c.text for c in candidates(state, instance.service)}}
+
+
+# How long a daemon that was just heard may probe its services before it reports them.
+REPORTS_WITHIN_S = 60.0
+
+
+def may_report(config: Config, peer: Peer, now: float) -> bool:
+    """Tell whether a peer that does not report a service may still be probing it."""
+    # Two nodes with the same configuration have the same services. With more nodes, each may have others.
+    if len(config.nodes) <= 2:
+        return peer.config_digest == config.digest
+    return not peer.table and now < peer.heard_since + REPORTS_WITHIN_S
+
+
+def thaw_hint(svcname: str) -> str:
+    """Return the advice to thaw a service that is frozen in the agent."""
+    return f"in the agent of this node: thaw it there (svcmgr -s {svcname} thaw)"
+
+
+def refusal(state: NodeState, name: str) -> str:
+    """Return why this node's agent would refuse to stop a service, with the remedy; "" if it would not."""
+    service = state.config.services[name]
+    if name in (state.frozen_in_agent or ()):
+        return f"it is frozen {thaw_hint(service.svcname)}"
+    if service.is_disabled:
+        svcmgr = f"svcmgr -s {service.svcname}"
+        return f"its file here disables it: enable it ({svcmgr} enable), or stop it by hand ({svcmgr} stop)"
+    return ""
+
+
+def _candidate(service: Service, peer: Peer) -> Candidate:
+    node = peer.node
+    if peer.liveness is not Liveness.ALIVE:
+        return Candidate(
+            node, TakeoverReadiness.UNHEARD, f"{node} {_UNHEARD_TEXTS.get(peer.liveness, 'is not heard')}"
+        )
+    entry = peer.table.get(service.name)
+    if entry is None:
+        why = f"{node} does not have it, or has it disabled"
+        return Candidate(node, TakeoverReadiness.UNABLE, why, "hbmgr check")
+    remedy = command_for_peer(peer, service.name)
+    if entry.state is State.FROZEN_STOP and entry.problem:
+        return Candidate(
+            node, TakeoverReadiness.FROZEN, f"{node}: {entry.problem}", f"svcmgr -s {service.svcname} thaw"
+        )
+    if entry.state in FROZEN:
+        return Candidate(node, TakeoverReadiness.FROZEN, f"it is frozen on {node}", remedy)
+    if _cannot_start(entry) and entry.state not in _OWNING:
+        cmd = "hbmgr check" if entry.file_digest in UNABLE_MARKS else f"hbmgr status {service.name}"
+        return Candidate(node, TakeoverReadiness.UNABLE, f"{node} cannot start it: {reason_of(entry)}", cmd)
+    if entry.state is State.STOPPED:
+        return Candidate(node, TakeoverReadiness.READY)
+    kind = TakeoverReadiness.FAILED if entry.state in FAILED else TakeoverReadiness.BUSY
+    return Candidate(node, kind, f"{node} has it {entry.state.name}", remedy)
+
+
+def _cannot_start(entry: Entry) -> bool:
+    return entry.file_digest in UNABLE_MARKS or bool(entry.problem)
+
+
+def reason_of(entry: Entry) -> str:
+    """Return why a node cannot start a service; a general text if its release reports no reason."""
+    return entry.problem or "its file there is gone or wrong, or another service has what it wants"

@@ -1,0 +1,1 @@
+"""Explanations for `hbmgr events` and `hbmgr check`. No decision uses them."""

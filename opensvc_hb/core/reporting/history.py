@@ -1,0 +1,451 @@
+"""Which node ran a service when, and what caused each outage? The event journals, merged into one history.
+
+A node's own journal is trusted. Other nodes' reports about it count only for times that it does not cover. A
+node that fell silent ran nothing from its last beat on, unless its own journal, or its return, says
+otherwise. If nobody saw the end of a run, only its bounds are known: see `TimeRange`.
+
+Used by commands, reports, notifications and the simulator. Pure.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import dataclass
+from typing import Mapping, NamedTuple, Optional, Sequence
+
+from opensvc_hb.core.model.journal_entry import BOOTED, HEARD, RESTARTED, SILENT, Facts, JournalRecord
+from opensvc_hb.core.reporting.journal_merge import TimedRecord, merge_journals
+
+UP = frozenset({"STARTED", "FROZEN_START"})
+FAILED = frozenset({"START_FAILED", "STOP_FAILED"})
+# Kind and interval of the entry by which an otherwise idle node shows that it is alive.
+ALIVE, ALIVE_EVERY_S = "alive", 60.0
+_ALIVE_GAP_MAX_S = ALIVE_EVERY_S + 5.0  # the longest gap between such entries on a busy node
+# Times this close count as equal; an entry may also be written this long after the node's last beat.
+_SLACK_S = 1.0
+_HEARD_AGAIN = frozenset({"alive", "one-way"})
+_LEASE_TAKEOVER_RULE = "U12"  # the rule of a takeover from a node whose lease has expired
+
+
+class Span(NamedTuple):
+    """A time in seconds since 1970: `at_s` is the best estimate, `earliest_s` and `latest_s` are its bounds."""
+
+    at_s: float
+    earliest_s: float
+    latest_s: float
+
+    @property
+    def is_exact(self) -> bool:
+        """Tell whether the time is known to within a second."""
+        return self.latest_s - self.earliest_s <= _SLACK_S
+
+
+class Start(NamedTuple):
+    """What began a run; `taken_from`: the silent node that had the service before, "" for none."""
+
+    at_s: float = 0.0
+    why: str = ""
+    rule: str = ""
+    taken_from: str = ""
+
+
+class Cause(NamedTuple):
+    """What ended a run."""
+
+    why: str = ""
+    rule: str = ""
+    is_planned: bool = False  # an operator or a target ordered the stop
+    is_node_loss: bool = False  # the node fell silent or went down
+
+
+class Run(NamedTuple):
+    """A period in which a service was up on one node."""
+
+    node: str
+    begin: Span
+    end: Optional[Span] = None  # None: the service still runs
+    # when the outage began, if before `end`: a resource was down, or the node was silent
+    down_since: Optional[Span] = None
+    start: Start = Start()
+    cause: Cause = Cause()
+
+
+class Failure(NamedTuple):
+    """A start or stop failed on a node, or a resource was still down after its restart."""
+
+    at_s: float
+    node: str
+    state: str
+    why: str
+
+    def __str__(self) -> str:
+        return f"{self.state} on {self.node}{f': {self.why}' if self.why else ''}"
+
+
+class Outage(NamedTuple):
+    """A period in which a service was up on no node, or a monitored resource was down."""
+
+    begin: Span
+    end: Optional[Span]  # None: the outage goes on
+    source: str  # the node on which the service had been up
+    target: str  # the node on which the service came up, or was tried last; "" for none
+    cause: Cause = Cause()
+    start: Start = Start()  # the start of the run that ended the outage, or the last attempt
+    resource: str = ""  # the resource that was down while the service stayed; "" for the whole service
+    failures: tuple[Failure, ...] = ()  # starts and stops that failed during the outage
+
+    @property
+    def is_takeover(self) -> bool:
+        """Tell whether the outage ended with a takeover from a silent node."""
+        return self.start.taken_from == self.source
+
+    def away_s(self, now_s: float) -> float:
+        """Return the estimated length of the outage; an open outage counts until `now_s`."""
+        return max(0.0, (now_s if self.end is None else self.end.at_s) - self.begin.at_s)
+
+    def duration_range(self, now_s: float) -> tuple[float, float]:
+        """Return the shortest and the longest possible length of the outage."""
+        end = _exactly(now_s) if self.end is None else self.end
+        return max(0.0, end.earliest_s - self.begin.latest_s), max(0.0, end.latest_s - self.begin.earliest_s)
+
+
+class History(NamedTuple):
+    """The runs and outages of a service, the oldest first."""
+
+    service: str
+    runs: tuple[Run, ...] = ()
+    outages: tuple[Outage, ...] = ()
+    # for each time that the service was up on two nodes: when that ended, and the node that stopped
+    split_brains: tuple[tuple[float, str], ...] = ()
+
+
+def histories(journals: Sequence[Sequence[JournalRecord]]) -> dict[str, History]:
+    """Return the history of each service that the journals name, by its hb name."""
+    # `journals`: of each node its own entries, the oldest first; one is enough. All times are by the clock
+    # of the node whose journal comes first.
+    return build_histories(merge_journals(journals)[0])
+
+
+def build_histories(moments: Sequence[TimedRecord]) -> dict[str, History]:
+    """Return the histories from entries that are sorted by time."""
+    covered: dict[str, tuple[float, float]] = {}
+    for moment in moments:
+        node = moment.record.node
+        covered[node] = covered.get(node, (moment.at_s, 0.0))[0], moment.at_s
+    builder = HistoryBuilder(covered)
+    for at_s, record in moments:
+        builder.add(at_s, record)
+    return {service: builder.history_of(service) for service in builder.services}
+
+
+def last_outages(by_service: Mapping[str, History], count: int = 10) -> list[tuple[str, Outage]]:
+    """Return the last moves and outages of all services, each with the service's name, the newest first."""
+    found = [(service, outage) for service, history in by_service.items() for outage in history.outages]
+    return sorted(found, key=lambda item: item[1].begin.at_s, reverse=True)[:count]
+
+
+@dataclass
+class _NodeTrack:
+    """What is known of a node."""
+
+    first_s: float  # the time of the earliest information about the node
+    last_s: float  # the time of the latest information
+    offline_s: float = 0.0  # from then until its present daemon started, the node heard no peer
+    writes_alive: bool = False  # the node writes an `alive` entry at least once a minute
+    silent_s: Optional[float] = None  # as a peer reports it; None if no peer reports a silence
+    has_left: bool = False  # the node left cleanly: services that it did not stop keep running
+    restarted: bool = False  # a new daemon was heard, which has not reported its services yet
+    prior_s: float = 0.0  # `last_s` before that daemon was heard
+
+
+class _Track:
+    """A service's history so far. The dictionaries are keyed by node."""
+
+    def __init__(self, limit: Optional[int]) -> None:
+        self.closed: deque[Run] = deque(maxlen=limit)
+        self.running: dict[str, Run] = {}
+        self.unsure: dict[str, Run] = {}  # closed only because the node is silent
+        self.starts: dict[str, Start] = {}  # the last start that has not led to a run
+        self.failures: deque[Failure] = deque(maxlen=limit)
+        self.rid_outages: deque[Outage] = deque(maxlen=limit)  # past ones, while the service stayed
+        self.ongoing: dict[str, dict[str, Outage]] = {}  # by node and resource
+        self.last_order = ""  # the text of the last operator's order
+        self.incarnations: dict[str, int] = {}  # of the daemon that last reported the service's state
+        self.is_off = False  # whether the service's target is off
+
+    def open_run(self, node: str, begin: Span) -> None:
+        """Record that the service is up on a node; a new run begins unless one is open there."""
+        self.reopen_run(node)
+        if node not in self.running:
+            self.running[node] = Run(node, begin, start=self.starts.pop(node, Start()))
+
+    def reopen_run(self, node: str) -> None:
+        """Reopen a run that was closed only because its node was silent."""
+        if node in self.unsure:
+            self.running[node] = self.unsure.pop(node)._replace(end=None, down_since=None, cause=Cause())
+
+    def close_run(self, node: str, end: Span, cause: Cause) -> None:
+        """Close the service's run on a node, if one is open."""
+        if node in self.running:
+            missed = min((outage.begin for outage in self.ongoing.pop(node, {}).values()), default=None)
+            self.closed.append(self.running.pop(node)._replace(end=end, down_since=missed, cause=cause))
+
+    def suspend_run(self, node: str, since_s: float) -> None:
+        """Close the run on a silent node provisionally; `reopen_run` or `confirm_closed` settles it."""
+        self.close_run(
+            node, Span(since_s, since_s, float("inf")), Cause(f"{node} was silent", is_node_loss=True)
+        )
+        run = self.closed.pop()
+        self.unsure[node] = run._replace(
+            down_since=min(run.down_since or _exactly(since_s), _exactly(since_s))
+        )
+
+    def confirm_closed(self, node: str, latest_s: float) -> None:
+        """Confirm that a provisionally closed run has ended, at `latest_s` at the latest."""
+        run = self.unsure.pop(node, None)
+        if run is not None and run.end is not None:
+            self.closed.append(run._replace(end=run.end._replace(latest_s=latest_s)))
+
+    def on_return(self, node: str, is_new_daemon: bool) -> None:
+        """Decide whether a silent node that is heard again can still have its old run.
+
+        If the service was taken over and has ended since, the node may have started it again. The old run is
+        over if the node's lease had expired, or if another daemon reports.
+        """
+        run = self.unsure.get(node)
+        if run is None or self.running:
+            return
+        for start in (later.start for later in self.closed):
+            is_takeover = start.taken_from == node and start.at_s > run.begin.at_s
+            if is_takeover and (is_new_daemon or start.rule == _LEASE_TAKEOVER_RULE):
+                self.confirm_closed(node, start.at_s)
+                return
+
+
+class HistoryBuilder:
+    """Builds the history of every service from journal entries in chronological order."""
+
+    def __init__(
+        self,
+        # the period that each node's own journal covers: peers' reports about that period are ignored
+        covered: Optional[Mapping[str, tuple[float, float]]] = None,
+        limit: Optional[int] = None,  # runs, failures and outages to keep for each service; None: all
+    ) -> None:
+        self.services: dict[str, _Track] = {}
+        self._covered, self._limit = covered or {}, limit
+        self._nodes: dict[str, _NodeTrack] = {}
+
+    def add(self, at_s: float, record: JournalRecord) -> None:
+        """Add the next journal entry, which was written at `at_s`."""
+        facts = record.facts
+        track = self._node(record.node, at_s)
+        if record.kind == "node" and facts.after in (BOOTED, RESTARTED):
+            if facts.after == BOOTED:
+                self._on_boot(record.node, track, at_s)
+            track.silent_s, track.has_left, track.offline_s = None, False, track.last_s
+        elif track.silent_s is not None and at_s > track.silent_s + _SLACK_S:
+            self._on_still_alive(record.node, track)
+        if record.service:
+            if record.service not in self.services:
+                self.services[record.service] = _Track(self._limit)
+            self._on_service_entry(self.services[record.service], at_s, record)
+        elif facts.node and record.kind == "peer":
+            self._on_peer_entry(at_s, facts)
+        track.last_s, track.writes_alive = at_s, track.writes_alive or record.kind == ALIVE
+
+    def _node(self, node: str, at_s: float) -> _NodeTrack:
+        return self._nodes.setdefault(node, _NodeTrack(at_s, at_s))
+
+    def _is_covered(self, node: str, at_s: float) -> bool:
+        """Tell whether a node's own journal covers this moment."""
+        begin_s, end_s = self._covered.get(node, (at_s + 2 * _SLACK_S, at_s))
+        return begin_s - _SLACK_S <= at_s <= end_s + _SLACK_S
+
+    # -- nodes come and go ------------------------------------------------------------------
+
+    def _on_boot(self, node: str, track: _NodeTrack, at_s: float) -> None:
+        """Close all runs on a node, because the node has booted."""
+        latest_s = min(at_s, track.last_s + _ALIVE_GAP_MAX_S) if track.writes_alive else at_s
+        end = Span(track.last_s if track.writes_alive else at_s, track.last_s, latest_s)
+        for service in self.services.values():
+            service.starts.pop(node, None)
+            service.confirm_closed(node, at_s)
+            service.close_run(node, end, Cause(f"{node} went down", is_node_loss=True))
+
+    def _on_still_alive(self, node: str, track: _NodeTrack) -> None:
+        """Reopen the runs on a node that turns out to have been alive while it was silent."""
+        track.silent_s = None
+        for service in self.services.values():
+            service.reopen_run(node)
+
+    def _on_peer_entry(self, at_s: float, facts: Facts) -> None:
+        track = self._node(facts.node, at_s)
+        if facts.after == HEARD:
+            track.restarted, track.has_left, track.prior_s = True, False, track.last_s
+            return
+        if facts.after == "left":
+            track.has_left = True
+        elif facts.after in _HEARD_AGAIN:
+            last_s = self._covered.get(facts.node, (0.0, 0.0))[1]  # its own later entries are more exact
+            if track.silent_s is not None and not track.restarted and last_s <= track.silent_s + _SLACK_S:
+                self._on_still_alive(facts.node, track)
+            track.restarted = False
+        elif facts.after == SILENT and facts.seconds is not None and not track.has_left:
+            for service in self.services.values():
+                self._on_silence(service, facts.node, at_s - facts.seconds)
+            return
+        if not self._is_covered(facts.node, at_s):
+            track.last_s = at_s
+
+    def _on_silence(self, service: _Track, node: str, since_s: float) -> None:
+        """Close the run on a silent node at its last beat, unless the node has journaled something since."""
+        track = self._node(node, since_s)
+        if node in service.running and track.last_s <= since_s + _SLACK_S:
+            track.silent_s = since_s
+            service.suspend_run(node, since_s)
+
+    def _on_takeover(self, service: _Track, node: str, since_s: float) -> None:
+        """Record a takeover from a silent node; infer the run there if no journal shows it."""
+        if not (service.closed or service.running or service.unsure or self._is_covered(node, since_s)):
+            first_s = min(self._node(node, since_s).first_s, since_s)
+            service.open_run(node, Span(first_s, first_s, since_s))
+        self._on_silence(service, node, since_s)
+
+    # -- services ---------------------------------------------------------------------------
+
+    def _on_service_entry(self, service: _Track, at_s: float, record: JournalRecord) -> None:
+        facts, node = record.facts, record.node
+        if record.kind == "peer state":
+            if not self._is_covered(facts.node, at_s):
+                self._on_peer_state(service, node, at_s, facts)
+        elif record.kind == "adopt":
+            self._on_adoption(service, node, at_s, facts)
+        elif facts.who:
+            service.last_order = record.reason if record.kind == "wish" else record.text
+            service.is_off = facts.part == "off" if record.kind == "wish" else service.is_off
+        elif facts.after.isupper():
+            is_planned = record.kind != "alarm"
+            is_ordered = is_planned and record.rule == "D1" and service.last_order
+            why = service.last_order if is_ordered else record.reason.replace("this node", node)
+            if facts.after == "STARTING":
+                if facts.seconds is not None:
+                    self._on_takeover(service, facts.node, at_s - facts.seconds)
+                service.starts[node] = Start(at_s, record.reason, record.rule, facts.node)
+            elif record.rule == "B1" and service.closed:  # nothing was stopped, so the run goes on
+                service.unsure[node] = service.closed.pop()
+            self._on_state_change(service, node, at_s, facts, Cause(why, record.rule, is_planned), at_s)
+        elif facts.part and facts.after:
+            self._on_resource(service, at_s, record, facts)
+
+    def _on_peer_state(self, service: _Track, reporter: str, at_s: float, facts: Facts) -> None:
+        """Record a state change on a node that only another node's journal reports."""
+        track = self._node(facts.node, at_s)
+        restarted = facts.life not in (0, service.incarnations.get(facts.node, facts.life))
+        # A new daemon is heard some seconds before it knows its services.
+        unheard_s = max(track.prior_s if restarted else track.last_s, self._nodes[reporter].offline_s)
+        if facts.before != "UNKNOWN":
+            track.last_s = at_s
+            cause = Cause(service.last_order, is_planned=True) if service.is_off else Cause()
+        else:  # the node was not heard before, and may have been off
+            service.on_return(facts.node, restarted)
+            cause = Cause(f"{facts.node} came back without it", is_node_loss=True)
+        if facts.life:
+            service.incarnations[facts.node] = facts.life
+        self._on_state_change(service, facts.node, at_s, facts, cause, unheard_s)
+
+    def _on_state_change(
+        self, service: _Track, node: str, at_s: float, facts: Facts, cause: Cause, unheard_s: float
+    ) -> None:
+        """Record a state change of the service on a node."""
+        # A state that was UNKNOWN was not heard, and may have changed at any time since `unheard_s`.
+        since_s = at_s if facts.before != "UNKNOWN" else min(unheard_s, at_s)
+        if facts.after in UP:
+            service.open_run(node, Span(since_s, since_s, at_s))
+            return
+        if facts.before in UP:
+            service.reopen_run(node)
+            first_s = self._node(node, at_s).first_s
+            service.open_run(node, Span(first_s, first_s, at_s))  # it may predate the journal
+        service.confirm_closed(node, at_s)
+        service.close_run(node, Span(at_s, since_s, at_s), cause)
+        if facts.after in FAILED and facts.after != facts.before:
+            service.failures.append(Failure(at_s, node, facts.after, cause.why))
+
+    def _on_adoption(self, service: _Track, node: str, at_s: float, facts: Facts) -> None:
+        """Record the state in which a new daemon found the service on its node."""
+        track, run = self._nodes[node], service.running.get(node) or service.unsure.get(node)
+        last_s = service.starts.get(node, Start()).at_s if run is None else run.begin.at_s
+        since_s = track.offline_s if 0 < last_s <= track.offline_s else track.last_s
+        if facts.after in UP:
+            service.open_run(node, Span(since_s, since_s, at_s))
+            return
+        cause = Cause("it had ended while no daemon ran there", is_node_loss=True)
+        service.close_run(node, Span(since_s, since_s, at_s), cause)
+        service.confirm_closed(node, at_s)  # the guardian stopped the service, after the node's last beat
+
+    def _on_resource(self, service: _Track, at_s: float, record: JournalRecord, facts: Facts) -> None:
+        """Record that a monitored resource went down or came back up."""
+        downs = service.ongoing.setdefault(record.node, {})
+        outage = downs.get(facts.part)
+        if outage is not None and facts.after == "up":
+            service.rid_outages.append(downs.pop(facts.part)._replace(end=_exactly(at_s)))
+        elif outage is not None and facts.after == "down" and record.rule != "M19":  # after an upgrade
+            failures = (*outage.failures, Failure(at_s, record.node, "down", record.text))
+            downs[facts.part] = outage._replace(failures=failures)
+        elif outage is None and facts.after in ("down", "upgrading") and record.node in service.running:
+            cause = Cause(record.text, record.rule)
+            downs[facts.part] = Outage(
+                _exactly(at_s), None, record.node, record.node, cause, resource=facts.part
+            )
+
+    # -- the result -------------------------------------------------------------------------
+
+    def history_of(self, name: str) -> History:
+        """Return the history of a service up to now."""
+        service = self.services[name]
+        all_runs = [*service.closed, *service.unsure.values(), *service.running.values()]
+        runs = sorted(all_runs, key=lambda run: run.begin.at_s)
+        outages = [*service.rid_outages, *(o for broken in service.ongoing.values() for o in broken.values())]
+        split_brains: list[tuple[float, str]] = []
+        last = 0  # the index of the run that ended last so far
+        for index in range(1, len(runs)):
+            earlier, run = runs[last], runs[index]
+            if earlier.end is not None and earlier.end.earliest_s <= run.begin.latest_s + _SLACK_S:
+                runs[last], runs[index] = earlier, run = _separate(earlier, earlier.end, run)
+                outages.append(_outage_between(service, earlier, run))
+            elif earlier.node != run.node:
+                first = min(
+                    (earlier, run), key=lambda item: item.end.earliest_s if item.end else float("inf")
+                )
+                split_brains.append((first.end.earliest_s if first.end else run.begin.latest_s, first.node))
+            if earlier.end is not None and (run.end is None or run.end >= earlier.end):
+                last = index
+        if runs and runs[last].end is not None:
+            outages.append(_outage_between(service, runs[last], None))
+        outages.sort(key=lambda outage: outage.begin.at_s)
+        return History(name, tuple(runs), tuple(outages), tuple(split_brains))
+
+
+def _separate(earlier: Run, end: Span, run: Run) -> tuple[Run, Run]:
+    """Adjust two runs of a service that overlap only because their times are inexact."""
+    at_s = max(end.earliest_s, min(end.at_s, run.begin.at_s))
+    begin = run.begin._replace(at_s=max(at_s, run.begin.at_s))
+    return earlier._replace(end=end._replace(at_s=at_s)), run._replace(begin=begin)
+
+
+def _exactly(at_s: float) -> Span:
+    return Span(at_s, at_s, at_s)
+
+
+def _outage_between(service: _Track, earlier: Run, later: Optional[Run]) -> Outage:
+    """Return the outage between two runs; `later` is None if the outage is not over."""
+    assert earlier.end is not None, "it is over"
+    begin = earlier.down_since or earlier.end  # the service was unavailable from then on
+    if later is not None and 0 < later.start.at_s < begin.latest_s:
+        begin = begin._replace(latest_s=max(begin.earliest_s, later.start.at_s))
+    since_s, end_s = begin.earliest_s, float("inf") if later is None else later.begin.latest_s
+    failures = tuple(item for item in service.failures if since_s <= item.at_s <= end_s)
+    tries = [(start, node) for node, start in service.starts.items() if start.at_s >= since_s]
+    start, target = max(tries, default=(Start(), "")) if later is None else (later.start, later.node)
+    cause = earlier.cause._replace(is_planned=earlier.cause.is_planned and not failures)
+    return Outage(begin, later and later.begin, earlier.node, target, cause, start, "", failures)

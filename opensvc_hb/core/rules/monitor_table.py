@@ -1,0 +1,231 @@
+"""What follows from the status of a monitored resource? A table of rows, each with an id and a sentence.
+
+Asked only where the service is STARTED and nothing else is to be done with it. A row is chosen by
+what the agent says of the resource, how often it was restarted, and whether another node can take
+the service. Rows are tried in order; the first that matches decides. The table never acts:
+`services/resource_monitor` does. Dumped after the decision table, and drawn into the documentation.
+
+Source: the agents' resource monitor (restart, then the monitor action). Ours: an answer "unknown"
+never moves a service, nor does a clean stop; nothing moves before a second look, nor to a node that cannot
+take it, nor again and again.
+"""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass
+from typing import Optional
+
+from opensvc_hb.core.model.config import MonitorAction
+from opensvc_hb.core.model.states import ProbeStatus
+from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness
+
+
+class MonitorVerdict(enum.IntEnum):
+    """What a row asks for. Among a service's resources the highest number wins."""
+
+    REST = 1  # nothing is wrong
+    HOLD = 2  # change nothing
+    WAIT = 3  # change nothing for a moment
+    LOOK = 4  # probe the resource again at once
+    RESTART = 5  # restart the resource here
+    PREPARE = 6  # run the service's `pre_monitor_action` first
+    FREEZE_STOP = 7  # stop the service here and freeze it
+    SWITCH = 8  # stop the service here and leave it to the other node
+    REBOOT = 9
+    CRASH = 10
+
+
+class RestartBudget(enum.Enum):
+    """May the resource be restarted?"""
+
+    LEFT = "left"
+    PAUSED = "paused"  # the last restart is too recent
+    SPENT = "spent"  # the resource's section allows no further restart
+
+
+@dataclass(frozen=True)
+class MonitorSituation:
+    """The inputs of the table for one monitored resource."""
+
+    answer: ProbeStatus
+    tries: RestartBudget = RestartBudget.SPENT
+    confirmed: bool = False  # the resource was found down twice in a row
+    taker: TakeoverReadiness = TakeoverReadiness.READY
+    moved_often: bool = False  # the monitors have moved the service as often as they may for now
+    action: MonitorAction = MonitorAction.FREEZE_STOP
+    unprepared: bool = False  # the service has a `pre_monitor_action` that has not run yet
+
+
+@dataclass(frozen=True)
+class MonitorRule:
+    """One row; a field that is None matches anything. `alarm`: an operator should look."""
+
+    id: str
+    verdict: MonitorVerdict
+    sentence: str
+    answer: Optional[ProbeStatus] = None
+    tries: Optional[RestartBudget] = None
+    confirmed: Optional[bool] = None
+    taker: Optional[frozenset[TakeoverReadiness]] = None
+    moved_often: Optional[bool] = None
+    action: Optional[MonitorAction] = None
+    unprepared: Optional[bool] = None
+    alarm: bool = False
+
+    def matches(self, situation: MonitorSituation) -> bool:
+        return (
+            (self.answer is None or situation.answer is self.answer)
+            and (self.tries is None or situation.tries is self.tries)
+            and (self.confirmed is None or situation.confirmed is self.confirmed)
+            and (self.taker is None or situation.taker in self.taker)
+            and (self.moved_often is None or situation.moved_often is self.moved_often)
+            and (self.action is None or situation.action is self.action)
+            and (self.unprepared is None or situation.unprepared is self.unprepared)
+        )
+
+
+MONITOR_RULES: tuple[MonitorRule, ...] = (
+    MonitorRule("M1", MonitorVerdict.REST, "the monitored resource is up", answer=ProbeStatus.UP),
+    MonitorRule(
+        "M2",
+        MonitorVerdict.HOLD,
+        "whether the monitored resource is up is unknown: that never moves a service",
+        answer=ProbeStatus.UNKNOWN,
+        alarm=True,
+    ),
+    MonitorRule(
+        "M18",
+        MonitorVerdict.HOLD,
+        "somebody has stopped the monitored resource cleanly, and a package manager is running: "
+        "it is started again here after that, or after 15 minutes",
+        answer=ProbeStatus.UPGRADING,
+        alarm=True,
+    ),
+    MonitorRule(
+        "M19",
+        MonitorVerdict.RESTART,
+        "somebody has stopped the monitored resource cleanly, which is no failure: it is started again here",
+        answer=ProbeStatus.STOPPED,
+    ),
+    # The resource is down: restart it here, as often as its section allows.
+    MonitorRule(
+        "M3",
+        MonitorVerdict.WAIT,
+        "the monitored resource is down: it is restarted again one second after the last restart",
+        tries=RestartBudget.PAUSED,
+    ),
+    MonitorRule(
+        "M4",
+        MonitorVerdict.RESTART,
+        "the monitored resource is down: it is restarted here",
+        tries=RestartBudget.LEFT,
+    ),
+    # No restart is left: move the service, if that can help.
+    MonitorRule(
+        "M5",
+        MonitorVerdict.LOOK,
+        "the monitored resource is down and not to be restarted: it is checked once more before "
+        "the service moves",
+        confirmed=False,
+    ),
+    MonitorRule(
+        "M6",
+        MonitorVerdict.HOLD,
+        "the monitored resource is down, and monitor or monitor_action allows no move: repair it, or "
+        "switch the service",
+        action=MonitorAction.NONE,
+        alarm=True,
+    ),
+    MonitorRule(
+        "M7",
+        MonitorVerdict.HOLD,
+        "the monitored resource is down, and no other node may run the service: repair it here",
+        taker=frozenset({TakeoverReadiness.NOBODY}),
+        alarm=True,
+    ),
+    MonitorRule(
+        "M8",
+        MonitorVerdict.HOLD,
+        "the monitored resource is down, and no other node is heard in both directions, so none can take the "
+        "service: repair the resource, or another node",
+        taker=frozenset({TakeoverReadiness.UNHEARD}),
+        alarm=True,
+    ),
+    MonitorRule(
+        "M9",
+        MonitorVerdict.HOLD,
+        "the monitored resource is down, and the service is frozen where it could go: repair the resource, "
+        "or unfreeze the service there",
+        taker=frozenset({TakeoverReadiness.FROZEN}),
+        alarm=True,
+    ),
+    MonitorRule(
+        "M10",
+        MonitorVerdict.HOLD,
+        "the monitored resource is down, and the service has failed where it could go: an operator must act "
+        "on both",
+        taker=frozenset({TakeoverReadiness.FAILED}),
+        alarm=True,
+    ),
+    MonitorRule(
+        "M11",
+        MonitorVerdict.HOLD,
+        "the monitored resource is down, and no other node can start the service, or reports it "
+        "as stopped: repair the resource, or what is wrong there",
+        taker=frozenset({TakeoverReadiness.BUSY, TakeoverReadiness.UNABLE}),
+        alarm=True,
+    ),
+    MonitorRule(
+        "M12",
+        MonitorVerdict.HOLD,
+        "the monitored resource is down, and the monitor has moved the service as often as max_moves allows: "
+        "it stays until an operator moves it, or the window has passed",
+        moved_often=True,
+        alarm=True,
+    ),
+    MonitorRule(
+        "M13",
+        MonitorVerdict.PREPARE,
+        "the monitored resource is down and another node can take the service: its pre_monitor_action is "
+        "run first",
+        unprepared=True,
+        alarm=True,
+    ),
+    MonitorRule(
+        "M14",
+        MonitorVerdict.FREEZE_STOP,
+        "the monitored resource is down and another node can take the service: it stops here and stays "
+        "frozen here",
+        action=MonitorAction.FREEZE_STOP,
+        alarm=True,
+    ),
+    MonitorRule(
+        "M15",
+        MonitorVerdict.SWITCH,
+        "the monitored resource is down and another node can take the service: it is switched there",
+        action=MonitorAction.SWITCH,
+        alarm=True,
+    ),
+    MonitorRule(
+        "M16",
+        MonitorVerdict.REBOOT,
+        "the monitored resource is down and another node can take the service: this node is rebooted",
+        action=MonitorAction.REBOOT,
+        alarm=True,
+    ),
+    MonitorRule(
+        "M17",
+        MonitorVerdict.CRASH,
+        "the monitored resource is down and another node can take the service: this node is crashed",
+        action=MonitorAction.CRASH,
+        alarm=True,
+    ),
+)
+
+
+def decide_monitored(situation: MonitorSituation) -> MonitorRule:
+    for rule in MONITOR_RULES:
+        if rule.matches(situation):
+            return rule
+    raise AssertionError(f"the monitor's table has no row for {situation}")

@@ -1,0 +1,66 @@
+"""Rows about local conditions that prevent any start, whatever the peer reports."""
+
+from __future__ import annotations
+
+from opensvc_hb.core.rules.situation import Condition, DuplicateNode, Rule, Verdict
+from opensvc_hb.core.rules.state_groups import ANY_PEER, IDLE, OFFERING
+
+# This daemon is stopping: no service starts.
+DAEMON_STOPPING: tuple[Rule, ...] = (
+    Rule("G1", Verdict.WITHDRAW, "this daemon is stopping: withdraw", Condition(own=OFFERING, stopping=True)),
+    Rule(
+        "G2", Verdict.HOLD, "this daemon is stopping: it starts nothing", Condition(own=IDLE, stopping=True)
+    ),
+)
+
+# Another machine may have this node's name: no beat is sent, and no service starts.
+DUPLICATE_NAME: tuple[Rule, ...] = (
+    Rule(
+        "T1",
+        Verdict.HOLD,
+        "another machine has this node's name: it keeps what it runs, and nothing starts here. Power one "
+        "of the two off, or rename it",
+        Condition(own=IDLE | OFFERING, duplicate=DuplicateNode.FOUND),
+    ),
+    Rule(
+        "T2",
+        Verdict.HOLD,
+        "this node has booted: it listens for the timeout whether another machine has its name",
+        Condition(own=IDLE | OFFERING, duplicate=DuplicateNode.CHECKING),
+    ),
+)
+
+# The lease has expired and its services have not stopped yet: nothing starts until they have.
+LEASE_EXPIRED: tuple[Rule, ...] = (
+    Rule(
+        "L3",
+        Verdict.WITHDRAW,
+        "this node's lease expired and what ran here has not ended: withdraw",
+        Condition(own=OFFERING, liveness=ANY_PEER, lease_expired=True),
+    ),
+    Rule(
+        "L4",
+        Verdict.HOLD,
+        "this node's lease expired and what ran here has not ended: nothing is started here before it has",
+        Condition(own=IDLE, liveness=ANY_PEER, lease_expired=True),
+        alarm=True,
+    ),
+)
+
+# The service's file is missing or invalid, or its replica here is unusable.
+CANNOT_START_HERE: tuple[Rule, ...] = (
+    Rule(
+        "F1",
+        Verdict.WITHDRAW,
+        "its file here is gone or wrong, another service wants the same, or its replicated disk "
+        "is not fit: withdraw",
+        Condition(own=OFFERING, obstructed=True),
+    ),
+    Rule(
+        "F2",
+        Verdict.HOLD,
+        "its file here is gone or wrong, another service wants the same, or its replicated disk is not "
+        "fit: it is not started until that is fixed",
+        Condition(own=IDLE, obstructed=True),
+    ),
+)

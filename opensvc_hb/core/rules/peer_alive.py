@@ -1,0 +1,136 @@
+"""Rows about starts that need the permission of a live peer."""
+
+from __future__ import annotations
+
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.states import PERMISSIVE, RUNS_OR_CHANGES, Role, State
+from opensvc_hb.core.rules.situation import Condition, Rule, Verdict
+from opensvc_hb.core.rules.state_groups import HEARD, IDLE, OFFERING, states
+
+# The service is stopped here, and the peer is heard.
+PEER_HEARD: tuple[Rule, ...] = (
+    Rule(
+        "W1",
+        Verdict.HOLD,
+        "it was switched away: the peer goes first",
+        Condition(
+            own=IDLE, liveness=HEARD, peer=PERMISSIVE | OFFERING | RUNS_OR_CHANGES, switching_over=True
+        ),
+    ),
+    Rule(
+        "Q1",
+        Verdict.HOLD,
+        "the peer comes first in the list and can start it: this node waits one timeout",
+        Condition(own=IDLE, liveness=HEARD, peer=states(State.STOPPED, State.START_READY), peer_first=True),
+    ),
+    Rule(
+        "S1",
+        Verdict.OFFER,
+        "the peer is alive and has it stopped: announce START_READY",
+        Condition(own=IDLE, liveness=HEARD, peer=PERMISSIVE),
+    ),
+    Rule(
+        "S2",
+        Verdict.OFFER,
+        "the secondary offers to start and the primary goes first: answer with our own offer",
+        Condition(own=IDLE, liveness=HEARD, peer=OFFERING, role=Role.PRIMARY),
+    ),
+    Rule(
+        "S3",
+        Verdict.HOLD,
+        "the peer announces START_READY: it goes first",
+        Condition(own=IDLE, liveness=HEARD, peer=OFFERING, role=Role.SECONDARY),
+    ),
+    Rule(
+        "S4",
+        Verdict.HOLD,
+        "the peer is alive and runs it",
+        Condition(own=IDLE, liveness=HEARD, peer=RUNS_OR_CHANGES),
+    ),
+    Rule(
+        "W2",
+        Verdict.OFFER,
+        "its start failed on the peer and left nothing there: this node tries it",
+        Condition(own=IDLE, liveness=HEARD, peer=states(State.START_FAILED), released=True),
+    ),
+    Rule(
+        "S5",
+        Verdict.HOLD,
+        "its start or stop failed on the peer, where part of it may be active: repair it there, then retry",
+        Condition(own=IDLE, liveness=HEARD, peer=states(State.START_FAILED, State.STOP_FAILED)),
+        alarm=True,
+    ),
+    Rule(
+        "S6",
+        Verdict.HOLD,
+        "the peer is alive and does not report the service's state: nothing starts",
+        Condition(own=IDLE, liveness=HEARD, peer=states(State.UNKNOWN, State.FORCE_STOP)),
+    ),
+    Rule(
+        "S7",
+        Verdict.HOLD,
+        "the peer is heard but does not hear this node: it is alive, so there is no takeover",
+        Condition(own=IDLE, liveness=frozenset({Liveness.ONE_WAY})),
+        alarm=True,
+    ),
+)
+
+# This node has offered to start the service (START_READY).
+OFFER_PENDING: tuple[Rule, ...] = (
+    Rule(
+        "N1",
+        Verdict.START,
+        "the peer acknowledged our offer and has it stopped: start",
+        Condition(own=OFFERING, liveness=HEARD, peer=PERMISSIVE, settled=True),
+    ),
+    Rule(
+        "C1",
+        Verdict.START,
+        "the peer runs the C program and kept it stopped while our offer stood for 5 s: start",
+        Condition(own=OFFERING, liveness=HEARD, peer=PERMISSIVE, offer_matured=True),
+    ),
+    Rule(
+        "N2",
+        Verdict.WAIT,
+        "our offer waits for the peer's acknowledgement",
+        Condition(own=OFFERING, liveness=HEARD, peer=PERMISSIVE, settled=False),
+    ),
+    Rule(
+        "N3",
+        Verdict.WAIT,
+        "both offered, the primary goes first: waiting to read that the peer withdrew",
+        Condition(own=OFFERING, liveness=HEARD, peer=OFFERING, role=Role.PRIMARY),
+    ),
+    Rule(
+        "N4",
+        Verdict.WITHDRAW,
+        "both offered, the primary goes first: withdraw",
+        Condition(own=OFFERING, liveness=HEARD, peer=OFFERING, role=Role.SECONDARY),
+    ),
+    Rule(
+        "W3",
+        Verdict.START,
+        "its start failed on the peer and left nothing there, and the peer acknowledged our offer: start",
+        Condition(own=OFFERING, liveness=HEARD, peer=states(State.START_FAILED), settled=True, released=True),
+    ),
+    Rule(
+        "W4",
+        Verdict.WAIT,
+        "its start failed on the peer, which has not acknowledged our offer yet: wait",
+        Condition(
+            own=OFFERING, liveness=HEARD, peer=states(State.START_FAILED), settled=False, released=True
+        ),
+    ),
+    Rule(
+        "N5",
+        Verdict.WITHDRAW,
+        "the peer is alive and no longer stopped: withdraw",
+        Condition(own=OFFERING, liveness=HEARD),
+    ),
+    Rule(
+        "N6",
+        Verdict.WITHDRAW,
+        "the peer is not heard in both directions and not known to be gone: withdraw",
+        Condition(own=OFFERING),
+    ),
+)

@@ -1,0 +1,169 @@
+"""Rows about a takeover from a silent peer, which may still be running the service."""
+
+from __future__ import annotations
+
+from opensvc_hb.core.model.node_state import OVERDUE, Liveness
+from opensvc_hb.core.model.states import PERMISSIVE
+from opensvc_hb.core.rules.situation import Condition, ProofState, Rule, Verdict
+from opensvc_hb.core.rules.state_groups import IDLE, OFFERING, SILENT
+
+CLAIM_REFUSED = "U13"  # the row that blocks a start because the peer's lease could not be acquired
+NOT_FENCED = "U18"  # the row that blocks a start because the silent peer is not known to be off
+
+# The service is stopped here, and the peer is not heard.
+PEER_SILENT: tuple[Rule, ...] = (
+    Rule(
+        "U0",
+        Verdict.START,
+        "no other node may run it: start",
+        Condition(own=IDLE | OFFERING, liveness=frozenset({Liveness.NOBODY})),
+    ),
+    Rule(
+        "U20",
+        Verdict.HOLD,
+        "the peer is silent, and may have other files in /etc/opensvc and run the service "
+        "without asking this node: confirm it dead, or start it with the same files",
+        Condition(own=IDLE, liveness=OVERDUE | {Liveness.LEFT}, config_mismatch=True),
+        alarm=True,
+    ),
+    Rule(
+        "U21",
+        Verdict.WITHDRAW,
+        "the peer is silent, and may have other files in /etc/opensvc: withdraw",
+        Condition(own=OFFERING, liveness=OVERDUE | {Liveness.LEFT}, config_mismatch=True),
+    ),
+    Rule(
+        "U1",
+        Verdict.HOLD,
+        "the peer has not been silent for the timeout since this daemon started or woke",
+        Condition(own=IDLE, liveness=frozenset({Liveness.UNPROVEN})),
+    ),
+    Rule(
+        "U2",
+        Verdict.HOLD,
+        "the peer was not heard since this daemon started: waiting for it (wait_for_peer)",
+        Condition(own=IDLE, liveness=frozenset({Liveness.WAITING}), proof=ProofState.NONE),
+    ),
+    Rule(
+        "U14",
+        Verdict.HOLD,
+        "the peer is alive, but this node cannot read its heartbeats: give both nodes the same "
+        "key and protocol",
+        Condition(own=IDLE, liveness=frozenset({Liveness.NOT_UNDERSTOOD})),
+        alarm=True,
+    ),
+    Rule(
+        "U15",
+        Verdict.HOLD,
+        "the peer is not heard, but this node could not listen for the timeout, which proves nothing: "
+        "repair the link (hbmgr links)",
+        Condition(own=IDLE, liveness=frozenset({Liveness.NOT_LISTENED}), proof=ProofState.NONE),
+        alarm=True,
+    ),
+    Rule(
+        "U3",
+        Verdict.HOLD,
+        "the peer's daemon restarts, and the time that it announced has not passed: wait, or confirm the "
+        "node dead if you know that it is off",
+        Condition(own=IDLE, liveness=frozenset({Liveness.RESTARTING})),
+    ),
+    Rule(
+        "U4",
+        Verdict.START,
+        "the peer left cleanly and had it stopped: start at once",
+        Condition(own=IDLE | OFFERING, liveness=frozenset({Liveness.LEFT}), peer=PERMISSIVE),
+    ),
+    Rule(
+        "U5",
+        Verdict.HOLD,
+        "the peer left cleanly, but it may still run there",
+        Condition(own=IDLE, liveness=frozenset({Liveness.LEFT})),
+        alarm=True,
+    ),
+    Rule(
+        "U6",
+        Verdict.HOLD,
+        "the peer is silent, and last reported that the service stays there (frozen while "
+        "started, or not stopped when the node left): check that node first",
+        Condition(own=IDLE, liveness=OVERDUE, maintenance=True),
+        alarm=True,
+    ),
+    Rule(
+        "U7",
+        Verdict.HOLD,
+        "the peer is silent and takeover = ask: start it by hand",
+        Condition(own=IDLE, liveness=OVERDUE, manual=True),
+        alarm=True,
+    ),
+    Rule(
+        "U8",
+        Verdict.START,
+        "the peer has been silent for the timeout: take over",
+        Condition(
+            own=IDLE | OFFERING, liveness=SILENT, maintenance=False, manual=False, proof=ProofState.NONE
+        ),
+    ),
+    Rule(
+        "U9",
+        Verdict.HOLD,
+        "the peer is silent, but its lease may not have expired: wait until it has been silent, "
+        "and its slot unchanged, for the longest timeout",
+        Condition(own=IDLE, liveness=OVERDUE, proof=ProofState.EARLY),
+    ),
+    Rule(
+        "U10",
+        Verdict.CLAIM,
+        "the peer has been silent for the timeout: claim its lease",
+        Condition(
+            own=IDLE | OFFERING, liveness=OVERDUE, maintenance=False, manual=False, proof=ProofState.WANTED
+        ),
+    ),
+    Rule(
+        "U11",
+        Verdict.WAIT,
+        "the peer has been silent for the timeout: its lease is being claimed",
+        Condition(
+            own=IDLE | OFFERING, liveness=OVERDUE, maintenance=False, manual=False, proof=ProofState.PENDING
+        ),
+    ),
+    Rule(
+        "U12",
+        Verdict.START,
+        "the peer has been silent for the timeout and its lease has expired: take over",
+        Condition(
+            own=IDLE | OFFERING, liveness=OVERDUE, maintenance=False, manual=False, proof=ProofState.PASSED
+        ),
+    ),
+    Rule(
+        CLAIM_REFUSED,
+        Verdict.HOLD,
+        "the peer is silent and its lease cannot be acquired, so it may still run there: repair the disk "
+        "or etcd, then it is tried again",
+        Condition(own=IDLE, liveness=OVERDUE, proof=ProofState.REFUSED),
+        alarm=True,
+    ),
+    Rule(
+        "U16",
+        Verdict.CLAIM,
+        "the peer has been silent for the timeout: have it powered off",
+        Condition(
+            own=IDLE | OFFERING, liveness=OVERDUE, maintenance=False, manual=False, proof=ProofState.FENCE
+        ),
+    ),
+    Rule(
+        "U17",
+        Verdict.WAIT,
+        "the peer has been silent for the timeout: waiting until it is off",
+        Condition(
+            own=IDLE | OFFERING, liveness=OVERDUE, maintenance=False, manual=False, proof=ProofState.FENCING
+        ),
+    ),
+    Rule(
+        NOT_FENCED,
+        Verdict.HOLD,
+        "the peer is silent and not known to be off, so it may still run there: repair its fencing "
+        "device, then it is tried again",
+        Condition(own=IDLE, liveness=OVERDUE, proof=ProofState.NOT_OFF),
+        alarm=True,
+    ),
+)

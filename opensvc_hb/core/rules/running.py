@@ -1,0 +1,217 @@
+"""Rows about services that run here, or did: must they stop, yield, keep running, or stay frozen?"""
+
+from __future__ import annotations
+
+from opensvc_hb.core.model.states import RUNS_OR_CHANGES, State
+from opensvc_hb.core.rules.situation import (
+    Condition,
+    DuplicateNode,
+    LeaseLoss,
+    Precedence,
+    ReservationState,
+    ResourceHealth,
+    Retry,
+    Rule,
+    Verdict,
+)
+from opensvc_hb.core.rules.state_groups import ACTIVE, HEARD, HEARD_AT_ALL, OFFERING, states
+
+# IDs of the row that retries a failed start, and of the row that waits for the retry.
+RETRY_NOW = "O14"
+RETRY_LATER = "O15"
+
+# A running service has lost its permit: the peer has started it, or may soon.
+PERMISSION_LOST: tuple[Rule, ...] = (
+    Rule(
+        "P1",
+        Verdict.END,
+        "the other node has taken it over while this node was paused, or restored from a "
+        "snapshot: it is stopped here at once",
+        Condition(own=ACTIVE, lease_loss=LeaseLoss.TAKEN_OVER),
+        alarm=True,
+    ),
+    Rule(
+        "L1",
+        Verdict.END,
+        "this node's lease has expired (no heartbeat was acknowledged, no slot written): it is "
+        "stopped here before the peer may start it",
+        Condition(own=ACTIVE, lease_loss=LeaseLoss.LEASE),
+        alarm=True,
+    ),
+    Rule(
+        "L2",
+        Verdict.END,
+        "this node was stalled, and the peer may take over soon: it is stopped here",
+        Condition(own=ACTIVE, lease_loss=LeaseLoss.STALLED),
+        alarm=True,
+    ),
+    Rule(
+        "K1",
+        Verdict.END,
+        "another node has taken the disks of this service, which refuse this node's writes: it is stopped "
+        "here",
+        Condition(own=ACTIVE, lease_loss=LeaseLoss.DISKS_TAKEN),
+        alarm=True,
+    ),
+)
+
+# Both nodes run the service: exactly one yields, by an order that both compute alike.
+SPLIT_BRAIN: tuple[Rule, ...] = (
+    Rule(
+        "H1",
+        Verdict.YIELD,
+        "both nodes run it and the other side has the higher claim (resources up, then epoch, then "
+        "primary): this side stops",
+        Condition(own=ACTIVE, peer=ACTIVE, liveness=HEARD_AT_ALL, precedence=Precedence.LOWER),
+        alarm=True,
+    ),
+    Rule(
+        "H2",
+        Verdict.HOLD,
+        "both nodes run it and this side has the higher claim: it stays, the other side stops when it "
+        "hears us",
+        Condition(own=ACTIVE, peer=ACTIVE, liveness=HEARD_AT_ALL, precedence=Precedence.HIGHER),
+        alarm=True,
+    ),
+    Rule(
+        "H3",
+        Verdict.HOLD,
+        "both nodes run it, and the peer runs OpenHA's C program, which never stops it: stop one "
+        "of them by hand",
+        Condition(own=ACTIVE, peer=ACTIVE, liveness=HEARD_AT_ALL, precedence=Precedence.FOREIGN),
+        alarm=True,
+    ),
+)
+
+# States that only an action or an operator ends.
+SETTLED_STATES: tuple[Rule, ...] = (
+    Rule(
+        "O17",
+        Verdict.HOLD,
+        "part of it is down here, and all of it is up on the peer, because somebody started it "
+        "there by hand: nothing more is started here",
+        Condition(own=states(State.STARTED), app_health=ResourceHealth.MOVED),
+        alarm=True,
+    ),
+    Rule(
+        "O9",
+        Verdict.HOLD,
+        "it runs here, but not all of it: repair what is down, or switch the service",
+        Condition(own=states(State.STARTED), app_health=ResourceHealth.DOWN),
+        alarm=True,
+    ),
+    Rule(
+        "O10",
+        Verdict.HOLD,
+        "it runs here, but whether all of it is up is unknown: fix its check",
+        Condition(own=states(State.STARTED), app_health=ResourceHealth.UNKNOWN),
+        alarm=True,
+    ),
+    Rule("O1", Verdict.HOLD, "it runs here", Condition(own=states(State.STARTED))),
+    Rule("O2", Verdict.HOLD, "its start action is running here", Condition(own=states(State.STARTING))),
+    Rule("O3", Verdict.HOLD, "its stop action is running here", Condition(own=states(State.STOPPING))),
+    Rule(
+        "O4",
+        Verdict.HOLD,
+        "frozen while stopped: only an operator moves it (unfreeze)",
+        Condition(own=states(State.FROZEN_STOP)),
+    ),
+    Rule(
+        "O5",
+        Verdict.HOLD,
+        "frozen while started: only an operator moves it (unfreeze)",
+        Condition(own=states(State.FROZEN_START)),
+    ),
+    Rule(
+        "O11",
+        Verdict.RECOGNISE,
+        "its start failed here, but all of it is up now: it counts as started",
+        Condition(
+            own=states(State.START_FAILED),
+            peer=frozenset(State) - RUNS_OR_CHANGES - OFFERING,
+            stopping=False,
+            lease_expired=False,
+            all_up=True,
+        ),
+    ),
+    Rule(
+        RETRY_NOW,
+        Verdict.LIFT,
+        "its start failed here, and is tried again",
+        Condition(own=states(State.START_FAILED), retry=Retry.DUE),
+    ),
+    Rule(
+        "O16",
+        Verdict.LIFT,
+        "its start failed here some time ago, and part of it is down on the node that runs it: "
+        "this node would try again",
+        Condition(own=states(State.START_FAILED), retry=Retry.DEGRADED_ON_PEER, stopping=False),
+    ),
+    Rule(
+        RETRY_LATER,
+        Verdict.HOLD,
+        "its start failed here: it is retried after a pause, or soon if what it needs has changed",
+        Condition(own=states(State.START_FAILED), retry=Retry.LATER),
+        alarm=True,
+    ),
+    Rule(
+        "O6",
+        Verdict.HOLD,
+        "its start failed here: repair what failed, then retry; until then this node does not take it over",
+        Condition(own=states(State.START_FAILED)),
+        alarm=True,
+    ),
+    Rule(
+        "O12",
+        Verdict.STOP,
+        "the node was booted, and part of it is still active here, or was started by the boot: that is "
+        "stopped first",
+        Condition(own=states(State.STOP_FAILED), stopping=False, booted=True, duplicate=DuplicateNode.NONE),
+    ),
+    Rule(
+        "O13",
+        Verdict.HOLD,
+        "part of it has been active here since the node was booted: it is stopped as soon as this node "
+        "knows that no other machine has its name",
+        Condition(own=states(State.STOP_FAILED), booted=True, duplicate=DuplicateNode.CHECKING),
+    ),
+    Rule(
+        "O7",
+        Verdict.HOLD,
+        "its stop failed here and resources may be up: end them or repair their stop, then retry",
+        Condition(own=states(State.STOP_FAILED)),
+        alarm=True,
+    ),
+    Rule(
+        "O8",
+        Verdict.HOLD,
+        "it is in FORCE_STOP: only an operator moves it (force-stop)",
+        Condition(own=states(State.FORCE_STOP)),
+    ),
+)
+
+# The service stopped here because another node, which is alive, took its disks.
+DISKS_LOST: tuple[Rule, ...] = (
+    Rule(
+        "K2",
+        Verdict.LIFT,
+        "the node that took its disks is heard again: the two agree on who runs it",
+        Condition(
+            own=states(State.FROZEN_STOP), liveness=HEARD, disks=ReservationState.TAKEN, stopping=False
+        ),
+    ),
+    Rule(
+        "K3",
+        Verdict.LIFT,
+        "the node that took its disks has given them back, is heard, is dead, or is no node of the "
+        "service: it may start here",
+        Condition(own=states(State.FROZEN_STOP), disks=ReservationState.RELEASED, stopping=False),
+    ),
+    Rule(
+        "K4",
+        Verdict.HOLD,
+        "another node has its disks, and the two do not hear each other: it stays stopped here until they "
+        "do, or that node gives the disks back or is confirmed dead",
+        Condition(own=states(State.FROZEN_STOP), disks=ReservationState.TAKEN),
+    ),
+)

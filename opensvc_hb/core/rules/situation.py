@@ -1,0 +1,188 @@
+"""The types of the decision table: its inputs, its verdicts and its rows.
+
+`rules` has the rows; `negotiation` makes a `Situation` of what a node knows, and does what a verdict says.
+"""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import dataclass
+from typing import Optional
+
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.states import Role, State
+from opensvc_hb.core.model.target import TargetState
+
+
+class Verdict(enum.IntEnum):
+    """What a row asks for. Among the verdicts for several peers the highest number wins."""
+
+    LIFT = -1  # lift the freeze or failure, so that the table manages the service again
+    RECOGNISE = 0  # declare the service started, without an action
+    START = 1  # start now: every permission is there
+    OFFER = 2  # announce START_READY and wait for the peer's acknowledgement
+    CLAIM = 3  # claim the silent peer's lease, or have the peer powered off
+    WAIT = 4  # wait for the result of an offer or a claim
+    HOLD = 5  # change nothing
+    WITHDRAW = 6  # take the offer back: STOPPED
+    KEEP = 7  # freeze the instance in its present state
+    YIELD = 8  # both nodes run the service: stop it here
+    STOP = 9  # stop the service here: its target is off, or a failure is to be retried
+    END = 10  # our lease has expired: stop the service here
+
+
+class Precedence(enum.Enum):
+    """Of two nodes that both run a service, which one stays?"""
+
+    NONE = "-"
+    HIGHER = "higher"
+    LOWER = "lower"
+    FOREIGN = "foreign"  # the peer runs the C program, which never yields, and whose beats are not authentic
+
+
+class LeaseLoss(enum.Enum):
+    """Why this node has lost its permission to run services."""
+
+    NONE = "-"
+    LEASE = "lease"  # no beat was acknowledged, and no slot written, in time
+    TAKEN_OVER = "had"  # a peer has acquired our lease, and runs our services
+    STALLED = "was stalled"  # there is no lease, but this daemon sent nothing for too long
+    DISKS_TAKEN = "disks taken"  # the lease is valid, but another node has reserved the disks
+
+
+class ReservationState(enum.Enum):
+    """Has the service ended here since another node took its reserved disks?"""
+
+    NO = "-"
+    TAKEN = "taken"  # the other node has the disks, as far as is known
+    RELEASED = "given back"  # no node has the disks
+
+
+class ResourceHealth(enum.Enum):
+    """The condition of a running service's unmonitored resources."""
+
+    FINE = "-"
+    DOWN = "down"
+    UNKNOWN = "cannot tell"  # the status of a resource is unknown
+    MOVED = "moved"  # something is down here, and all is up on the peer, which reports the service stopped
+
+
+class Retry(enum.Enum):
+    """When is a start that failed here tried again by itself?"""
+
+    NEVER = "never"  # an operator must act
+    LATER = "later"
+    DUE = "due"  # now: the table would start the service if it were stopped
+    # The retry is due, but the service runs on a peer, where a resource is down: this node may have to take
+    # it.
+    DEGRADED_ON_PEER = "ails there"
+
+
+class DuplicateNode(enum.Enum):
+    """Does another machine use this node's name?"""
+
+    NONE = "-"
+    CHECKING = "looked for"  # this node has booted, and has not listened for long enough
+    FOUND = "found"
+
+
+class ProofState(enum.Enum):
+    """The state of the proof that a takeover from a silent peer needs."""
+
+    NONE = "none"  # no proof is needed, or the peer is confirmed dead
+    EARLY = "early"  # the peer may still hold its lease
+    WANTED = "wanted"  # the lease is to be claimed now
+    PENDING = "asked"
+    PASSED = "passed"
+    REFUSED = "refused"  # the lease cannot be acquired now; the claim is retried
+    FENCE = "fence"  # the lease is settled: have the peer powered off now
+    FENCING = "fencing"
+    NOT_OFF = "not off"  # the peer is not known to be off; fencing is retried
+
+
+@dataclass(frozen=True)
+class Situation:
+    """The inputs of the table for one service and one peer."""
+
+    own: State
+    role: Role  # PRIMARY when this node stands before the peer in the service's list
+    liveness: Liveness
+    peer: State  # the state that the peer announced last; UNKNOWN when it announced none
+    settled: bool = False  # the peer acknowledged our offer recently, in a beat whose table we hold
+    precedence: Precedence = Precedence.NONE  # this node's rank in a split brain
+    # the peer last reported the service as frozen while started, or left without stopping it
+    maintenance: bool = False
+    manual: bool = False  # `takeover = ask`, and no operator has consented yet
+    switching_over: bool = False  # the service was switched to the peer, which has not started it yet
+    stopping: bool = False  # this daemon is stopping or its node is leaving: it starts nothing
+    # why the instance has lost its permit to run; NONE if it has not, or needs none
+    lease_loss: LeaseLoss = LeaseLoss.NONE
+    lease_expired: bool = False  # our lease has expired, and its services have not all stopped
+    proof: ProofState = ProofState.NONE  # what must succeed before a start against this peer if it is silent
+    # the peer runs the C program, and kept the service stopped for the whole time of our offer
+    offer_matured: bool = False
+    app_health: ResourceHealth = ResourceHealth.FINE  # of the unmonitored resources here
+    all_up: bool = False  # the last probe found all resources up here
+    target: Optional[TargetState] = None  # the service's target; None if no operator has set one
+    by_target: bool = False  # frozen by its target or as a new service, not by an operator
+    leased: bool = True  # the lease would let a FROZEN_START instance run as an ordinary one
+    retry_requested: bool = False  # a target was given after the start or stop had failed
+    # the node has booted since the service ran here, and no action has touched the service since
+    booted: bool = False
+    released: bool = False  # no resource is active on the peer, even after a failure there
+    disks: ReservationState = ReservationState.NO  # who has the disks that were lost here
+    # the service cannot start here: its file is gone or invalid, or conflicts with another service's
+    obstructed: bool = False
+    # the state of the check for another machine with this node's name
+    duplicate: DuplicateNode = DuplicateNode.NONE
+    refused: bool = False  # the service is frozen or disabled in this node's agent
+    retry: Retry = Retry.NEVER  # when a start that failed here is tried again by itself
+    peer_first: bool = False  # this node could start, but the peer has precedence
+    # the peer had another configuration, and may not know that this node may run the service too
+    config_mismatch: bool = False
+
+
+@dataclass(frozen=True)
+class Condition:
+    """The situations that a row is about. A field that is None matches anything."""
+
+    own: Optional[frozenset[State]] = None
+    liveness: Optional[frozenset[Liveness]] = None
+    peer: Optional[frozenset[State]] = None
+    role: Optional[Role] = None
+    settled: Optional[bool] = None
+    offer_matured: Optional[bool] = None
+    precedence: Optional[Precedence] = None
+    maintenance: Optional[bool] = None
+    manual: Optional[bool] = None
+    switching_over: Optional[bool] = None
+    stopping: Optional[bool] = None
+    obstructed: Optional[bool] = None
+    lease_loss: Optional[LeaseLoss] = None
+    lease_expired: Optional[bool] = None
+    proof: Optional[ProofState] = None
+    app_health: Optional[ResourceHealth] = None
+    all_up: Optional[bool] = None
+    target: Optional[frozenset[TargetState]] = None
+    by_target: Optional[bool] = None
+    leased: Optional[bool] = None
+    retry_requested: Optional[bool] = None
+    booted: Optional[bool] = None
+    released: Optional[bool] = None
+    disks: Optional[ReservationState] = None
+    duplicate: Optional[DuplicateNode] = None
+    refused: Optional[bool] = None
+    retry: Optional[Retry] = None
+    peer_first: Optional[bool] = None
+    config_mismatch: Optional[bool] = None
+
+
+@dataclass(frozen=True)
+class Rule:
+    """One row."""
+
+    id: str  # stable name, shown in the journal and in `hbmgr status`
+    verdict: Verdict
+    sentence: str  # the reason, as shown to operators
+    when: Condition
+    alarm: bool = False  # whether the row raises an alarm

@@ -1,0 +1,20 @@
+"""Groups of states and of answers that many rows are about."""
+
+from __future__ import annotations
+
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.target import TargetState
+
+IDLE = frozenset({State.STOPPED, State.UNKNOWN})
+OFFERING = frozenset({State.START_READY})
+ACTIVE = frozenset({State.STARTED, State.STARTING, State.FROZEN_START})
+HEARD = frozenset({Liveness.ALIVE})
+HEARD_AT_ALL = frozenset({Liveness.ALIVE, Liveness.ONE_WAY})
+SILENT = frozenset({Liveness.UNKNOWN})
+ANY_PEER = frozenset(Liveness) - {Liveness.NOBODY}
+ON, OFF, HELD = (frozenset({target}) for target in (TargetState.ON, TargetState.OFF, TargetState.HELD))
+
+
+def states(*states: State) -> frozenset[State]:
+    return frozenset(states)

@@ -1,0 +1,87 @@
+"""Who should run a service? The decision table: rows with an ID and a sentence.
+
+A row depends on this node's state, the peer's state, who goes first of the two, and whether the peer is
+alive. The first row that matches decides; `negotiation` and `services/split_brain` act. The table refines
+OpenHA's own (own STOPPED or UNKNOWN starts if the peer is STOPPED, FROZEN_STOP or UNKNOWN; nothing else
+moves).
+
+This module has their order; `rows/` has a file for each subject.
+"""
+
+from __future__ import annotations
+
+from dataclasses import fields
+from functools import cache
+from typing import Sequence
+
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.rules import obstacles, peer_alive, peer_silent, running, targets
+from opensvc_hb.core.rules.situation import Condition, Rule, Situation
+from opensvc_hb.core.rules.state_groups import HEARD
+
+CLAIM_REFUSED, NOT_FENCED = peer_silent.CLAIM_REFUSED, peer_silent.NOT_FENCED
+
+_Conditions = tuple[tuple[str, tuple[object, ...]], ...]
+
+RULES: tuple[Rule, ...] = (
+    # The service runs here, and must stop.
+    *running.PERMISSION_LOST,
+    *targets.TARGET_OFF,
+    *running.SPLIT_BRAIN,
+    # The service follows its target, or keeps a state that only an action or an operator ends.
+    *targets.OTHER_TARGETS,
+    *running.DISKS_LOST,
+    *running.SETTLED_STATES,
+    # The service is stopped here, and no start is allowed.
+    *obstacles.DAEMON_STOPPING,
+    *obstacles.DUPLICATE_NAME,
+    *obstacles.LEASE_EXPIRED,
+    *obstacles.CANNOT_START_HERE,
+    # May the service start here?
+    *peer_alive.PEER_HEARD,
+    *peer_silent.PEER_SILENT,
+    *peer_alive.OFFER_PENDING,
+)
+
+
+def decide(situation: Situation) -> Rule:
+    """Return the first row that matches; every situation has one."""
+    # Source: OpenHA's decision table (start from STOPPED or UNKNOWN against STOPPED, FROZEN_STOP and
+    # UNKNOWN, the same for both roles), refined as the sentences say.
+    for conditions, rule in _rows_for(situation.own, situation.liveness):
+        for name, wanted in conditions:
+            if getattr(situation, name) not in wanted:
+                break
+        else:
+            return rule
+    raise AssertionError(f"the decision table has no row for {situation}")
+
+
+@cache
+def _rows_for(own: State, liveness: Liveness) -> tuple[tuple[_Conditions, Rule], ...]:
+    """Return the rows that match this state and liveness, in order, each with its other conditions."""
+    # Few rows with few conditions are left: a node that takes over asks the table about all services at
+    # once.
+    return tuple(
+        (_conditions(rule), rule)
+        for rule in RULES
+        if (rule.when.own is None or own in rule.when.own)
+        and (rule.when.liveness is None or liveness in rule.when.liveness)
+    )
+
+
+def _conditions(rule: Rule) -> _Conditions:
+    """Return a row's conditions other than `own` and `liveness`, as field names with matching values."""
+    values = ((field.name, getattr(rule.when, field.name)) for field in fields(Condition))
+    return tuple(
+        (name, tuple(wanted) if isinstance(wanted, frozenset) else (wanted,))
+        for name, wanted in values
+        if wanted is not None and name not in ("own", "liveness")
+    )
+
+
+def strictest(rules: Sequence[Rule]) -> Rule:
+    """Return the most restrictive row, because every peer must permit a start."""
+    # Of equal rows it is the one about a silent node, because that one gives the reason.
+    return max(rules, key=lambda rule: (rule.verdict, rule.when.liveness != HEARD))

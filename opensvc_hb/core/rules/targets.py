@@ -1,0 +1,106 @@
+"""Rows about a service's target: on, off, or held."""
+
+from __future__ import annotations
+
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.rules.situation import Condition, Rule, Verdict
+from opensvc_hb.core.rules.state_groups import HELD, OFF, ON, states
+
+# The service's target is off, and the service still runs here.
+TARGET_OFF: tuple[Rule, ...] = (
+    Rule(
+        "D1",
+        Verdict.STOP,
+        "the service's target is off: it stops here",
+        Condition(own=states(State.STARTED, State.STARTING), target=OFF, stopping=False, refused=False),
+    ),
+    Rule(
+        "D2",
+        Verdict.STOP,
+        "the service was held, and its target is off now: it stops here",
+        Condition(own=states(State.FROZEN_START), target=OFF, by_target=True, stopping=False, refused=False),
+    ),
+)
+
+# The remaining rows that follow from the service's target.
+OTHER_TARGETS: tuple[Rule, ...] = (
+    Rule(
+        "D3",
+        Verdict.HOLD,
+        "the service's target is off, but an operator froze it while started here: unfreeze lets it stop",
+        Condition(own=states(State.FROZEN_START), target=OFF, by_target=False, stopping=False),
+        alarm=True,
+    ),
+    Rule(
+        "D12",
+        Verdict.HOLD,
+        "the service's target is off, but this node's agent refuses to act on it, because it is "
+        "frozen or disabled there: it stops when that ends",
+        Condition(
+            own=states(State.STARTED, State.STARTING, State.FROZEN_START),
+            target=OFF,
+            refused=True,
+            stopping=False,
+        ),
+        alarm=True,
+    ),
+    Rule(
+        "D4",
+        Verdict.KEEP,
+        "the service's target is off: no node starts it until hbmgr on",
+        Condition(own=states(State.STOPPED, State.START_READY), target=OFF, stopping=False),
+    ),
+    Rule(
+        "D5",
+        Verdict.KEEP,
+        "the service is held (maintenance mode): it stays as it is on all nodes until hbmgr on or off",
+        Condition(own=states(State.STARTED, State.STOPPED, State.START_READY), target=HELD, stopping=False),
+    ),
+    Rule(
+        "D6",
+        Verdict.HOLD,
+        "the service must not be started, and whether it runs here is unknown: fix its check",
+        Condition(own=states(State.UNKNOWN), target=OFF | HELD),
+        alarm=True,
+    ),
+    Rule(
+        "D13",
+        Verdict.HOLD,
+        "its stop failed here, and this node's agent refuses to act on it, because it is frozen or "
+        "disabled there: thaw or enable it first",
+        Condition(own=states(State.STOP_FAILED), refused=True, stopping=False),
+        alarm=True,
+    ),
+    Rule(
+        "D7",
+        Verdict.STOP,
+        "an operator ordered a retry: what failed here is stopped first",
+        Condition(own=states(State.START_FAILED, State.STOP_FAILED), retry_requested=True, stopping=False),
+    ),
+    Rule(
+        "D8",
+        Verdict.LIFT,
+        "the service's target is on: it may start here",
+        Condition(own=states(State.FROZEN_STOP), target=ON, by_target=True, stopping=False),
+    ),
+    Rule(
+        "D9",
+        Verdict.LIFT,
+        "the service's target is on, and it is not held any more",
+        Condition(own=states(State.FROZEN_START), target=ON, by_target=True, leased=True, stopping=False),
+    ),
+    Rule(
+        "D10",
+        Verdict.HOLD,
+        "the service's target is on, but it stays held until this node has its lease, without which it "
+        "would be stopped here: repair the networks, the disk or etcd",
+        Condition(own=states(State.FROZEN_START), target=ON, by_target=True, leased=False),
+        alarm=True,
+    ),
+    Rule(
+        "D11",
+        Verdict.HOLD,
+        "the service's target is off, or held, on all nodes: hbmgr on starts it",
+        Condition(own=states(State.FROZEN_STOP, State.FROZEN_START), target=OFF | HELD, by_target=True),
+    ),
+)

@@ -1,0 +1,1 @@
+"""How one service is started, monitored, stopped and moved."""

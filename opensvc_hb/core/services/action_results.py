@@ -1,0 +1,347 @@
+"""What is the state of an instance after an action has ended?
+
+A start has succeeded if its action did, unless a resource is down after its time to get ready. A stop has
+succeeded if nothing is active here, whatever its exit status: a state that permits the peer to start
+(STOPPED, FROZEN_STOP) is never taken before that is known.
+"""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.lease.self_fencing import stop_for_lease
+from opensvc_hb.core.lifecycle.shutdown import stop_to_leave
+from opensvc_hb.core.lifecycle.startup import VERIFY_LIMIT_S, adopt
+from opensvc_hb.core.model.events import (
+    ActionFinished,
+    ActionResult,
+    GuardianActed,
+    ResourcesReported,
+    StartWaits,
+)
+from opensvc_hb.core.model.instance import URGENT, Freeze, Instance, Purpose, RunningAction
+from opensvc_hb.core.model.journal_entry import Facts
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import FAILED, UP, ActionVerb, Avail, State
+from opensvc_hb.core.rules import retry
+from opensvc_hb.core.services import partial_restart
+from opensvc_hb.core.services.failed_move import recover
+from opensvc_hb.core.services.resource_monitor import is_monitored, on_attempt_finished, on_report
+from opensvc_hb.core.services.split_brain import after_yielding, note_resources, stop_to_heal
+from opensvc_hb.core.services.switchover import begin_switchover
+from opensvc_hb.core.services.target_sync import stop_for_target as stop_as_wished
+from opensvc_hb.core.storage.reservations import loss_freeze, merge_freezes
+from opensvc_hb.core.turn import Turn, begin_stop, change_state, stop_verb
+from opensvc_hb.core.writers import disk_loss, instance_health, next_start, pending_stop
+from opensvc_hb.errors import ExitCode
+
+# Actions that touch no resource, so a status that is probed meanwhile is valid.
+_READ_ONLY_ACTIONS = frozenset({ActionVerb.VERIFY, ActionVerb.ANNOUNCE, ActionVerb.PREPARE})
+
+
+# How long after its time limit a hung verify is abandoned.
+PROBE_GRACE_S = 20.0
+
+
+def on_action_finished(turn: Turn, event: ActionFinished) -> None:
+    """Process the end of an action that the core ordered; ignore any other."""
+    instance = turn.instances.get(event.service)
+    if instance is None or instance.action is None or instance.action.action_id != event.action_id:
+        return
+    action = instance.action
+    took_s = turn.now - action.started_at
+    # a probe after a failure must not replace the failure's reason
+    after_failure = action.purpose is Purpose.PROBE and instance.state in FAILED
+    previous = instance.health.detail if after_failure or action.success_state is State.START_FAILED else ""
+    instance = instance_health.note_detail(instance, previous or event.detail)
+    instance = turn.put(replace(pending_stop.note_restart(instance, is_cancelled=False), action=None))
+    instance = note_resources(turn, instance, event.avail)
+    if action.verb not in (ActionVerb.VERIFY, ActionVerb.ANNOUNCE):
+        turn.journal(
+            event.service,
+            "action",
+            f"{action.verb.value} {event.outcome.value} in {took_s:.1f} s",
+            event.detail,
+            inputs=(("exit status", str(event.exit_status)), ("resources", event.avail.value)),
+            facts=Facts(part=action.verb.value, after=event.outcome.value, seconds=round(took_s, 3)),
+        )
+    if action.purpose is Purpose.REPAIR:
+        if not _handle_cancel(turn, instance, "the start of what was down was cancelled; the service stops"):
+            partial_restart.on_repair_finished(turn, instance, action, event)
+    elif action.verb is ActionVerb.START:
+        _on_start_finished(turn, instance, event)
+    elif action.verb in (ActionVerb.RESTART, ActionVerb.PREPARE):
+        if not _handle_cancel(turn, instance, f"the {action.verb.value} was cancelled; the service stops"):
+            on_attempt_finished(turn, instance, action, event)
+    elif action.verb is ActionVerb.STOP:
+        _on_stop_finished(turn, instance, action, event)
+    elif action.purpose is Purpose.ADOPT:
+        adopt(turn, instance, event.avail)
+    elif action.purpose is Purpose.FORCE_STOP:
+        _finish_force_stop(turn, instance, action, event)
+    elif action.verb is ActionVerb.VERIFY and action.purpose is not Purpose.PROBE:
+        _on_stop_finished(turn, instance, action, event)
+    elif (final := instance.pending_stop.final_state) is not None and event.avail is Avail.DOWN:
+        _on_stop_finished(turn, instance, replace(action, purpose=Purpose.LEASE, success_state=final), event)
+
+
+def on_start_pending(turn: Turn, event: StartWaits) -> None:
+    """Record that a start waits for a resource to get ready, so that the status can show it."""
+    instance = turn.instances.get(event.service)
+    action = instance.action if instance is not None else None
+    if instance is None or action is None or action.action_id != event.action_id:
+        return
+    if not action.unready:
+        turn.journal(
+            event.service, "action", f"not ready yet: {event.unready}", "it has ready_timeout for that"
+        )
+    turn.put_quiet(replace(instance, action=replace(action, unready=event.unready, ready_by=event.until)))
+
+
+def abandon_hung_probes(turn: Turn) -> None:
+    """Treat a verify or an announcement as timed out if it hangs beyond its time limit."""
+    # The action hangs in the kernel and cannot be killed. It changes nothing, so nobody needs to wait for it:
+    # one dead file system must not keep the daemon of a whole node from deciding.
+    for name in turn.summary().being_probed:
+        instance = turn.instances[name]
+        action = instance.action
+        assert action is not None, "the summary names those with such an action"
+        if turn.now >= action.started_at + VERIFY_LIMIT_S + PROBE_GRACE_S:
+            why = "it hangs beyond its time limit"
+            finished = ActionFinished(
+                instance.service, action.action_id, action.verb, ActionResult.TIMED_OUT, Avail.UNKNOWN, 0, why
+            )
+            on_action_finished(turn, finished)
+
+
+def probe_after_guardian(turn: Turn, event: GuardianActed) -> None:
+    """Probe the failed instances that the guardian has stopped, to see whether anything is still active."""
+    for name in () if event.alarm else event.services:
+        instance = turn.instances.get(name)
+        if instance is not None and instance.state in FAILED and instance.action is None:
+            _verify_resources(turn, instance)
+
+
+def _verify_resources(turn: Turn, instance: Instance) -> None:
+    """Have the agent probe whether any resource of the service is active."""
+    turn.run(instance, ActionVerb.VERIFY, Purpose.PROBE, instance.state, VERIFY_LIMIT_S)
+
+
+def on_resources_reported(turn: Turn, event: ResourcesReported) -> None:
+    instance = turn.instances.get(event.service)
+    if instance is not None and instance.verified and instance.action is None:
+        previous = instance.resources
+        if instance.health.status_unknown or instance.state is State.UNKNOWN:
+            # The evaluation may have run in the middle of an action of an earlier daemon, or of an operator.
+            # Only a verify, which waits for that action, is believed.
+            turn.run(instance, ActionVerb.VERIFY, Purpose.ADOPT, instance.state, VERIFY_LIMIT_S)
+            return
+        if event.avail is Avail.DOWN and instance.state in FAILED and previous is not Avail.DOWN:
+            # Nothing is up, but something may still be active: then it still needs this node's lease.
+            _verify_resources(turn, instance)
+            return
+        instance = note_resources(turn, instance, event.avail)
+        if event.missing is not None and event.missing != instance.health.missing_prerequisite:
+            is_restored = instance.health.missing_prerequisite and not event.missing
+            instance = retry.retry_sooner(instance, turn.now) if is_restored else instance
+            instance = turn.put(instance_health.note_missing(instance, event.missing))
+            turn.send()
+        if event.failed is not None and _reports_change(instance, event):
+            instance = turn.put(instance_health.note_failed(instance, event.failed, event.all_up))
+        if previous is not instance.resources and instance.state is State.STARTED:
+            turn.journal(event.service, "resources", f"{previous.value} -> {instance.resources.value}")
+        if instance.health.force_started and event.avail is Avail.UP:
+            instance = turn.put(instance_health.note_forced(instance, False))
+        on_report(turn, instance, event)
+    elif instance is not None and instance.action is not None and instance.action.verb in _READ_ONLY_ACTIONS:
+        on_report(turn, instance, event)
+
+
+def needs_processing(state: NodeState, event: ResourcesReported) -> bool:
+    """Tell whether an evaluation needs processing; most only repeat the known status."""
+    # A node evaluates a thousand services again and again, and each turn of the event loop costs time.
+    instance = state.instances.get(event.service)
+    if instance is None or instance.action is not None or not instance.verified:
+        return True
+    health = instance.health
+    is_settled = not (health.status_unknown or health.force_started or instance.state is State.UNKNOWN)
+    is_unchanged = event.avail in (instance.resources, Avail.UNKNOWN) and not _reports_change(instance, event)
+    return not (is_settled and is_unchanged) or is_monitored(state, instance)
+
+
+def _reports_change(instance: Instance, event: ResourcesReported) -> bool:
+    """Tell whether an evaluation reports different resource problems or missing prerequisites."""
+    if event.missing not in (None, instance.health.missing_prerequisite):
+        return True
+    if event.failed is None or instance.state not in {*UP, State.START_FAILED}:
+        return False
+    return (event.failed, event.all_up) != (instance.health.failed_resources, instance.health.all_up)
+
+
+def _handle_cancel(turn: Turn, instance: Instance, reason: str) -> bool:
+    """If the action was cancelled to make way for a stop, begin that stop and return True."""
+    if instance.pending_stop.cancelled_for is None:
+        return False
+    if turn.is_stopping or instance.pending_stop.cancelled_for is Purpose.LEAVE:
+        stop_to_leave(turn, instance, reason)
+    elif instance.pending_stop.cancelled_for is Purpose.LEASE:
+        row = "P1" if turn.state.lease.taken_over_by else "L1" if instance.disk_loss.freeze is None else "K1"
+        stop_for_lease(turn, instance, reason, row)
+    elif instance.pending_stop.cancelled_for is Purpose.TARGET:
+        stop_as_wished(turn, instance, reason, "D1")
+    else:
+        stop_to_heal(turn, instance, reason, "H1")
+    return True
+
+
+def _on_start_finished(turn: Turn, instance: Instance, event: ActionFinished) -> None:
+    if _handle_cancel(turn, instance, "the start was cancelled; what it began is stopped"):
+        return
+    if (requested := instance.pending_stop.requested_state) is not None:
+        reason = "an operator cancelled the start; what it began is stopped"
+        begin_stop(turn, instance, Purpose.OPERATOR, requested, reason, kind="operator")
+        return
+    if event.outcome in (ActionResult.NOT_RUN, ActionResult.UNSTORED):
+        # A disk that is full or dead stays so for a while: a retry at every beat would fill the journal.
+        is_stored = event.outcome is ActionResult.NOT_RUN
+        pause_s = turn.config.beat_interval_s if is_stored else turn.config.longest_timeout_s
+        change_state(turn, next_start.pause(instance, turn.now + pause_s), State.STOPPED, event.detail)
+        return
+    problem = _start_problem(event)
+    killed_at = instance.next_start.guardian_killed_at
+    instance = next_start.note_guardian_kill(instance, None)
+    was_killed = killed_at is not None and turn.now < killed_at + turn.config.longest_timeout_s
+    if was_killed and event.outcome is ActionResult.FAILED:
+        # The start began just after the previous run had stopped, while the guardian was still killing.
+        stop_for_lease(turn, instance, f"the guardian may have ended this start, too{_suffix(event)}", "")
+        return
+    if (event.outcome is ActionResult.TIMED_OUT and event.avail is not Avail.DOWN) or _was_killed(event):
+        # The start was killed halfway, and nothing has rolled it back.
+        instance = retry.note_failure(turn.current(), instance, turn.now, event.exit_status)
+        begin_stop(turn, instance, Purpose.RULE, State.START_FAILED, f"{problem}; what it began is stopped")
+        turn.put(next_start.with_failure(turn.instances[instance.service], instance.next_start.failure))
+        return
+    if problem is not None:
+        if event.avail is Avail.UNKNOWN:  # until a probe says otherwise, the start has left something
+            instance = replace(instance, resources=event.avail)
+        instance = retry.note_failure(turn.current(), instance, turn.now, event.exit_status)
+        change_state(turn, instance, State.START_FAILED, problem, kind="alarm")
+        return
+    freeze = instance.pending_stop.freeze
+    if freeze is None:
+        change_state(turn, instance, State.STARTED, "the start action succeeded")
+        return
+    change_state(turn, replace(instance, freeze=freeze), State.FROZEN_START, freeze.reason)
+
+
+def _was_killed(event: ActionFinished) -> bool:
+    """Tell whether an action's worker died before it had reported a result."""
+    return (event.outcome, event.avail, event.exit_status) == (ActionResult.FAILED, Avail.UNKNOWN, 0)
+
+
+def _start_problem(event: ActionFinished) -> Optional[str]:
+    """Return why a finished start counts as failed; None if it succeeded."""
+    # Source: an exit status is not proof, an agent may return 0 after a launcher has failed.
+    if event.outcome is not ActionResult.DONE:
+        return f"the start action {event.outcome.value}{_suffix(event)}"
+    if event.avail in (Avail.DOWN, Avail.MIXED):
+        return f"the start action succeeded, but not everything is up{_suffix(event)}"
+    return None
+
+
+def _on_stop_finished(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
+    """Process the end of a stop: it has failed if resources are still active, whatever its exit status."""
+    if event.outcome is ActionResult.NOT_RUN and recover(turn, instance, action, event):
+        return
+    # only once
+    if _was_killed(event) and action.started_at == instance.since and action.purpose not in URGENT:
+        limit_s = turn.config.services[instance.service].stop_limit_s
+        turn.run(
+            instance, stop_verb(turn, instance, action.purpose), action.purpose, action.success_state, limit_s
+        )
+        return
+    if event.avail is Avail.UNKNOWN and action.verb is ActionVerb.STOP:
+        # No result: the stop was killed at its limit, or by the guardian, which stops the instance itself. A
+        # verify waits for the service's lock, thus for any running action, and reports the status.
+        turn.run(instance, ActionVerb.VERIFY, action.purpose, action.success_state, VERIFY_LIMIT_S)
+        return
+    problem = _stop_problem(event)
+    if problem is not None and recover(turn, instance, action, event):
+        return
+    if problem is not None:
+        # also for an unknown status: resources may be active until a probe says otherwise
+        if action.success_state is State.START_FAILED:  # clean-up of a timed-out start, not a requested stop
+            instance = pending_stop.then_become(instance, action.success_state, instance.pending_stop.freeze)
+        change_state(turn, replace(instance, resources=event.avail), State.STOP_FAILED, problem, kind="alarm")
+        return
+    had_permit = action.purpose is not Purpose.LEASE
+    reason = "the stop action succeeded"
+    if event.outcome is not ActionResult.DONE or action.verb is not ActionVerb.STOP:
+        reason = f"the stop action did not end well, but nothing of it is held here{_suffix(event)}"
+    if action.success_state is State.START_FAILED:
+        if instance.next_start.failure is None:
+            instance = retry.note_failure(turn.current(), instance, turn.now)
+        change_state(turn, instance, State.START_FAILED, instance.health.detail, kind="alarm")
+    elif action.purpose is Purpose.SPLIT_BRAIN:
+        after_yielding(turn, instance)
+    elif action.success_state is State.FROZEN_STOP:
+        freeze = _freeze_for(turn, instance, had_permit)
+        change_state(turn, replace(instance, freeze=freeze), State.FROZEN_STOP, freeze.reason or reason)
+    elif action.purpose is Purpose.LEAVE or not _freeze_if_disks_lost(turn, instance, had_permit):
+        if action.purpose is Purpose.SWITCHOVER:
+            instance = begin_switchover(turn, instance)
+        change_state(turn, instance, State.STOPPED, reason)
+
+
+def _freeze_for(turn: Turn, instance: Instance, had_permit: bool = True) -> Freeze:
+    """Return the freeze after a stop that an operator or a target ordered."""
+    freeze = instance.pending_stop.freeze or instance.freeze or Freeze("", "", "")
+    return merge_freezes(freeze, loss_freeze(turn.current(), instance, turn.now, had_permit))
+
+
+def _freeze_if_disks_lost(turn: Turn, instance: Instance, had_permit: bool = True) -> bool:
+    """If another node may have its disks, freeze a stopped service and return True."""
+    freeze = loss_freeze(turn.current(), instance, turn.now, had_permit)
+    if freeze is None:
+        return False
+    instance = change_state(turn, replace(instance, freeze=freeze), State.FROZEN_STOP, freeze.reason)
+    turn.put(disk_loss.distrust_beats(instance, turn.now + turn.config.longest_timeout_s))
+    return True
+
+
+def _stop_problem(event: ActionFinished) -> Optional[str]:
+    """Return why a stop does not count as complete, so that no peer may start; None if it is complete."""
+    if event.avail in (Avail.UP, Avail.MIXED):
+        return f"it still holds something here{_suffix(event)}"
+    if event.avail is Avail.UNKNOWN:
+        return f"whether it still holds something here is unknown{_suffix(event)}"
+    if event.avail is Avail.NOT_EVALUATED and event.outcome is not ActionResult.DONE:
+        return f"the stop action {event.outcome.value}{_suffix(event)}"
+    return None
+
+
+def _suffix(event: ActionFinished) -> str:
+    return f": {event.detail}" if event.detail else ""
+
+
+def _finish_force_stop(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
+    """Finish `force-stop` or `freeze-stop` after the probe; refuse if resources may still be active."""
+    waiting = instance.pending
+    problem = _stop_problem(event)
+    if problem is None:
+        is_frozen = action.success_state is State.FROZEN_STOP
+        instance = replace(instance, freeze=_freeze_for(turn, instance) if is_frozen else None)
+        if is_frozen or not _freeze_if_disks_lost(turn, instance):
+            reason = "an operator says so, and nothing of it is held here"
+            change_state(turn, instance, action.success_state, reason, kind="operator")
+        return
+    freeze = None if instance.pending_stop.final_state is None else instance.pending_stop.freeze
+    turn.put(replace(pending_stop.then_freeze(instance, freeze), pending=()))
+    for waiter in waiting:
+        turn.reply(
+            waiter.command_id,
+            ExitCode.REFUSED,
+            f"{instance.service}: {problem}: stop it first "
+            f"(svcmgr -s {turn.config.services[instance.service].svcname} --cluster stop), or use --force",
+        )

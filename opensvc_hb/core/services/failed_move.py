@@ -1,0 +1,91 @@
+"""The stop of a planned move was refused, or has failed: is it tried again, or does the service stay here?
+
+The instance is STOPPING until that is decided, which permits no other node to start it. A new daemon takes
+such a stop up again (`startup`). The restart is that of `partial_restart`.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.core.lease import renewal
+from opensvc_hb.core.lifecycle import shutdown
+from opensvc_hb.core.model.events import ActionFinished, ActionResult
+from opensvc_hb.core.model.instance import Instance, Purpose, RunningAction, Waiter, obstacle
+from opensvc_hb.core.model.node_state import Liveness, Peer, Phase
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import RUNNING, ActionVerb, State, Verb
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.queries.takeover_candidates import refusal
+from opensvc_hb.core.rules.situation import LeaseLoss
+from opensvc_hb.core.services.resource_monitor import begin_by
+from opensvc_hb.core.services.switchover import is_up_on_peer
+from opensvc_hb.core.storage import reservations
+from opensvc_hb.core.turn import Turn, change_state
+from opensvc_hb.core.writers import next_start, pending_stop
+from opensvc_hb.errors import ExitCode
+
+RETRY_S, PAUSE_S = 15.0, 2.0  # how long a failed stop is tried again, and the pause before each try
+
+RULES = {
+    "B1": "something would keep it busy, so nothing was stopped",
+    "B2": "its stop failed, and is tried again",
+    "B3": "its stop failed, and no other node can have started it, so it is started again where it was",
+}
+
+
+def recover(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> bool:
+    """Apply the first rule that fits a stop which left something active; return False if none fits."""
+    state, name, service = turn.current(), instance.service, turn.config.services[instance.service]
+    may_stay = state.shutdown.may_stay and action.success_state is State.STOPPED
+    is_switch = action.purpose is Purpose.SWITCHOVER and instance.since not in instance.monitored.moves
+    is_planned = is_switch or (action.purpose is Purpose.LEAVE and may_stay)
+    if not is_planned or (instance.next_start.guardian_killed_at or -1.0) >= instance.since:
+        return False
+    if event.outcome is ActionResult.NOT_RUN:
+        for waiter in _stay(turn, instance, "B1", event.detail):
+            turn.reply(waiter.command_id, ExitCode.REFUSED, f"{name}: {waiter.note}")
+        return True
+    if reservations.lease_loss(state, instance, turn.now) is not LeaseLoss.NONE:
+        return False
+    until, limit_s = instance.pending_stop.retry_until or turn.now + RETRY_S, service.stop_limit_s
+    if turn.now < min(until, instance.since + limit_s / 2):  # a stop that hung is not repeated
+        turn.journal(name, "action", RULES["B2"], event.detail, "B2")
+        instance = pending_stop.note_failure(instance, retry_until=until)
+        turn.run(instance, ActionVerb.STOP, action.purpose, action.success_state, limit_s, pause_s=PAUSE_S)
+        return True
+    is_wanted = instance.target is None or instance.target.state is TargetState.ON
+    is_unable = obstacle(service, instance) or refusal(state, name)
+    must_go = turn.is_stopping and not (may_stay and state.phase is Phase.LEAVING)
+    is_contested = any(_may_have(turn, instance, peer) for peer in rivals(state, instance))
+    if not is_wanted or is_unable or must_go or is_contested:
+        return False
+    if turn.is_stopping:
+        leave = Waiter(state.shutdown.command_id or 0, Verb.SWITCH)  # answered like a switch that failed
+        instance = replace(instance, pending=(*instance.pending, leave))
+        shutdown.enter_phase(turn, Phase.RUNNING, None)
+    waiting = _stay(turn, instance, "B3", event.detail)
+    instance = next_start.request_retry(turn.instances[name])
+    instance, by = replace(instance, pending=(*instance.pending, *waiting)), begin_by(turn, instance)
+    turn.run(instance, ActionVerb.START, Purpose.REPAIR, State.STARTED, service.start_limit_s, by)
+    return True
+
+
+def _stay(turn: Turn, instance: Instance, rule: str, detail: str) -> list[Waiter]:
+    """Make an instance STARTED again; take off and return the commands that wait for the move."""
+    why = f"{RULES[rule]}: {detail}"
+    others = tuple(waiter for waiter in instance.pending if waiter.verb is not Verb.SWITCH)
+    staying = replace(pending_stop.note_failure(instance, why_stayed=why), pending=others)
+    change_state(turn, staying, State.STARTED, why, rule)
+    return [replace(waiter, note=why) for waiter in instance.pending if waiter not in others]
+
+
+def _may_have(turn: Turn, instance: Instance, peer: Peer) -> bool:
+    """Tell whether a peer can have started the service; its own report or our lease must rule that out."""
+    is_heard = peer.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)
+    if is_heard and (peer.state_of(instance.service) in RUNNING or is_up_on_peer(peer, instance.service)):
+        return True
+    is_fresh = peer.is_openha or (peer.table_current and turn.now < peer.trusted_until)
+    needs_lease = (
+        renewal.uses_lease(turn.state) and not peer.is_openha and peer.node not in instance.uninformed
+    )
+    return not (peer.confirmed_dead or needs_lease or (peer.liveness is Liveness.ALIVE and is_fresh))

@@ -1,0 +1,342 @@
+"""May this node start a service? Offers, acknowledgements, and acting on the table's verdict.
+
+START_READY is an offer, stamped with the incarnation and sequence of its first beat. It
+becomes a start only when a beat of the peer acknowledges that stamp and announces STOPPED or
+FROZEN_STOP in the same snapshot, and only while the peer cannot have taken us for dead. There
+is no fixed sleep: nobody waits for longer than it takes to be heard.
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Mapping, Optional, Sequence
+
+from opensvc_hb.core.lease import claim, renewal, self_fencing
+from opensvc_hb.core.model.config import Config, Service, TakeoverPolicy
+from opensvc_hb.core.model.events import ResourceReport
+from opensvc_hb.core.model.instance import Instance, Offer, Purpose, obstacle
+from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer, Phase, is_stopping
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, Role, State
+from opensvc_hb.core.peers import duplicate_node, fencing, openha_peer
+from opensvc_hb.core.peers.membership import PERMISSION_SHARE
+from opensvc_hb.core.queries.health import summary
+from opensvc_hb.core.queries.owners import lists_same_nodes, rivals
+from opensvc_hb.core.queries.summarise import is_shared
+from opensvc_hb.core.queries.takeover_candidates import refusal
+from opensvc_hb.core.rules import retry
+from opensvc_hb.core.rules.situation import (
+    LeaseLoss,
+    Precedence,
+    ProofState,
+    ReservationState,
+    ResourceHealth,
+    Retry,
+    Rule,
+    Situation,
+    Verdict,
+)
+from opensvc_hb.core.rules.state_groups import IDLE
+from opensvc_hb.core.rules.table import CLAIM_REFUSED, NOT_FENCED, decide, strictest
+from opensvc_hb.core.services import start_order, target_sync
+from opensvc_hb.core.services.split_brain import announce_if_settled, goes_first, precedence, stop_to_heal
+from opensvc_hb.core.services.switchover import holds_nothing, is_up_on_peer
+from opensvc_hb.core.storage import reservations
+from opensvc_hb.core.turn import Turn, change_state, decision_inputs
+from opensvc_hb.core.writers import disk_loss, next_start
+
+_PROOF_PENDING = (ProofState.WANTED, ProofState.PENDING, ProofState.FENCE, ProofState.FENCING)
+_START_VERDICTS = (Verdict.START, Verdict.OFFER, Verdict.CLAIM)
+# For each verdict that stops an instance: the purpose, and the function that stops it.
+_STOPS_BY_VERDICT: Mapping[Verdict, tuple[Purpose, Callable[[Turn, Instance, str, str], object]]] = {
+    Verdict.END: (Purpose.LEASE, self_fencing.stop_for_lease),
+    Verdict.YIELD: (Purpose.SPLIT_BRAIN, stop_to_heal),
+    Verdict.STOP: (Purpose.TARGET, target_sync.stop_for_target),
+}
+
+
+def is_offer_acked(offer: Offer, incarnation: int, peer: Peer, now: float) -> bool:
+    """Tell whether the peer has acknowledged our offer, recently enough to permit the start."""
+    # One beat of the peer must both acknowledge the offer and carry its states. Our beats that the peer last
+    # heard must be younger than 0.6 of their links' timeouts: until then it cannot have declared us dead.
+    return (
+        peer.table_current
+        and offer.incarnation == incarnation
+        and peer.ack.sequence >= offer.sequence
+        and now < peer.trusted_until
+    )
+
+
+def situation(state: NodeState, instance: Instance, peer: Peer, now: float) -> Situation:
+    """Return the facts for the decision table about one service and one peer."""
+    config = state.config
+    service = config.services[instance.service]
+    entry = peer.table.get(instance.service)
+    announced = entry.state if entry is not None else State.UNKNOWN
+    offer, switchover = instance.next_start.offer, instance.switchover
+    has_consent = peer.confirmed_dead or instance.next_start.takeover_requested
+    agreed = lists_same_nodes(config, service, peer)
+    same_view = agreed and len(config.nodes) <= 2  # else one node may order by list, the other by name
+    role = Role.PRIMARY if goes_first(service, config.node, peer.node, agreed) else Role.SECONDARY
+    local = _local_situation(state, instance, now)
+    facts = replace(
+        local,
+        role=role,
+        liveness=peer.liveness,
+        peer=announced,
+        settled=offer is not None and is_offer_acked(offer, state.incarnation, peer, now),
+        offer_matured=openha_peer.is_offer_mature(peer, instance, now),
+        precedence=(
+            Precedence.NONE
+            if entry is None
+            else precedence(service, config.node, instance, peer.node, entry, same_view, peer.is_openha)
+        ),
+        maintenance=fencing.is_pinned_to_peer(state, peer, instance.service),
+        manual=config.policies.takeover is TakeoverPolicy.ASK and not has_consent,
+        switching_over=peer.node == switchover.to and switchover.until is not None and now < switchover.until,
+        disks=reservations.reservation_state(state, instance, peer),
+        lease_loss=reservations.lease_loss(state, instance, now),
+        app_health=ResourceHealth.MOVED if _has_moved(instance, peer) else local.app_health,
+        lease_expired=state.lease.is_expired,
+        proof=fencing.proof_state(state, peer, now),
+        released=holds_nothing(peer, instance.service),
+        config_mismatch=peer.node in instance.uninformed or _has_config_mismatch(config, service, peer),
+    )
+    failure = instance.next_start.failure
+    facts = _postpone_retry(facts, _would_disturb(service, facts, peer))
+    peer_degraded = peer.liveness is Liveness.ALIVE and entry is not None and entry.failed_resources
+    is_due = failure is not None and failure.retry_at is not None and now >= failure.retry_at
+    return (
+        replace(facts, retry=Retry.DEGRADED_ON_PEER)
+        if facts.retry is Retry.LATER and peer_degraded and is_due
+        else facts
+    )
+
+
+def _has_moved(instance: Instance, peer: Peer) -> bool:
+    """Tell whether a service is partly or fully down here, and fully up on a peer that reports it stopped."""
+    is_down = instance.state is State.STARTED and instance.resources in (Avail.DOWN, Avail.MIXED)
+    return is_down and is_up_on_peer(peer, instance.service)
+
+
+def _has_config_mismatch(config: Config, service: Service, peer: Peer) -> bool:
+    """Tell whether a peer with a different configuration may not know all nodes of a service."""
+    # Two nodes that may run the service know each other, whatever else their files contain.
+    differs = peer.config_digest not in (b"", config.digest)
+    return len(service.nodes) > 2 and differs and not peer.confirmed_dead
+
+
+def _postpone_retry(facts: Situation, disturbs: bool = False) -> Situation:
+    """Postpone the retry of a failed start if the table forbids a start, or the retry `disturbs`."""
+    if facts.retry is not Retry.DUE:
+        return facts
+    would_start = decide(replace(facts, own=State.STOPPED)).verdict in _START_VERDICTS
+    return facts if would_start and not disturbs else replace(facts, retry=Retry.LATER)
+
+
+def _would_disturb(service: Service, facts: Situation, peer: Peer) -> bool:
+    """Tell whether a retry would preempt the disks of a silent peer that may still run the service."""
+    # A single takeover may do so; repeated attempts would end the service there again and again.
+    is_proven = facts.proof is not ProofState.NONE or peer.confirmed_dead
+    return service.reserves and peer.liveness in OVERDUE and not is_proven
+
+
+def retry_blocker(state: NodeState, instance: Instance, now: float) -> str:
+    """Return why the due retry of a failed start is blocked; "" if it is not."""
+    if retry.retry_state(state, instance, now) is not Retry.DUE:
+        return ""
+    rule = matching_rule(state, replace(instance, state=State.STOPPED), now)
+    if rule.verdict not in _START_VERDICTS:
+        return rule.sentence
+    is_held = matching_rule(state, instance, now).verdict is Verdict.HOLD
+    return "the silent peer may run it, and would lose its disks: confirm it dead if it is" if is_held else ""
+
+
+_NO_PEER = Situation(State.UNKNOWN, Role.PRIMARY, Liveness.NOBODY, State.UNKNOWN)
+
+
+def _local_situation(state: NodeState, instance: Instance, now: float) -> Situation:
+    """Return the facts for the decision table if there is no peer."""
+    by_target = target_sync.frozen_by_target(instance)
+    service = state.config.services[instance.service]
+    return replace(
+        _NO_PEER,
+        own=instance.state,
+        stopping=is_stopping(state.phase),
+        obstructed=bool(obstacle(service, instance)),
+        app_health=_health(service, instance) if instance.health.failed_resources else ResourceHealth.FINE,
+        all_up=instance.health.all_up,
+        target=None if instance.target is None else instance.target.state,
+        by_target=by_target,
+        leased=not by_target or renewal.is_valid(state, now) or not is_shared(state, instance.service),
+        retry_requested=instance.next_start.retry_requested,
+        booted=instance.health.after_boot,
+        # the node that took the disks no longer has the service, so no heartbeat will report them
+        disks=ReservationState.RELEASED if reservations.lost_disks(instance) else ReservationState.NO,
+        duplicate=duplicate_node.check_state(state),
+        refused=bool(refusal(state, instance.service)),
+        retry=retry.retry_state(state, instance, now),
+    )
+
+
+def unmonitored_problems(service: Service, instance: Instance) -> tuple[ResourceReport, ...]:
+    """Return the problem reports of a running instance that the resource monitor does not handle."""
+    if instance.health.force_started:
+        return instance.health.failed_resources
+    monitored = {resource.rid for resource in service.monitoring.resources}
+    return tuple(report for report in instance.health.failed_resources if report.rid not in monitored)
+
+
+def _health(service: Service, instance: Instance) -> ResourceHealth:
+    statuses = {report.status for report in unmonitored_problems(service, instance)}
+    if not statuses:
+        return ResourceHealth.FINE
+    return ResourceHealth.DOWN if ProbeStatus.DOWN in statuses else ResourceHealth.UNKNOWN
+
+
+def matching_rule(state: NodeState, instance: Instance, now: float) -> Rule:
+    """Return the row of the decision table that applies to an instance now."""
+    # With several peers the most restrictive row counts. If that row allows a start, another node may still
+    # go first.
+    names_nodes = len(state.config.nodes) > 2
+    rules: list[Rule] = []
+    for peer in rivals(state, instance):
+        rule = decide(situation(state, instance, peer, now))
+        rules.append(_with_node(rule, peer.node) if names_nodes else rule)
+    if not rules:
+        rules.append(decide(_postpone_retry(_local_situation(state, instance, now))))
+    rule = strictest(rules)
+    if rule.verdict in _START_VERDICTS and instance.state in IDLE:
+        first = start_order.preceding_peer(state, instance, now)
+        if first is not None:
+            return _with_node(
+                decide(replace(situation(state, instance, first, now), peer_first=True)), first.node
+            )
+    return rule
+
+
+def _with_node(rule: Rule, node: str) -> Rule:
+    """Return a rule whose sentence names the other node instead of "the peer"."""
+    name = node if rule.when.lease_loss is None else "another node"  # any node may have our lease
+    return replace(rule, sentence=rule.sentence.replace("the peer", name).replace("the other node", name))
+
+
+def apply_verdict(turn: Turn, name: str) -> None:
+    """Evaluate one service with the decision table, and carry out the verdict."""
+    instance = turn.instances[name]
+    if not instance.verified:
+        return
+    rule = matching_rule(turn.current(), instance, turn.now)
+    if turn.state.phase is Phase.VERIFYING and rule.verdict not in (Verdict.END, Verdict.YIELD):
+        return  # other verdicts wait until all services are probed
+    if rule.verdict in _STOPS_BY_VERDICT:
+        self_fencing.cancel_and_stop(turn, instance, rule.sentence, rule.id, *_STOPS_BY_VERDICT[rule.verdict])
+        return
+    if instance.action is not None:
+        return
+    if instance.disk_loss.unsure_until is not None:
+        is_taken = rule.when.disks is ReservationState.TAKEN
+        if turn.now < instance.disk_loss.unsure_until and rule.verdict is Verdict.LIFT and is_taken:
+            return
+        instance = turn.put_quiet(disk_loss.distrust_beats(instance, None))
+    if instance.next_start.paused_until is not None:
+        if turn.now < instance.next_start.paused_until and rule.verdict in _START_VERDICTS:
+            return
+        instance = turn.put_quiet(next_start.pause(instance, None))
+    if rule.verdict is Verdict.START:
+        start(turn, instance, rule.sentence, rule.id)
+        turn.dirty.discard(name)  # the service has just been started: no need to evaluate it again
+    elif rule.verdict is Verdict.KEEP:
+        target_sync.freeze_for_target(turn, instance, rule)
+    elif rule.verdict is Verdict.LIFT:
+        target_sync.lift_freeze(turn, instance, rule)
+    elif rule.verdict is Verdict.RECOGNISE:
+        change_state(turn, instance, State.STARTED, rule.sentence, rule.id)
+    elif rule.verdict is Verdict.OFFER:
+        make_offer(turn, instance, rule.sentence, rule.id)
+    elif rule.verdict is Verdict.WITHDRAW:
+        change_state(turn, instance, State.STOPPED, rule.sentence, rule.id)
+    elif rule.verdict is Verdict.CLAIM:
+        _request_proof(turn, instance)
+        _note_hold(turn, turn.instances[name], rule)
+    else:
+        _note_hold(turn, start_order.wait_turn(turn, instance) if rule.when.peer_first else instance, rule)
+
+
+def _request_proof(turn: Turn, instance: Instance) -> None:
+    """Claim the lease of, or fence, the first peer that blocks the start; other peers follow later."""
+    state = turn.current()
+    for peer in rivals(state, instance):
+        rule = decide(situation(state, instance, peer, turn.now))
+        if rule.verdict is Verdict.CLAIM:
+            (fencing.order_power_off if rule.when.proof is ProofState.FENCE else claim.begin)(turn, peer.node)
+            return
+
+
+def _note_hold(turn: Turn, instance: Instance, rule: Rule) -> None:
+    """Record the row that blocks a service; journal a new row if it is an alarm or prevents a start."""
+    if rule.id == "H2" and not instance.contested:
+        instance = turn.put(replace(instance, contested=True))
+    # A retried claim is not journaled again until its result changes.
+    is_retry = rule.when.proof in _PROOF_PENDING and instance.holding_rule_id in (CLAIM_REFUSED, NOT_FENCED)
+    if rule.id != instance.holding_rule_id and not is_retry:
+        instance = turn.put_quiet(replace(instance, holding_rule_id=rule.id))
+        if rule.verdict is Verdict.HOLD and (rule.alarm or instance.state in (State.STOPPED, State.UNKNOWN)):
+            kind = "alarm" if rule.alarm else "hold"
+            problems = summary(unmonitored_problems(turn.config.services[instance.service], instance))
+            turn.journal(
+                instance.service,
+                kind,
+                f"stays {instance.state.name}{f': {problems}' if problems else ''}",
+                rule.sentence,
+                rule.id,
+                decision_inputs(turn, instance),
+            )
+    announce_if_settled(turn, instance)
+
+
+def make_offer(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
+    """Announce START_READY, stamped with the sequence of this turn's beat."""
+    offer = Offer(turn.state.incarnation, turn.next_sequence, turn.now)
+    change_state(turn, next_start.with_offer(instance, offer), State.START_READY, reason, rule)
+
+
+def next_epoch(instance: Instance, is_takeover: bool) -> int:
+    """Return the epoch for a start; a takeover skips one, which the silent peer may have used."""
+    return max(instance.epoch, instance.highest_epoch) + (2 if is_takeover else 1)
+
+
+def start(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
+    """Start a service with a new highest epoch, which is stored before STARTING is announced."""
+    # This is the only place where a start begins; the table has asked for all proofs against silent peers
+    # by then. If this node's own lease has expired and is not renewed yet, the start waits for the next
+    # beat, because the guardian would end it at once.
+    if renewal.loss(turn.current(), replace(instance, state=State.STARTING), turn.now) is not LeaseLoss.NONE:
+        turn.put_quiet(next_start.pause(instance, turn.now + turn.config.beat_interval_s))
+        return
+    service = turn.config.services[instance.service]
+    peers = rivals(turn.current(), instance)
+    epoch = next_epoch(instance, any(peer.liveness in OVERDUE for peer in peers))
+    instance = replace(instance, epoch=epoch, highest_epoch=epoch)
+    entries = [peer.table[service.name] for peer in peers if service.name in peer.table]
+    _, last_run = max(((entry.epoch, entry.file_digest) for entry in entries), default=(0, ""))
+    instance = next_start.await_file(instance, "" if last_run == service.file else last_run)
+    instance = change_state(turn, instance, State.STARTING, reason, rule)
+    deadline = _permitted_until(turn, peers)
+    turn.run(instance, ActionVerb.START, Purpose.RULE, State.STARTED, service.start_limit_s, deadline)
+
+
+def _permitted_until(turn: Turn, peers: Sequence[Peer]) -> Optional[float]:
+    """Return when the permission to start expires; None if it never does."""
+    # The shell checks this once more before the start begins: storing the state may have taken that long.
+    deadlines = []
+    for peer in peers:
+        if peer.liveness is Liveness.ALIVE:
+            deadlines.append(peer.trusted_until)
+        elif peer.liveness is Liveness.LEFT and peer.left_until is not None:
+            deadlines.append(peer.left_until)
+        elif peer.liveness in OVERDUE and not peer.confirmed_dead:
+            # Silence permits a start only briefly: a beat of a returned peer may be waiting in the queue.
+            claim_until = claim.valid_until(turn.state, peer)
+            silence_until = turn.now + PERMISSION_SHARE * turn.config.longest_timeout_s
+            deadlines.append(silence_until if claim_until is None else claim_until)
+    return min(deadlines, default=None)

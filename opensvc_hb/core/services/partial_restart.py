@@ -1,0 +1,83 @@
+"""An operator orders `on` for a service that is already started here: is all of it really up?
+
+The application may have died since the last check. So it is checked before the answer, and what is down is
+started. A service that is frozen while started, was only declared to run, or may have to end is only checked.
+
+An operator on another node learns the result, and what is still down (`Entry.problem`). If nothing could be
+started, the start has failed like any other, and another node tries.
+
+The same happens if a service was started from half a file, once the file is again as the last owner had it.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.core.lifecycle.startup import VERIFY_LIMIT_S
+from opensvc_hb.core.model.events import ActionFinished, ResourceReport
+from opensvc_hb.core.model.instance import Instance, Purpose, RunningAction, obstacle
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import START_VERBS, UP, ActionVerb, Avail, ProbeStatus, State, Verb
+from opensvc_hb.core.queries.summarise import failed_resources_text
+from opensvc_hb.core.queries.takeover_candidates import refusal
+from opensvc_hb.core.rules import retry
+from opensvc_hb.core.services.negotiation import matching_rule
+from opensvc_hb.core.services.resource_monitor import RUNNING_RULE_IDS, begin_by
+from opensvc_hb.core.turn import Turn, change_state
+from opensvc_hb.core.writers import instance_health, next_start
+from opensvc_hb.errors import ExitCode
+
+
+def progress(turn: Turn, name: str) -> None:
+    """Probe a started service if an operator has ordered `on` or `start` and no action is running."""
+    instance, file = turn.instances[name], turn.config.services[name].file
+    if file and file == instance.next_start.awaited_file and instance.state is State.STARTED:
+        instance = turn.put(next_start.request_retry(next_start.await_file(instance, "")))
+    is_idle = instance.action is None and instance.verified and not turn.is_stopping
+    if instance.next_start.retry_requested and instance.state in UP and is_idle:
+        turn.run(instance, ActionVerb.VERIFY, Purpose.REPAIR, instance.state, VERIFY_LIMIT_S)
+
+
+def file_changed(turn: Turn, instance: Instance, old_digest: str) -> None:
+    """Await the old file if it changed during a start: a worker reads the file sooner than the daemon."""
+    is_recent = instance.state is State.STARTED and turn.now < instance.since + 2.0
+    if (is_recent or instance.state is State.STARTING) and not instance.next_start.awaited_file:
+        turn.put(next_start.await_file(instance, old_digest))
+
+
+def on_repair_finished(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
+    """After the probe, start the resources that are down; otherwise answer the waiting operators."""
+    is_down = event.avail in (Avail.DOWN, Avail.MIXED)
+    if is_down and action.verb is ActionVerb.VERIFY and _may_start(turn, instance):
+        service = turn.config.services[instance.service]
+        turn.journal(instance.service, "operator", "what is down of it is started", event.detail)
+        deadline = begin_by(turn, instance)
+        turn.run(instance, ActionVerb.START, Purpose.REPAIR, instance.state, service.start_limit_s, deadline)
+        return
+    if event.avail is Avail.DOWN and action.verb is ActionVerb.START and instance.state is State.STARTED:
+        instance = retry.note_failure(turn.current(), instance, turn.now, event.exit_status)
+        why = f"nothing of it was up, and it could not be started: {event.detail}"
+        change_state(turn, instance, State.START_FAILED, why, kind="alarm")
+        return
+    failed = instance.health.failed_resources
+    if is_down or event.avail is Avail.UNKNOWN:
+        failed = (ResourceReport("", ProbeStatus.DOWN if is_down else ProbeStatus.UNKNOWN, event.detail),)
+    elif event.avail is Avail.UP:
+        failed = ()
+    remaining = tuple(waiter for waiter in instance.pending if waiter.verb not in {*START_VERBS, Verb.SWITCH})
+    waiting = [waiter for waiter in instance.pending if waiter not in remaining]
+    instance = instance_health.note_failed(instance, failed, instance.health.all_up)
+    instance = turn.put(replace(next_start.request_retry(instance, False), pending=remaining))
+    turn.send()
+    problems = failed_resources_text(instance)
+    for waiter in waiting:
+        is_done = not problems or waiter.verb is Verb.FREEZE_START  # the freeze succeeds whatever is down
+        code = ExitCode.DONE if is_done and waiter.verb is not Verb.SWITCH else ExitCode.FAILED
+        text = f"{waiter.note}{f'; but {problems}' if problems else ''}"
+        turn.reply(waiter.command_id, code, f"{instance.service}: {text}")
+
+
+def _may_start(turn: Turn, instance: Instance) -> bool:
+    service = turn.config.services[instance.service]
+    is_refused = obstacle(service, instance) or refusal(turn.state, instance.service)
+    if instance.state is not State.STARTED or instance.health.force_started or is_refused:
+        return False
+    return matching_rule(turn.current(), instance, turn.now).id in RUNNING_RULE_IDS

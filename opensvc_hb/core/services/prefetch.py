@@ -1,0 +1,91 @@
+"""Which services may start here soon? A worker reads their files and probes their addresses now.
+
+It takes 0.6 s to find out whether another host has an address. So the network is asked in advance: near the
+end of a peer's timeout, and while a living peer stops a service that would start here. A start uses the
+answer if it is young enough. No resource is changed.
+"""
+
+from __future__ import annotations
+
+import itertools
+from typing import AbstractSet, Iterator, Sequence
+
+from opensvc_hb.core.lease import renewal
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import PERMISSIVE, State
+from opensvc_hb.core.queries.owners import listed_peers
+from opensvc_hb.core.queries.silence_times import claimable_at, silent_at
+from opensvc_hb.core.rules.situation import ProofState, Situation, Verdict
+from opensvc_hb.core.rules.table import decide
+from opensvc_hb.core.services.negotiation import situation
+from opensvc_hb.core.turn import Turn
+
+# The prefetch runs this share of T before the peer may be declared dead, but at most these seconds before.
+LEAD_SHARE, LEAD_MAX_S = 0.45, 1.2
+VALID_S = 8.0  # how long the result of a probe is used
+PROBES_MAX = 100  # network probes in one step: each one needs a process
+
+_HEARD = frozenset({Liveness.ALIVE, Liveness.ONE_WAY})
+_START_VERDICTS = frozenset({Verdict.OFFER, Verdict.WAIT, Verdict.START})
+
+
+def progress(turn: Turn) -> None:
+    """Ask in advance for the services that may start here soon."""
+    prefetched = {name: at for name, at in turn.state.prefetched.items() if turn.now < at + VALID_S}
+    services = turn.config.services
+    silent = {peer.node for peer in turn.peers.values() if _is_nearly_silent(turn, peer)}
+    new = [name for name in _candidates(turn, silent) if name not in prefetched]
+
+    def expected(needs_prefetch: bool) -> Iterator[str]:
+        names = (name for name in new if services[name].asks_ahead == needs_prefetch)
+        return (
+            name for name in names if _starts_here(turn.current(), turn.instances[name], silent, turn.now)
+        )
+
+    slow = list(itertools.islice(expected(needs_prefetch=True), PROBES_MAX))
+    quick = [] if prefetched else list(expected(needs_prefetch=False))
+    if slow or quick or len(prefetched) < len(turn.state.prefetched):
+        turn.update(prefetched={**prefetched, **dict.fromkeys((*slow, *quick), turn.now)})
+    for names in filter(None, (*([name] for name in slow), quick)):
+        turn.effects.append(fx.PrefetchServices(tuple(services[name].svcname for name in names)))
+
+
+def changes_at(state: NodeState) -> Iterator[float]:
+    """Yield when each peer will have been silent long enough for the address probe."""
+    return (_prefetch_at(state, peer) for peer in state.peers.values())
+
+
+def _prefetch_at(state: NodeState, peer: Peer) -> float:
+    may_die_at = claimable_at(state, peer) if renewal.uses_lease(state) else silent_at(state, peer)
+    return may_die_at - min(LEAD_SHARE * state.config.longest_timeout_s, LEAD_MAX_S)
+
+
+def _candidates(turn: Turn, silent: AbstractSet[str]) -> Sequence[str]:
+    """Return the services that may be left to this node soon, in the order in which they would start."""
+    if turn.state.phase is not Phase.RUNNING:
+        return ()
+    if silent:
+        return turn.summary().idle
+    stopping = {n for p in turn.peers.values() for n, e in p.table.items() if e.state is State.STOPPING}
+    return sorted(stopping.intersection(turn.instances)) if stopping else ()
+
+
+def _is_nearly_silent(turn: Turn, peer: Peer) -> bool:
+    return peer.liveness in _HEARD and not peer.is_openha and turn.now >= _prefetch_at(turn.state, peer)
+
+
+def _starts_here(state: NodeState, instance: Instance, silent: AbstractSet[str], now: float) -> bool:
+    """Tell whether a service would start here if its only peer were dead or had stopped the service."""
+    peers = listed_peers(state, instance.service)
+    if len(peers) != 1 or not instance.verified or instance.action is not None:
+        return False
+    (peer,) = peers
+    facts: Situation = situation(state, instance, peer, now)
+    if peer.node in silent:
+        proof = ProofState.PASSED if renewal.uses_lease(state) else ProofState.NONE
+        return decide(replace(facts, liveness=Liveness.UNKNOWN, proof=proof)).verdict is Verdict.START
+    stops = peer.state_of(instance.service) in (State.STOPPING, *PERMISSIVE)
+    return stops and decide(replace(facts, peer=State.STOPPED)).verdict in _START_VERDICTS

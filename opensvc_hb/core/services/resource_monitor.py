@@ -1,0 +1,340 @@
+"""A monitored resource has died while its node lives: restart it, move the service, or wait?
+
+The agent's background evaluation reports what is up (`ResourcesReported`), and the rows of
+`rules/monitor_table` decide. Only a service that is STARTED by an ordinary row is watched: an expired lease,
+a double start or a stopping daemon come first, and a frozen service is left alone.
+
+A restart is an action like any other; the end of the service or an operator's command cancels it. A move
+works like an operator's freeze-stop or switch: the other node starts the service by its own rules.
+
+Each node stores the moves that its own monitor began, and announces their number. `max_moves` limits the sum.
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Mapping, Optional
+
+from opensvc_hb.core.lease import renewal
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, ResourcesReported
+from opensvc_hb.core.model.instance import Freeze, Instance, Purpose, RunningAction
+from opensvc_hb.core.model.journal_entry import Facts
+from opensvc_hb.core.model.monitored_resources import (
+    NO_CARRIER,
+    WatchedResource,
+    clear_probes,
+    forget_restart,
+    record_move,
+    record_probe,
+    within_upgrade_limit,
+    within_window,
+)
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import ActionVerb, ProbeStatus, State
+from opensvc_hb.core.queries.summarise import is_shared
+from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness, candidates
+from opensvc_hb.core.rules.monitor_table import (
+    MonitorRule,
+    MonitorSituation,
+    MonitorVerdict,
+    RestartBudget,
+    decide_monitored,
+)
+from opensvc_hb.core.services import switchover
+from opensvc_hb.core.services.negotiation import matching_rule
+from opensvc_hb.core.turn import Turn, begin_stop, decision_inputs
+from opensvc_hb.core.writers import pending_stop
+
+# `Freeze.who` of a service that stopped because of a resource; an operator unfreezes it after the repair.
+BY_MONITOR = "resource monitor"
+
+# The rows of the decision table under which resources are watched.
+RUNNING_RULE_IDS = frozenset({"O1", "O9", "O10"})
+
+RESTART_PAUSE_S = 1.0  # between two restarts of a resource, as with the agents
+
+PREPARE_LIMIT_S = 60.0  # seconds that `pre_monitor_action` may take
+
+
+def is_monitored(state: NodeState, instance: Instance) -> bool:
+    service = state.config.services.get(instance.service)
+    runs_here = instance.state is State.STARTED and not instance.health.force_started
+    return service is not None and bool(service.monitoring.resources) and runs_here
+
+
+# -- probe results ------------------------------------------------------------------------------
+
+
+def on_report(turn: Turn, instance: Instance, event: ResourcesReported) -> None:
+    if not is_monitored(turn.current(), instance):
+        return
+    reports = {report.rid: report for report in event.resources}
+    records = instance.monitored
+    for monitored in turn.config.services[instance.service].monitoring.resources:
+        report = reports.get(monitored.rid)
+        status = ProbeStatus.UNKNOWN if report is None else report.status
+        detail = "" if report is None else report.detail
+        record, status = within_upgrade_limit(records.resource(monitored.rid), status, turn.now)
+        records = records.with_resource(record_probe(record, status, detail, event.restarts_spent))
+    if all(r.status is ProbeStatus.UP for r in records.resources):
+        records = replace(records, is_prepared=False)
+    if records != instance.monitored:
+        turn.put(replace(instance, monitored=records))
+
+
+# -- the table's inputs --------------------------------------------------------------------------
+
+
+def best_readiness(state: NodeState, service: str, now: float) -> TakeoverReadiness:
+    """Return the best readiness of any other node to take a service over now."""
+    # A node that has just acknowledged our beat is alive. A node that is merely not yet timed out may be
+    # dead, and a service that we froze here for it would run nowhere.
+    matches = [
+        candidate.readiness if _is_fresh(state.peers[candidate.node], now) else TakeoverReadiness.UNHEARD
+        for candidate in candidates(state, service)
+    ]
+    return next((level for level in TakeoverReadiness if level in matches), TakeoverReadiness.NOBODY)
+
+
+def _is_fresh(peer: Peer, now: float) -> bool:
+    return peer.is_openha or now < peer.trusted_until  # the C program acknowledges nothing
+
+
+def monitor_situation(
+    state: NodeState, instance: Instance, resource: Monitored, now: float
+) -> Optional[MonitorSituation]:
+    """Return the monitor table's inputs for one resource; None if it has not been probed yet."""
+    records = instance.monitored
+    record = records.resource(resource.rid)
+    if record.status is None:
+        return None
+    monitoring = state.config.services[instance.service].monitoring
+    return MonitorSituation(
+        answer=record.status,
+        tries=_restart_budget(instance, record, resource, monitoring, now),
+        confirmed=record.downs_count >= 2,
+        taker=best_readiness(state, instance.service, now),
+        moved_often=_moves_count(state, instance, now) >= monitoring.moves_max,
+        action=monitoring.action if resource.moves else MonitorAction.NONE,
+        unprepared=monitoring.prepares and not records.is_prepared,
+    )
+
+
+def _restart_budget(
+    instance: Instance, record: WatchedResource, resource: Monitored, monitoring: Monitoring, now: float
+) -> RestartBudget:
+    recent = within_window(record.restarts, monitoring.restart_window_s, now)
+    if record.restarts_spent or len(recent) >= resource.restart_count_max:
+        return RestartBudget.SPENT
+    until = instance.monitored.paused_until
+    return RestartBudget.PAUSED if until is not None and now < until else RestartBudget.LEFT
+
+
+def monitor_rows(state: NodeState, instance: Instance, now: float) -> list[tuple[Monitored, MonitorRule]]:
+    """Return each monitored resource that has been probed, with its matching row."""
+    if not is_monitored(state, instance):
+        return []
+    matches = []
+    for resource in state.config.services[instance.service].monitoring.resources:
+        situation = monitor_situation(state, instance, resource, now)
+        if situation is not None:
+            matches.append((resource, decide_monitored(situation)))
+    return matches
+
+
+# -- actions ---------------------------------------------------------------------------------------
+
+
+def progress(turn: Turn, name: str) -> None:
+    """Apply the monitor table to the resources of one service."""
+    instance = turn.instances[name]
+    monitoring = turn.config.services[name].monitoring
+    if instance.monitored.moves and has_old_move(turn.state, instance, turn.now):
+        moves = within_window(instance.monitored.moves, monitoring.move_window_s, turn.now)
+        instance = turn.announce(replace(instance, monitored=replace(instance.monitored, moves=moves)))
+    if not monitoring.resources or not instance.verified:
+        return
+    if instance.state is not State.STARTED:
+        cleared = clear_probes(instance.monitored)
+        if cleared is not instance.monitored:
+            turn.put_quiet(replace(instance, monitored=cleared))
+        return
+    if instance.monitored.is_all_up or instance.action is not None or turn.state.phase is not Phase.RUNNING:
+        return
+    until = instance.monitored.paused_until
+    if until is not None and turn.now >= until:
+        instance = turn.put_quiet(replace(instance, monitored=replace(instance.monitored, paused_until=None)))
+    state = turn.current()
+    if matching_rule(state, instance, turn.now).id not in RUNNING_RULE_IDS:
+        return
+    rows = monitor_rows(state, instance, turn.now)
+    for resource, rule in rows:
+        record = instance.monitored.resource(resource.rid)
+        if NO_CARRIER in record.detail and record.rule_id == "M11" and rule.verdict >= MonitorVerdict.PREPARE:
+            # The peer's network link is back. If a switch had failed, ours is back too: probe first.
+            records = instance.monitored.with_resource(replace(record, downs_count=1))
+            instance = replace(instance, monitored=records)
+            rows = monitor_rows(state, instance, turn.now)
+    if not rows:
+        return
+    for resource, rule in rows:
+        instance = _note_rule(turn, instance, resource, rule)
+    chosen, rule = max(rows, key=lambda row: row[1].verdict)  # the first resource with the top verdict
+    handler = _VERDICT_HANDLERS.get(rule.verdict)
+    if handler is not None:
+        handler(turn, instance, chosen, rule)
+
+
+def has_old_move(state: NodeState, instance: Instance, now: float) -> bool:
+    """Tell whether the oldest move no longer counts; the service must have one."""
+    window_s = state.config.services[instance.service].monitoring.move_window_s
+    return now - instance.monitored.moves[0] >= window_s
+
+
+def _count_move(turn: Turn, instance: Instance) -> Instance:
+    return turn.announce(replace(instance, monitored=record_move(instance.monitored, turn.now)))
+
+
+def _moves_count(state: NodeState, instance: Instance, now: float) -> int:
+    """Return how often the monitors of this node and of its live peers have moved a service lately."""
+    # A silent peer's count would never expire. The node that would take the service is always alive.
+    name = instance.service
+    live = [peer for peer in state.peers.values() if peer.liveness is Liveness.ALIVE and name in peer.table]
+    own = within_window(instance.monitored.moves, state.config.services[name].monitoring.move_window_s, now)
+    return len(own) + sum(peer.table[name].monitor_moves for peer in live)
+
+
+def _note_rule(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> Instance:
+    """Journal a row when it first matches a resource."""
+    record = instance.monitored.resource(resource.rid)
+    if record.rule_id == rule.id:
+        return instance
+    changed = instance.monitored.with_resource(replace(record, rule_id=rule.id))
+    instance = turn.put_quiet(replace(instance, monitored=changed))
+    assert record.status is not None, "a row was found for it"
+    if rule.verdict is MonitorVerdict.REST and not record.rule_id:
+        return instance
+    if rule.verdict is MonitorVerdict.LOOK:
+        svcname = turn.config.services[instance.service].svcname
+        turn.effects.append(fx.ProbeService(instance.service, svcname))
+    if rule.verdict in (MonitorVerdict.REST, MonitorVerdict.HOLD, MonitorVerdict.LOOK):
+        text = f"{resource.rid} is {record.status.value}{_detail_suffix(record)}"
+        _journal(turn, instance, resource, rule, text, "alarm" if rule.alarm else "monitor", record.status)
+    return instance
+
+
+def _journal(
+    turn: Turn,
+    instance: Instance,
+    resource: Monitored,
+    rule: MonitorRule,
+    text: str,
+    kind: str,
+    after: ProbeStatus = ProbeStatus.DOWN,
+) -> None:
+    """Journal a monitor decision with its inputs: restarts, moves and the peers' states."""
+    monitoring = turn.config.services[instance.service].monitoring
+    record = instance.monitored.resource(resource.rid)
+    restarts = len(within_window(record.restarts, monitoring.restart_window_s, turn.now))
+    moves = _moves_count(turn.current(), instance, turn.now)
+    inputs = (
+        ("resource", resource.rid),
+        ("restarts", f"{restarts} of {resource.restart_count_max} in {monitoring.restart_window_s:g} s"),
+        ("moves", f"{moves} of {monitoring.moves_max} in {monitoring.move_window_s:g} s"),
+        *decision_inputs(turn, instance),
+    )
+    facts = Facts(part=resource.rid, after=after.value)
+    turn.journal(instance.service, kind, text, rule.sentence, rule.id, inputs, facts)
+
+
+def _detail_suffix(record: WatchedResource) -> str:
+    return f" ({record.detail})" if record.detail else ""
+
+
+def begin_by(turn: Turn, instance: Instance) -> Optional[float]:
+    """Return the lease deadline by which an action must begin; None if the service needs no lease."""
+    return renewal.deadline(turn.state) if is_shared(turn.current(), instance.service) else None
+
+
+def _restart(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
+    service = turn.config.services[instance.service]
+    record = instance.monitored.resource(resource.rid)
+    assert record.status is not None, "a row was found for it"
+    recent = within_window(record.restarts, service.monitoring.restart_window_s, turn.now)
+    attempt, status_text = f"{len(recent) + 1}/{resource.restart_count_max}", record.status.value
+    if record.status is ProbeStatus.STOPPED:
+        attempt, record = "1/1", replace(record, status=None)  # a clean stop uses up no restart
+    else:
+        record = replace(record, status=None, restarts=(*recent, turn.now))  # the last probe is stale
+    text = f"{resource.rid} is {status_text}{_detail_suffix(record)}: restart {attempt}"
+    _journal(turn, instance, resource, rule, text, "monitor")
+    records = replace(instance.monitored.with_resource(record), paused_until=None)
+    instance = replace(instance, monitored=records)
+    turn.run(
+        instance,
+        ActionVerb.RESTART,
+        Purpose.MONITOR,
+        State.STARTED,
+        service.start_limit_s,
+        begin_by(turn, instance),
+        rid=resource.rid,
+        attempt=attempt,
+    )
+
+
+def on_attempt_finished(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
+    """Record the end of a restart or `pre_monitor_action`; the next probe shows the result."""
+    records = instance.monitored
+    if event.verb is ActionVerb.PREPARE:
+        records = replace(records, is_prepared=True)
+    else:
+        if event.outcome in (ActionResult.NOT_RUN, ActionResult.UNSTORED):
+            records = forget_restart(records, action.started_at)
+        records = replace(records, paused_until=turn.now + RESTART_PAUSE_S)
+    turn.put(replace(instance, monitored=records))
+
+
+def _prepare(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
+    _log_alarm(turn, instance, resource, rule, "pre_monitor_action begins")
+    deadline = begin_by(turn, instance)
+    turn.run(instance, ActionVerb.PREPARE, Purpose.MONITOR, State.STARTED, PREPARE_LIMIT_S, deadline)
+
+
+def _log_alarm(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule, action: str) -> None:
+    detail = _detail_suffix(instance.monitored.resource(resource.rid))
+    _journal(turn, instance, resource, rule, f"{resource.rid} is down{detail}: {action}", "alarm")
+
+
+def _freeze_stop(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
+    _log_alarm(turn, instance, resource, rule, "freeze-stop")
+    reason = f"{resource.rid} was down here{_detail_suffix(instance.monitored.resource(resource.rid))}"
+    instance = pending_stop.then_freeze(_count_move(turn, instance), Freeze(BY_MONITOR, reason, ""))
+    begin_stop(turn, instance, Purpose.MONITOR, State.FROZEN_STOP, rule.sentence, rule.id, "alarm")
+
+
+def _switch(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
+    _log_alarm(turn, instance, resource, rule, "switch")
+    instance = switchover.direct_to(_count_move(turn, instance), "")
+    begin_stop(turn, instance, Purpose.SWITCHOVER, State.STOPPED, rule.sentence, rule.id, "alarm")
+
+
+def _reset(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
+    """Reset the node. If the reset fails, the resource is checked twice more before the next attempt."""
+    crashes = rule.verdict is MonitorVerdict.CRASH
+    _log_alarm(turn, instance, resource, rule, "crash" if crashes else "reboot")
+    record = replace(instance.monitored.resource(resource.rid), status=None, downs_count=0)
+    _count_move(turn, replace(instance, monitored=instance.monitored.with_resource(record)))
+    reason = f"{instance.service}: monitored resource {resource.rid} is down"
+    turn.effects.append(fx.ResetNode(instance.service, crashes, reason))
+
+
+_VERDICT_HANDLERS: Mapping[MonitorVerdict, Callable[[Turn, Instance, Monitored, MonitorRule], None]] = {
+    MonitorVerdict.RESTART: _restart,
+    MonitorVerdict.PREPARE: _prepare,
+    MonitorVerdict.FREEZE_STOP: _freeze_stop,
+    MonitorVerdict.SWITCH: _switch,
+    MonitorVerdict.REBOOT: _reset,
+    MonitorVerdict.CRASH: _reset,
+}

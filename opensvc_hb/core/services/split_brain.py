@@ -1,0 +1,118 @@
+"""Two nodes run the same service: which one keeps it, and what happens on the other?
+
+The order is total and computed alike on both sides from what each announces: an instance
+whose resources are not up yields whatever its epoch, then the higher epoch stays, then the
+primary. Only the lower side acts, and only when it hears the higher one.
+"""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.lease.self_fencing import stop_for_lease
+from opensvc_hb.core.model.config import HealPolicy, Service
+from opensvc_hb.core.model.instance import Freeze, Instance, Purpose
+from opensvc_hb.core.model.messages import Entry
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import ActionVerb, Avail, State
+from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.queries.summarise import resources_up
+from opensvc_hb.core.rules.situation import Precedence
+from opensvc_hb.core.rules.state_groups import HEARD_AT_ALL
+from opensvc_hb.core.turn import Turn, begin_stop, change_state
+from opensvc_hb.core.writers import pending_stop
+
+# `Freeze.who` of the side that yielded; an operator unfreezes it after checking the data.
+BY_HEALING = "healing of a double start"
+
+# States that make a double start when both sides are in one of them.
+CONTENDING = frozenset({State.STARTED, State.STARTING, State.FROZEN_START})
+
+
+def goes_first(service: Service, node: str, peer: str, agreed: bool) -> bool:
+    """Tell whether `node` has precedence over `peer`; both nodes compute the same order."""
+    # If their configurations are `agreed`, both read the same list. Else both may be first in their own
+    # lists, or neither: then the names decide, which are the same on both nodes.
+    if not agreed or peer not in service.nodes:
+        return node < peer
+    return service.nodes.index(node) < service.nodes.index(peer)
+
+
+def precedence(
+    service: Service,
+    node: str,
+    own: Instance,
+    peer: str,
+    entry: Entry,
+    agreed: bool = True,
+    is_legacy: bool = False,
+) -> Precedence:
+    """Return whether this node wins or loses a split brain against one peer."""
+    if own.state not in CONTENDING or entry.state not in CONTENDING:
+        return Precedence.NONE
+    if is_legacy:
+        return Precedence.FOREIGN
+    own_rank = (resources_up(own), own.epoch)
+    peer_rank = (entry.resources_up, entry.epoch)
+    if own_rank == peer_rank:
+        return Precedence.HIGHER if goes_first(service, node, peer, agreed) else Precedence.LOWER
+    return Precedence.HIGHER if own_rank > peer_rank else Precedence.LOWER
+
+
+def stop_to_heal(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
+    """Stop the instance that has lost a split brain."""
+    # Reserved disks took the writes of one node only. Then nobody has to compare data, and the service ends
+    # as if the disks had been lost first (`storage/reservations`).
+    if turn.config.services[instance.service].reserves:
+        stop_for_lease(turn, instance, reason, rule)
+        return
+    instance, end_state = pending_stop.prepare(instance, Purpose.SPLIT_BRAIN)
+    begin_stop(turn, instance, Purpose.SPLIT_BRAIN, end_state, reason, rule, "alarm")
+
+
+def after_yielding(turn: Turn, instance: Instance) -> Instance:
+    """Set the state of a split brain's stopped loser; `heal = freeze` applies if the winner is heard."""
+    # If the winner is known only from a record, such as a dead node's slot, the service stops but is never
+    # frozen.
+    node = _heard_winner(turn, instance)
+    if node is None or turn.config.policies.heal is HealPolicy.STOP:
+        if instance.pending_stop.freeze is not None:
+            frozen = replace(instance, freeze=instance.pending_stop.freeze)
+            return change_state(turn, frozen, State.FROZEN_STOP, "the double start is healed", kind="heal")
+        return change_state(turn, instance, State.STOPPED, "the double start is healed", kind="heal")
+    reason = f"both nodes ran it; {node} has the higher claim and keeps it"
+    pending = instance.pending_stop.freeze
+    is_new = pending is not None and pending.until_on and instance.epoch == 0
+    freeze = Freeze(BY_HEALING, reason, "", until_on=is_new)  # packages start services on each node
+    return change_state(turn, replace(instance, freeze=freeze), State.FROZEN_STOP, reason, kind="heal")
+
+
+def _heard_winner(turn: Turn, instance: Instance) -> Optional[str]:
+    for peer in rivals(turn.current(), instance):
+        if peer.liveness in HEARD_AT_ALL and peer.state_of(instance.service) in CONTENDING:
+            return peer.node
+    return None
+
+
+def announce_if_settled(turn: Turn, instance: Instance) -> None:
+    """Announce the winner's addresses again once no other node runs the service."""
+    # Source: after a split the winner must announce them; switches and hosts remember the loser.
+    if not instance.contested or instance.state is not State.STARTED or instance.action is not None:
+        return
+    for peer in rivals(turn.current(), instance):
+        if not peer.table_current or peer.state_of(instance.service) in CONTENDING | {State.STOPPING}:
+            return
+    instance = turn.put(replace(instance, contested=False))
+    turn.journal(instance.service, "heal", "addresses to be announced again", "this side keeps the service")
+    turn.run(instance, ActionVerb.ANNOUNCE, Purpose.ANNOUNCE, instance.state, 30.0)
+
+
+def note_resources(turn: Turn, instance: Instance, avail: Avail) -> Instance:
+    """Record the resource status that the agent reports; "unknown" keeps the previous status."""
+    if avail is Avail.UNKNOWN or avail is instance.resources:
+        return instance
+    was_up = resources_up(instance)
+    instance = turn.put(replace(instance, resources=avail))
+    if resources_up(instance) is not was_up:
+        turn.send()
+    return instance

@@ -1,0 +1,129 @@
+"""An operator switches a service: it stops here, and another node gets the first chance to start it.
+
+That is the named node, or the next one in the service's list that can take it. It starts the service by its
+own rules. This node only waits until the service runs there, that node fails, or time is up; then the
+ordinary rules apply again. If that node dies, the next one goes first.
+"""
+
+from __future__ import annotations
+
+from typing import Optional, Sequence
+
+from opensvc_hb.core.model.instance import Instance, SwitchRequest, has_released
+from opensvc_hb.core.model.node_state import Liveness, Peer
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import PERMISSIVE, State, Verb
+from opensvc_hb.core.queries.summarise import announces_switchover
+from opensvc_hb.core.queries.takeover_candidates import candidates, could_take
+from opensvc_hb.core.turn import Turn
+from opensvc_hb.errors import ExitCode
+
+
+def is_up_on_peer(peer: Peer, service: str) -> bool:
+    """Tell whether all resources of a service are up on a peer that reports the service as stopped."""
+    entry = peer.table.get(service)
+    is_stopped = entry is not None and entry.state in PERMISSIVE and entry.resources_up
+    return is_stopped and peer.follows_targets and not peer.confirmed_dead
+
+
+def holds_nothing(peer: Peer, service: str) -> bool:
+    """Tell whether a peer reports that no resource of a service is active there, even after a failure."""
+    # A node of release 0.1.0 reports this even if the probe after a failed start gave no result, so its
+    # report does not count.
+    entry = peer.table.get(service)
+    return entry is not None and not entry.resources_up and peer.follows_targets
+
+
+def direct_to(instance: Instance, node: str) -> Instance:
+    return replace(instance, switchover=replace(instance.switchover, to=node))
+
+
+def with_request(instance: Instance, request: Optional[SwitchRequest]) -> Instance:
+    return replace(instance, switchover=replace(instance.switchover, request=request))
+
+
+def note_answered(instance: Instance, node: str, sequence: int) -> Instance:
+    answered = {**dict(instance.switchover.answered), node: sequence}
+    return replace(instance, switchover=replace(instance.switchover, answered=tuple(answered.items())))
+
+
+def begin_switchover(turn: Turn, instance: Instance) -> Instance:
+    """Block the service here after its stop, for as long as the target node may need to start it."""
+    limit_s = turn.config.services[instance.service].start_limit_s
+    target = _target_text(instance.switchover.to) if instance.switchover.to else ""
+    waiting = tuple(replace(w, note=target) if w.verb is Verb.SWITCH else w for w in instance.pending)
+    to = _next_node(turn, instance.service, instance.switchover.to)
+    switchover = replace(instance.switchover, to=to, until=turn.now + limit_s + turn.config.longest_timeout_s)
+    return turn.put(replace(instance, pending=waiting, switchover=switchover))
+
+
+def _next_node(turn: Turn, name: str, wanted: str = "") -> str:
+    """Return the target of a switch: `wanted` if it can take the service, else the next node that can."""
+    service = turn.config.services[name]
+    own_index = service.nodes.index(turn.config.node) + 1
+    nodes = (wanted, *service.nodes[own_index:], *service.nodes[:own_index])
+    heard = [peer for peer in map(turn.peers.get, nodes) if peer is not None and _reports_service(peer, name)]
+    able = (peer.node for peer in heard if could_take(peer, service))
+    return next(able, heard[0].node if heard else "")
+
+
+def _reports_service(peer: Peer, name: str) -> bool:
+    return peer.liveness is Liveness.ALIVE and name in peer.table
+
+
+def is_late(instance: Instance, now: float) -> bool:
+    """Tell whether a hand-over has timed out."""
+    # Before that, only a peer's report triggers a check: a node that switches a thousand services would
+    # otherwise check all of them in each turn.
+    return instance.switchover.until is not None and now >= instance.switchover.until
+
+
+def progress(turn: Turn, name: str) -> None:
+    """End a hand-over when the other node has the service, has failed, or is silent."""
+    instance = turn.instances[name]
+    if instance.switchover.until is None:
+        return
+    heard = (peer for peer in turn.peers.values() if _reports_service(peer, name))
+    runs_on = [peer.node for peer in heard if peer.state_of(name) is State.STARTED]
+    successor = turn.peers.get(instance.switchover.to)
+    if successor is None or not _reports_service(successor, name):
+        instance = turn.put(direct_to(instance, _next_node(turn, name)))
+        successor = turn.peers.get(instance.switchover.to)
+    is_overdue = is_late(instance, turn.now)
+    if instance.state is not State.UNKNOWN and not has_released(instance):
+        _finish(turn, instance, ExitCode.FAILED, f"it is {instance.state.name} here")
+    elif runs_on:
+        _finish(turn, instance, ExitCode.DONE, f"STARTED on {runs_on[0]}", runs_on)
+    elif successor is None:
+        _finish(turn, instance, ExitCode.FAILED, "no other node is heard: the ordinary rules decide")
+    elif successor.table[name].state is State.START_FAILED:
+        text = f"its start failed on {successor.node}: see hbmgr events there"
+        if holds_nothing(successor, name):
+            text += "; it comes back here"
+        else:
+            text += "; something of it may still be up there, so that it does not come back by itself"
+        _finish(turn, instance, ExitCode.FAILED, text)
+    elif successor.table[name].state in PERMISSIVE and not could_take(successor, turn.config.services[name]):
+        why = "; ".join(candidate.text for candidate in candidates(turn.current(), name))
+        _finish(turn, instance, ExitCode.FAILED, f"{why}; it comes back here")
+    elif is_overdue and successor.table[name].state is not State.STARTING:
+        _finish(turn, instance, ExitCode.TIMED_OUT, f"{successor.node} did not start it in time")
+
+
+def _target_text(node: str) -> str:
+    """Return the phrase that names the requested node, for the answer if the service went elsewhere."""
+    return f"it was to go to {node}"
+
+
+def _finish(turn: Turn, instance: Instance, code: ExitCode, text: str, runs_on: Sequence[str] = ()) -> None:
+    """End the hand-over and answer the waiting operators; a start on the wrong node counts as failure."""
+    for waiter in instance.pending:
+        if waiter.verb is Verb.SWITCH:
+            is_wrong_node = bool(runs_on and waiter.note) and waiter.note not in map(_target_text, runs_on)
+            exit_code = ExitCode.FAILED if is_wrong_node else code
+            suffix = f", but {waiter.note}" if is_wrong_node else ""
+            turn.reply(waiter.command_id, exit_code, f"{instance.service}: {text}{suffix}")
+    waiting = tuple(w for w in instance.pending if w.verb is not Verb.SWITCH)
+    is_announced = announces_switchover(turn.config.services[instance.service], instance)
+    instance = replace(instance, switchover=replace(instance.switchover, to="", until=None), pending=waiting)
+    (turn.announce if is_announced else turn.put)(instance)

@@ -1,0 +1,90 @@
+"""How does this node learn a service's newest target, and how does it obey the target?
+
+The target travels with the instance's entry in every table. The decision table (rows D1 to D11) obeys it by
+freezes: `off` is FROZEN_STOP on all nodes, `held` is FROZEN_STOP or FROZEN_START. So all rules for frozen
+instances apply, on nodes of older releases as well.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.core.model.instance import Freeze, Instance, Purpose
+from opensvc_hb.core.model.journal_entry import Facts
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import FAILED, FROZEN, UP, State
+from opensvc_hb.core.model.target import TargetOrder, TargetState, newest
+from opensvc_hb.core.rules.situation import Rule
+from opensvc_hb.core.storage.reservations import keep_frozen
+from opensvc_hb.core.turn import Turn, begin_stop, change_state
+from opensvc_hb.core.writers import next_start, pending_stop
+
+
+def learn_target(turn: Turn, name: str) -> None:
+    """Take the newest target in the peers' tables, if it is newer than ours."""
+    instance = turn.instances[name]
+    newest_order = instance.target
+    for peer in turn.peers.values():
+        entry = peer.table.get(name)
+        if entry is not None and entry.target != newest_order:
+            newest_order = newest(newest_order, entry.target)
+    if newest_order is not None and newest_order != instance.target:
+        apply_target(turn, instance, newest_order)
+
+
+def apply_target(turn: Turn, instance: Instance, order: TargetOrder) -> Instance:
+    """Make `order` the service's target; it is stored before it is announced."""
+    previous = instance.target
+    is_new = previous is None or previous.sort_key != order.sort_key
+    is_retry = is_new and instance.state in FAILED and order.state is not TargetState.HELD
+    retry = instance.next_start.retry_requested or is_retry
+    if instance.state in UP:
+        retry = order.state is TargetState.ON and (is_new or retry)
+    # a new target tells us that the cause of the failure was fixed
+    if is_new and instance.state is State.STOPPED:
+        instance = next_start.with_failure(instance, None)
+    instance = turn.put(replace(next_start.request_retry(instance, retry), target=order))
+    turn.persist()
+    turn.send()
+    if is_new:
+        suffix = ""
+        if previous is not None:
+            suffix = ", again" if previous.state is order.state else f", was {previous.state.value}"
+        facts = Facts(part=order.state.value, who=order.who)
+        turn.journal(instance.service, "wish", f"target {order.state.value}{suffix}", order.text, facts=facts)
+    return instance
+
+
+def freeze_of(order: TargetOrder) -> Freeze:
+    """Return the freeze that enforces the target off or held."""
+    return Freeze(order.who, order.reason or f"target {order.state.value}", order.wall, until_on=True)
+
+
+def freeze_for_target(turn: Turn, instance: Instance, rule: Rule) -> None:
+    """Freeze the instance in its state until the target is `on`."""
+    assert instance.target is not None, "a wish chose the row"
+    state = State.FROZEN_START if instance.state is State.STARTED else State.FROZEN_STOP
+    change_state(turn, replace(instance, freeze=freeze_of(instance.target)), state, rule.sentence, rule.id)
+
+
+def lift_freeze(turn: Turn, instance: Instance, rule: Rule) -> None:
+    """Clear an instance's freeze or failed start, so that the decision table manages it again."""
+    if keep_frozen(turn, instance):
+        return
+    new_state = State.STARTED if instance.state is State.FROZEN_START else State.STOPPED
+    if instance.health.status_unknown:  # STOPPED would let the peer start a service that may run here
+        new_state = State.UNKNOWN
+    change_state(turn, instance, new_state, rule.sentence, rule.id)
+
+
+def stop_for_target(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
+    """Stop an instance; it ends frozen if the target is off or a freeze is pending."""
+    order, pending = instance.target, instance.pending_stop
+    freeze = freeze_of(order) if order is not None and order.state is TargetState.OFF else pending.freeze
+    end_state = State.STOPPED if freeze is None else State.FROZEN_STOP
+    final = None if pending.final_state is None else end_state
+    instance = pending_stop.then_become(pending_stop.cancel_for(instance, None), final, freeze)
+    begin_stop(turn, instance, Purpose.TARGET, end_state, reason, rule)
+
+
+def frozen_by_target(instance: Instance) -> bool:
+    """Tell whether an instance is frozen by the service's target, or because it is new."""
+    return instance.state in FROZEN and instance.freeze is not None and instance.freeze.until_on

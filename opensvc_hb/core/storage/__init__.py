@@ -1,0 +1,1 @@
+"""Decisions about reserved and replicated disks."""

@@ -1,0 +1,177 @@
+"""Which replica of a disk is up to date? Each node has one, and only one may be written to.
+
+If the copies lose their connection, writes stop until it is proven that nobody can start from the other copy
+(`write_proof`): its node has marked it as old, or runs nothing and cannot, because it is off, has left, or
+its lease was acquired. The lease of a silent node is claimed as for a takeover; without a lease the node is
+fenced.
+
+So a node that runs nothing must give its copy up (`_may_be_outdated`) when it hears that the service runs
+elsewhere, or if it did not hold its lease all the time since the copies were connected. A new daemon that
+finds them apart knows nothing of that time.
+
+Only a beat that acknowledges one of ours from after the loss, or a slot that was read after it, proves how
+things are since.
+"""
+
+from __future__ import annotations
+
+import enum
+from typing import Iterator, Mapping, Optional
+
+from opensvc_hb.core.lease import claim, renewal
+from opensvc_hb.core.model.events import ReplicaReported
+from opensvc_hb.core.model.instance import Instance, Replica
+from opensvc_hb.core.model.messages import COPY_IS_OLD
+from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import PERMISSIVE, RUNNING, State
+from opensvc_hb.core.queries.owners import listed_peers, rivals
+from opensvc_hb.core.rules.situation import ProofState
+from opensvc_hb.core.turn import Turn
+
+_STOPPED_STATES = PERMISSIVE | {State.START_FAILED, State.FORCE_STOP}
+
+
+class Proof(enum.Enum):
+    """May this node write to its replica while the other replica is disconnected?"""
+
+    NONE = "none"  # not known yet: writes wait
+    OLD_THERE = "old there"  # yes: the peer is alive, and has marked its replica as outdated since
+    GONE = "gone"  # yes: the peer runs nothing, and will outdate its replica before it starts anything
+    RUNS_THERE = "runs there"  # no: the service runs on the other node
+    NOT_WANTED = "not wanted"  # no: the service is not to run here now
+
+
+EXIT_STATUS: Mapping[Proof, int] = {
+    Proof.NOT_WANTED: 1,
+    Proof.OLD_THERE: 4,
+    Proof.GONE: 5,
+    Proof.RUNS_THERE: 6,
+}
+"""What the handler of DRBD ends with. 5 lets nothing start from a copy that may not be the newest, 4 does.
+
+Source: drbd.conf(5), fence-peer; DRBD, drivers/block/drbd/drbd_nl.c, conn_try_outdate_peer.
+"""
+
+
+def on_replica_report(turn: Turn, event: ReplicaReported) -> None:
+    instance = turn.instances.get(event.service)
+    if instance is None or event.service not in turn.config.replicated:
+        return
+    old = instance.replica
+    was_apart = old is not None and old.report.is_cut and old.report.connected_at == event.connected_at
+    if old is not None and was_apart and event.is_cut:
+        replica = replace(old, report=event, must_outdate=False)
+    else:
+        replica = Replica(event, turn.now, turn.next_sequence)
+    old_problem = "" if old is None else old.report.lacks
+    if event.lacks and old is not None:
+        replica = replace(replica, problem_since=old.problem_since if old_problem else event.wall)
+    if event.lacks != old_problem:
+        text = "its copy of the data here is whole again" if not event.lacks else "its copy here is not fit"
+        turn.journal(event.service, "replica", text, event.lacks)
+    if event.is_cut and not was_apart:
+        turn.journal(event.service, "replica", "the copies of its data are not connected")
+    turn.put(replace(instance, replica=replica))
+    turn.send()
+
+
+def copy_peers(state: NodeState, instance: Instance) -> tuple[Peer, ...]:
+    """Return the peers that may write to the other replica: the listed ones, else all possible owners."""
+    # The file may name only this node because the other one is retired: its disk still has two copies.
+    return listed_peers(state, instance.service) or rivals(state, instance)
+
+
+def note_lease_gap(turn: Turn) -> None:
+    """Note a gap in the lease; called before queued events can renew it."""
+    if turn.state.lease_since is not None and not renewal.is_valid(turn.state, turn.now):
+        turn.update(lease_since=None)
+
+
+def progress(turn: Turn) -> None:
+    """Give up replicas that may be outdated; seek a proof for services that run on a disconnected one."""
+    if not turn.config.replicated:
+        return
+    if turn.state.lease_since is None and renewal.is_valid(turn.current(), turn.now):
+        turn.update(lease_since=turn.now)
+    for name in turn.config.replicated:
+        instance = turn.instances.get(name)
+        replica = None if instance is None else instance.replica
+        if instance is None or replica is None or not (replica.report.is_cut or replica.report.is_behind):
+            continue
+        if instance.state in RUNNING:
+            if replica.report.is_cut:
+                _request_proof(turn, instance, replica)
+        elif not replica.must_outdate and _may_be_outdated(turn.current(), instance, replica):
+            turn.put(replace(instance, replica=replace(replica, must_outdate=True)))
+            turn.send()
+
+
+def _may_be_outdated(state: NodeState, instance: Instance, replica: Replica) -> bool:
+    """Tell whether the other node writes, or may soon write, while this replica is disconnected."""
+    if any(_runs_on_peer(peer, instance, replica) for peer in copy_peers(state, instance)):
+        return True
+    if not replica.report.is_cut:
+        return False  # DRBD has recorded that the other replica is older, and nothing contradicts it
+    connected_at = replica.report.connected_at
+    if connected_at is None:
+        return True
+    return renewal.uses_lease(state) and (state.lease_since is None or connected_at < state.lease_since)
+
+
+def _has_fresh_table(peer: Peer, replica: Replica) -> bool:
+    """Tell whether a live peer has sent its table since the replicas were disconnected."""
+    return peer.liveness is Liveness.ALIVE and peer.table_current and peer.ack.sequence >= replica.cut_seq
+
+
+def _runs_on_peer(peer: Peer, instance: Instance, replica: Replica) -> bool:
+    return _has_fresh_table(peer, replica) and peer.state_of(instance.service) in RUNNING
+
+
+def _request_proof(turn: Turn, instance: Instance, replica: Replica) -> None:
+    """Claim the lease of each silent replica holder, because writes here wait for that proof."""
+    if not renewal.uses_lease(turn.state):
+        return
+    for peer in copy_peers(turn.current(), instance):
+        if peer.liveness not in OVERDUE or peer.confirmed_dead:
+            continue
+        verdict = claim.proof_state(turn.state, peer, turn.now)
+        if verdict is ProofState.WANTED or (verdict is ProofState.PASSED and not _is_fresh(peer, replica)):
+            claim.begin(turn, peer.node, replica.disconnected_at)
+
+
+def _is_fresh(peer: Peer, replica: Replica) -> bool:
+    """Tell whether the peer's slot was last read after the replicas were disconnected."""
+    return peer.slot is not None and peer.slot.read_at > replica.disconnected_at
+
+
+def write_proof(state: NodeState, name: str, now: float) -> Proof:
+    """Return whether, and why, a service here may write while the other replica is disconnected."""
+    instance = state.instances[name]
+    replica, peers = instance.replica, copy_peers(state, instance)
+    if instance.state in _STOPPED_STATES:
+        runs = any(peer.liveness is Liveness.ALIVE and peer.state_of(name) in RUNNING for peer in peers)
+        return Proof.RUNS_THERE if runs else Proof.NOT_WANTED
+    if replica is None or not replica.report.is_cut or instance.state not in RUNNING:
+        return Proof.NONE
+    if instance.state is State.STARTING and _may_be_outdated(state, instance, replica):
+        return Proof.NOT_WANTED  # the disconnection was noticed too late for this start
+    proofs = {_proof_of(state, peer, instance, replica, now) for peer in peers} or {Proof.GONE}
+    return Proof.NONE if Proof.NONE in proofs else max(proofs, key=lambda p: p is Proof.GONE)
+
+
+def _proof_of(state: NodeState, peer: Peer, instance: Instance, replica: Replica, now: float) -> Proof:
+    if peer.confirmed_dead or peer.liveness is Liveness.LEFT:
+        return Proof.GONE
+    entry = peer.table.get(instance.service)
+    if _has_fresh_table(peer, replica) and entry is not None and entry.file_digest == COPY_IS_OLD:
+        return Proof.OLD_THERE
+    if peer.liveness in OVERDUE and claim.proof_state(state, peer, now) is ProofState.PASSED:
+        return Proof.GONE if _is_fresh(peer, replica) else Proof.NONE
+    return Proof.NONE
+
+
+def changes_at(state: NodeState) -> Iterator[Optional[float]]:
+    replicas = (state.instances[name].replica for name in state.config.replicated if name in state.instances)
+    if renewal.uses_lease(state) and any(item is not None and item.report.is_cut for item in replicas):
+        yield state.lease.until

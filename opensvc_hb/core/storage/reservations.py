@@ -1,0 +1,156 @@
+"""Who has the reserved disks of a service? A node that loses them stops the service.
+
+A node that starts a service takes its disks from the previous one, whose writes the disk then refuses.
+`daemon/watchers/reservation_watch.py` reports that, and the service ends here at once.
+
+Without a lease both nodes would take the disks from each other again and again. So the service stays away
+(FROZEN_STOP, rows K2 to K4) until the other node is heard, or nobody has the disks: its start failed there,
+it was stopped, or somebody confirms later that the node is dead. After any stop the disks are asked if they
+may have been taken meanwhile. With a lease no service stays away: a living node's lease cannot be acquired,
+unless an operator had declared the node dead, which the loss disproves.
+
+A freeze of such a service remembers the disks; when it is lifted, the service still stays away.
+
+A foreign host may take the disks again after each start. That is counted, and finally the service is frozen
+for a person.
+"""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.lease import renewal
+from opensvc_hb.core.model.events import DisksReleased, DisksTaken
+from opensvc_hb.core.model.instance import Freeze, Instance
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import HAS_DISKS, RUNNING, State
+from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.rules.situation import LeaseLoss, ReservationState
+from opensvc_hb.core.turn import Turn
+from opensvc_hb.core.writers import disk_loss
+
+BY_WATCH = "watch of its disks"  # `Freeze.who` of a service that stopped because its disks were taken
+# `Freeze.who` of a service whose disks a foreign host keeps taking; an operator unfreezes it.
+BY_FOREIGN = "a stranger takes its disks"
+PREEMPT_MAX = 3  # after so many recent preemptions by a foreign host, the disks are not taken back
+MAY_BE_TAKEN = "another node may have taken its disks before it had ended here"
+
+
+def on_disks_taken(turn: Turn, event: DisksTaken) -> None:
+    """Record that a service's disks were preempted; ignore the event if the service was started since."""
+    instance = turn.instances.get(event.service)
+    if instance is None or not instance.verified or instance.epoch != event.epoch:
+        return
+    if instance.state in HAS_DISKS and instance.disk_loss.freeze is None:
+        turn.journal(event.service, "alarm", event.detail, f"told by the {BY_WATCH}")
+        is_foreign = _is_foreign_host(replace(turn.state, peers=turn.peers), instance, turn.now)
+        turn.put(disk_loss.note_taken(instance, Freeze(BY_WATCH, event.detail, ""), is_foreign, turn.now))
+
+
+def _is_foreign_host(state: NodeState, instance: Instance, now: float) -> bool:
+    """Tell whether a host outside the cluster has taken the disks."""
+    owners = rivals(state, instance)
+    is_leased = renewal.uses_lease(state) and renewal.is_valid(state, now)
+    is_idle = not any(peer.state_of(instance.service) in RUNNING for peer in owners)
+    return is_idle and (is_leased or all(_took_nothing(peer, now) for peer in owners))
+
+
+def on_disks_released(turn: Turn, event: DisksReleased) -> None:
+    instance = turn.instances.get(event.service)
+    if instance is None or not instance.verified or instance.epoch != event.epoch:
+        return
+    if lost_disks(instance) and not instance.disk_loss.released:
+        turn.put(disk_loss.note_released(instance))
+
+
+def on_owner_dead(turn: Turn, node: str) -> None:
+    """Record that a node is confirmed dead, so that the disks it took count as released."""
+    # If other nodes are silent as well, one of them may have taken the disks.
+    for instance in list(turn.instances.values()):
+        freeze = instance.freeze
+        if freeze is None or not (lost_disks(instance) or freeze.disks_lost):
+            continue
+        updated = disk_loss.note_dead(instance, node)
+        if freeze.disks_lost and all(has_died(updated, peer) for peer in rivals(turn.current(), updated)):
+            updated = replace(updated, freeze=replace(freeze, disks_lost=""))
+            turn.persist()
+        turn.put(updated)
+
+
+def merge_freezes(freeze: Freeze, loss: Optional[Freeze]) -> Freeze:
+    """Return `freeze`, carrying over from `loss` why the service must not use its disks."""
+    if loss is None:
+        return freeze
+    return replace(freeze, disks_lost=loss.reason if loss.who == BY_WATCH else loss.disks_lost)
+
+
+def keep_frozen(turn: Turn, instance: Instance) -> bool:
+    """If another node may have a frozen service's disks, keep it frozen for that reason and return True."""
+    freeze = instance.freeze
+    if freeze is None or not freeze.disks_lost or instance.state is not State.FROZEN_STOP:
+        return False
+    turn.put(replace(instance, freeze=Freeze(BY_WATCH, freeze.disks_lost, "")))
+    turn.persist()
+    return True
+
+
+def lost_disks(instance: Instance) -> bool:
+    """Tell whether a service is frozen here because another node may have its disks."""
+    freeze = instance.freeze
+    return instance.state is State.FROZEN_STOP and freeze is not None and freeze.who == BY_WATCH
+
+
+def reservation_state(state: NodeState, instance: Instance, peer: Peer) -> ReservationState:
+    """Return whether this peer may still have the disks that a service lost on this node."""
+    # The peer has the disks if it was silent when we lost them and is heard now. A peer that was heard all
+    # the time has taken them back since: if it loses them too, both sides would restart the service for ever.
+    if not lost_disks(instance):
+        return ReservationState.NO
+    owners = (other for other in rivals(state, instance) if other.node != peer.node)
+    other_has_disks = any(
+        other.liveness is Liveness.ALIVE
+        and other.heard_since > instance.since
+        and other.state_of(instance.service) in HAS_DISKS
+        for other in owners
+    )
+    is_free = instance.disk_loss.released or has_died(instance, peer) or other_has_disks
+    return ReservationState.RELEASED if is_free else ReservationState.TAKEN
+
+
+def has_died(instance: Instance, peer: Peer) -> bool:
+    """Tell whether a node was confirmed dead after it took the disks."""
+    return peer.confirmed_dead and peer.node in instance.disk_loss.dead_nodes
+
+
+def peer_may_hold(state: NodeState, instance: Instance) -> bool:
+    """Tell whether a service lost its disks here, and a peer may still have them."""
+    taken = ReservationState.TAKEN
+    return any(reservation_state(state, instance, peer) is taken for peer in rivals(state, instance))
+
+
+def loss_freeze(state: NodeState, instance: Instance, now: float, permitted: bool = True) -> Optional[Freeze]:
+    """Return the freeze for a just stopped service whose disks another host may have; else None."""
+    # If the service had lost its permit to run, a peer that is heard may have taken it over.
+    if instance.disk_loss.freeze is not None and len(instance.disk_loss.foreign_preemptions) >= PREEMPT_MAX:
+        return Freeze(BY_FOREIGN, f"taken {PREEMPT_MAX} times: {instance.disk_loss.freeze.reason}", "")
+    owners = rivals(state, instance)
+    is_protected = renewal.uses_lease(state) and not any(peer.confirmed_dead for peer in owners)
+    if is_protected or not owners:
+        return None
+    reserves = state.config.services[instance.service].reserves
+    may_be_taken = reserves and not (permitted and all(_took_nothing(peer, now) for peer in owners))
+    return instance.disk_loss.freeze or (Freeze(BY_WATCH, MAY_BE_TAKEN, "") if may_be_taken else None)
+
+
+def _took_nothing(peer: Peer, now: float) -> bool:
+    """Tell whether a peer certainly has not taken over services from this node."""
+    if peer.is_openha:
+        return peer.liveness is Liveness.ALIVE
+    return peer.confirmed_dead or now < peer.trusted_until
+
+
+def lease_loss(state: NodeState, instance: Instance, now: float) -> LeaseLoss:
+    """Return why an instance has lost its permission to run: by the lease, or by losing its disks."""
+    loss = renewal.loss(state, instance, now)
+    return LeaseLoss.DISKS_TAKEN if loss is LeaseLoss.NONE and instance.disk_loss.freeze else loss

@@ -1,0 +1,1 @@
+"""The one writer of each record in `Instance`: pending stop, next start, disk loss and health."""

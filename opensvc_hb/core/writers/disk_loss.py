@@ -1,0 +1,40 @@
+"""Has another host taken an instance's reserved disks? All changes of `DiskLoss`. Pure."""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.model.instance import DiskLoss, Freeze, Instance
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import RUNS_OR_CHANGES, State
+
+PREEMPTION_WINDOW_S = 3600.0  # a preemption by a foreign host counts for this long
+
+
+def note_taken(instance: Instance, freeze: Freeze, is_foreign: bool, now: float) -> Instance:
+    times = instance.disk_loss.foreign_preemptions
+    times = (*[at for at in times if now < at + PREEMPTION_WINDOW_S], now) if is_foreign else times
+    return replace(instance, disk_loss=replace(instance.disk_loss, freeze=freeze, foreign_preemptions=times))
+
+
+def forget_preemptions(instance: Instance) -> Instance:
+    return replace(instance, disk_loss=replace(instance.disk_loss, foreign_preemptions=()))
+
+
+def note_released(instance: Instance) -> Instance:
+    return replace(instance, disk_loss=replace(instance.disk_loss, released=True))
+
+
+def note_dead(instance: Instance, node: str) -> Instance:
+    loss = instance.disk_loss
+    return replace(instance, disk_loss=replace(loss, dead_nodes=loss.dead_nodes | {node}))
+
+
+def distrust_beats(instance: Instance, until: Optional[float]) -> Instance:
+    return replace(instance, disk_loss=replace(instance.disk_loss, unsure_until=until))
+
+
+def in_state(instance: Instance, state: State) -> DiskLoss:
+    """Return the part of the record that outlasts a change to `state`."""
+    freeze = instance.disk_loss.freeze if {instance.state, state} <= RUNS_OR_CHANGES else None
+    return DiskLoss(freeze, foreign_preemptions=instance.disk_loss.foreign_preemptions)

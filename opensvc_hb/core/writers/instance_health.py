@@ -1,0 +1,39 @@
+"""What is known of an instance's resources? All changes of `InstanceHealth`. Pure."""
+
+from __future__ import annotations
+
+from opensvc_hb.core.model.events import ResourceReport
+from opensvc_hb.core.model.instance import Instance, InstanceHealth
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import UP, State
+
+
+def note_failed(instance: Instance, failed: tuple[ResourceReport, ...], all_up: bool) -> Instance:
+    return replace(instance, health=replace(instance.health, failed_resources=failed, all_up=all_up))
+
+
+def note_missing(instance: Instance, prerequisite: str) -> Instance:
+    return replace(instance, health=replace(instance.health, missing_prerequisite=prerequisite))
+
+
+def note_detail(instance: Instance, detail: str) -> Instance:
+    return replace(instance, health=replace(instance.health, detail=detail))
+
+
+def note_forced(instance: Instance, is_forced: bool) -> Instance:
+    return replace(instance, health=replace(instance.health, force_started=is_forced))
+
+
+def note_adoption(instance: Instance, after_boot: bool, is_unknown: bool = False) -> Instance:
+    health = replace(instance.health, after_boot=after_boot, status_unknown=is_unknown)
+    return replace(instance, health=health)
+
+
+def in_state(instance: Instance, state: State) -> InstanceHealth:
+    """Return the part of the record that outlasts a change to `state`."""
+    return InstanceHealth(
+        missing_prerequisite=instance.health.missing_prerequisite,
+        detail=instance.health.detail,
+        force_started=instance.health.force_started and state in UP,
+        after_boot=instance.health.after_boot and state is State.STOPPING,
+    )

@@ -1,0 +1,64 @@
+"""What permits or delays the next start of an instance? All changes of `NextStart`. Pure."""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.model.instance import Instance, NextStart, Offer, StartFailure
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import UP, Avail, State
+
+_KEEPS_CONSENT = frozenset({State.STOPPED, State.START_READY})
+_KEEPS_FAILURE = _KEEPS_CONSENT | {State.STARTING, State.START_FAILED}
+
+
+def with_offer(instance: Instance, offer: Offer) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, offer=offer))
+
+
+def with_failure(instance: Instance, failure: Optional[StartFailure]) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, failure=failure))
+
+
+def with_last_error(instance: Instance, message: Optional[str]) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, last_error=message))
+
+
+def request_takeover(instance: Instance, is_requested: bool = True) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, takeover_requested=is_requested))
+
+
+def request_retry(instance: Instance, is_requested: bool = True) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, retry_requested=is_requested))
+
+
+def await_file(instance: Instance, digest: str) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, awaited_file=digest))
+
+
+def pause(instance: Instance, until: Optional[float]) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, paused_until=until))
+
+
+def wait_for(instance: Instance, node: str, until: float) -> Instance:
+    start = instance.next_start
+    return replace(instance, next_start=replace(start, waits_for=(*start.waits_for, (node, until))))
+
+
+def note_guardian_kill(instance: Instance, at: Optional[float]) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, guardian_killed_at=at))
+
+
+def in_state(instance: Instance, state: State) -> NextStart:
+    """Return the part of the record that outlasts a change to `state`."""
+    start = instance.next_start
+    has_started = state in UP and (instance.state is State.STARTING or instance.resources is Avail.UP)
+    return replace(
+        start,
+        offer=start.offer if state is State.START_READY else None,
+        takeover_requested=start.takeover_requested and state in _KEEPS_CONSENT,
+        waits_for=(),
+        retry_requested=start.retry_requested and {instance.state, state} <= UP,
+        failure=start.failure if state in _KEEPS_FAILURE else None,
+        last_error=None if has_started else start.last_error,
+    )

@@ -1,0 +1,57 @@
+"""Which stop is due for an instance, and which state follows it? All changes of `PendingStop`. Pure."""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.model.instance import Freeze, Instance, PendingStop, Purpose
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import UNDER_WAY, State
+
+
+def cancel_for(instance: Instance, purpose: Optional[Purpose]) -> Instance:
+    """Record the purpose of the stop that must follow the cancelled action; None once that stop begins."""
+    return replace(instance, pending_stop=replace(instance.pending_stop, cancelled_for=purpose))
+
+
+def note_restart(instance: Instance, is_cancelled: bool) -> Instance:
+    return replace(instance, pending_stop=replace(instance.pending_stop, restart_cancelled=is_cancelled))
+
+
+def request(instance: Instance, state: State) -> Instance:
+    """Keep an operator's goal after its action was cancelled."""
+    return replace(instance, pending_stop=replace(instance.pending_stop, requested_state=state))
+
+
+def note_failure(instance: Instance, retry_until: Optional[float] = None, why_stayed: str = "") -> Instance:
+    stop = replace(instance.pending_stop, retry_until=retry_until, why_stayed=why_stayed)
+    return replace(instance, pending_stop=stop)
+
+
+def then_freeze(instance: Instance, freeze: Optional[Freeze]) -> Instance:
+    return then_become(instance, instance.pending_stop.final_state, freeze)
+
+
+def then_become(instance: Instance, state: Optional[State], freeze: Optional[Freeze]) -> Instance:
+    """Set the state and the freeze that apply as soon as nothing of the service is active."""
+    return replace(instance, pending_stop=replace(instance.pending_stop, final_state=state, freeze=freeze))
+
+
+def prepare(instance: Instance, purpose: Purpose) -> tuple[Instance, State]:
+    """Prepare a stop that no operator ordered; also return the state that follows a successful stop."""
+    # An instance that was frozen while started stays frozen, as does one that an operator was just freezing.
+    stop = instance.pending_stop
+    is_freezing = stop.requested_state is State.FROZEN_STOP
+    then = State.FROZEN_STOP if is_freezing or instance.state is State.FROZEN_START else State.STOPPED
+    final = stop.final_state if purpose is Purpose.SPLIT_BRAIN else then
+    freeze = stop.freeze if is_freezing else instance.freeze
+    return then_become(cancel_for(instance, None), final, freeze), then
+
+
+def in_state(instance: Instance, state: State) -> PendingStop:
+    """Return the part of the record that outlasts a change to `state`."""
+    stop = instance.pending_stop
+    final = stop.final_state if state in (State.STOPPING, State.STOP_FAILED) else None
+    freeze = stop.freeze if state in UNDER_WAY or final is not None else None
+    stop = replace(stop, retry_until=None, why_stayed=stop.why_stayed if state is State.STARTED else "")
+    return replace(stop, freeze=freeze, requested_state=None, final_state=final)

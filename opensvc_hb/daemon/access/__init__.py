@@ -1,0 +1,1 @@
+"""Which client of the control socket may read, and which may give commands."""

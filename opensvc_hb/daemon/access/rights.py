@@ -1,0 +1,104 @@
+"""Who may read this daemon's status, and who may give it commands?
+
+Root may do both. `hb.conf` names a group for each: `control_group` reads, `control_admin_group` reads and
+acts. If the second is not named, members of the first act too, as in the first release. The user of `hbmgr
+web` may read, if that user exists.
+
+The kernel keeps everybody else from the control socket and the event journal, by the modes that
+`restrict_access` sets. Each request is checked again, against the client's credentials from the kernel.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import struct
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Optional
+
+from opensvc_hb.daemon.access.connection import PeerCredentials
+from opensvc_hb.linux.user_lookup import LookupTimedOutError, gid_of
+
+log = logging.getLogger(__name__)
+
+# No group or process has this ID: it stands for a group that cannot be resolved now.
+NO_GROUP = 0xFFFFFFFF
+WEB_USER = "opensvc-web"  # `hbmgr web` runs as this user, whose group may read
+READ = 0o4
+READ_AND_WRITE = 0o6
+
+# Source: linux/posix_acl_xattr.h; the entries stand in the order of their tags.
+_ACL = "system.posix_acl_access"
+_ACL_VERSION = struct.Struct("<I")
+_ACL_ENTRY = struct.Struct("<HHI")
+_OWNER, _OWNING_GROUP, _GROUP, _MASK, _OTHERS = 0x01, 0x04, 0x08, 0x10, 0x20
+_UNDEFINED_ID = 0xFFFFFFFF
+
+
+@dataclass(frozen=True)
+class Rights:
+    """The groups of hb.conf and that of `hbmgr web`, by number; None for one that is not named."""
+
+    read_group: Optional[int] = None
+    admin_group: Optional[int] = None
+    web_group: Optional[int] = None
+
+    @property
+    def groups(self) -> tuple[int, ...]:
+        """The ids of the groups with read access; the group that may give commands comes first."""
+        configured = (self.admin_group, self.read_group, self.web_group)
+        return tuple(dict.fromkeys(group for group in configured if group is not None and group != NO_GROUP))
+
+    def may_read(self, peer: PeerCredentials) -> bool:
+        """Tell whether a connected client may still read."""
+        return peer.uid in (0, os.geteuid()) or bool({peer.gid, *peer.groups} & set(self.groups))
+
+    def may_act(self, peer: PeerCredentials) -> bool:
+        """Tell whether a connected client may give commands."""
+        if peer.uid in (0, os.geteuid()):
+            return True
+        allowed = self.read_group if self.admin_group is None else self.admin_group
+        return allowed is not None and allowed in (peer.gid, *peer.groups)
+
+
+ROOT_ONLY = Rights()
+
+
+def rights_of(control_group: Optional[str], control_admin_group: Optional[str]) -> Rights:
+    """Return the rights for these two group names; an unknown group has no members."""
+    return Rights(_group_id(control_group), _group_id(control_admin_group), _group_id(WEB_USER))
+
+
+def _group_id(group: Optional[str]) -> Optional[int]:
+    if not group:
+        return None
+    try:
+        return gid_of(group)
+    except (KeyError, LookupTimedOutError):
+        return NO_GROUP
+
+
+def restrict_access(file: Path, groups: tuple[int, ...], permission: int) -> None:
+    """Restrict access to a file to its owner and these groups; raises OSError."""
+    # `groups`: the first becomes the file's group; with none, the file gets this process's group.
+    # `permission`: for the groups, `READ` or `READ_AND_WRITE`; 0 for none.
+    os.chown(file, -1, groups[0] if groups else os.getegid())
+    if len(groups) <= 1:
+        with contextlib.suppress(OSError):  # usually the file has no ACL
+            os.removexattr(file, _ACL)
+        file.chmod(0o600 | permission << 3)
+        return
+    file.chmod(0o600 | permission << 3)
+    entries = (
+        (_OWNER, READ_AND_WRITE, _UNDEFINED_ID),
+        (_OWNING_GROUP, permission, _UNDEFINED_ID),
+        *((_GROUP, permission, group) for group in sorted(groups[1:])),
+        (_MASK, permission, _UNDEFINED_ID),
+        (_OTHERS, 0, _UNDEFINED_ID),
+    )
+    try:
+        os.setxattr(file, _ACL, _ACL_VERSION.pack(2) + b"".join(_ACL_ENTRY.pack(*entry) for entry in entries))
+    except OSError as error:
+        log.warning("%s: closed to members of control_group: it can have no ACL: %s", file, error.strerror)

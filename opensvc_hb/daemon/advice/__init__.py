@@ -1,0 +1,1 @@
+"""Advice for `hbmgr check` and `hbmgr status`. No decision uses it."""

@@ -1,0 +1,221 @@
+"""What would become of the services if something broke now? Told by `hbmgr check`, in plain words.
+
+The failures, and the words for what follows, are those of docs/safety.md
+(`core/reporting/failure_outcomes.py`); the tests compare what is told here with what a simulated pair does.
+
+Pure.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import Any, Sequence
+
+from opensvc_hb.core.model.config import Config, TakeoverPolicy
+from opensvc_hb.core.model.guardian_schedule import END_SHARE
+from opensvc_hb.core.reporting.failure_outcomes import Failure, FailureOutcome, Fate
+
+PAGE = "docs/safety.md"
+_OPERATOR_DECIDES = "a person decides: hbmgr start SVC"
+
+
+@dataclass(frozen=True)
+class Case:
+    """One failure and its outcome; `why` is the cause or the remedy, and may be empty."""
+
+    failure: Failure
+    fate: Fate
+    why: str = ""
+
+    @property
+    def text(self) -> str:
+        return f"{self.fate.text}: {self.why}" if self.why else self.fate.text
+
+
+@dataclass(frozen=True)
+class GuardedGroup:
+    """A group of services, and what protects them from running twice, if anything does."""
+
+    services: tuple[str, ...]
+    protection: str
+
+
+@dataclass(frozen=True)
+class Outlook:
+    """What protects the services, and what would happen."""
+
+    guards: tuple[GuardedGroup, ...]
+    cases: tuple[Case, ...]
+    is_many: bool = False  # the cluster has more than two nodes
+
+    def as_json(self) -> dict[str, Any]:
+        cases = [
+            {"failure": c.failure.value, "outcome": c.fate.outcome.name.lower(), "text": c.text}
+            for c in self.cases
+        ]
+        guards = [f"{', '.join(guarded.services)}: {guarded.protection}" for guarded in self.guards]
+        return {"guards": guards, "cases": cases}
+
+    def table(self) -> list[str]:
+        if not self.cases:
+            return []
+        names = [case.failure.value.replace("both", "all" if self.is_many else "both") for case in self.cases]
+        width = max(map(len, names))
+        rows = [f"  {name:<{width}}  {case.text}" for name, case in zip(names, self.cases)]
+        return [f"what would happen to services if this broke ({PAGE}):", *rows]
+
+
+def forecast(config: Config, has_watchdog: bool = False, can_query: bool = True) -> Outlook:
+    """Return the forecast for a cluster; an empty one for a single node."""
+    # `has_watchdog`: a device resets a hung node before the other one takes over. `can_query`: the fence
+    # devices can also report whether a node is off.
+    if len(config.nodes) < 2:
+        return Outlook((), ())
+    return Outlook(_guarded(config), _Model(config, has_watchdog, can_query).cases(), len(config.nodes) > 2)
+
+
+def _guarded(config: Config) -> tuple[GuardedGroup, ...]:
+    shared = [service for service in config.services.values() if len(service.nodes) > 1]
+    reserved = sorted(service.svcname for service in shared if service.reserves)
+    unreserved = sorted({service.svcname for service in shared} - set(reserved))
+    single_node = sorted(service.svcname for service in config.services.values() if len(service.nodes) < 2)
+    guards = []
+    if config.lease_links:
+        guards.append(f"the lease on {config.lease_links[config.node].device}")
+    if config.fenced:
+        guards.append("switching the silent node off first")
+    if config.policies.takeover is TakeoverPolicy.ASK:
+        guards.append("a person who decides (takeover = ask)")
+    guard = f"runs on one node at most, by {' and '.join(guards)}" if guards else ""
+    groups = []
+    if unreserved:
+        groups.append(GuardedGroup(tuple(unreserved), guard or "NOTHING keeps it from running twice"))
+    if reserved:
+        disk_why = "its disks take writes of one node alone (reservation), and the other node ends it at once"
+        groups.append(GuardedGroup(tuple(reserved), f"{guard}; {disk_why}" if guard else disk_why))
+    if single_node:
+        groups.append(GuardedGroup(tuple(single_node), "on one node alone, so nobody takes it over"))
+    return tuple(groups)
+
+
+def _devices(config: Config, node: str, slots: bool) -> list[str]:
+    """Return the devices that a node sends on: disks and etcds if `slots` is set, else interfaces."""
+    return sorted({link.device for link in config.links_from(node) if link.type.is_slot is slots})
+
+
+def _surviving_paths(failure: Failure, networks: Sequence[str], disks: Sequence[str]) -> list[str]:
+    """Return the paths that still work after a cut."""
+    paths = {
+        Failure.ONE_NETWORK: [*networks[1:], *disks],
+        Failure.ALL_NETWORKS: disks,
+        Failure.DISK: networks,
+    }
+    return list(paths.get(failure, ()))
+
+
+class _Model:
+    """The cases of one configuration."""
+
+    def __init__(self, config: Config, has_watchdog: bool, can_query: bool) -> None:
+        senders = (config.node, *config.peers)
+        networks, disks = ([_devices(config, node, slots) for node in senders] for slots in (False, True))
+        self._networks, self._disks = min(networks, key=len), min(disks, key=len)
+        # If only one node sends on a path, the other node may still be taken for dead.
+        self._longest_paths = max(networks, key=len), max(disks, key=len)
+        self._timeout_s = config.longest_timeout_s
+        self._policies = config.policies
+        self._is_leased = bool(config.lease_links)
+        self._is_fenced = config.fenced >= set(config.peers)
+        self._manual = config.policies.takeover is TakeoverPolicy.ASK
+        self._has_watchdog = has_watchdog
+        self._can_query = can_query
+        shared = [service for service in config.services.values() if len(service.nodes) > 1]
+        self._is_reserved = bool(shared) and all(service.reserves for service in shared)
+        self._is_replicated = any(service.replicates for service in shared)
+
+    def cases(self) -> tuple[Case, ...]:
+        cases: list[Case] = []
+        if self._networks:
+            cases.append(self._link_case(Failure.ONE_NETWORK))
+        if len(self._networks) > 1:
+            cases.append(self._link_case(Failure.ALL_NETWORKS))
+        if self._disks:
+            cases.append(self._link_case(Failure.DISK))
+            cases.append(self._link_case(Failure.CUT_OFF))
+        cases += [self._silence_case(Failure.CRASH), self._power_loss_case(), self._hang_case()]
+        if self._is_fenced:
+            why = "but nothing is taken over while no device answers"
+            cases.append(Case(Failure.DEVICE, Fate(FailureOutcome.STAYS), why))
+        cases += [self._silence_case(Failure.DAEMON, self._policies.restart_within_s), self._lone_boot_case()]
+        cases.append(Case(Failure.BOTH_BACK, Fate(FailureOutcome.STARTS, round(self._timeout_s))))
+        return tuple(cases)
+
+    def _link_case(self, failure: Failure) -> Case:
+        """Return the forecast for a link failure that both nodes survive."""
+        paths = _surviving_paths(failure, self._networks, self._disks)
+        if paths:
+            return Case(failure, Fate(FailureOutcome.STAYS), f"beats still go over {' and '.join(paths)}")
+        if self._is_leased and failure is not Failure.CUT_OFF:
+            return Case(
+                failure, Fate(FailureOutcome.STOPS), "no node can prove that it is in contact: add a network"
+            )
+        if self._is_leased:
+            case = self._silence_case(failure)
+            return replace(
+                case, why=case.why or f"that node stops them after {END_SHARE * self._timeout_s:g} s"
+            )
+        if self._manual:
+            return Case(failure, Fate(FailureOutcome.STAYS), "a person decides")
+        if self._is_fenced:
+            fate = Fate(FailureOutcome.MOVES, round(self._timeout_s), needs_fencing=True)
+            return Case(failure, fate, "the node that runs less is powered off")
+        if self._is_reserved:
+            fate = Fate(FailureOutcome.MOVES, round(self._timeout_s))
+            return Case(failure, fate, "each node takes the other's disks, and that one stops its services")
+        if _surviving_paths(failure, *self._longest_paths):
+            fate = Fate(FailureOutcome.MOVES, round(self._timeout_s), overlaps_on_resume=True)
+            return Case(failure, fate, "one node has fewer lines in monitor, so others do not hear it")
+        fate = Fate(FailureOutcome.TWICE, round(self._timeout_s))
+        return Case(failure, fate, "EVERY SERVICE RUNS TWICE until a path is back")
+
+    def _silence_case(self, failure: Failure, silent_after_s: float = 0.0) -> Case:
+        """Return the forecast if one node falls silent and the other node is healthy."""
+        if self._manual:
+            return Case(failure, Fate(FailureOutcome.STOPS), _OPERATOR_DECIDES)
+        after_s = silent_after_s or self._timeout_s
+        if self._is_fenced and not self._is_leased:
+            after_s += self._policies.fence_delay_s
+        return Case(failure, Fate(FailureOutcome.MOVES, round(after_s), self._is_fenced))
+
+    def _power_loss_case(self) -> Case:
+        if self._manual or not self._is_fenced:
+            return self._silence_case(Failure.POWER)
+        why = "until hbmgr confirm-dead NODE, or a second device (level = 2) says that it is off"
+        return Case(Failure.POWER, Fate(FailureOutcome.STOPS), why)
+
+    def _hang_case(self) -> Case:
+        case = self._silence_case(Failure.HANG)
+        if self._manual and not self._has_watchdog:
+            return replace(case, fate=Fate(FailureOutcome.STARTS, 60), why="it has them again when it wakes")
+        if self._manual or self._is_fenced or self._has_watchdog or self._is_reserved or self._is_replicated:
+            return case
+        return replace(
+            case,
+            fate=replace(case.fate, overlaps_on_resume=True),
+            why="they run twice for a moment when it wakes; a watchdog (hb.conf) prevents that",
+        )
+
+    def _lone_boot_case(self) -> Case:
+        if self._manual:
+            return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), _OPERATOR_DECIDES)
+        if self._is_replicated:
+            why = "its copy may be old, so it waits for the other node (docs/replicated-disk.md)"
+            return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), why)
+        if self._is_fenced and not self._is_leased and not self._can_query:
+            why = "a command cannot say whether the other node is off: hbmgr confirm-dead NODE"
+            return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), why)
+        after_s, why = self._timeout_s, ""
+        if not self._is_fenced and not self._is_leased:
+            after_s = max(after_s, self._policies.wait_for_peer_s)
+            why = "it waits so long for the other one (wait_for_peer)"
+        return Case(Failure.ONE_BACK, Fate(FailureOutcome.MOVES, round(after_s), self._is_fenced), why)

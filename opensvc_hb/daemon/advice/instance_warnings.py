@@ -1,0 +1,54 @@
+"""The heartbeat's warnings about one service for an agent's status, and the nodes where it may run. Pure."""
+
+from __future__ import annotations
+
+from typing import Iterator
+
+from opensvc_hb.core.lease import renewal
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.node_state import Liveness, NodeState
+from opensvc_hb.core.model.states import FAILED, RUNNING, State
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.peers.fencing import is_pinned_to_peer
+from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.queries.takeover_candidates import may_report, why_no_candidate
+from opensvc_hb.core.services.target_sync import frozen_by_target
+
+_UNDER_WAY = (RUNNING - FAILED) | {State.START_READY}
+
+
+def may_run_on(state: NodeState, instance: Instance) -> Iterator[str]:
+    """Yield each node that is not known to keep a service stopped."""
+    name = instance.service
+    if not instance.verified or instance.state is not State.FROZEN_STOP:
+        yield state.config.node
+    is_off = instance.target is not None and instance.target.state is TargetState.OFF
+    for peer in rivals(state, instance):
+        entry = peer.table.get(name)
+        if peer.liveness is not Liveness.ALIVE:  # the peer learns the target when it returns
+            is_stopped = is_off and peer.is_gone and not is_pinned_to_peer(state, peer, name)
+        elif entry is None:  # the peer lacks the service's file, unless it is still probing
+            is_stopped = not may_report(state.config, peer, state.step_at)
+        else:
+            is_stopped = entry.state is State.FROZEN_STOP
+        if not is_stopped:
+            yield peer.node
+
+
+def warnings_of(state: NodeState, instance: Instance) -> Iterator[str]:
+    """Yield a line for a lost lease, for each silent node, and for a service that is down or unprotected."""
+    name = instance.service
+    if renewal.is_known(state) and not renewal.is_valid(state, state.step_at):
+        yield "this node has lost its lease, and may run nothing: see hbmgr status"
+    if instance.state is State.STARTED:
+        reason = why_no_candidate(state, name)
+        yield from [f"unprotected: {reason}"] if reason else []
+        return
+    peers = [state.peers[node] for node in state.config.services[name].nodes if node in state.peers]
+    yield from (f"{peer.node} is silent" for peer in peers if peer.liveness is Liveness.UNKNOWN)
+    entries = [peer.table.get(name) for peer in peers if peer.liveness is Liveness.ALIVE]
+    is_wanted = not frozen_by_target(instance) and (
+        instance.target is None or instance.target.state is TargetState.ON
+    )
+    if is_wanted and instance.verified and not {e.state for e in (instance, *entries) if e} & _UNDER_WAY:
+        yield f"{name} runs on no node that is heard: see hbmgr status"

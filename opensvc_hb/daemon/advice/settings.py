@@ -1,0 +1,102 @@
+"""Warnings about valid but risky settings; `hbmgr check` and `hbmgr status` always show each once.
+
+Pure. Called by the control thread and by the command.
+"""
+
+from __future__ import annotations
+
+import math
+
+from opensvc_hb.core.model.config import Config, Protocol, Service, TakeoverPolicy
+
+SERVICES_PER_S = 1000  # the number of services that is safe for each second of the timeout
+UNGUARDED = "no guard: a split brain is possible, see hbmgr status"
+
+
+def standing_notes(config: Config) -> list[str]:
+    return [*guard_notes(config), *service_count_notes(config), *boot_wait_notes(config)]
+
+
+def boot_wait_notes(config: Config) -> list[str]:
+    """Return a warning if a booting node would not wait long enough for a peer's daemon to restart."""
+    # The restarting daemon has promised to return, but a node restored from a backup does not know that. If
+    # the cluster has a guard, the guard decides instead.
+    wait_s, restart_s = config.policies.wait_for_peer_s, config.policies.restart_within_s
+    if has_guard(config) or wait_s >= restart_s:
+        return []
+    return [
+        f"wait_for_peer = {wait_s:g} is shorter than restart_within = {restart_s:g}: a node that boots while "
+        "the other one's daemon restarts may start what still runs there; set it to "
+        f"{restart_s:g} or more in hb.conf"
+    ]
+
+
+def service_count_notes(config: Config) -> list[str]:
+    """Return advice if the timeout is short for the number of services."""
+    # Source: docs/performance.md. With 1 s, a thousand services move and return even on slow machines. With
+    # 0.3 s, a slow machine lost its lease while starting them, stopped them, and began again without end.
+    count, timeout_s = len(config.services), config.longest_timeout_s
+    needed_s = math.ceil(10 * count / SERVICES_PER_S) / 10  # in tenths
+    if len(config.nodes) < 2 or timeout_s >= needed_s:
+        return []
+    return [
+        f"{count} services are many for a timeout of {timeout_s:g} s: a node that is busy with all of them "
+        f"may be taken for dead, or stop them; set {needed_s:g} s or more in /etc/opensvc/hb/monitor"
+    ]
+
+
+def guard_notes(config: Config) -> list[str]:
+    """Describe the cluster's split-brain protection and its drawbacks; nothing for a single node."""
+    if len(config.nodes) < 2:
+        return []
+    notes: list[str] = []
+    if config.lease_links:
+        device = config.lease_links[config.node].device
+        unheard, dead = "nobody hears", "the other node is dead"
+        if len(config.nodes) > 2:
+            unheard, dead = "not all others hear", "these are dead (hbmgr confirm-dead NODE prevents that)"
+        notes.append(
+            f"lease on {device}: a node that {unheard}, and that cannot write there, ends its services, also "
+            f"when {dead}"
+        )
+    if config.fenced:
+        notes.append(
+            f"{' and '.join(sorted(config.fenced))} must be off before what ran there starts here: where its "
+            "device does not answer, nothing is taken over ([fence#N] in hb.conf)"
+        )
+    is_guarded = bool(notes) or has_guard(config)
+    reserved = sorted(service.svcname for service in _shared_services(config) if service.reserves)
+    if reserved:
+        notes.append(
+            f"reserved disks ({', '.join(reserved)}): a start takes its service's disks first, and a node "
+            "that lost them ends it at once"
+        )
+    if is_guarded:
+        return notes
+    slotless = [n for n in config.nodes if not any(link.type.is_slot for link in config.links_from(n))]
+    who = "each node" if len(slotless) in (0, len(config.nodes)) else f"{' and '.join(slotless)}, too"
+    remedy = f"add a disk or etcd line for {who}, name what switches each off ([fence#N] in hb.conf)"
+    if config.protocol is not Protocol.NATIVE:
+        remedy = (
+            f"leave protocol = {config.protocol.value}, which knows no lease, as soon as no node needs it"
+        )
+    return [
+        *notes,
+        "no guard: if every link is cut while the nodes live, more than one starts the services (split "
+        f"brain); keep the links on separate paths, {remedy}, or set takeover = ask",
+    ]
+
+
+def _shared_services(config: Config) -> list[Service]:
+    """The services that several nodes may run."""
+    return [service for service in config.services.values() if len(service.nodes) > 1]
+
+
+def has_guard(config: Config) -> bool:
+    """Tell whether the cluster is protected against running a service twice when all links are cut."""
+    if len(config.nodes) < 2 or config.lease_links or config.fenced >= set(config.peers):
+        return True
+    shared = _shared_services(config)
+    if shared and all(service.reserves for service in shared):
+        return True  # both nodes may start it, but the node that loses the disks stops it at once
+    return config.policies.takeover is TakeoverPolicy.ASK

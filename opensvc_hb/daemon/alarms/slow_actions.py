@@ -1,0 +1,153 @@
+"""Which program does a slow start or stop wait for, and how can it be ended?
+
+The worker's name says whose action it runs. It waits for its child, or for a process that it has told to end.
+An action whose program is ended treats that as a failure, and continues with the next resource.
+
+Reading a process's command line may hang with that process, so a separate thread does it.
+
+Runs in: threads of its own, for the control threads and for the monitor.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import signal
+import threading
+from typing import Callable, Iterator, Mapping, NamedTuple, Optional
+
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.instance import RunningAction
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.process.table import (
+    Process,
+    Processes,
+    list_processes,
+    signal_process,
+    with_descendants,
+)
+from opensvc_hb.linux.process.terminate import ended_within, program_name
+from opensvc_hb.linux.tracking.process_tags import TagReader
+from opensvc_hb.node.ownership import RESOURCE_TAG, ROOT_TAG, SERVICE_TAG
+from opensvc_hb.node.paths import Root
+
+log = logging.getLogger("actions")
+
+# An action that runs longer than this, or than half of its limit if that is shorter, raises an alarm.
+LONG_S = 60.0
+POLL_S = 0.5
+GRACE_S = 5.0  # between SIGTERM and SIGKILL
+_SCAN_LOCK = threading.Lock()  # held by the thread that scans the processes
+_NAME_BYTES = 15
+_READ_BYTES = 1 << 20
+_VERBS = (ActionVerb.START, ActionVerb.STOP)
+
+
+class SlowProgram(NamedTuple):
+    """The program that an action waits for."""
+
+    process: Process
+    command: str
+    rid: str  # the resource that the program starts or stops; "" if unknown
+
+    @property
+    def text(self) -> str:
+        """The program as shown to users: `/srv/web/launcher (app#1, process 123)`."""
+        rid_text = f"{self.rid}, " if self.rid else ""
+        return f"{self.command} ({rid_text}process {self.process.pid})"
+
+
+def long_actions(state: NodeState, now: float) -> Iterator[tuple[str, Service, RunningAction, float]]:
+    """Yield each start or stop that takes unusually long: hb name, service, action, and its time limit."""
+    for name, instance in state.instances.items():
+        service, action = state.config.services.get(name), instance.action
+        if service is not None and action is not None and action.verb in _VERBS:
+            limit_s = service.start_limit_s if action.verb is ActionVerb.START else service.stop_limit_s
+            if now - action.started_at >= min(LONG_S, limit_s / 2):
+                yield name, service, action, limit_s
+
+
+def awaited_programs(root: Root, state: Optional[NodeState], now: float) -> Mapping[str, str]:
+    """Return, by hb name, which program each long action waits for, if that is known."""
+    actions = [] if state is None else list(long_actions(state, now))
+    programs: dict[str, str] = {}
+
+    def scan() -> None:
+        if not _SCAN_LOCK.acquire(blocking=False):
+            return  # the last scan still hangs, and this one would too
+        try:
+            processes = list_processes()
+            for name, service, action, _ in actions:
+                program = awaited_program(root, service.svcname, action.verb.value, processes)
+                if program is not None:
+                    programs[name] = program.text
+        finally:
+            _SCAN_LOCK.release()
+
+    if actions:
+        thread = threading.Thread(target=scan, name="look at work", daemon=True)
+        thread.start()
+        thread.join(POLL_S)
+    return dict(programs)
+
+
+def awaited_program(root: Root, svcname: str, verb: str, processes: Processes) -> Optional[SlowProgram]:
+    """Return the program that a service's action waits for, None for none."""
+    worker = f"{verb}:{svcname}".encode()[:_NAME_BYTES].decode(errors="replace")
+    expected = {f"{SERVICE_TAG}={svcname}", f"{ROOT_TAG}={root.top}"}
+    workers = [process.pid for process in processes.values() if process.name == worker]
+    children = [process for process in processes.values() if process.parent in workers]
+    awaited = [
+        processes[pid] for worker_pid in workers for pid in _awaited_by(worker_pid) if pid in processes
+    ]
+    tags = TagReader(str(root.run))
+    tags.reload()
+    for process in (*children, *awaited):
+        if not process.alive:
+            continue
+        variables = _proc_args(process.pid, "environ")
+        tag = tags.from_timer_slack(process.pid)
+        if expected <= set(variables) or (tag is not None and tag.svcname == svcname):
+            rid = next((tag.partition("=")[2] for tag in variables if tag.startswith(f"{RESOURCE_TAG}=")), "")
+            return SlowProgram(process, program_name(_proc_args(process.pid, "cmdline")) or process.name, rid)
+    return None
+
+
+def _awaited_by(pid: int) -> list[int]:
+    """Return the pids that a process waits for through pidfds."""
+    # Source: proc(5), /proc/PID/fdinfo of a file descriptor of pidfd_open(2).
+    folder = f"/proc/{pid}/fdinfo"
+    lines = (line for name in names_in(folder) for line in text_of(f"{folder}/{name}").splitlines())
+    return [int(line[4:]) for line in lines if line.startswith("Pid:")]
+
+
+def kill_awaited_program(root: Root, svcname: str, verb: str, fallback: Callable[[], None]) -> None:
+    """Kill the program that an action waits for, with everything it started; the action continues."""
+
+    # `fallback`: called if the action waits for no program.
+    def kill() -> None:
+        processes = list_processes()
+        program = awaited_program(root, svcname, verb, processes)
+        if program is None:
+            fallback()
+            return
+        log.warning("%s: an operator ends %s", svcname, program.text)
+        tree = [processes[pid] for pid in with_descendants([program.process.pid], processes)]
+        for process in tree:
+            signal_process(process, signal.SIGTERM)
+        with contextlib.suppress(OSError):
+            ended_within(program.process.pid, GRACE_S)
+        for process in tree:
+            signal_process(process, signal.SIGKILL)
+
+    threading.Thread(target=kill, name="end a tool", daemon=True).start()
+
+
+def _proc_args(pid: int, file: str) -> list[str]:
+    try:
+        with open(f"/proc/{pid}/{file}", "rb", buffering=0) as opened:  # noqa: PTH123  # of many processes
+            return opened.read(_READ_BYTES).decode(errors="replace").split("\0")
+    except OSError:
+        return []

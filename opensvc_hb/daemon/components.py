@@ -1,0 +1,330 @@
+"""The components of a running daemon, other than its event loop.
+
+A new component is created in `Components`, started in `start`, given a changed configuration in
+`_on_config_changed` if it depends on that, and shut down in `close`. Its problems are collected in
+`_problems`.
+
+Runs in: main thread; `_on_config_changed` in the configuration thread, `_problems` in any thread.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import threading
+from functools import partial
+from pathlib import Path
+from typing import Optional, cast
+
+from opensvc_hb.core.model.config import Config, Link
+from opensvc_hb.core.model.events import ResourcesReported
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.services.action_results import needs_processing
+from opensvc_hb.daemon.access.rights import rights_of
+from opensvc_hb.daemon.alarms import slow_actions
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
+from opensvc_hb.daemon.comparison import Comparisons
+from opensvc_hb.daemon.configuration.composing import Loaded
+from opensvc_hb.daemon.configuration.file_check import FileCheck
+from opensvc_hb.daemon.configuration.files import ClusterFiles
+from opensvc_hb.daemon.configuration.reloading import Configuration
+from opensvc_hb.daemon.configuration.removed_nodes import former_links
+from opensvc_hb.daemon.control.answers import RequestHandler, Sources, full_status
+from opensvc_hb.daemon.control.server import ControlServer
+from opensvc_hb.daemon.executor import EffectExecutor
+from opensvc_hb.daemon.inbox import Inbox
+from opensvc_hb.daemon.journal.ran_elsewhere import ran_elsewhere
+from opensvc_hb.daemon.journal.writer import JOURNAL_NAME, JournalThread, JournalWriter
+from opensvc_hb.daemon.notifications.dispatch import EventDispatcher
+from opensvc_hb.daemon.openha.beside import OpenHaDetector
+from opensvc_hb.daemon.openha.state_files import StateFiles
+from opensvc_hb.daemon.process.inherited_state import Inherited, guard_config, remember_boot
+from opensvc_hb.daemon.process.thread_priority import start_links
+from opensvc_hb.daemon.published_state import PublishedState
+from opensvc_hb.daemon.store.thread import StoreThread
+from opensvc_hb.daemon.watchers.fences import Fences, devices_of
+from opensvc_hb.daemon.watchers.inotify import DirectoryWatch
+from opensvc_hb.daemon.watchers.node_agent import NodeAgent
+from opensvc_hb.daemon.watchers.node_health import NodeHealth, folder_problem
+from opensvc_hb.daemon.watchers.reservation_watch import ReservationWatch
+from opensvc_hb.daemon.watchers.silence_history import Silences, silences_path
+from opensvc_hb.daemon.watchers.status_cache import Statuses
+from opensvc_hb.fencing.tried import FenceLog
+from opensvc_hb.guardian.client import GuardianUpdate
+from opensvc_hb.guardian.reset import Machine, Resetter
+from opensvc_hb.links.etcd.identity import EtcdIdentities
+from opensvc_hb.links.host_check import objection
+from opensvc_hb.links.manager import CARRIERS, Links, disk_carriers, etcd_carriers
+from opensvc_hb.linux.network.addresses import mac_addresses_of, read_network
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.storage.disk_process import DiskProcess
+from opensvc_hb.node.agent_wording import reword
+from opensvc_hb.node.installed_agent import choose_agent
+from opensvc_hb.node.ownership import HoldingKind
+from opensvc_hb.node.paths import Root
+from opensvc_hb.node.status_types import NodeStatus
+from opensvc_hb.runner.client.api import Runner, environment_for_actions
+
+
+class Components:
+    """All components, created in the order of their dependencies."""
+
+    # `runner`, `agent`: this node's, already running. `loaded`: the first configuration. `inherited`: the
+    # state that the previous daemon left.
+    def __init__(
+        self, root: Root, runner: Runner, agent: NodeAgent, inbox: Inbox, loaded: Loaded, inherited: Inherited
+    ) -> None:
+        node, settings = loaded.config.node, loaded.files.settings
+        self._root, self._runner, self._agent, self._inbox = root, runner, agent, inbox
+        self._inherited = inherited
+        self.board = PublishedState(loaded, inherited.incarnations)
+        self._new_boot = inherited.new_boot
+        self._etcd_identities = EtcdIdentities(root.var / "hb.etcd")
+        self._silences = Silences(silences_path(root))
+        variables = environment_for_actions(os.environ)
+        self._disk_process = DiskProcess(variables)
+        # components that store and report events
+        rights = rights_of(settings.control_group, settings.control_admin_group)
+        self._journal = JournalThread(JournalWriter(root.log / JOURNAL_NAME, node, readers=rights.groups))
+        self._store = StoreThread(inherited.store, inbox.put)
+        self._state_files = StateFiles(settings.openha_tree)
+        self._events = EventDispatcher(node, settings, runner.notify, self._status, self.board.svcname_of)
+        # components that watch the node and its services
+        self._statuses = Statuses(
+            runner.status,
+            self._on_resources,
+            logging.getLogger("statuses"),
+            settings.status_interval_s,
+            watch_interval_s=settings.monitor_interval_s,
+            on_holdings=lambda *arguments: self.configuration.compare_holdings(*arguments),  # noqa: PLW0108  # made below
+        )
+        self._comparisons = Comparisons(self.board, str(root.run / "hb.comparison"), runner.compare)
+        self._openha = OpenHaDetector(root, clock=boottime)
+        self._openha.check()  # logs a running OpenHA
+        self._health = NodeHealth(
+            partial(folder_problem, root), self._start_risk, inbox.put, self._check_network
+        )
+        self._down_interfaces: frozenset[str] = frozenset()
+        # components that act
+        self._fences = Fences(
+            (),
+            inbox.put,
+            heard_at=self.board.heard_at,
+            incarnation_of=self.board.incarnation_of,
+            history=FenceLog(root.var),
+        )
+        self._reservations = ReservationWatch(inbox.put, variables)
+        self.guardian = inherited.make_guardian(loaded)  # the event loop's client of the guardian
+        self._links = self._make_links(loaded.config, loaded.files)
+        # carries out the core's effects
+        self.executor = EffectExecutor(
+            self._links,
+            runner,
+            self._store,
+            self._journal,
+            self._statuses,
+            inbox,
+            boottime,
+            self.guardian,
+            self._reset_node,
+            lambda svcname, otherwise: slow_actions.kill_awaited_program(root, svcname, "stop", otherwise),
+            self._events.dispatch,
+            self._fences.request,
+        )
+        # Components that serve requests. The first reloads the files.
+        self.configuration = Configuration(
+            root,
+            loaded,
+            self._links,
+            runner,
+            inbox,
+            self._make_links,
+            start_links,
+            self._on_config_changed,
+            boottime,
+            self.board.forget_s,
+            self.board.has_run,
+            self.board.peers_lacking_key,
+        )
+        self._file_check = FileCheck(self.configuration)
+        self._watch = DirectoryWatch(
+            (root.etc, *agent.directories()),
+            self.configuration.reload,
+            self.configuration.reload_if_outdated,
+            root.namespace_folders,
+        )
+        self._sources = Sources(
+            state=lambda: self.board.state,
+            counters=lambda: {each.link_id: each for each in self.executor.links.counters()},
+            problems=self._problems,
+            statuses=self._statuses.fresh,
+            clock=boottime,
+            reload=self.configuration.reload,
+            is_outdated=self.configuration.is_outdated,
+            ran_elsewhere=partial(ran_elsewhere, root.log / JOURNAL_NAME, node),
+            probe_next=self._statuses.probe_next,
+            compare=self._comparisons.refresh,
+            adapt_commands=partial(reword, root, choose_agent(root).active),
+        )
+        self._answers = RequestHandler(inbox, self._sources, rights)
+        self._control = ControlServer(root.socket, self._answers.handle, rights)
+        self._use_services(loaded)
+
+    def start(self) -> None:
+        """Start the components' threads, beginning with the links."""
+        start_links(self._links)
+        self._inherited.supervisor.start(self._inherited.found_guardian)
+        for component in (
+            *(self._store, self._journal, self._statuses, self.configuration, self._file_check),
+            *(self._watch, self._health, self._state_files, self._events, self._fences, self._reservations),
+        ):
+            component.start()
+        self._comparisons.start()
+        self._control.start(open_now=False)
+
+    def publish(self, state: NodeState) -> None:
+        """Publish the event loop's new state to all its readers. Never waits."""
+        is_first, self.board.state = self.board.state is None, state
+        if is_first:
+            self._control.open()  # earlier clients have waited in the socket's queue, and are answered now
+        self._state_files.offer(state)
+        if self._new_boot and state.sequence > 0:  # a beat was sent: the next daemon need not listen first
+            arguments, self._new_boot = (self._root, self._new_boot), ""
+            threading.Thread(target=remember_boot, args=arguments, name="boot", daemon=True).start()
+        self._agent.follow(state, self._statuses.probe_next)
+        self._silences.follow(state)
+        self._reservations.follow(state)
+        self._fences.follow(state)
+        self._comparisons.follow(state)
+
+    def close(self) -> None:
+        """Shut all components down; pending decisions are stored and reported first."""
+        self._health.close()
+        self._file_check.closing.set()
+        self._inherited.supervisor.close()
+        self._watch.close()
+        self._agent.close()
+        self._control.stop()
+        self.configuration.close()
+        self._statuses.close()
+        self._state_files.close()
+        self._events.close()
+        self._fences.close()
+        self._reservations.close()
+        self._runner.close()
+        self._journal.stop()
+        self._store.close()
+        self._disk_process.close()
+
+    # -- a changed configuration ---------------------------------------------------------------
+
+    def _on_config_changed(self, loaded: Loaded) -> None:
+        self.board.set_configuration(loaded)
+        self._file_check.errors = self._file_check.errors if loaded.refused else ()
+        self._state_files.use(loaded.files.settings.openha_tree)
+        self._events.use(loaded.files.settings)
+        rights = rights_of(loaded.files.settings.control_group, loaded.files.settings.control_admin_group)
+        self._answers.use(rights)
+        self._control.use(rights)
+        self._journal.set_readers(rights.groups)
+        self._inbox.put(GuardianUpdate(guard_config(loaded)))
+        self._use_services(loaded)
+
+    def _use_services(self, loaded: Loaded) -> None:
+        services = loaded.config.services
+        self._fences.use(devices_of(loaded.config.node, loaded.files.settings.fences, services.values()))
+        self._agent.watch_frozen(services)
+        self._statuses.set_services(services.values())
+
+    def _make_links(self, config: Config, files: ClusterFiles) -> Links:
+        def link_veto(link: Link) -> str:
+            return objection(link, config.links, config.node, config.protocol)
+
+        incarnations, keys = self.board.incarnations(), files.keyring
+        carriers = {
+            **CARRIERS,
+            **disk_carriers(self._disk_process.file),
+            **etcd_carriers(files.settings.etcd, self._etcd_identities, config),
+        }
+        self._former = former_links(self._root.var / "hb.links", config, keys.cluster_tag.hex())
+        put, documents = self._inbox.put, self._comparisons.documents
+        return Links(
+            config, keys, incarnations, put, boottime, carriers, None, link_veto, self._former, documents
+        )
+
+    # -- callbacks between the components --------------------------------------------------------
+
+    def _on_resources(self, event: ResourcesReported) -> None:
+        state = self.board.state
+        if state is None or needs_processing(state, event):
+            self._inbox.put(event)
+
+    def _start_risk(self, folder_problem: str) -> str:
+        """Return why a start may fail here, "" if nothing is wrong."""
+        problem = self.guardian.problem or self._store.problem or folder_problem or self._store.memory_only
+        return problem or self._health.processes or self._agent.failure_text(self._statuses.common_error)
+
+    def _check_network(self) -> bytes:
+        """Return this node's MAC addresses, and recheck services whose interface went down or came up.
+
+        The peer must learn at once on which node clients can reach these services.
+        """
+        network = read_network()
+        down = frozenset(each.name for each in network.interfaces if not (each.is_up and each.has_carrier))
+        changed, self._down_interfaces = down ^ self._down_interfaces, down
+        changed |= {Path(f"/sys/class/net/{name}/master").resolve().name for name in changed}  # its bridge
+        for svcname, holds in self.board.loaded.holdings.items() if changed else ():
+            devices = {each.name.partition(" on ")[2] for each in holds if each.kind is HoldingKind.ADDRESS}
+            if devices & changed:
+                self._statuses.probe_next(svcname)
+        return mac_addresses_of(network)
+
+    def _reset_node(self, why: str, crashes: bool) -> str:
+        """Reset this node as `reset` in hb.conf says, but never by the watchdog, which the guardian owns."""
+        resetter = Resetter(self._root.top != Path("/"), Machine())
+        resetter.configure(self.board.loaded.files.settings.reset, "")
+        return resetter.reset(why, crashes)
+
+    def _status(self) -> Optional[NodeStatus]:
+        if self.board.state is None:
+            return None
+        return cast(NodeStatus, self._sources.adapt_commands(full_status(self._sources, self.board.state)))
+
+    def _problems(self) -> DaemonProblems:
+        found = self._comparisons.findings(self.board.state) if self.board.state else {}
+        return DaemonProblems(
+            store=self._store.problem,
+            memory_only=self._store.memory_only,
+            folders=self._health.folder_problem,
+            agent=self._agent.failure_text(self._statuses.common_error),
+            slow_agent=self._agent.slowness_text(self._statuses.common_error),
+            store_damage=self._store.damaged,
+            services=tuple(dict.fromkeys((*self.board.loaded.problems, *self._file_check.errors))),
+            former_links=self._former,
+            processes=self._health.processes,
+            journal=_journal_problem(self._journal),
+            realtime=self.board.realtime,
+            keys=self.board.loaded.files.keyring.fingerprints,
+            reset=self._inherited.reset.text if self._inherited.reset is not None else "",
+            guardian=self.guardian.problem,
+            state_files=self._state_files.problem,
+            openha=self._openha.check(),
+            pid=os.getpid(),
+            awaited_programs=slow_actions.awaited_programs(self._root, self.board.state, boottime()),
+            takeovers=self._events.takeovers,
+            notify=self._events.statistics(),
+            metrics=self._events.metrics_problem,
+            fences=self._fences.statuses,
+            disks=self._reservations.problems,
+            resources=self._statuses.alarms(),
+            warnings=[f"{it[0]}: {it[2]}" for it in found.get("warnings", ())],
+            differences=found.get("errors", ()),
+            conf_files=frozenset(path.stem for path in self._root.etc.glob("*.conf")),
+        )
+
+
+def _journal_problem(journal: JournalThread) -> str:
+    statistics = journal.statistics()
+    if not statistics.is_in_trouble:
+        return ""
+    return f"{statistics.unwritten} entries wait for space, {statistics.lost} were lost"

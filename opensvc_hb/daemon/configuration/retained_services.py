@@ -1,0 +1,123 @@
+"""Which services are still managed although their files are missing or wrong at the moment?
+
+A file is edited or moved while its service runs. Until a valid file is back, the daemon keeps the state,
+freeze and nodes that it knew; only a new start waits. A stopped service is forgotten if its file has been
+gone for a while or disables it, or if an operator says so (`hbmgr reload --force`).
+
+Pure. Runs in: configuration thread.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass, field, replace
+from types import MappingProxyType
+from typing import AbstractSet, Callable, Mapping, Optional, Sequence
+
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.node.agent_wording import TO_REMOVE
+
+# A stopped service is forgotten this long after its file has gone; moving files about takes less.
+FORGET_S = 60.0
+
+DISABLED = "its file disables it, or its heartbeat: nobody takes it over"
+_FORCE_HINT = "to take it as it stands there: hbmgr reload --force"
+
+
+@dataclass(frozen=True)
+class FileFacts:
+    """What is known of the services' files besides the services that they declare."""
+
+    # given a svcname, returns the first error in its file, or ""
+    error_of: Callable[[str], str]
+    exists: Callable[[str], bool]  # tells whether a service has a file, or a line of the services file
+    # services whose files say that the heartbeat does not drive them
+    disabled: AbstractSet[str] = frozenset()
+    nodes: tuple[str, ...] = ()  # the cluster's nodes; () skips the check of a service's nodes
+
+
+@dataclass(frozen=True)
+class ManagedServices:
+    """The services that are managed."""
+
+    services: tuple[Service, ...]
+    problems: tuple[str, ...] = ()  # one line for each service that is kept unlike its file declares it
+    # by hb name: since when the service's file is missing, in clock seconds
+    gone_since: Mapping[str, float] = field(default_factory=dict)
+
+
+def merge_services(
+    current: Mapping[str, Service],
+    declared: Sequence[Service],
+    files: FileFacts,
+    now: float,
+    gone: Mapping[str, float] = MappingProxyType({}),
+    forget_s: Callable[[str], float] = lambda _name: math.inf,
+) -> ManagedServices:
+    """Merge the currently managed services with those that the files declare now."""
+    # `forget_s`: how long after its file is gone a service is forgotten; infinite if it may run here.
+    by_svcname = {service.svcname: service for service in current.values()}
+    services: dict[str, Service] = {}
+    problems: list[str] = []
+    for service in declared:
+        old = by_svcname.get(service.svcname)
+        if old is not None:
+            service = _merge_service(old, service, files.nodes, problems)  # noqa: PLW2901  # the same service
+        holder = current.get(service.name)
+        if holder is not None and holder.svcname != service.svcname and files.exists(holder.svcname):
+            continue  # two files claim one hb name: the existing service keeps it
+        services[service.name] = service
+    missing_since: dict[str, float] = {}
+    for name, old in current.items():
+        if name in services:
+            continue
+        if old.svcname in files.disabled:
+            if forget_s(name) == math.inf:
+                missing_since[name] = now
+                services[name] = replace(old, obstacle=f"{old.svcname}: {DISABLED}", is_disabled=True)
+            continue
+        reason = _why_absent(old, files)
+        if reason is None:
+            missing_since[name] = gone.get(name, now)
+            if now - missing_since[name] >= forget_s(name):
+                del missing_since[name]
+                continue
+            reason = "its file is gone: put it back"
+        # a service that is forgotten while it runs has no lease, so another node would start it too
+        remedy = _FORCE_HINT if forget_s(name) < math.inf else f"{TO_REMOVE} hbmgr off {name}"
+        problems.append(
+            f"{old.svcname}: {reason}; until then it stays as it was, and is not started; {remedy}"
+        )
+        services[name] = replace(old, obstacle=f"{old.svcname}: {reason}")
+    return ManagedServices(tuple(services.values()), tuple(problems), missing_since)
+
+
+def _merge_service(old: Service, service: Service, cluster: Sequence[str], problems: list[str]) -> Service:
+    """Return a service as now declared, but keep its old name and nodes if a change is unsafe."""
+    if old.name != service.name:
+        text = f"its name in the heartbeat is {service.name} now, and stays {old.name}"
+        problems.append(f"{service.svcname}: {text}; {_FORCE_HINT}")
+        service = replace(service, name=old.name)
+    unknown = [node for node in service.nodes if cluster and node not in cluster]
+    missing = [node for node in old.nodes if node not in service.nodes]
+    if unknown:
+        text = f"{', '.join(unknown)} not in /etc/opensvc/hb/nodes: it stays on {', '.join(old.nodes)}"
+        problems.append(f"{service.svcname}: DEFAULT.nodes: {text}")
+    elif missing:
+        text = f"DEFAULT.nodes has no {', '.join(missing)} any more, which may run it: it stays its node"
+        problems.append(f"{service.svcname}: {text}; {_FORCE_HINT}")
+    if unknown or missing:
+        service = replace(service, nodes=old.nodes)
+    if service.obstacle and not (service.fences or service.reserves or service.replicates):
+        # a broken file cannot declare these, so keep the known values
+        service = replace(service, fences=old.fences, reserves=old.reserves, replicates=old.replicates)
+    return service
+
+
+def _why_absent(previous: Service, files: FileFacts) -> Optional[str]:
+    """Return why a service is not declared any more; None when its file is gone."""
+    if not files.exists(previous.svcname):
+        return None
+    error = files.error_of(previous.svcname)
+    undeclared = "its file does not give it to the heartbeat any more: fix its nodes, or [hb#N]"
+    return f"fix its file ({error})" if error else undeclared

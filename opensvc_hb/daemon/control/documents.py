@@ -1,0 +1,323 @@
+"""Builds the documents that commands request, as JSON-ready values.
+
+Pure: the core's frozen state and the links' counters in, plain dictionaries out. The state names are ours
+(FROZEN_START); the OpenHA commands map them.
+
+Runs in: control thread, on the state that the event loop published last.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Mapping, Optional, cast
+
+from opensvc_hb.core.lease.renewal import are_peers_dead, uses_lease
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.core.model.guardian_schedule import END_SHARE
+from opensvc_hb.core.model.instance import Instance, obstacle
+from opensvc_hb.core.model.messages import link_tag
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.target import TargetOrder
+from opensvc_hb.core.peers.fencing import is_pinned_to_peer
+from opensvc_hb.core.queries.owners import unlisted_owners
+from opensvc_hb.core.queries.summarise import needs_lease
+from opensvc_hb.core.queries.takeover_candidates import start_obstacles
+from opensvc_hb.core.rules.situation import Rule
+from opensvc_hb.core.services.resource_monitor import monitor_rows
+from opensvc_hb.daemon.advice.instance_warnings import warnings_of
+from opensvc_hb.daemon.advice.settings import UNGUARDED, has_guard, standing_notes
+from opensvc_hb.daemon.alarms import alarms
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, DaemonProblems
+from opensvc_hb.daemon.alarms.node import is_for_third_node
+from opensvc_hb.daemon.alarms.peers import speaks_openha
+from opensvc_hb.daemon.alarms.service_files import compare_copies, newer_copies
+from opensvc_hb.links.carrier import LinkRole
+from opensvc_hb.links.manager import LinkCounters
+from opensvc_hb.links.wire.keyring import accepted_key_ids
+from opensvc_hb.linux.network.addresses import MAC_BYTES
+from opensvc_hb.node import status_types as st
+
+SCHEMA = "opensvc.hb.status/1"
+_Traffic = tuple[
+    str, Optional[float], list[str]
+]  # a link's status, its last beat, and the peers that miss it
+_TRUSTED = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Liveness.LEFT)  # their states count
+
+
+def status_document(
+    state: NodeState, counters: Mapping[str, LinkCounters], problems: DaemonProblems, now: float
+) -> st.NodeStatus:
+    inputs = AlarmInput(state, now, problems, counters)
+    return {
+        "schema": SCHEMA,
+        "node": state.config.node,
+        "phase": state.phase.value,
+        "ails": state.degraded_reason or problems.store or problems.folders or problems.memory_only,
+        "incarnation": state.incarnation,
+        "running_for_s": round(now - state.started_at, 3),
+        "realtime": problems.realtime,
+        "key_ids": list(problems.keys),
+        "lease": _lease_document(state, now),
+        "fences": {
+            node: {"text": fence.text, "asked_s_ago": _age(fence.at, now), "ok": fence.is_healthy}
+            for node, fence in problems.fences.items()
+        },
+        "peers": {node: _peer_doc(state, peer, problems.keys, now) for node, peer in state.peers.items()},
+        "links": [
+            link_document(state, link, counters.get(link.id), now, problems.pid)
+            for link in state.config.links
+            if not is_for_third_node(state, link)
+        ],
+        "services": {
+            name: service_document(state, instance, inputs.rules.get(name), now)
+            for name, instance in sorted(state.instances.items())
+        },
+        "alarms": [alarm_document(alarm) for alarm in alarms(inputs)],
+        "notes": [*problems.warnings, *standing_notes(state.config)],
+        "takeovers": problems.takeovers,
+        "notify": problems.notify,
+    }
+
+
+def alarm_document(alarm: Alarm) -> st.AlarmStatus:
+    """Return an alarm as programs read it; its text ends with its command."""
+    return cast(st.AlarmStatus, {**alarm._asdict(), "text": alarm.line, "severity": alarm.severity.value})
+
+
+def _age(at: Optional[float], now: float) -> Optional[float]:
+    return None if at is None else round(max(0.0, now - at), 3)
+
+
+def _lease_document(state: NodeState, now: float) -> Optional[st.LeaseStatus]:
+    """Return this node's lease; None if the cluster uses no lease."""
+    if not uses_lease(state):
+        return None
+    lease = state.lease
+    return {
+        "left_s": None if lease.until is None else round(max(0.0, lease.until - now), 3),
+        "lasts_s": END_SHARE * state.config.longest_timeout_s,
+        "renewed_by": lease.renewed_by,
+        "renewed_s_ago": _age(lease.renewed_at, now),
+        "needed": any(needs_lease(state, instance) for instance in state.instances.values()),
+        "broken": lease.is_expired,
+    }
+
+
+def _peer_doc(state: NodeState, peer: Peer, keys: Mapping[int, bytes], now: float) -> st.PeerStatus:
+    heard_times = [link.heard_at for link in peer.links.values() if link.heard_at is not None]
+    wait_s = state.started_at + state.config.policies.wait_for_peer_s - now
+    return {
+        "liveness": peer.liveness.value,
+        "incarnation": peer.incarnation,
+        "last_beat_age_s": _age(max(heard_times, default=None), now),
+        "hears_us": peer.acked_at is not None and peer.liveness is Liveness.ALIVE,
+        "same_configuration": not peer.config_digest or peer.config_digest == state.config.digest,
+        "runs_openha": peer.is_openha,
+        "restarting_for_s": (
+            None if peer.promise.until is None else round(max(0.0, peer.promise.until - now), 3)
+        ),
+        "waiting_for_s": round(wait_s, 3) if peer.liveness is Liveness.WAITING else None,
+        "confirmed_dead": peer.confirmed_dead,
+        "ails": peer.node_degraded,
+        "opens_key_ids": accepted_key_ids(peer.key_prints, keys),
+    }
+
+
+def link_document(
+    state: NodeState, link: Link, counters: Optional[LinkCounters], now: float, pid: int = 0
+) -> st.LinkStatus:
+    """Return the state of one line of the monitor file on this node."""
+    # `pid` in the result is the sender's process: this daemon on our own links; on a peer's link only if the
+    # peer sends it, as OpenHA does.
+    own = link.node == state.config.node
+    counts = counters or LinkCounters(link.id, LinkRole.SENDER if own else LinkRole.LISTENER)
+    status, at, deaf = _tx_status(state, link, counts.last_at, now) if own else _rx_status(state, link, now)
+    return {
+        "id": link.id,
+        "type": link.type.value,
+        "role": "sender" if own else "listener",
+        "node": link.node,
+        "device": link.device,
+        "address": link.address,
+        "port": link.port or None,
+        "timeout_s": link.timeout_s,
+        "line": link.line,
+        "pid": (pid if own else _sender_pid(state, link)) or None,
+        "status": status,
+        "age_s": _age(at, now),
+        "not_heard_by": deaf,
+        "sent": counts.sent,
+        "received": counts.received,
+        "rejected": {reason.value: count for reason, count in counts.rejected.items()},
+        "errors": counts.errors,
+        "last_error": counts.last_error,
+        "note": counts.note,
+        "key_id": counts.key_id or None,
+        "speaks_openha": speaks_openha(link, counts, now),
+    }
+
+
+def _sender_pid(state: NodeState, link: Link) -> int:
+    peer = state.peers.get(link.node)
+    if peer is None or peer.openha is None or not peer.is_openha:
+        return 0
+    stamp = peer.openha.last_packets.get(link.id)
+    return stamp[1] if stamp is not None else 0
+
+
+def _tx_status(state: NodeState, link: Link, at: Optional[float], now: float) -> _Traffic:
+    """Return the status of one of our sending links, and the peers that do not hear it."""
+    tag = link_tag(link.id)
+    alive = [p for p in state.peers.values() if p.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)]
+    # OpenHA does not report which links it hears.
+    deaf = sorted(
+        p.node
+        for p in alive
+        if not p.is_openha
+        and now - max(p.acked_links.get(tag, 0.0), p.heard_since, p.silent_from) > link.timeout_s
+    )
+    if state.config.reaches_one_peer(link) and len(deaf) < len(alive):
+        deaf = []
+    is_fresh = at is not None and now - at < max(link.timeout_s, 2 * state.config.beat_interval_s)
+    return "DOWN" if not is_fresh else "ONE-WAY" if deaf else "UP", at, deaf
+
+
+def _rx_status(state: NodeState, link: Link, now: float) -> _Traffic:
+    peer = state.peers.get(link.node)
+    peer_link = peer.links.get(link.id) if peer else None
+    at = peer_link.heard_at if peer_link else None
+    up = at is not None and now < at + link.timeout_s
+    return "UP" if up else "DOWN", at, []
+
+
+def service_document(
+    state: NodeState, instance: Instance, rule: Optional[Rule], now: float
+) -> st.ServiceStatus:
+    """Return a service's state on each node and its rule; `rule` is None until the first probe ends."""
+    service = state.config.services[instance.service]
+    because = f": {obstacle(service, instance)}" if rule is not None and rule.when.obstructed else ""
+    instances = {}
+    for node in (*service.nodes, *(peer.node for peer in unlisted_owners(state, instance))):
+        if node == state.config.node:
+            instances[node] = _own_instance(state, instance, now)
+        else:
+            instances[node] = _peer_instance(state.peers.get(node), instance.service)
+    return {
+        "service": service.svcname,
+        "nodes": list(service.nodes),
+        "wish": target_document(instance.target),
+        "instances": instances,
+        "rule": {
+            "id": rule.id if rule else "",
+            "sentence": f"{rule.sentence}{because}" if rule else "the agent is being asked what runs here",
+        },
+        "monitored": _monitored_resources(state, instance, now),
+        "cannot_start": start_obstacles(state, instance),
+    }
+
+
+def target_document(goal: Optional[TargetOrder]) -> Optional[st.Order]:
+    """Return a service's target state and who set it; None if there is none."""
+    if goal is None:
+        return None
+    return st.Order(word=goal.state.value, who=goal.who, why=goal.reason, when=goal.wall, node=goal.node)
+
+
+def _monitored_resources(state: NodeState, instance: Instance, now: float) -> list[st.MonitorStatus]:
+    """Return each monitored resource of a service that runs here, with the rule that applies."""
+    return [
+        {
+            "rid": resource.rid,
+            "answer": instance.monitored.resource(resource.rid).status_text,
+            "detail": instance.monitored.resource(resource.rid).detail,
+            "rule": {"id": row.id, "sentence": row.sentence},
+        }
+        for resource, row in monitor_rows(state, instance, now)
+    ]
+
+
+def shown_state(state: NodeState, instance: Instance, node: str) -> State:
+    """Return the state that is displayed for a service on one of its nodes."""
+    if node == state.config.node:
+        return instance.state
+    return State[_peer_instance(state.peers.get(node), instance.service)["state"]]
+
+
+def _own_instance(state: NodeState, instance: Instance, now: float) -> st.InstanceStatus:
+    freeze = instance.freeze
+    action = instance.action
+    return {
+        "state": instance.state.name,
+        "epoch": instance.epoch,
+        "since_s": round(now - instance.since, 3),
+        "confirmed": state.unconfirmed_from is None,
+        "resources": instance.resources.value,
+        "frozen": None if freeze is None else {"who": freeze.who, "why": freeze.reason, "when": freeze.wall},
+        "action": None
+        if action is None
+        else {
+            "verb": action.verb.value,
+            "running_for_s": round(now - action.started_at, 3),
+            "awaits": action.unready,
+            "awaits_for_s": None if action.ready_by is None else round(max(0.0, action.ready_by - now), 3),
+        },
+        "detail": instance.health.detail,
+    }
+
+
+def _peer_instance(peer: Optional[Peer], name: str) -> st.InstanceStatus:
+    """Return a peer's instance; as in OpenHA, its state is UNKNOWN as soon as the peer is silent."""
+    entry = peer.table.get(name) if peer is not None else None
+    if peer is None or entry is None or peer.liveness not in _TRUSTED:
+        last = entry.state.name if entry is not None else None
+        return {"state": State.UNKNOWN.name, "last_heard_state": last, "epoch": entry.epoch if entry else 0}
+    return {
+        "state": entry.state.name,
+        "last_heard_state": entry.state.name,
+        "epoch": entry.epoch,
+        "confirmed": entry.confirmed,
+        "resources": "up" if entry.resources_up else "down",
+    }
+
+
+def instance_document(state: NodeState, instance: Instance) -> dict[str, Any]:
+    """Return what `print status` needs to know of one service here."""
+    return {
+        "service": state.config.services[instance.service].svcname,
+        "state": instance.state.name if instance.verified else State.UNKNOWN.name,
+        "wish": target_document(instance.target),
+        "notes": _instance_notes(state),
+        "warnings": list(warnings_of(state, instance)),
+        "copies": compare_copies(state, instance),
+        "newer_copies": newer_copies(state, instance),
+        "cards": _peers_by_mac(state, instance.service),
+    }
+
+
+def _peers_by_mac(state: NodeState, service: str) -> dict[str, dict[str, Any]]:
+    """Return the peers by MAC address, and whether each has released the service or is stopping it."""
+    # `gone`: the peer is proven not to run the service any more, even if its addresses still answer.
+    # `leaves`: the peer is alive, and is stopping the service now.
+    return {
+        peer.mac_addresses[offset : offset + MAC_BYTES].hex(":"): {
+            "node": peer.node,
+            "gone": peer.is_gone and not is_pinned_to_peer(state, peer, service),
+            "leaves": peer.liveness is Liveness.ALIVE
+            and service in peer.table
+            and peer.table[service].state is State.STOPPING,
+        }
+        for peer in state.peers.values()
+        for offset in range(0, len(peer.mac_addresses), MAC_BYTES)
+    }
+
+
+def _instance_notes(state: NodeState) -> list[str]:
+    """Return the warnings to show with the status of a service on this node."""
+    if not has_guard(state.config):
+        return [UNGUARDED]
+    silent = [peer.node for peer in state.peers.values() if peer.liveness is Liveness.UNKNOWN]
+    if silent and not are_peers_dead(state) and uses_lease(state):
+        names = ", ".join(silent)
+        device = state.config.lease_links[state.config.node].device
+        return [f"{names} is silent: if {device} fails as well, this node ends its services"]
+    return []

@@ -1,0 +1,283 @@
+"""Carries out the core's effects.
+
+The event loop waits only briefly: for the store, and for the guardian's confirmation. Other threads do the
+rest. A state that is not stored is never announced (`core.write_barrier`).
+
+A turn over a thousand services has thousands of effects. Those for other nodes come first (a beat, and what
+must precede it), then the actions. Messages for people follow in slices, so that the next turn is not
+delayed.
+
+Runs in: event loop.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from dataclasses import dataclass
+from functools import partial
+from typing import Callable, Iterable, Optional, Union
+
+from opensvc_hb.core.lifecycle.write_barrier import WriteBarrier
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, NodeNotReset, Stored
+from opensvc_hb.core.model.journal_entry import JournalRecord
+from opensvc_hb.core.model.states import CHANGING, ActionVerb, Avail
+from opensvc_hb.core.peers.start_permit import StartPermit
+from opensvc_hb.daemon.inbox import Inbox
+from opensvc_hb.daemon.journal.writer import JournalThread
+from opensvc_hb.daemon.notifications.entry_log import log_entry
+from opensvc_hb.daemon.store.thread import StoreThread
+from opensvc_hb.daemon.watchers.status_cache import Statuses
+from opensvc_hb.guardian.client import Guardian
+from opensvc_hb.links.manager import Links
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.runner.client.api import Runner
+
+log = logging.getLogger("monitor")
+
+SLICE = 50  # deferred effects that run in a row: a few milliseconds
+# Log lines wait this long after a query to the listeners, or after a start, because these need the
+# interpreter and the processors.
+QUIET_S = 0.01
+# Each start adds this much, its duration on two slow processors. A reader of the journal ends the wait.
+QUIET_PER_START_S, QUIET_MAX_S = 0.008, 0.8
+_PEER_EFFECTS = (fx.Persist, fx.ArmGuardian, fx.SendNow, fx.SendNameQuery, fx.DrainLinks, fx.ArmTimer)
+# All other effects come later and keep their order, so a node is not reset before the journal has the reason.
+# The exception is a node whose services were taken over (`_is_urgent`).
+_ACTION_EFFECTS = (
+    fx.RunAction,
+    fx.PrefetchServices,
+    fx.CancelAction,
+    fx.KillProgram,
+    fx.FenceNode,
+    fx.CancelFencing,
+)
+
+
+@dataclass(eq=False)
+class EffectExecutor:
+    """Does what core asks for."""
+
+    links: Links
+    runner: Runner
+    store: StoreThread
+    journal: JournalThread
+    statuses: Statuses
+    inbox: Inbox
+    clock: Callable[[], float] = boottime
+    guardian: Optional[Guardian] = None
+    # resets this node, given the reason and whether to crash; returns one line on the result
+    reset: Callable[[str, bool], str] = lambda _why, _crashes: "the node is not reset: it cannot be"
+    # kills the program that a service's stop waits for; if there is none, calls the fallback
+    kill_program: Callable[[str, Callable[[], None]], None] = lambda _svcname, otherwise: otherwise()
+    on_record: Callable[[JournalRecord], None] = log_entry  # gets each journal entry; must not block
+    fence: Callable[[Union[fx.FenceNode, fx.CancelFencing]], None] = lambda effect: log.error(
+        "%s is not", effect.node
+    )
+
+    def __post_init__(self) -> None:
+        self.timer_at = 0.0  # when the next `Ticked` is due, seconds of the daemon's clock
+        self.exit_reason: Optional[str] = None  # set once the daemon may end
+        self._barrier = WriteBarrier()
+        self._latest_stored = Stored()  # the newest record that was passed to the store
+        self._replies: dict[int, Callable[[fx.Reply], None]] = {}
+        self._running_actions: dict[int, str] = {}  # svcname by action ID, for actions that change resources
+        self._deferred: deque[Callable[[], None]] = deque()
+        self._quiet_from = self._quiet_until = 0.0  # the period in which messages for people are held back
+
+    @property
+    def is_busy(self) -> bool:
+        """Tell whether effects of earlier turns wait for `run_deferred`."""
+        return bool(self._deferred)
+
+    @property
+    def quiet_left_s(self) -> float:
+        """Return how many seconds the queued effects should still wait; 0 or less if they are due."""
+        return self._quiet_until - self.clock()
+
+    @property
+    def action_count(self) -> int:
+        """Return the number of running actions that change a service's resources."""
+        return len(self._running_actions)
+
+    def expect_reply(self, command_id: int, reply: Callable[[fx.Reply], None]) -> None:
+        self._replies[command_id] = reply
+
+    def make_room(self, services: int) -> None:
+        """Enlarge the store for this number of services."""
+        self.store.make_room(services)
+
+    def store_again(self, stored: Stored) -> None:
+        """Write the current state again although it is unchanged, without waiting for the write."""
+        if self._barrier.is_open:
+            self.store.write_again(stored)
+
+    def action_ended(self, action_id: int) -> None:
+        """If the finished action changed resources, schedule a status check of its service."""
+        svcname = self._running_actions.pop(action_id, None)
+        if svcname is not None:
+            self.statuses.action_ended(svcname)
+
+    def action_pending(self, action_id: int) -> None:
+        """Schedule a status check of a service whose start waits for its resources to be ready."""
+        if action_id in self._running_actions:
+            self.statuses.action_ended(self._running_actions[action_id])
+
+    def update_permit(self, permit: StartPermit) -> None:
+        """Update the start permits of the starts that may still be queued in the runner."""
+        self.runner.update_permit(permit)
+
+    def perform(self, effects: Iterable[fx.Effect]) -> None:
+        """Carry out a turn's effects: first those on nodes and services, then messages for users."""
+        requested: list[fx.Effect] = list(effects)
+        self._poll_store()
+        if self._barrier.has_failed and not any(isinstance(e, fx.Persist) for e in requested):
+            self._persist(self._latest_stored)
+        is_backlog = bool(self._deferred) or len(requested) > SLICE
+        if not self._deferred:
+            self._quiet_from = self.clock()
+        if any(map(_wants_quiet, requested)):
+            starts = sum(isinstance(effect, fx.RunAction) for effect in requested)
+            until = self._quiet_from + min(QUIET_S + starts * QUIET_PER_START_S, QUIET_MAX_S)
+            self._quiet_until = max(until, self._quiet_until)
+        urgent = [effect for effect in requested if _is_urgent(effect)]
+        if is_backlog:
+            urgent.sort(key=lambda effect: isinstance(effect, _ACTION_EFFECTS))
+        self._deferred.extend(self._defer(effect) for effect in requested if not _is_urgent(effect))
+        for effect in urgent:
+            self._perform(effect)
+        if self.quiet_left_s <= 0:
+            self.run_deferred()
+        if self.guardian is not None:
+            self.guardian.poll()
+
+    def when_journalled(self, written: Callable[[], None]) -> None:
+        """Call `written` as soon as all journal entries so far are in the journal file."""
+        self._quiet_until = 0.0
+        self._deferred.append(partial(self.journal.when_written, written))
+
+    def run_deferred(self) -> None:
+        """Carry out some of the waiting effects."""
+        for _ in range(min(SLICE, len(self._deferred))):
+            self._deferred.popleft()()
+
+    def _defer(self, effect: fx.Effect) -> Callable[[], None]:
+        if isinstance(effect, fx.Journal):
+            return partial(self._write_journal, self.journal.stamp(effect))
+        return partial(self._perform, effect)
+
+    def _perform(self, effect: fx.Effect) -> None:
+        if isinstance(effect, fx.RunAction) and self._barrier.refuses(effect):
+            self._refuse_unstored(effect)
+        elif not self._barrier.defers(effect):
+            self._execute(effect)
+
+    def _execute(self, effect: fx.Effect) -> None:
+        if isinstance(effect, fx.Persist):
+            self._persist(effect.stored)
+        elif isinstance(effect, fx.SendNow):
+            self._send(effect)
+        elif isinstance(effect, fx.SendNameQuery):
+            self.links.send_name_query(effect.beat)
+        elif isinstance(effect, fx.DrainLinks):
+            self.links.drain(effect.token)
+        elif isinstance(effect, fx.ArmTimer):
+            self.timer_at = effect.at
+        elif isinstance(effect, fx.RunAction):
+            self._run_action(effect)
+        elif isinstance(effect, fx.PrefetchServices):
+            self.runner.prefetch(effect.svcnames)
+        elif isinstance(effect, fx.CancelAction):
+            blocked = self._barrier.cancel(effect.action_id)
+            if blocked is None:
+                self.runner.cancel(effect)
+            else:
+                self._reject(blocked, ActionResult.NOT_RUN, "not begun: it was cancelled")
+        elif isinstance(effect, fx.KillProgram):
+            cancel = fx.CancelAction(effect.service, effect.action_id)
+            self.kill_program(effect.svcname, lambda: self.runner.cancel(cancel))
+        elif isinstance(effect, fx.Journal):
+            self._write_journal(self.journal.stamp(effect))
+        elif isinstance(effect, fx.ArmGuardian):
+            if self.guardian is not None:
+                self.guardian.order(effect)
+        elif isinstance(effect, fx.Reply):
+            reply = self._replies.pop(effect.command_id, None)
+            if reply is not None:
+                reply(effect)
+        elif isinstance(effect, fx.WatchServices):
+            self.statuses.watch(svcname for _name, svcname in effect.services)
+        elif isinstance(effect, fx.ProbeService):
+            self.statuses.probe_next(effect.svcname)
+        elif isinstance(effect, (fx.FenceNode, fx.CancelFencing)):
+            self.fence(effect)
+        elif isinstance(effect, fx.ResetNode):
+            log.critical("%s", effect.reason)
+            if effect.service:
+                self.store.flush()  # the count of moves must survive the reset
+            self.inbox.put(NodeNotReset(effect.service, self.reset(effect.reason, effect.crashes)))
+        else:
+            if self.guardian is not None:
+                self.guardian.settle()
+            if effect.reply is not None:
+                self._execute(effect.reply)
+            self.exit_reason = effect.reason
+
+    def _send(self, effect: fx.SendNow) -> None:
+        allowed = self._barrier.beat_to_send(effect)
+        if allowed is not None:
+            self.links.send(allowed.beat, allowed.with_table)
+
+    def _persist(self, stored: Stored) -> None:
+        self._latest_stored = stored
+        self.store.write(self._barrier.next_record(), stored)
+        self._poll_store()
+
+    def _poll_store(self) -> None:
+        """If a write of the store has finished, carry out the effects that waited for it."""
+        ready, refused = self._barrier.advance(*self.store.answer())
+        for action in refused:
+            self._refuse_unstored(action)
+        for effect in ready:
+            self._execute(effect)
+
+    def _refuse_unstored(self, action: fx.RunAction) -> None:
+        detail = f"not started, its state cannot be stored: {self.store.problem}"
+        self._reject(action, ActionResult.UNSTORED, detail)
+
+    def _run_action(self, action: fx.RunAction) -> None:
+        refusal = ""
+        if action.verb is ActionVerb.START and self.guardian is not None:
+            refusal = self.guardian.start_refusal(action.service)
+        if refusal:
+            self._reject(action, ActionResult.NOT_RUN, f"not begun: {refusal}")
+            return
+        self.runner.run(action)  # first, because a woken statuses thread competes for the interpreter
+        if action.verb in CHANGING:
+            self._running_actions[action.action_id] = action.svcname
+            self.statuses.action_began(action.svcname)
+
+    def _reject(self, action: fx.RunAction, outcome: ActionResult, detail: str) -> None:
+        self.inbox.put(
+            ActionFinished(action.service, action.action_id, action.verb, outcome, Avail.UNKNOWN, 1, detail)
+        )
+
+    def _write_journal(self, record: JournalRecord) -> None:
+        self.journal.put(record)
+        self.on_record(record)
+
+
+def _is_urgent(effect: fx.Effect) -> bool:
+    """Tell whether an effect must be carried out before messages for users."""
+    # A node whose services were taken over is reset before it stops anything, because a stop would write. The
+    # store records the reason.
+    if isinstance(effect, fx.ResetNode):
+        return not effect.service
+    return isinstance(effect, (*_PEER_EFFECTS, *_ACTION_EFFECTS))
+
+
+def _wants_quiet(effect: fx.Effect) -> bool:
+    return isinstance(effect, fx.DrainLinks) or (
+        isinstance(effect, fx.RunAction) and effect.verb is ActionVerb.START
+    )

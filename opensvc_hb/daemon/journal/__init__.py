@@ -1,0 +1,1 @@
+"""The event journal: its format, its writer and its reader."""

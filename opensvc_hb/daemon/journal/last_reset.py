@@ -1,0 +1,60 @@
+"""Was this node reset by its guardian? Asked once, when the first daemon of a boot starts.
+
+Before a reset the guardian gives notice (`guardian/notice`) in its own log, and to the daemon, which journals
+it. If either file ends with such a notice, the reset came.
+
+Runs in: main thread, before there is a monitor.
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Optional
+
+from opensvc_hb.core.model.events import GuardianActed
+from opensvc_hb.core.model.guardian_schedule import NOTICE_SHARE, RESET_CANCELLED, RESET_NOTICE, RESET_WARNING
+from opensvc_hb.daemon.journal.writer import decode_record
+
+# Enough for one second's entries of a thousand services; reading the whole file would delay the boot.
+TAIL_BYTES = 1 << 18
+_TIMESTAMP_LENGTH = len("2026-12-21 07:50:56")
+
+
+def last_reset(journal: Path, guardian_log: Path, timeout_s: float) -> Optional[GuardianActed]:
+    """Return the report of a reset that ended the last boot; None if there was none."""
+    # `timeout_s`: T; the reset follows its notice in the journal within a share of T.
+    when = _reset_in_journal(journal, timeout_s) or _reset_in_guardian_log(guardian_log)
+    return None if when is None else GuardianActed((), f"this node was reset by its guardian at {when}", True)
+
+
+def _reset_in_journal(journal: Path, timeout_s: float) -> Optional[str]:
+    records = [record for record in map(decode_record, _tail_lines(journal)) if record is not None]
+    notices = [record for record in records if record.text.startswith(RESET_NOTICE)]
+    if not notices or records[-1].at_s - notices[-1].at_s > (1.0 - NOTICE_SHARE) * timeout_s:
+        return None
+    return f"{notices[-1].wall}: {notices[-1].text.partition(': ')[2]}"
+
+
+def _reset_in_guardian_log(guardian_log: Path) -> Optional[str]:
+    """Return when and why the guardian reset the node, according to its log; None if it did not."""
+    lines = [line.decode(errors="replace").rstrip("\n") for line in _tail_lines(guardian_log)]
+    texts = [line[_TIMESTAMP_LENGTH + 1 :] for line in lines]
+    index = next((i for i in reversed(range(len(texts))) if texts[i].startswith(RESET_WARNING)), None)
+    if index is None or any(RESET_CANCELLED in text or _is_start_line(text) for text in texts[index + 1 :]):
+        return None
+    return f"{lines[index][:_TIMESTAMP_LENGTH]}: {texts[index].partition(': ')[2]}"
+
+
+def _is_start_line(text: str) -> bool:
+    """Tell whether a log line marks a guardian's start; any reset before it was already reported."""
+    return text.startswith("the guardian of ") and " begins, process " in text
+
+
+def _tail_lines(path: Path) -> list[bytes]:
+    try:
+        with path.open("rb") as file:
+            file.seek(max(0, file.seek(0, os.SEEK_END) - TAIL_BYTES))
+            return file.readlines()
+    except OSError:
+        return []  # commands that read the file report this error

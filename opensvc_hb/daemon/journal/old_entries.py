@@ -1,0 +1,99 @@
+"""Extracts facts from the text of journal entries that an earlier release wrote.
+
+This is the only module that parses these texts; all others use `JournalRecord.facts`. Pure.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Callable, Mapping, Match, Optional
+
+from opensvc_hb.core.model.journal_entry import BOOTED, HEARD, NO_FACTS, RESTARTED, Facts, JournalRecord
+
+_RUNNING_STATES = frozenset({"STARTED", "STARTING", "STOPPING", "FROZEN_START"})
+_AGE = re.compile(r"(?:last beat )?([\d.]+) s(?: ago)?")
+_WHO = re.compile(r"\S+ by (\S+)(?: on \S+?)?(?:: .*)?", re.DOTALL)
+
+
+def _age_s(text: str) -> Optional[float]:
+    match = _AGE.fullmatch(text)
+    return None if match is None else float(match[1])
+
+
+def _silence_s(record: JournalRecord) -> Optional[float]:
+    """Return the age of the newest beat in a decision's inputs, None if none was ever heard."""
+    ages = (_age_s(value) for name, value in record.inputs if name.startswith("last beat "))
+    return min((age for age in ages if age is not None), default=None)
+
+
+def _state_change_facts(record: JournalRecord, match: Match[str]) -> Facts:
+    """Return the facts of a local state change; for a takeover, they include the silent peer."""
+    facts = Facts(before=match[1], after=match[2])
+    inputs = dict(record.inputs)
+    for name, state in record.inputs if facts.after == "STARTING" else ():
+        peer = name[: -len(" state")]
+        if name.endswith(" state") and state in _RUNNING_STATES and inputs.get(peer, "alive") != "alive":
+            return Facts(peer, "", match[1], match[2], _silence_s(record))
+    return facts
+
+
+def _daemon_start_facts(record: JournalRecord, match: Match[str]) -> Facts:
+    return Facts(after=BOOTED if record.reason == "the node was booted" else RESTARTED, life=int(match[1]))
+
+
+def _peer_heard_facts(record: JournalRecord, match: Match[str]) -> Facts:
+    return Facts(match[1], after=HEARD, life=int(record.reason.rpartition(" ")[2] or 0))
+
+
+def _liveness_facts(record: JournalRecord, match: Match[str]) -> Facts:
+    return Facts(match[1], "", record.reason[len("was ") :], match[2], _silence_s(record))
+
+
+def _link_facts(record: JournalRecord, match: Match[str]) -> Facts:
+    return Facts(match[2], match[1], after=match[3], seconds=_age_s(record.reason))
+
+
+_Reader = Callable[[JournalRecord, Match[str]], Facts]
+_Form = tuple["re.Pattern[str]", _Reader]
+_CHANGES: tuple[_Form, ...] = ((re.compile(r"([A-Z_]+) -> ([A-Z_]+)"), _state_change_facts),)
+_RESOURCE_FORM: _Form = (
+    re.compile(r"(\S+) is (up|down|unknown)(?: .*|:.*)?", re.DOTALL),
+    lambda _r, m: Facts(part=m[1], after=m[2]),
+)
+_FORMS: Mapping[str, tuple[_Form, ...]] = {
+    "adopt": (*_CHANGES, (re.compile(r"([A-Z_]+)"), lambda _record, m: Facts(before=m[1], after=m[1]))),
+    "peer state": (
+        (re.compile(r"(\S+): ([A-Z_]+) -> ([A-Z_]+)"), lambda _r, m: Facts(m[1], before=m[2], after=m[3])),
+    ),
+    "node": ((re.compile(r"daemon started, incarnation (\d+)"), _daemon_start_facts),),
+    "peer": (
+        (re.compile(r"(\S+) heard"), _peer_heard_facts),
+        (re.compile(r"(\S+) is (.+)"), _liveness_facts),
+    ),
+    "link": (
+        (re.compile(r"(\S+) from (\S+) is (UP|DOWN)"), _link_facts),
+        (
+            re.compile(r"(\S+) from (\S+) was silent for ([\d.]+) s"),
+            lambda _record, m: Facts(m[2], m[1], seconds=float(m[3])),
+        ),
+    ),
+    "action": (
+        (
+            re.compile(r"(\w+) (.+) in ([\d.]+) s"),
+            lambda _record, m: Facts(part=m[1], after=m[2], seconds=float(m[3])),
+        ),
+    ),
+    "operator": (*_CHANGES, (re.compile(r"(\S+) by (.+)"), lambda _record, m: Facts(part=m[1], who=m[2]))),
+    "wish": ((re.compile(r".*"), lambda r, _m: Facts(who=m[1] if (m := _WHO.fullmatch(r.reason)) else "")),),
+    "monitor": (_RESOURCE_FORM,),
+    "alarm": (*_CHANGES, _RESOURCE_FORM),
+}
+
+
+def facts_from_text(record: JournalRecord) -> Facts:
+    """Return the facts of an entry of an earlier release, read from its text."""
+    for form, read in _FORMS.get(record.kind, _CHANGES if record.service else ()):
+        match = form.fullmatch(record.text)
+        if match is not None:
+            return read(record, match)
+    return NO_FACTS

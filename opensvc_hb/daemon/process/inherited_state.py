@@ -1,0 +1,130 @@
+"""What a new daemon inherits: the stored states, whether the node has booted, the guardian and its deadline.
+
+Runs in: main thread, before the event loop exists.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import sys
+from dataclasses import dataclass
+from typing import Mapping, Optional, Union
+
+from opensvc_hb.core.model.events import DaemonStarted, GuardianActed, Stored
+from opensvc_hb.daemon.configuration.composing import Loaded
+from opensvc_hb.daemon.inbox import Inbox
+from opensvc_hb.daemon.journal.last_reset import last_reset
+from opensvc_hb.daemon.journal.writer import JOURNAL_NAME
+from opensvc_hb.daemon.process import boot_detection
+from opensvc_hb.daemon.store.spare import STORE_NAME, SpareStore
+from opensvc_hb.guardian.client import Guardian
+from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
+from opensvc_hb.guardian.wire import SERVICE_PLACEHOLDER, Know
+from opensvc_hb.linux.process.child import HOME
+from opensvc_hb.linux.process.scope import move_to_scope, under_systemd
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.node.atomic_file import WriteError
+from opensvc_hb.node.ownership import AT_ONCE_VARIABLE
+from opensvc_hb.node.paths import Root
+from opensvc_hb.runner.client.api import environment_for_actions
+
+log = logging.getLogger("daemon")
+
+BOOT_NAME = "hb.boot"
+GUARDIAN_LOG_NAME = "guardian.log"
+
+
+@dataclass(frozen=True)
+class Inherited:
+    """The state that the previous daemon left."""
+
+    store: SpareStore  # the store of the states
+    stored: Stored  # the store's content at the start
+    new_boot: str  # this boot's identity if no daemon has sent a heartbeat in it, else ""
+    supervisor: GuardianSupervisor  # the guardian's supervisor
+    found_guardian: Union[FoundGuardian, str]  # the guardian, or why there is none
+    reset: Optional[GuardianActed] = None  # the guardian's reset that ended the last boot, if any
+
+    @property
+    def incarnations(self) -> Mapping[str, int]:
+        """The highest incarnation accepted from each peer."""
+        return {name: peer.incarnation for name, peer in self.stored.peers.items()}
+
+    def first_events(self, loaded: Loaded) -> tuple[Union[DaemonStarted, GuardianActed], ...]:
+        """Return the events that the event loop gets before all others."""
+        found = self.found_guardian if isinstance(self.found_guardian, FoundGuardian) else None
+        lease = (None, 0.0, ()) if found is None else found.lease
+        booted = bool(self.new_boot)
+        started = DaemonStarted(
+            loaded.config, self.stored, booted, *lease, loaded.complete, first_start=booted
+        )
+        reports = () if found is None else found.reports
+        reset = () if self.reset is None else (self.reset,)
+        return (started, *reset, *(GuardianActed(r.services, r.what, r.alarm) for r in reports))
+
+    def make_guardian(self, loaded: Loaded) -> Guardian:
+        guardian = Guardian(
+            guard_config(loaded), self.supervisor.confirmations, self.supervisor.respawn, boottime
+        )
+        if isinstance(self.found_guardian, FoundGuardian):
+            guardian.on_connected(self.found_guardian.connection)
+        return guardian
+
+
+def inherit(root: Root, loaded: Loaded, inbox: Inbox) -> Inherited:
+    """Load the state that the previous daemon left, and start a guardian if none is running."""
+    # A guardian of an older release is replaced here and not sooner: until now it can stop the services that
+    # it guards, even if this daemon fails to start.
+    new_boot = _new_boot(root)
+    # read the logs before a guardian of this boot writes to its log
+    logs = (root.log / JOURNAL_NAME, root.log / GUARDIAN_LOG_NAME)
+    reset = last_reset(*logs, loaded.config.longest_timeout_s) if new_boot else None
+    store = SpareStore(root.var / STORE_NAME, root.run / STORE_NAME, len(loaded.config.services))
+    if store.damaged:
+        log.error("%s", store.damaged)
+    stored = store.read()
+    supervisor = _make_supervisor(root, inbox)
+    found = supervisor.connect_or_start(guard_config(loaded))
+    if isinstance(found, FoundGuardian):
+        found = supervisor.await_idle(found)
+    return Inherited(store, stored, new_boot, supervisor, found, reset)
+
+
+def guard_config(loaded: Loaded) -> Know:
+    settings = loaded.files.settings
+    return Know(
+        number=0,
+        stop=(sys.executable, "-m", "opensvc_hb.cli.svcmgr", "-s", SERVICE_PLACEHOLDER, "--cluster", "stop"),
+        # -m looks into the working directory first, so that this very package is found.
+        directory=HOME,
+        environment={**environment_for_actions(os.environ), AT_ONCE_VARIABLE: "1"},
+        reset=settings.reset.value,
+        watchdog=settings.watchdog,
+        held=loaded.holdings,
+    )
+
+
+def remember_boot(root: Root, identity: str) -> None:
+    """Record that a daemon has sent heartbeats since this boot; the write may be slow."""
+    try:
+        boot_detection.remember_boot(root.run / BOOT_NAME, identity)
+    except WriteError as error:
+        log.error("a restart of the daemon will look like a boot of the node: %s", error)
+
+
+def _make_supervisor(root: Root, inbox: Inbox) -> GuardianSupervisor:
+    """Return the guardian's supervisor; under systemd it moves the guardian out of the daemon's cgroup."""
+
+    def enter_guardians_scope(pid: int) -> str:
+        return move_to_scope(f"opensvc_guardian-{pid}.scope", "OpenSVC guardian", pid)
+
+    enter = enter_guardians_scope if under_systemd() else None
+    return GuardianSupervisor(root, environment_for_actions(os.environ), inbox, enter)
+
+
+def _new_boot(root: Root) -> str:
+    """Return the boot's identity if the node was booted, "" if only the daemon was restarted."""
+    identity = boot_detection.boot_identity()
+    dirs = (root.run, root.var)  # the second is that of release 0.1.0
+    return identity if all(boot_detection.was_booted(path / BOOT_NAME, identity) for path in dirs) else ""

@@ -1,0 +1,164 @@
+"""Where do the daemon's log lines go?
+
+To journald with fields (`notifications/entry_log`) if it reads our stderr, else to stderr as `HH:MM:SS LEVEL
+name: text`. If the reader of a pipe is slow, lines are dropped after `WRITE_WAIT_S` and counted, because a
+log must never delay a decision.
+
+SIGUSR1 raises and SIGUSR2 lowers the level by one step, as in OpenHA.
+
+Runs in: any thread.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import select
+import sys
+from typing import Mapping, Optional, TextIO
+
+from opensvc_hb.daemon.notifications.entry_log import journald_fields
+from opensvc_hb.daemon.notifications.journald import Journald
+from opensvc_hb.parsing.printable import sanitize
+
+WRITE_WAIT_S = 0.02
+LINE_BYTES_MAX = 4096  # PIPE_BUF: a write up to this size to a pipe with room is atomic and does not block
+TEXT_MAX = 32_768  # characters in an entry with fields, so that its datagram fits journald's limit
+IDENTIFIER = "hbmgr"  # the program's name, which journald also gives to our lines on stderr
+# From quiet to verbose; the daemon starts at INFO.
+LEVELS = (logging.ERROR, logging.WARNING, logging.INFO, logging.DEBUG)
+_SYSLOG_LEVELS = {
+    logging.CRITICAL: 2,
+    logging.ERROR: 3,
+    logging.WARNING: 4,
+    logging.INFO: 6,
+    logging.DEBUG: 7,
+}
+
+
+class JournaldFormatter(logging.Formatter):
+    """Lines for journald: `<N>name: text`, `<N>` on each line of a traceback too."""
+
+    def __init__(self) -> None:
+        super().__init__("%(name)s: %(message)s")
+
+    def format(self, record: logging.LogRecord) -> str:
+        prefix = f"<{_SYSLOG_LEVELS.get(record.levelno, 6)}>"
+        return "\n".join(prefix + line for line in sanitize(super().format(record)).split("\n"))
+
+
+class ConsoleFormatter(logging.Formatter):
+    """Lines for a terminal or a file: local time, level, name, text."""
+
+    def __init__(self) -> None:
+        super().__init__("%(asctime)s %(levelname)s %(name)s: %(message)s", datefmt="%H:%M:%S")
+        self._cached_time = (-1, "")
+
+    def format(self, record: logging.LogRecord) -> str:
+        return sanitize(super().format(record))
+
+    def formatTime(self, record: logging.LogRecord, datefmt: Optional[str] = None) -> str:  # noqa: N802  # its name there
+        """Format a record's time; the text is cached per second, because records come in thousands."""
+        second = int(record.created)
+        if self._cached_time[0] != second:
+            self._cached_time = (second, super().formatTime(record, datefmt))
+        return self._cached_time[1]
+
+
+class FieldsHandler(logging.Handler):
+    """Writes to journald with fields; if journald does not accept a record, another handler gets it."""
+
+    def __init__(self, journald: Journald, fallback: logging.Handler) -> None:
+        super().__init__()
+        self._journald = journald
+        self._fallback = fallback
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Write one record, a traceback included, as one entry."""
+        text = sanitize(self.format(record))[:TEXT_MAX]
+        fields = [
+            ("MESSAGE", text),
+            ("PRIORITY", str(_SYSLOG_LEVELS.get(record.levelno, 6))),
+            ("SYSLOG_IDENTIFIER", IDENTIFIER),
+            *((name, sanitize(value)) for name, value in journald_fields(record)),
+        ]
+        if not self._journald.send(fields):
+            self._fallback.emit(record)
+
+
+class NonBlockingHandler(logging.Handler):
+    """Writes lines to a file descriptor, and drops them rather than wait for its reader."""
+
+    def __init__(self, descriptor: int) -> None:
+        super().__init__()
+        self._descriptor = descriptor
+        self._poll = select.poll()
+        self._poll.register(descriptor, select.POLLOUT)
+        self._dropped = 0
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Write one record, line by line."""
+        for line in self.format(record).splitlines():
+            self._write(line)
+
+    def _write(self, line: str) -> None:
+        if not self._poll.poll(0 if self._dropped else WRITE_WAIT_S * 1000):
+            self._dropped += 1
+            return
+        encoded = line.encode("utf-8", "backslashreplace")
+        if self._dropped:
+            # The count goes after the text, because journald expects the level first.
+            encoded = encoded[: LINE_BYTES_MAX - 64] + b" (%d log lines dropped before)" % self._dropped
+        try:
+            os.write(self._descriptor, encoded[: LINE_BYTES_MAX - 1] + b"\n")
+        except OSError:
+            self._dropped += 1  # the reader is gone, so the error cannot be reported
+        else:
+            self._dropped = 0
+
+
+def is_journald(descriptor: int, environment: Mapping[str, str]) -> bool:
+    # Source: systemd.exec(5), JOURNAL_STREAM: device and inode of the stream it was given.
+    stream = environment.get("JOURNAL_STREAM")
+    if not stream:
+        return False
+    try:
+        status = os.fstat(descriptor)
+    except OSError:
+        return False
+    return stream == f"{status.st_dev}:{status.st_ino}"
+
+
+def set_up_logging(
+    stream: Optional[TextIO] = None,
+    environment: Optional[Mapping[str, str]] = None,
+    logger: Optional[logging.Logger] = None,
+    journald: Optional[Journald] = None,
+) -> None:
+    """Send the log to `stream`, and nowhere else."""
+    # `stream`: default stderr; must have a file descriptor.
+    descriptor = (sys.stderr if stream is None else stream).fileno()
+    variables = os.environ if environment is None else environment
+    handler: logging.Handler = NonBlockingHandler(descriptor)
+    is_read_by_journald = is_journald(descriptor, variables)
+    handler.setFormatter(JournaldFormatter() if is_read_by_journald else ConsoleFormatter())
+    if is_read_by_journald and journald is not None:
+        handler = FieldsHandler(journald, handler)
+        handler.setFormatter(logging.Formatter("%(name)s: %(message)s"))
+    # Our lines name no thread and no source line; looking these up costs as much as the line itself.
+    logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
+    logging._srcfile = None
+    target = logging.getLogger() if logger is None else logger
+    target.handlers[:] = [handler]
+    target.setLevel(logging.INFO)
+
+
+def change_level(steps: int, logger: Optional[logging.Logger] = None) -> None:
+    """Make the log so many levels more verbose, or less for a negative number, and log the change."""
+    target = logging.getLogger() if logger is None else logger
+    old = target.level
+    index = LEVELS.index(old) if old in LEVELS else LEVELS.index(logging.INFO)
+    new = LEVELS[max(0, min(len(LEVELS) - 1, index + steps))]
+    target.setLevel(new)
+    # Logged at the new level, so that it shows after a change in either direction.
+    target.log(new, "log level changed from %s to %s", logging.getLevelName(old), logging.getLevelName(new))

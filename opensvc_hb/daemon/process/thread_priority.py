@@ -1,0 +1,51 @@
+"""Gives real-time priority to the threads that must not wait for other programs.
+
+These are the link threads, the event loop, and the threads that a start waits for: those of the store and the
+guardian. See `linux/process/priority`.
+
+Runs in: main thread and configuration thread.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from typing import Sequence
+
+from opensvc_hb.daemon.store.thread import THREAD_NAME as STORE_THREAD
+from opensvc_hb.guardian.supervisor import THREAD_NAME as GUARDIAN_THREAD
+from opensvc_hb.links.manager import Links
+from opensvc_hb.linux.process import priority as realtime
+
+log = logging.getLogger("daemon")
+
+
+def become_realtime(before: Sequence[realtime.Grant]) -> str:
+    """Give the threads real-time priority; return one line on what was granted, including `before`."""
+    grants = realtime.become_realtime(before=before)
+    _raise_priorities()
+    for grant in grants:
+        if not grant.granted:
+            log.info("goes on without %s: %s", grant.name, grant.detail)
+    return "; ".join(
+        f"{grant.name}: {grant.detail}" if grant.granted else f"no {grant.name}: {grant.detail}"
+        for grant in grants
+    )
+
+
+def start_links(links: Links) -> None:
+    """Start the links' threads, and give them their priority."""
+    links.start()
+    _raise_priorities()
+
+
+def _raise_priorities() -> None:
+    for thread in threading.enumerate():
+        if thread.native_id is not None and _needs_realtime(thread.name):
+            realtime.make_thread_realtime(thread_id=thread.native_id)
+
+
+def _needs_realtime(thread_name: str) -> bool:
+    return thread_name in (GUARDIAN_THREAD, STORE_THREAD) or any(
+        f"{kind}-" in thread_name for kind in ("net", "unicast", "dio", "disk", "etcd")
+    )

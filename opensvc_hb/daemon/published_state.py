@@ -1,0 +1,90 @@
+"""What do the daemon's threads show to each other?
+
+Each field has one writer, holds a frozen value and is replaced as a whole; anybody may read it at any time.
+
+Runs in: any thread.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from dataclasses import replace
+from typing import Mapping, Optional, Union
+
+from opensvc_hb.core.lifecycle.service_removal import may_be_dropped
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.node_state import Liveness, NodeState
+from opensvc_hb.core.model.states import RUNNING
+from opensvc_hb.core.model.stored_state import StoredInstance
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.daemon.configuration.composing import Loaded
+from opensvc_hb.daemon.configuration.retained_services import FORGET_S
+from opensvc_hb.links.wire.keyring import accepted_key_ids
+
+log = logging.getLogger("daemon")
+
+
+def has_run(record: Union[Instance, StoredInstance, None]) -> bool:
+    """Tell whether a service's stored record shows that it has run on any node."""
+    return record is not None and (record.highest_epoch > 0 or record.state in RUNNING)
+
+
+class PublishedState:
+    """The newest state of the event loop, and the configuration in force."""
+
+    # `loaded`: the first configuration. `incarnations`: the highest that earlier daemons accepted from each
+    # peer.
+    def __init__(self, loaded: Loaded, incarnations: Mapping[str, int]) -> None:
+        self.state: Optional[NodeState] = None  # the event loop's last published state; None before the first
+        self.loaded = replace(loaded, problems=())  # the configuration in force
+        self.realtime = ""  # which real-time privileges the system granted, as one line
+        self._incarnations = incarnations
+        self.set_configuration(loaded)
+
+    def set_configuration(self, loaded: Loaded) -> None:
+        """Publish a new configuration to other threads, and log its new errors."""
+        for line in loaded.problems:
+            if line not in self.loaded.problems:
+                log.error("%s", line)
+        self.loaded = loaded
+
+    def incarnations(self) -> Mapping[str, int]:
+        state = self.state
+        if state is None:
+            return self._incarnations
+        return {name: peer.incarnation for name, peer in state.peers.items()}
+
+    def heard_at(self, node: str) -> Optional[float]:
+        peer = self.state.peers.get(node) if self.state is not None else None
+        links = peer.links.values() if peer is not None else ()
+        return max((link.heard_at for link in links if link.heard_at is not None), default=None)
+
+    def peers_lacking_key(self, key_print: bytes) -> tuple[str, ...]:
+        """Return the live peers that report that they lack the key with this fingerprint."""
+        peers = self.state.peers.values() if self.state is not None else ()
+        alive = [peer for peer in peers if peer.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)]
+        return tuple(peer.node for peer in alive if accepted_key_ids(peer.key_prints, {0: key_print}) == ())
+
+    def incarnation_of(self, node: str) -> int:
+        return self.incarnations().get(node, 0)
+
+    def svcname_of(self, name: str) -> str:
+        service = self.state.config.services.get(name) if self.state is not None else None
+        return service.svcname if service is not None else name
+
+    def forget_s(self, name: str) -> float:
+        """Return how long a service is kept after its file is gone; infinite while it may run here."""
+        instance = self.state.instances.get(name) if self.state is not None else None
+        if instance is None:
+            return FORGET_S
+        if not may_be_dropped(instance):
+            return math.inf
+        return 0.0 if instance.target is not None and instance.target.state is TargetState.OFF else FORGET_S
+
+    def has_run(self, name: str) -> bool:
+        state = self.state
+        if state is None:
+            return False
+        runs_elsewhere = any(p.table[name].state in RUNNING for p in state.peers.values() if name in p.table)
+        return runs_elsewhere or has_run(state.instances.get(name) or state.orphans.get(name))

@@ -1,0 +1,1 @@
+"""Threads that each watch one thing and report to the event loop."""

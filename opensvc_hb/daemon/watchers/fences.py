@@ -1,0 +1,229 @@
+"""The devices that power other nodes off: used when the core requests it, and checked regularly.
+
+They are checked after the daemon's start, after each reload, and every `POLL_S`; a problem is an alarm. Each
+request runs in its own process (`fencing/worker.py`) with a time limit. The action runner is not used,
+because a hung runner is replaced only after 30 s: of two nodes that do not hear each other, the one that
+waits for its runner would be powered off.
+
+A device that reports a node as off while its beats arrive is not used again until it reports `on`
+(`fencing/tried.py`).
+
+Runs in: `request` and `follow` in the event loop, `use` in the configuration thread; a thread for each
+request.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+import threading
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Callable, Iterable, Mapping, NamedTuple, Optional, Sequence, Union
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.events import FenceResult
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.daemon.alarms.alarm_input import FenceStatus
+from opensvc_hb.fencing.device import Device, device_of_service
+from opensvc_hb.fencing.power import PowerState, with_limits
+from opensvc_hb.fencing.run_agent import CANCELLED, CancelToken, run, terminate
+from opensvc_hb.fencing.tried import FenceLog, is_still_heard
+from opensvc_hb.fencing.worker import encode_request, parse_reply
+from opensvc_hb.linux.process.child import HOME
+from opensvc_hb.linux.process.table import boottime
+
+log = logging.getLogger("fence")
+
+POLL_S = 600.0
+LATE_BEAT_S = 1.0  # a beat written to disk just before the power-off may be read this much later
+SERVICE_LEVEL = 1000  # the first level of the devices that services declare
+# A worker's extra time beyond that of its devices: for the start of an interpreter on a busy node.
+SLACK_S = 15.0
+ARGV = (sys.executable, "-m", "opensvc_hb.fencing.worker")
+
+
+def perform(
+    verb: str, devices: Sequence[Device], cancel: Optional[CancelToken] = None, argv: Sequence[str] = ARGV
+) -> PowerState:
+    """Run a fencing operation on a node's devices in a worker process, and wait for the result."""
+    limit_s = sum(device.within_s for device in devices) + SLACK_S
+    # -m finds this very package, wherever it is installed.
+    variables = {"PYTHONPATH": HOME}
+    result = run(argv, encode_request(verb, devices), limit_s, variables, cancel)
+    if result.status == 0:
+        return parse_reply(result.output)
+    if cancel is not None and cancel.is_cancelled:
+        return PowerState(False, CANCELLED)  # cancelled before the worker did anything
+    return PowerState(False, result.why, is_known=False)
+
+
+def validate_devices(devices: Sequence[Device]) -> tuple[str, ...]:
+    """Return the errors that the fence agents find in the devices' settings, one line each."""
+    if not devices:
+        return ()
+    # Only lines about a device count: a crash of the worker is no error in their settings.
+    prefixes = tuple(f"{device.location}: " for device in devices)
+    return tuple(line for line in perform("judge", devices).detail.splitlines() if line.startswith(prefixes))
+
+
+def devices_of(node: str, devices: Iterable[Device], services: Iterable[Service]) -> tuple[Device, ...]:
+    """Return the fence devices for the other nodes: first those of hb.conf, then those of services."""
+    # Each service with [stonith#N] is its own level, after those of hb.conf: one working level is enough.
+    found = [device for device in devices if device.node != node]
+    fencing = [service for service in services if service.fences]
+    for level, service in enumerate(sorted(fencing, key=lambda service: service.name), SERVICE_LEVEL):
+        for other in service.nodes:
+            found.extend(
+                device_of_service(other, arguments, service.svcname, level)
+                for arguments in service.fences
+                if other != node
+            )
+    return tuple(found)
+
+
+class _PoweredOff(NamedTuple):
+    """A node that its fence devices reported as off: their answer, its time, and the node's incarnation."""
+
+    power: PowerState
+    at: float
+    incarnation: int
+
+
+@dataclass(eq=False)
+class Fences:
+    """All devices of a node's hb.conf."""
+
+    devices: Sequence[Device]  # the devices of the other nodes
+    put_event: Callable[[FenceResult], None]  # puts an event into the event loop's queue
+    # runs an operation; tests replace it
+    perform: Callable[[str, Sequence[Device], Optional[CancelToken]], PowerState] = perform
+    period_s: float = POLL_S  # the interval of the regular check
+    # returns when a node was heard last, seconds since boot; None for never
+    heard_at: Callable[[str], Optional[float]] = lambda _node: None
+    incarnation_of: Callable[[str], int] = lambda _node: 0  # returns a node's incarnation
+    history: FenceLog = field(default_factory=FenceLog)  # the observed behaviour of each device
+
+    def __post_init__(self) -> None:
+        self._statuses: Mapping[str, FenceStatus] = {}
+        self._off: dict[str, _PoweredOff] = {}
+        # By node that was reported off but is alive: the devices' report.
+        self._falsely_off: dict[str, PowerState] = {}
+        self._needs_s: Mapping[str, float] = {}
+        self._changed = threading.Condition()
+        self._is_due = True
+        self._is_closed = False
+        self._cancel_tokens: dict[int, CancelToken] = {}  # of the core's running requests, by token
+
+    def start(self) -> None:
+        threading.Thread(target=self._poll_devices, name="fences", daemon=True).start()
+
+    def use(self, devices: Sequence[Device]) -> None:
+        with self._changed:
+            if tuple(devices) != tuple(self.devices):
+                self.devices = tuple(devices)
+                self._is_due = True
+                self._changed.notify()
+
+    def close(self) -> None:
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify()
+
+    @property
+    def statuses(self) -> Mapping[str, FenceStatus]:
+        """By node, the newest answers of its fencing devices; empty before they were asked."""
+        # False reports that a command has recorded since the last check count too.
+        statuses = dict(self._statuses)
+        for node, status in statuses.items():
+            devices = self._devices_for(node)
+            false_reports = self.history.false_reports(devices)
+            if false_reports:
+                bad_levels = {device.level for device in devices if self.history.fault(device)}
+                is_able = status.can_power_off and any(device.level not in bad_levels for device in devices)
+                statuses[node] = status._replace(text=false_reports, is_healthy=False, can_power_off=is_able)
+        return statuses
+
+    def follow(self, state: NodeState) -> None:
+        """Detect nodes whose heartbeats arrive although a device reported them as off. Never blocks."""
+        for node, off in list(self._off.items()):
+            heard_at, peer = self.heard_at(node), state.peers.get(node)
+            if peer is None or heard_at is None or heard_at < off.at + LATE_BEAT_S:
+                continue
+            del self._off[node]
+            if peer.incarnation == off.incarnation and not peer.is_openha:  # OpenHA has no incarnations
+                with self._changed:
+                    self._falsely_off[node] = off.power
+                    self._is_due = True
+                    self._changed.notify()
+
+    def request(self, effect: Union[fx.FenceNode, fx.CancelFencing]) -> None:
+        """Begin or cancel a power-off or a power query; `FenceResult` reports the result. Never blocks."""
+        if isinstance(effect, fx.CancelFencing):
+            cancel = self._cancel_tokens.get(effect.token)
+            if cancel is not None:
+                cancel.cancel()
+            return
+        cancel = self._cancel_tokens[effect.token] = CancelToken(terminate)
+        name = f"fence-{effect.node}"
+        threading.Thread(target=self._run_request, args=(effect, cancel), name=name, daemon=True).start()
+
+    def _run_request(self, effect: fx.FenceNode, cancel: CancelToken) -> None:
+        power = PowerState(False, "no thread ended well", is_known=False)
+        try:
+            power = self._run_operation("look" if effect.status_only else "off", effect.node, cancel)
+            if power.is_off:
+                self._off[effect.node] = _PoweredOff(power, boottime(), self.incarnation_of(effect.node))
+                status = FenceStatus(power.detail, boottime(), is_healthy=True, can_power_off=True)
+                self._statuses = {**self._statuses, effect.node: status}
+        except Exception as error:  # the top of the thread: an answer must follow
+            log.exception("%s", effect.node)
+            power = PowerState(False, f"{type(error).__name__}: {error}", is_known=False)
+        finally:
+            self._cancel_tokens.pop(effect.token, None)
+            event = FenceResult(
+                effect.token, effect.node, power.is_off, power.detail, power.is_on, power.taken_by
+            )
+            self.put_event(event)
+
+    def _run_operation(self, verb: str, node: str, cancel: Optional[CancelToken] = None) -> PowerState:
+        devices = self._devices_for(node)
+        if not devices:
+            return PowerState(False, "hb.conf names no device for it any more", is_known=False)
+        devices = devices if verb == "check" else with_limits(self.history.trusted(devices), self._needs_s)
+        power = self.perform(verb, devices, cancel)
+        self._needs_s = {**self._needs_s, **power.needs_s}
+        log.info("%s: %s: %s", node, verb, power.detail)
+        return power
+
+    def _poll_devices(self) -> None:
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._is_due or self._is_closed, self.period_s)
+                if self._is_closed:
+                    return
+                self._is_due = False
+                falsely_off, self._falsely_off = self._falsely_off, {}
+                nodes: tuple[str, ...] = tuple(dict.fromkeys(device.node for device in self.devices))
+            for node, power in falsely_off.items():
+                self.history.record_failure(self._devices_for(node), power)
+            statuses: dict[str, FenceStatus] = {}
+            for node in nodes:
+                try:
+                    power = self._run_operation("check", node)
+                    self.history.record(self._devices_for(node), power, partial(self._is_heard, node))
+                except Exception as error:  # the top of the thread: the other nodes are still checked
+                    power = PowerState(False, f"{type(error).__name__}: {error}", is_known=False)
+                statuses[node] = FenceStatus(power.detail, boottime(), power.is_known, power.is_able)
+            self._statuses = statuses
+
+    def _devices_for(self, node: str) -> Sequence[Device]:
+        return [device for device in self.devices if device.node == node]
+
+    def _is_heard(self, node: str) -> bool:
+        def wait(seconds: float) -> None:
+            with self._changed:
+                self._changed.wait_for(lambda: self._is_closed, seconds)
+
+        return is_still_heard(partial(self.heard_at, node), wait)

@@ -1,0 +1,112 @@
+"""Reports changes in directories through the kernel's inotify, so that nobody polls.
+
+A burst of changes (an editor, a copied directory) gives one call, after a quiet moment.
+
+Runs in: watch thread.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import logging
+import os
+import select
+import threading
+from pathlib import Path
+from typing import Callable, Sequence
+
+from opensvc_hb.node.paths import Root
+
+log = logging.getLogger("configuration")
+
+QUIET_S = 0.3
+_IN_CLOSE_WRITE = 0x8
+_IN_MOVED = 0x40 | 0x80
+_IN_CREATE = 0x100
+_IN_DELETE = 0x200
+_MASK = _IN_CLOSE_WRITE | _IN_MOVED | _IN_CREATE | _IN_DELETE
+_UNNOTICED = "changes of services are not noticed by themselves, type hbmgr reload after each: %s"
+
+
+# Path, size and mtime of each of the services' files at one moment.
+DirectoryState = frozenset[tuple[str, int, int]]
+
+
+def directory_state(root: Root) -> DirectoryState:
+    """Return path, size and ctime of the services' files; an unreadable directory counts as empty."""
+    files = set()
+    for directory in (root.etc, *root.namespace_folders()):
+        with contextlib.suppress(OSError), os.scandir(directory) as entries:
+            for entry in entries:
+                with contextlib.suppress(FileNotFoundError):
+                    status = entry.stat()
+                    files.add((entry.path, status.st_size, status.st_ctime_ns))
+    return frozenset(files)
+
+
+class DirectoryWatch:
+    """Watches directories (not below them) from `start` to `close`."""
+
+    def __init__(
+        self,
+        directories: Sequence[Path],
+        on_change: Callable[[], None],  # called on the watch thread after a burst of changes; must not wait
+        on_ready: Callable[[], None] = lambda: None,  # called on that thread once all watches are set
+        extra_directories: Callable[[], Sequence[Path]] = tuple,  # returns directories that come and go
+    ) -> None:
+        self._directories = tuple(directories)
+        self._on_change = on_change
+        self._on_ready = on_ready
+        self._extra_directories = extra_directories
+        self._wake_reader, self._wake_writer = os.pipe()
+        self._thread = threading.Thread(target=self._run, name="watch", daemon=True)
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def close(self) -> None:
+        os.close(self._wake_writer)
+        if self._thread.is_alive():
+            self._thread.join(2.0)
+
+    def _run(self) -> None:
+        try:
+            self._report_changes()
+        except Exception:  # the top of the thread: the daemon works without the watch
+            log.exception("the watch thread ended; the configuration is read again by hbmgr reload only")
+
+    def _report_changes(self) -> None:
+        """Call `on_change` after each burst of changes, until closed."""
+        descriptor = int(ctypes.CDLL(None, use_errno=True).inotify_init1(os.O_CLOEXEC))
+        if descriptor < 0:
+            log.warning(_UNNOTICED, os.strerror(ctypes.get_errno()))
+            return
+        self._watch_all(descriptor)
+        self._on_ready()
+        poll = select.poll()
+        poll.register(descriptor, select.POLLIN)
+        poll.register(self._wake_reader, select.POLLIN | select.POLLHUP)
+        pending = False
+        while True:
+            ready = {fd for fd, _ in poll.poll(QUIET_S * 1000 if pending else None)}
+            if self._wake_reader in ready:
+                break
+            if descriptor in ready:
+                os.read(descriptor, 65536)
+                pending = True
+            elif pending:
+                pending = False
+                self._watch_all(descriptor)
+                self._on_change()
+        os.close(descriptor)
+        os.close(self._wake_reader)
+
+    def _watch_all(self, descriptor: int) -> None:
+        libc = ctypes.CDLL(None, use_errno=True)
+        for directory in (
+            *self._directories,
+            *self._extra_directories(),
+        ):  # watching a directory twice is harmless
+            if libc.inotify_add_watch(descriptor, os.fsencode(directory), _MASK) < 0 and directory.is_dir():
+                log.warning(_UNNOTICED, f"{directory}: {os.strerror(ctypes.get_errno())}")

@@ -1,0 +1,117 @@
+"""This node's OpenSVC agent: which one it is, how many actions it can run, and what it has frozen.
+
+An agent, embedded or installed, keeps a file for each service that an operator froze, and one for the whole
+node, and refuses to act on what is frozen. The core must know that before it offers to start anything: so
+these files are looked at whenever something changes in their directories.
+
+Runs in: main thread, watch thread and configuration thread.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+from pathlib import Path
+from typing import Callable, Mapping, Optional
+
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.events import AgentFlagsSeen
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.daemon.advice.instance_warnings import warnings_of
+from opensvc_hb.daemon.watchers.inotify import DirectoryWatch
+from opensvc_hb.node.atomic_file import WriteError
+from opensvc_hb.node.installed_agent import TOO_SLOW_TEXT, choose_agent, record_choice
+from opensvc_hb.node.paths import Root
+
+log = logging.getLogger("configuration")
+
+
+class NodeAgent:
+    """The agent that drives the services of this node while this daemon lives."""
+
+    # `root`: this node's directory tree. `put_event`: gets the frozen services whenever they change.
+    def __init__(self, root: Root, put_event: Callable[[AgentFlagsSeen], None]) -> None:
+        self._var = root.var
+        self._agent = choose_agent(root).active
+        self._put_event = put_event
+        self._lock = threading.Lock()
+        self._services: Mapping[str, Service] = {}
+        self._last_reported: Optional[AgentFlagsSeen] = None
+        self._watched: tuple[Path, ...] = ()
+        self._watch: Optional[DirectoryWatch] = None
+        self._last_shown: dict[str, tuple[object, ...]] = {}
+
+    def actions_max(self, configured: Optional[int]) -> Optional[int]:
+        """Return the limit on parallel actions, None for no limit; an installed agent lowers the limit."""
+        if self._agent is None:
+            return configured
+        return min(configured or self._agent.actions_max, self._agent.actions_max)
+
+    def directories(self) -> tuple[Path, ...]:
+        """Return directories that change when the agent is removed or installed."""
+        return () if self._agent is None else (self._agent.command.parent,)
+
+    def failure_text(self, status_error: str) -> str:
+        """Return why an installed agent can start nothing here; "" if it can."""
+        if self._agent is None or not status_error or TOO_SLOW_TEXT in status_error:
+            return ""
+        return f"{self._agent.name} tells of no service: {status_error}"
+
+    def slowness_text(self, status_error: str) -> str:
+        """Return `status_error` if it reports that an installed agent is slow; otherwise ""."""
+        return status_error if self._agent is not None and TOO_SLOW_TEXT in status_error else ""
+
+    def watch_frozen(self, services: Mapping[str, Service]) -> None:
+        """Report which of these services are frozen, by hb name, now and after each change."""
+        self._services = services
+        flags = (self._node_flag, *(self._flag(service.svcname) for service in services.values()))
+        directories = tuple(dict.fromkeys(flag.parent for flag in flags if flag.parent.is_dir()))
+        if directories != self._watched:
+            self.close()
+            self._watched, self._watch = directories, DirectoryWatch(directories, self._check_flags)
+            self._watch.start()
+        self._check_flags()
+
+    def follow(self, state: NodeState, probe_next: Callable[[str], None]) -> None:
+        """Request a status check of each service whose cluster state has changed since the last call."""
+        # Only for an agent that displays the result of the last probe; the others query the daemon
+        # themselves.
+        if self._agent is None or not self._agent.shows_cached_status:
+            return
+        for name, instance in state.instances.items():
+            if instance.action is None and name in state.config.services:
+                shown = (instance.state, *warnings_of(state, instance))
+                if self._last_shown.get(name) != shown:
+                    self._last_shown[name] = shown
+                    probe_next(state.config.services[name].svcname)
+
+    def close(self) -> None:
+        if self._watch is not None:
+            self._watch.close()
+            self._watch = None
+
+    def _check_flags(self) -> None:
+        with self._lock:
+            all_frozen = self._node_flag.exists() if self._agent is None else self._agent.is_node_frozen
+            frozen = (s.name for s in self._services.values() if all_frozen or self._flag(s.svcname).exists())
+            event = AgentFlagsSeen(frozenset(frozen))
+            if event != self._last_reported:
+                self._last_reported = event
+                self._put_event(event)
+
+    @property
+    def _node_flag(self) -> Path:
+        return self._var / "FROZEN" if self._agent is None else self._agent.node_flag
+
+    def _flag(self, svcname: str) -> Path:
+        return self._var / f"FROZEN.{svcname}" if self._agent is None else self._agent.service_flag(svcname)
+
+
+def record_agent_choice(root: Root) -> None:
+    """Log which agent runs this node's services, and record that in case the agent is removed."""
+    choice = choose_agent(root)
+    log.info("agent: %s: %s", choice.driver.value, choice.reason)
+    try:
+        record_choice(root, choice)
+    except WriteError as error:
+        log.warning("who drives the services here is not kept: %s", error)

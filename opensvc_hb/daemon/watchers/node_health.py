@@ -1,0 +1,90 @@
+"""Could this node take a service over now? Checked all the time, because nobody would notice otherwise.
+
+The states are stored regularly although nothing has changed, and the folders for programs' files are checked.
+The core tells the other node of problems, and of the hardware addresses from which this node answers.
+
+Runs in: a thread of its own, because a file system may hang.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import threading
+from dataclasses import dataclass
+from typing import Callable, Union
+
+from opensvc_hb.core.model.events import MacAddressesSeen, NodeHealthChanged
+from opensvc_hb.daemon.inbox import StoreDue
+from opensvc_hb.linux.storage.writable import write_problem
+from opensvc_hb.node.paths import Root
+
+log = logging.getLogger("daemon")
+
+POLL_S = 5.0
+# The store is rewritten at every second poll, so a failing disk is noticed within ten seconds.
+STORE_EVERY = 2
+
+
+def folder_problem(root: Root) -> str:
+    """Return why programs cannot write their files on this node, "" when they can."""
+    return write_problem((root.var, root.log, root.outputs))
+
+
+def process_problem() -> str:
+    """Return why no process can be created, "" if one can. A thread is cheaper, and has the same limits."""
+    try:
+        threading.Thread(name="fork-probe", daemon=True).start()
+    except RuntimeError:
+        return "this node cannot create processes, so it cannot start, stop or monitor services"
+    return ""
+
+
+@dataclass(eq=False)
+class NodeHealth:
+    """The thread that checks this node's health."""
+
+    check_folders: Callable[[], str]  # returns why programs cannot write their files here, or ""
+    # given that text, returns why a start may fail here, or ""
+    start_risk: Callable[[str], str]
+    put_event: Callable[[Union[MacAddressesSeen, NodeHealthChanged, StoreDue]], None]  # feeds the event loop
+    # returns this node's MAC addresses, which are announced to the peers; raises OSError
+    read_mac_addresses: Callable[[], bytes] = bytes
+
+    def __post_init__(self) -> None:
+        self.folder_problem = ""  # the result of the last `check_folders`
+        self.processes = ""  # the last result of `process_problem`
+        self._mac_addresses = b""
+        self._reported = self._last_reason = ""
+        self._closing = threading.Event()
+
+    def start(self) -> None:
+        threading.Thread(target=self._run, name="node-health", daemon=True).start()
+
+    def close(self) -> None:
+        self._closing.set()
+
+    def check(self) -> None:
+        """Check the node once; a change is reported when the next check confirms it."""
+        self.folder_problem, self.processes = self.check_folders(), process_problem()
+        reason, previous = self.start_risk(self.folder_problem), self._last_reason
+        self._last_reason = reason
+        if bool(reason) is bool(previous) is not bool(self._reported):
+            self._reported = reason
+            self.put_event(NodeHealthChanged(reason))
+        with contextlib.suppress(OSError):
+            addresses = self.read_mac_addresses()
+            if addresses != self._mac_addresses:
+                self._mac_addresses = addresses
+                self.put_event(MacAddressesSeen(addresses))
+
+    def _run(self) -> None:
+        polls = 0
+        while not self._closing.wait(POLL_S if polls else 0.0):  # first check at once: the node may hang soon
+            polls += 1
+            if polls % STORE_EVERY == 0:
+                self.put_event(StoreDue())
+            try:
+                self.check()
+            except Exception:  # the top of the thread: the next check may succeed
+                log.exception("this node's health is not known")

@@ -1,0 +1,158 @@
+"""Are the reserved disks of running services still this node's, and replicated disks whole?
+
+A process (`agent/disk_watch`) checks that while services with such disks run here, or stay away because
+another node has their disks. The core stops a service whose disks were taken. An unknown result is only an
+alarm.
+
+Runs in: `follow` in the monitor thread; the thread that keeps the process (`linux/process/child.Child`).
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import sys
+import time
+from dataclasses import dataclass
+from typing import Callable, Mapping, Optional, Sequence, Union
+
+from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.events import DisksReleased, DisksTaken, ReplicaReported
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.states import HAS_DISKS, State
+from opensvc_hb.core.storage.reservations import lost_disks
+from opensvc_hb.linux.process.child import Child
+
+log = logging.getLogger("disks")
+
+ARGV = (sys.executable, "-m", "opensvc_hb.agent.disk_watch")
+RESTART_AFTER_S = 5.0  # a process that has ended by itself is restarted after this time
+
+
+@dataclass(frozen=True)
+class WatchedDisks:
+    """The disks to watch: hb name, svcname, epoch and mode, as `agent/disk_watch` expects them."""
+
+    every_s: float = 0.0
+    services: tuple[tuple[str, str, int, str], ...] = ()
+
+    @property
+    def line(self) -> bytes:
+        services = [[svcname, epoch, mode] for _, svcname, epoch, mode in self.services]
+        return json.dumps({"every_s": self.every_s, "services": services}).encode() + b"\n"
+
+
+def disks_to_watch(state: NodeState, names: Sequence[str]) -> WatchedDisks:
+    """Return the disks to watch: replicated disks, and reservations that this node holds or has lost."""
+    watched = []
+    for name in names:
+        instance = state.instances.get(name)
+        if instance is None:
+            continue
+        service = state.config.services[name]
+        if service.replicates:
+            is_old = instance.replica is not None and instance.replica.must_outdate
+            watched.append((name, service.svcname, service.file_at, "old" if is_old else "copy"))
+        if not service.reserves or not instance.verified or instance.health.force_started:
+            continue
+        if instance.state in HAS_DISKS or lost_disks(instance):
+            mode = _MODE_BY_STATE.get(instance.state, "started")
+            watched.append((name, service.svcname, instance.epoch, mode))
+    return WatchedDisks(state.config.beat_interval_s, tuple(watched)) if watched else WatchedDisks()
+
+
+_REPLICA_MODES = ("copy", "old")
+_MODE_BY_STATE = {State.STARTING: "starting", State.FROZEN_STOP: "away"}
+
+
+class ReservationWatch:
+    """The watch of all reserved disks of this node."""
+
+    def __init__(
+        self,
+        # puts an event into the event loop's queue
+        put_event: Callable[[Union[DisksTaken, DisksReleased, ReplicaReported]], None],
+        environment: Mapping[str, str],  # the watcher process's environment
+        argv: Sequence[str] = ARGV,  # the watcher's command; tests replace it
+        retry_s: float = RESTART_AFTER_S,  # see `RESTART_AFTER_S`
+    ) -> None:
+        self._put_event = put_event
+        self._last_input: tuple[Optional[Config], Mapping[str, Instance]] = (None, {})
+        self._names: tuple[str, ...] = ()
+        self._wanted = WatchedDisks()
+        self._last_sent: Optional[WatchedDisks] = None  # the last order to the watcher process
+        self._problems: Mapping[str, str] = {}
+        self._child = Child(
+            "reservations", argv, environment, self._next_order, self._on_result, self._on_failure, retry_s
+        )
+
+    def start(self) -> None:
+        self._child.start()
+
+    def follow(self, state: NodeState) -> None:
+        """Update the watched disks from the services that run here now. Never blocks."""
+        config, instances = self._last_input
+        if state.config is config and state.instances is instances:
+            return
+        if state.config is not config:
+            services = sorted(state.config.services.items())
+            self._names = tuple(
+                name for name, svc in services if svc.replicates or (svc.reserves and len(svc.nodes) > 1)
+            )
+        self._last_input = (state.config, state.instances)
+        wanted = disks_to_watch(state, self._names) if self._names else WatchedDisks()
+        if wanted != self._wanted:
+            self._wanted = wanted
+            self._child.wake()
+
+    def close(self) -> None:
+        self._wanted = WatchedDisks()
+        self._child.close()
+
+    @property
+    def problems(self) -> Mapping[str, str]:
+        """By hb name, why the disks of a running service may not be reserved for this node."""
+        running = {name for name, _, _, mode in self._wanted.services if mode in ("starting", "started")}
+        return {name: why for name, why in self._problems.items() if name in running}
+
+    # -- the thread that supervises the process ---------------------------------------------------
+
+    def _next_order(self) -> Optional[bytes]:
+        """Return the next line for the watcher process: b"" if unchanged, None if nothing is watched."""
+        wanted, last_sent = self._wanted, self._last_sent
+        self._last_sent = wanted if wanted.services else None
+        if not wanted.services:
+            return None
+        if last_sent is None:
+            self._problems = {}
+        return b"" if wanted == last_sent else wanted.line
+
+    def _on_failure(self, why: str) -> None:
+        self._last_sent = None
+        log.error("the disks of services: their watch %s", why)
+        self._problems = {name: f"their watch {why}" for name, _, _, _ in self._wanted.services}
+
+    def _on_result(self, line: bytes) -> None:
+        """Process the result of a check; ignore it if its service is no longer watched."""
+        result: Mapping[str, object] = json.loads(line)
+        names: dict[tuple[object, ...], str] = {
+            (svcname, epoch, mode): name for name, svcname, epoch, mode in self._wanted.services
+        }
+        name = names.get((result["svcname"], result["epoch"], result["how"]))
+        if name is None:
+            return
+        detail, epoch = str(result["what"]), int(str(result["epoch"]))
+        if result["how"] in _REPLICA_MODES and detail.startswith("{"):
+            wall = time.strftime("%Y-%m-%d %H:%M")
+            self._put_event(ReplicaReported(name, wall=wall, **json.loads(detail)))
+            return  # an unreadable replica keeps its last known state: DRBD is queried before each use
+        if result["is_news"]:
+            self._put_event(
+                DisksReleased(name, epoch) if result["how"] == "away" else DisksTaken(name, epoch, detail)
+            )
+            return
+        if detail:
+            log.warning("%s: %s", name, detail)
+        others = {other: why for other, why in self._problems.items() if other != name}
+        self._problems = {**others, name: detail} if detail else others

@@ -1,0 +1,116 @@
+"""How long were other nodes, and the shared disk, silent at worst, in each hour of a month?
+
+`hbmgr check` compares the timeout with that. For a node it is the longest time between two beats on any path,
+beyond the usual pause; restarts, lost nodes and sleeping machines do not count. For the disk it is the time
+from the beginning of a write until it was read back.
+
+Runs in: monitor thread (`Silences`); a thread of its own writes once an hour; `hbmgr check` reads.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Callable, NamedTuple
+
+from opensvc_hb.core.model.node_state import Liveness, NodeState
+from opensvc_hb.node.atomic_file import WriteError, replace_file
+from opensvc_hb.node.paths import Root
+
+HOUR_S = 3600
+KEPT_HOURS = 30 * 24
+# A longer silence of a living node is not a stall: somebody had suspended the machine.
+SUSPENDED_S = 60.0
+
+
+SILENCE_FACTOR = 3.0  # the timeout should be this multiple of the longest silence: two more beats may be lost
+# The same for the longest disk write: two must fit into the 0.6 T after which a node stops its services.
+DISK_FACTOR = 3.5
+DISK = "/disk"  # stands for the shared disk in place of a node's name, which never has a slash
+
+
+class Silence(NamedTuple):
+    """The longest silence in one hour."""
+
+    hour: int  # hours since 1970, by the wall clock
+    seconds: float  # the silence beyond the normal pause between two beats
+    node: str  # the silent node, or `DISK`
+
+    @property
+    def timeout_s(self) -> float:
+        """Return the shortest timeout that is safe for a silence of this length."""
+        return self.seconds * (DISK_FACTOR if self.node == DISK else SILENCE_FACTOR)
+
+
+def silences_path(root: Root) -> Path:
+    return root.var / "hb.silences"
+
+
+def read_silences(path: Path) -> list[Silence]:
+    """Return the recorded silences, oldest first; unreadable lines are skipped."""
+    silences = []
+    with contextlib.suppress(OSError):
+        for line in path.read_text(encoding="utf-8", errors="replace").splitlines():
+            with contextlib.suppress(ValueError):
+                hour, seconds, node = line.split()
+                silences.append(Silence(int(hour), float(seconds), node))
+    return silences[-KEPT_HOURS:]
+
+
+def _add_in_thread(path: Path, worst: Silence) -> None:
+    threading.Thread(target=add_silence, args=(path, worst), name="silences", daemon=True).start()
+
+
+@dataclass(eq=False)
+class Silences:
+    """Follows the beats of the other nodes."""
+
+    path: Path  # see `silences_path`
+    # records a finished hour; must not block
+    write: Callable[[Path, Silence], None] = _add_in_thread
+    wall_clock: Callable[[], float] = time.time  # seconds since the epoch
+
+    def __post_init__(self) -> None:
+        # By node: the incarnation and the arrival time of its newest beat.
+        self._last_beats: dict[str, tuple[int, float]] = {}
+        self._proven_at = 0.0
+        self._worst = Silence(0, 0.0, "")
+
+    def follow(self, state: NodeState) -> None:
+        """Update this hour's longest silence from a new state."""
+        hour = int(self.wall_clock() // HOUR_S)
+        if hour != self._worst.hour:
+            if self._worst.node:
+                self.write(self.path, self._worst)
+            self._worst = Silence(hour, 0.0, "")
+        for node, peer in state.peers.items():
+            if peer.liveness is not Liveness.ALIVE:
+                self._last_beats.pop(node, None)
+                continue
+            at = max((link.heard_at or 0.0 for link in peer.links.values()), default=0.0)
+            incarnation, previous_at = self._last_beats.get(node, (peer.incarnation, at))
+            if at == previous_at and node in self._last_beats:
+                continue
+            self._last_beats[node] = (peer.incarnation, at)
+            silent_s = at - previous_at - state.config.beat_interval_s
+            if incarnation == peer.incarnation:
+                self._record(Silence(hour, max(0.0, silent_s), node))
+        written = state.last_write
+        if written is not None and written.verified_at != self._proven_at:
+            self._proven_at = written.verified_at
+            self._record(Silence(hour, written.verified_at - written.began_at, DISK))
+
+    def _record(self, silence: Silence) -> None:
+        is_worse = silence.timeout_s > self._worst.timeout_s or not self._worst.node
+        if is_worse and silence.seconds < SUSPENDED_S:
+            self._worst = silence
+
+
+def add_silence(path: Path, worst: Silence) -> None:
+    """Append an hour's longest silence to the file; if the write fails, that hour is lost."""
+    lines = [f"{hour} {seconds:.3f} {node}\n" for hour, seconds, node in (*read_silences(path), worst)]
+    with contextlib.suppress(WriteError):
+        replace_file(path, "".join(lines[-KEPT_HOURS:]).encode(), 0o644)

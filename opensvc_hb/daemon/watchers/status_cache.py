@@ -1,0 +1,210 @@
+"""Every service's status document, kept fresh in the background for svcmon.
+
+Each service is evaluated once per interval, together with others (`status_schedule`), and right after an
+action. A result that overlaps with an action is discarded. The event loop gets each result.
+
+Runs in: statuses thread, which runs the tasks that others queue, and replaces the snapshot that they read.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import queue
+import threading
+from dataclasses import dataclass, replace
+from types import MappingProxyType
+from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
+
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.events import ResourcesReported
+from opensvc_hb.core.model.states import Avail
+from opensvc_hb.daemon.alarms.alarm_input import Alarm
+from opensvc_hb.daemon.alarms.services import resource_alarms
+from opensvc_hb.daemon.watchers.status_schedule import MONITOR_INTERVAL_S, PARALLEL, StatusSchedule
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.wakeup import TimedQueue
+from opensvc_hb.runner.client.api import STATUS_LIMIT_S, NotEvaluated, StatusAnswer
+from opensvc_hb.runner.protocol.status_codec import read_status, service_report
+
+DEFAULT_INTERVAL_S = 55.0
+
+# `Runner.status`: svcnames, callback (called for each), limit_s.
+RequestStatus = Callable[[Sequence[str], Callable[[StatusAnswer], None], float], None]
+
+
+@dataclass(frozen=True)
+class FreshStatus:
+    """A status document and its age: seconds since its evaluation began."""
+
+    document: Mapping[str, Any]
+    age_s: float
+
+
+OnReport = Callable[[ResourcesReported], None]  # gets the result of each evaluation
+
+
+@dataclass(frozen=True)
+class _Document:
+    """The result of a service's last evaluation, and when that began."""
+
+    # the two lines of `monitoring_wire.status_text`: as text they take a fifth of the decoded size
+    content: str
+    timestamps: str
+    began_at: float
+    report: ResourcesReported  # the summary for the event loop
+    alarms: tuple[Alarm, ...] = ()  # problems that the service's resources report
+    holds: Optional[list[str]] = None  # the service's current holdings; None if unknown
+
+    def decoded(self) -> Mapping[str, Any]:
+        return read_status(f"{self.content}\n{self.timestamps}")
+
+
+@dataclass(eq=False)
+class Statuses:
+    """The status documents of this node's services."""
+
+    # `parallel`, `limit_s`: evaluations at once, and the time limit of each.
+    request_status: RequestStatus  # `Runner.status`; must not block
+    on_report: OnReport  # gets the result of each evaluation, on the statuses thread
+    # gets one line when a service's evaluation begins to fail, and one when it works again
+    log: logging.Logger
+    interval_s: float = DEFAULT_INTERVAL_S  # `status_interval`
+    parallel: int = PARALLEL
+    limit_s: float = STATUS_LIMIT_S
+    clock: Callable[[], float] = boottime  # seconds, advancing also in suspend
+    watch_interval_s: float = MONITOR_INTERVAL_S  # `monitor_interval`
+    on_holdings: Callable[[str, list[str]], None] = lambda _svcname, _found: None
+
+    def __post_init__(self) -> None:
+        self.common_error = ""  # if no service at all can be evaluated, the first one's error
+        self._schedule = StatusSchedule(
+            self.interval_s, self.parallel, watch_interval_s=self.watch_interval_s
+        )
+        self._names: Mapping[str, str] = {}
+        self._failing: dict[str, str] = {}  # why a service could not be evaluated, by svcname
+        self._documents: dict[str, _Document] = {}
+        # The copy that other threads read: replaced once for each batch of answers, before their reports go
+        # out.
+        self._snapshot: Mapping[str, _Document] = MappingProxyType({})
+        self._is_dirty = False
+        self._pending_reports: list[ResourcesReported] = []
+        self._tasks: TimedQueue[Optional[Callable[[], None]]] = TimedQueue()  # None: the thread ends
+        self._thread = threading.Thread(target=self._run, name="statuses", daemon=True)
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def set_services(self, services: Iterable[Service]) -> None:
+        names = {service.svcname: service.name for service in services}
+        self._tasks.put(lambda: self._set_names(names))
+
+    def action_began(self, svcname: str) -> None:
+        """Record that an action was requested for the service."""
+        self._tasks.put(lambda: self._schedule.action_began(svcname))
+
+    def watch(self, svcnames: Iterable[str]) -> None:
+        """Check exactly these services at the resource monitoring interval from now on."""
+        watched = tuple(svcnames)
+        self._tasks.put(lambda: self._schedule.set_watched(watched, self.clock()))
+
+    def probe_next(self, svcname: str) -> None:
+        self._tasks.put(lambda: self._schedule.probe_next(svcname, self.clock()))
+
+    def action_ended(self, svcname: str) -> None:
+        """Record that an action has ended, and check its service next."""
+        self._tasks.put(lambda: self._schedule.action_ended(svcname, self.clock()))
+
+    def fresh(self) -> Mapping[str, FreshStatus]:
+        """Return the latest status documents by svcname; services without a document are omitted."""
+        documents, now = self._snapshot.items(), self.clock()
+        return {name: FreshStatus(doc.decoded(), max(0.0, now - doc.began_at)) for name, doc in documents}
+
+    def alarms(self) -> list[Alarm]:
+        """Return the problems that the resources of all services report."""
+        return [alarm for _svcname, cached in sorted(self._snapshot.items()) for alarm in cached.alarms]
+
+    def close(self) -> None:
+        """Stop the thread; running checks continue until their timeout, and their results are ignored."""
+        self._tasks.put(None)
+        if self._thread.is_alive():
+            self._thread.join()
+
+    def _run(self) -> None:
+        while True:
+            try:
+                if not self._turn():
+                    return
+            except Exception:  # the top of the thread
+                self.log.exception("the statuses thread failed on one event; it goes on with the next")
+
+    def _turn(self) -> bool:
+        """Start the due checks, then wait for results and process them; return False to stop."""
+        at = self._schedule.next_at()
+        while at is not None and at <= self.clock():
+            self.request_status(self._schedule.take_due(self.clock()), self._on_answer, self.limit_s)
+            at = self._schedule.next_at()
+        with contextlib.suppress(queue.Empty):
+            task = self._tasks.get(timeout=None if at is None else max(0.0, at - self.clock()))
+            while task is not None:
+                task()
+                task = self._tasks.get_nowait()
+            return False
+        self._publish()
+        return True
+
+    def _set_names(self, names: Mapping[str, str]) -> None:
+        self._names = names
+        self._schedule.set_services(names, self.clock())
+        self._documents = {n: cached for n, cached in self._documents.items() if n in names}
+        self._failing = {n: reason for n, reason in self._failing.items() if n in names}
+        self._update_common_error()
+        self._is_dirty = True
+
+    def _on_answer(self, answer: StatusAnswer) -> None:
+        self._tasks.put(lambda: self._handle_answer(answer))
+
+    def _handle_answer(self, answer: StatusAnswer) -> None:
+        retry_alone = isinstance(answer, NotEvaluated) and answer.among_others
+        began_at = self._schedule.on_result(answer.svcname, self.clock(), retry_alone)
+        if began_at is None:
+            return
+        name = self._names[answer.svcname]
+        if isinstance(answer, NotEvaluated):
+            if answer.svcname not in self._failing:
+                self.log.warning("%s could not be evaluated: %s", answer.svcname, answer.reason)
+            self._failing[answer.svcname] = answer.reason
+            self._update_common_error()
+            self._pending_reports.append(ResourcesReported(name, Avail.UNKNOWN))
+            return
+        if answer.svcname in self._failing:
+            del self._failing[answer.svcname]
+            self._update_common_error()
+            self.log.info("%s is evaluated again", answer.svcname)
+        old, (content, _, timestamps) = self._documents.get(answer.svcname), answer.text.partition("\n")
+        if old is not None and (old.content, old.report.service) == (content, name):  # the common case
+            cached = replace(old, timestamps=timestamps, began_at=began_at - answer.age_s)
+        else:
+            document = read_status(answer.text)
+            cached = _Document(
+                *(content, timestamps, began_at - answer.age_s, service_report(name, document)),
+                alarms=tuple(resource_alarms(name, answer.svcname, document)),
+                holds=document.get("holds"),
+            )
+        self._documents[answer.svcname] = cached
+        if cached.holds is not None:
+            self.on_holdings(answer.svcname, cached.holds)
+        self._is_dirty = True
+        self._pending_reports.append(cached.report)
+
+    def _update_common_error(self) -> None:
+        reasons = [self._failing.get(svcname, "") for svcname in self._names]
+        self.common_error = reasons[0] if reasons and all(reasons) else ""
+
+    def _publish(self) -> None:
+        if self._is_dirty:
+            self._is_dirty = False
+            self._snapshot = MappingProxyType(dict(self._documents))
+        reports, self._pending_reports = self._pending_reports, []
+        for report in reports:
+            self.on_report(report)

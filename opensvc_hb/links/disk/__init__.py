@@ -1,0 +1,1 @@
+"""Links through slots on a shared disk."""

@@ -1,0 +1,71 @@
+"""The `disk` link: a disk slot that bypasses the cache in whichever way the device supports.
+
+Direct I/O like `dio` if the kernel permits it, as for every block device. Else buffered I/O with a note on
+the link: a write ends with fdatasync, and the cached pages are dropped before each read and write. The kernel
+buffers whole pages, so a write may restore old data of a neighbour's slot; `machine` warns of slots that
+share a page.
+
+Runs in: the thread of one link.
+Source: OpenHA's disk type reads and writes through the page cache, without fsync, and so works on one kernel
+only.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+
+from opensvc_hb.links.carrier import LinkRole
+from opensvc_hb.links.disk.dio import DioCarrier
+from opensvc_hb.links.wire.sectors import Extent, whole_sectors
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
+
+PAGE_BYTES = 4096
+BUFFERED_NOTE = "no direct I/O here: through the page cache"
+
+
+class DiskCarrier(DioCarrier):
+    """Direct I/O on a block device or an image file; buffered I/O if direct I/O is not supported."""
+
+    _is_buffered = False
+
+    def open_device(self, role: LinkRole) -> None:
+        """Open the device for direct I/O, or for buffered I/O if direct I/O is not supported."""
+        self._is_buffered = False
+        try:
+            super().open_device(role)
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+            self._open_buffered(role)
+
+    def read_blocks(self, extent: Extent) -> bytes:
+        """Read by direct I/O if possible; otherwise drop the cached pages, then read."""
+        if not self._is_buffered:
+            return super().read_blocks(extent)
+        with self._describe_errors("read"):
+            self._drop_cache(extent)
+            return self.file.read(extent.start * BLOCK_BYTES, (extent.end - extent.start) * BLOCK_BYTES)
+
+    def write_slot(self, content: bytes) -> int:
+        """Write by direct I/O if possible; otherwise write, sync, and drop the cached pages."""
+        if not self._is_buffered:
+            return super().write_slot(content)
+        with self._describe_errors("written"):
+            self._drop_cache(self.extent)
+            written = self.file.write(self.position_bytes, content)
+            self.file.sync()
+            self._drop_cache(self.extent)
+        return written
+
+    def _open_buffered(self, role: LinkRole) -> None:
+        mode = os.O_RDONLY if role is LinkRole.LISTENER else os.O_RDWR
+        self._is_buffered = True
+        self.note = BUFFERED_NOTE
+        with self._describe_errors("opened"):
+            self.file.open(self.link.device, mode)
+
+    def _drop_cache(self, extent: Extent) -> None:
+        """Drop the pages of these blocks from the cache; pages are dropped whole or not at all."""
+        pages = whole_sectors(extent, PAGE_BYTES)
+        self.file.drop_cache(pages.start * BLOCK_BYTES, (pages.end - pages.start) * BLOCK_BYTES)

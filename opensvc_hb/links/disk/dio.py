@@ -1,0 +1,159 @@
+"""The `dio` link: a disk slot accessed by direct I/O, bypassing this node's page cache.
+
+The slot is always read and written as a whole. `threads/slot_sender` makes the content, `threads/slot_watch`
+judges it.
+
+A device with long sectors takes whole sectors only: a write there first reads them, and puts back the other
+data. No other slot may lie in them. If the kernel refuses O_DIRECT, that is an error, because buffered reads
+would show our own cache instead of the other node's beats.
+
+Runs in: the thread of one link.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+from typing import Callable, Iterator
+
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.links.carrier import NATIVE_FORMAT, CarrierFormat, LinkRole, SlotCarrier
+from opensvc_hb.links.disk.content_check import foreign_data_at
+from opensvc_hb.links.openha import packet as openha_packet
+from opensvc_hb.links.wire.sectors import Extent, conflict_text, whole_sectors
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
+from opensvc_hb.linux.storage.disk_file import DiskFile
+
+# The sector sizes of devices and file systems: 512 bytes to 64 KiB.
+SECTOR_SIZES = tuple(BLOCK_BYTES << power for power in range(8))
+
+
+class DioCarrier(SlotCarrier):
+    """Direct I/O on a block device, or an image file."""
+
+    def __init__(
+        self,
+        link: Link,
+        cluster_tag: bytes,
+        wire_format: CarrierFormat = NATIVE_FORMAT,
+        make_file: Callable[[], DiskFile] = DiskFile,  # creates the object that does the I/O
+    ) -> None:
+        super().__init__(link, cluster_tag, wire_format)
+        start = int(link.address)
+        self.extent = Extent(start, start + wire_format.slot_blocks)
+        self.position_bytes = start * BLOCK_BYTES
+        self.file = make_file()
+        self._sector_bytes = BLOCK_BYTES
+
+    def open(self, role: LinkRole) -> None:
+        self.close()
+        self.note = ""
+        self.open_device(role)
+        if role is LinkRole.SENDER:
+            self._check_before_write()
+
+    def read(self) -> bytes:
+        content = self.read_blocks(self.extent)
+        if len(content) != self.slot_bytes:
+            raise OSError(
+                errno.EIO,
+                f"{self.link.device}: {len(content)} of {self.slot_bytes} bytes at {self.link.address}: "
+                "too small",
+            )
+        return content
+
+    def write(self, content: bytes) -> None:
+        """Write the slot, and return only when other nodes can read the new content."""
+        written = self.write_slot(content)
+        if written != self.slot_bytes:
+            raise OSError(errno.EIO, f"{self.link.device}: {written} of {self.slot_bytes} bytes written")
+
+    def close(self) -> None:
+        self.file.close()
+
+    def _check_before_write(self) -> None:
+        """Raise OSError if the first write would damage anything but a heartbeat's slot."""
+        content = self.read()
+        found = foreign_data_at(
+            self.read_blocks, self.extent, self.wire_format.neighbours, self.link.node, self.cluster_tag
+        )
+        if found:
+            device = self.link.device
+            raise OSError(
+                errno.EMEDIUMTYPE,
+                f"{device} holds {found}: nothing is written there. Is it the heartbeat's disk, and may that "
+                f"be lost? hbmgr clear-disk {device}",
+            )
+        packet = openha_packet.decode(content[: openha_packet.PACKET_BYTES])
+        if isinstance(packet, openha_packet.OpenHaPacket) and packet.node.lower() != self.link.node:
+            self.note = f"replaced a slot: OpenHA's, of {packet.node}"
+
+    def open_device(self, role: LinkRole) -> None:
+        """Open the device with O_DIRECT, and determine its sector size; a listener only reads it."""
+        mode = os.O_RDONLY if role is LinkRole.LISTENER else os.O_RDWR
+        try:
+            with self._describe_errors("opened"):
+                self.file.open(self.link.device, mode | os.O_DIRECT)
+        except OSError as error:
+            if error.errno == errno.EINVAL:
+                raise self._no_direct_io() from error
+            raise
+        try:
+            self._detect_sector_size()
+        except OSError:
+            self.file.close()
+            raise
+
+    def read_blocks(self, extent: Extent) -> bytes:
+        """Return these blocks, using a single read of their sectors; fewer at the end of the disk."""
+        sectors = whole_sectors(extent, self._sector_bytes)
+        skip_bytes = (extent.start - sectors.start) * BLOCK_BYTES
+        content = self._read_sectors(sectors)
+        return content[skip_bytes : skip_bytes + (extent.end - extent.start) * BLOCK_BYTES]
+
+    def write_slot(self, content: bytes) -> int:
+        """Write the slot with a single write, preserving other data in its sectors."""
+        # Returns how many bytes of the slot were written.
+        sectors = whole_sectors(self.extent, self._sector_bytes)
+        start_bytes = sectors.start * BLOCK_BYTES
+        skip_bytes = self.position_bytes - start_bytes
+        if sectors != self.extent:
+            sector_data = self._read_sectors(sectors).ljust(sectors.end * BLOCK_BYTES - start_bytes, b"\0")
+            content = sector_data[:skip_bytes] + content + sector_data[skip_bytes + self.slot_bytes :]
+        with self._describe_errors("written"):
+            count = self.file.write(start_bytes, content)
+        return max(0, min(count - skip_bytes, self.slot_bytes))
+
+    def _read_sectors(self, sectors: Extent) -> bytes:
+        with self._describe_errors("read"):
+            length = (sectors.end - sectors.start) * BLOCK_BYTES
+            return self.file.read(sectors.start * BLOCK_BYTES, length)
+
+    def _detect_sector_size(self) -> None:
+        """Find the smallest sector size that works; raise OSError if another slot shares a sector."""
+        for self._sector_bytes in SECTOR_SIZES:
+            try:
+                self.read_blocks(self.extent)
+            except OSError as error:
+                if error.errno != errno.EINVAL:
+                    raise
+                continue
+            text = conflict_text(self.extent, self.wire_format.neighbours, self._sector_bytes)
+            if text:
+                raise OSError(errno.EADDRINUSE, f"{self.link.device}: the slot at {text}")
+            return
+        raise self._no_direct_io()
+
+    def _no_direct_io(self) -> OSError:
+        problem = f"{self.link.device}: no direct I/O: use a block device, or a file on ext4 or xfs"
+        return OSError(errno.EINVAL, problem)
+
+    @contextlib.contextmanager
+    def _describe_errors(self, operation: str) -> Iterator[None]:
+        """Give an error a sentence that names what was tried and why it failed."""
+        try:
+            yield
+        except OSError as error:
+            why = os.strerror(error.errno or errno.EIO)
+            raise OSError(error.errno, f"{self.link.device} cannot be {operation}: {why}") from error

@@ -1,0 +1,186 @@
+"""The `etcd` link: a slot that is a key of an etcd on a third machine, for nodes without a shared disk.
+
+Like a disk slot, the key guarantees that a read returns the latest write. In addition, a write succeeds only
+if the key is unchanged since our last read, so a delayed write never undoes a newer one. A read of an
+unchanged key does not transfer its value.
+
+The trailing zeros of a slot are left out; what is kept is read by `hbmgr decode`, too.
+
+Runs in: the thread of one link.
+"""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import errno
+from typing import Any, Iterator, Optional, Sequence
+
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.links.carrier import NATIVE_FORMAT, CarrierFormat, LinkRole, SlotCarrier
+from opensvc_hb.links.etcd.client import EtcdClient, RefusedError
+from opensvc_hb.links.etcd.credentials import NO_ACCESS, Access
+from opensvc_hb.links.etcd.identity import EtcdIdentity
+from opensvc_hb.links.wire.slot_format import SlotProblem, decode_slot
+
+# Time limit of a request: this share of the timeout, but at most these seconds.
+REQUEST_SHARE = 0.3
+REQUEST_MAX_S = 3.0
+
+
+@contextlib.contextmanager
+def _expect_etcd_reply() -> Iterator[None]:
+    """Raise OSError if the answer lacks fields that every etcd returns."""
+    try:
+        yield
+    except (LookupError, TypeError, ValueError, AttributeError, RecursionError) as error:
+        raise OSError(errno.EPROTO, f"what it answers is not of an etcd: {error!r}") from error
+
+
+class EtcdCarrier(SlotCarrier):
+    """One key of an etcd."""
+
+    # A write takes three round trips, perhaps over a long distance; polling fast for it would load both
+    # sides.
+    write_delay_s = 0.015
+    late_write_s = 0.25
+
+    def __init__(
+        self,
+        link: Link,
+        cluster_tag: bytes,
+        wire_format: CarrierFormat = NATIVE_FORMAT,
+        access: Access = NO_ACCESS,  # certificates and credentials
+        # what this link knows about its etcd, if that is to outlive the carrier
+        identity: Optional[EtcdIdentity] = None,
+        distrust_s: float = 0.0,  # how long a replaced etcd is refused; at least the link's timeout
+        peer_keys: Sequence[str] = (),  # the other nodes' keys in that etcd
+    ) -> None:
+        super().__init__(link, cluster_tag, wire_format)
+        self._access = access
+        self._identity = identity or EtcdIdentity()
+        self._distrust_s = max(distrust_s, link.timeout_s)
+        self._peer_reads = [_range_request(key) for key in peer_keys]
+        self._role = LinkRole.LISTENER
+        self._key = encode_key(link.address)["key"]
+        self._addresses: dict[str, list[str]] = {}
+        self._client: Optional[EtcdClient] = None
+        # The key's revision as last seen: 0 if the key does not exist, None before the first read.
+        self._revision: Optional[int] = None
+        self._content = bytes(self.slot_bytes)
+
+    def open(self, role: LinkRole) -> None:
+        """Create the client; a sender sets a note if its first write will replace foreign data."""
+        self.close()
+        self.note = ""
+        self._role = role
+        self._client = EtcdClient(
+            self.link.device.split(","),
+            self._access,
+            min(REQUEST_SHARE * self.link.timeout_s, REQUEST_MAX_S),
+            self._addresses,
+            identity=self._identity,
+            distrust_s=self._distrust_s,
+        )
+        if role is LinkRole.SENDER:
+            found = decode_slot(self.read(), self.cluster_tag)
+            if found in (SlotProblem.FOREIGN, SlotProblem.OTHER_CLUSTER):
+                self.note = f"replaced a slot: {found.value}"
+
+    @_expect_etcd_reply()
+    def read(self) -> bytes:
+        """Return the slot by a quorum read; zeros if the key does not exist."""
+        read_key = _range_request(self.link.address)
+        if self._revision is None:
+            self._remember_key(self._request("kv/range", read_key["request_range"]))
+        else:
+            reply = self._request("kv/txn", {"compare": [self._unchanged()], "failure": [read_key]})
+            if not reply.get("succeeded"):
+                self._remember_key(reply["responses"][0]["response_range"])
+        assert self._revision is not None, "just looked"
+        self._identity.note_revision(self._revision)
+        if self._role is LinkRole.LISTENER and self._identity.is_inherited(self._revision):
+            return bytes(self.slot_bytes)
+        return self._content
+
+    @_expect_etcd_reply()
+    def write(self, content: bytes) -> None:
+        """Write the slot if it is unchanged since our last read; return when a quorum has stored it."""
+        if self._revision is None:
+            self.read()
+        value = base64.b64encode(content.rstrip(b"\0")).decode()
+        put = {"request_put": {"key": self._key, "value": value}}
+        read_key = _range_request(self.link.address)
+        peer_reads = self._peer_reads if self._identity.lacks_peers else []
+        request = {"compare": [self._unchanged()], "success": [put, *peer_reads], "failure": [read_key]}
+        reply = self._request("kv/txn", request)
+        if reply.get("succeeded"):
+            self._revision, self._content = int(reply["header"]["revision"]), content
+            self._identity.note_revision(self._revision, writes=1)
+            if self._identity.lacks_peers:
+                pairs = [item["response_range"].get("kvs") for item in reply["responses"][1:]]
+                self._identity.note_peer_keys([int(item[0]["mod_revision"]) if item else 0 for item in pairs])
+        else:  # the change may be this very write: its reply was lost, and the request was repeated
+            self._remember_key(reply["responses"][0]["response_range"])
+            if self._content != content:
+                text = "written by another machine at the same moment" if self._revision else "deleted there"
+                raise OSError(errno.EIO, f"{self.link.address} was {text}")
+        if self._identity.lacks_peers:  # the write succeeded, but proves nothing
+            text = "another etcd answers there than before, and the other node does not write to it"
+            raise OSError(errno.EAGAIN, f"{self.link.device}: {text}")
+
+    def check_writable(self) -> None:
+        """Test write access with a transaction that never applies; raises OSError if etcd refuses."""
+        # etcd checks permission and free space before it evaluates the condition.
+        never = {"key": self._key, "target": "VERSION", "result": "LESS", "version": "0"}
+        put = {"request_put": {"key": self._key, "value": ""}}
+        self._request("kv/txn", {"compare": [never], "success": [put]})
+
+    def close(self) -> None:
+        self._revision = None
+        if self._client is not None:
+            client, self._client = self._client, None
+            client.close()
+
+    def _request(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
+        assert self._client is not None, "opened before it is used"
+        return self._client.request(path, request)
+
+    def _unchanged(self) -> dict[str, Any]:
+        """Return the condition that the key has not changed since our last read."""
+        return {"key": self._key, "target": "MOD", "result": "EQUAL", "mod_revision": str(self._revision)}
+
+    def _remember_key(self, found: dict[str, Any]) -> None:
+        """Remember the state of the key that was just read."""
+        pairs = found.get("kvs", ())
+        value = base64.b64decode(pairs[0].get("value", "")) if pairs else b""
+        if len(value) > self.slot_bytes:
+            value = b"?" * self.slot_bytes  # too long for a slot: treat it as foreign content
+        writes = int(pairs[0]["version"]) if pairs else 0
+        if self._identity.has_lost_writes(writes) and self._was_deleted():
+            self._identity.note_deleted()
+        self._revision = int(pairs[0]["mod_revision"]) if pairs else 0
+        self._identity.note_key(writes, self._revision)
+        assert self._client is not None, "it has answered"
+        self._client.require_trusted()
+        self._content = value.ljust(self.slot_bytes, b"\0")
+
+    def _was_deleted(self) -> bool:
+        """Tell whether the key was deleted since our last read, in the same etcd."""
+        # Operators delete the key of a node that is gone. Another etcd never had that key at that revision.
+        read_revision, revision = self._identity.last_revisions
+        try:
+            found = self._request("kv/range", {"key": self._key, "revision": str(read_revision)})
+        except RefusedError:  # that revision is in the future, or compacted
+            return False
+        pairs = found.get("kvs", ())
+        return bool(pairs) and int(pairs[0]["mod_revision"]) == revision
+
+
+def encode_key(name: str) -> dict[str, str]:
+    """Return how a request names a key."""
+    return {"key": base64.b64encode(name.encode()).decode()}
+
+
+def _range_request(key: str) -> dict[str, Any]:
+    return {"request_range": encode_key(key)}

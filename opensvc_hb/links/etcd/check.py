@@ -1,0 +1,191 @@
+"""Could the nodes use etcd as their witness? `hbmgr check` tests every URL before a takeover needs it.
+
+The check writes nothing: does each URL answer, do all belong to one etcd, has each node written its slot
+there, is there room for another year, and would the vote die with one of the nodes?
+
+Runs in: the process of a command.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import ssl
+import time
+from dataclasses import dataclass, field
+from datetime import timezone
+from pathlib import Path
+from typing import Any, Callable, Collection, Mapping, Sequence
+from urllib.parse import urlsplit
+
+from opensvc_hb.core.model.config import Link, LinkType, beat_interval_for
+from opensvc_hb.links.etcd.carrier import encode_key
+from opensvc_hb.links.etcd.client import EtcdClient, RefusedError
+from opensvc_hb.links.etcd.credentials import Access
+from opensvc_hb.linux.network.addresses import read_network
+
+DOCS = "docs/vote.md"
+ANSWER_LIMIT_S = 3.0
+HISTORY_MAX_S = 6 * 3600.0  # an etcd that compacts keeps minutes or an hour of history
+EXPIRY_WARNING_S = 30 * 86400.0
+_PEM_BEGIN = b"-----BEGIN CERTIFICATE-----"
+SLOW_SHARE = 0.02  # a write takes three round trips, and a timeout has nine writes
+_LOOPBACK = ("127.", "::1")
+
+SendRequest = Callable[[str, Mapping[str, Any]], dict[str, Any]]
+SlotReplies = Mapping[Link, Mapping[str, Any]]  # etcd's reply for each link's key
+
+
+@dataclass
+class EtcdFindings:
+    """Problems to fix before a takeover needs etcd, and notes; one line each."""
+
+    obstacles: list[str] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+
+def check_etcd(links: Sequence[Link], node: str, access: Access, own_ips: Collection[str]) -> EtcdFindings:
+    """Check every etcd that the monitor file names."""
+    found = EtcdFindings()
+    for path in filter(None, (access.ca, access.certificate)):
+        found.notes.extend(_expiry_notes(path, _file_expiry(path)))
+    lines = [link for link in links if link.type is LinkType.ETCD]
+    for urls in dict.fromkeys(link.device for link in lines):
+        lines_of_etcd = [link for link in lines if link.device == urls]
+        found.notes.extend(placement_notes(urls.split(","), links, node, access, own_ips))
+        _check_members(urls.split(","), lines_of_etcd, node, access, found)
+    if len({link.device for link in lines}) > 1:
+        found.notes.append("the etcd lines of monitor do not all name the same URLs: each of them is needed")
+    return found
+
+
+def placement_notes(
+    urls: Sequence[str], links: Sequence[Link], node: str, access: Access, local_ips: Collection[str]
+) -> list[str]:
+    """Return warnings if etcd runs on a cluster node, or if its password is sent unencrypted."""
+    notes: list[str] = []
+    hosts = [urlsplit(url).hostname or "" for url in urls]
+    node_hosts = {link.address for link in links if link.type is LinkType.UNICAST} | {
+        link.node for link in links
+    }
+    local = [host for host in hosts if host == "localhost" or host.startswith(_LOOPBACK)]
+    on_nodes = [host for host in hosts if host in local_ips or host in node_hosts]
+    if local:
+        notes.append(
+            f"etcd at {local[0]}: each node asks its own machine, so both must be members of one etcd, with "
+            "a third machine"
+        )
+    elif on_nodes and 2 * len(on_nodes) >= len(hosts):
+        where = "this node" if on_nodes[0] in local_ips or on_nodes[0] == node else "one of the nodes"
+        notes.append(
+            f"etcd at {on_nodes[0]} runs on {where}: if that dies, etcd dies with it, and the other "
+            "node stops its services. Run etcd on a third machine"
+        )
+    if access.user and any(url.startswith("http:") for url in urls):
+        notes.append("etcd by http: the password of [etcd] in hb.conf crosses the network in clear")
+    return notes
+
+
+def _check_members(
+    urls: Sequence[str], lines: Sequence[Link], node: str, access: Access, findings: EtcdFindings
+) -> None:
+    clusters: dict[str, str] = {}
+    for url in urls:
+        client = EtcdClient([url], access, ANSWER_LIMIT_S, member_urls=urls)
+        try:
+            first_reply = client.request("kv/range", encode_key(lines[0].address))
+            began_at = time.monotonic()
+            slots = {link: client.request("kv/range", encode_key(link.address)) for link in lines}
+            took_s = (time.monotonic() - began_at) / len(lines)
+            clusters[first_reply["header"]["cluster_id"]] = url
+            if len(clusters) == 1:
+                _report_unwritten(url, slots, node, findings)
+            _check_room(url, client.request, slots, findings)
+            if client.certificate_expiry:
+                findings.notes.extend(_expiry_notes(url, ssl.cert_time_to_seconds(client.certificate_expiry)))
+        except OSError as error:
+            page = "" if DOCS in str(error.strerror) else f"; what to do: {DOCS}"
+            findings.obstacles.append(f"etcd: {error.strerror}{page}")
+            continue
+        finally:
+            client.close()
+        shortest_s = min(link.timeout_s for link in lines)
+        if took_s > SLOW_SHARE * shortest_s:
+            findings.notes.append(
+                f"etcd: {url} answers in {1000 * took_s:.0f} ms: slow for a timeout of {shortest_s:g} s; set "
+                f"{took_s / SLOW_SHARE:.0f} s or more in /etc/opensvc/hb/monitor"
+            )
+    if len(clusters) > 1:
+        findings.obstacles.append(
+            f"etcd: {' and '.join(clusters.values())} are independent, so each node could win at one "
+            "of them: name members of one etcd"
+        )
+
+
+def _file_expiry(path: str) -> float:
+    """Return the earliest expiry of the certificates in a file, in seconds since 1970."""
+    from cryptography import x509
+
+    expiries = []
+    with contextlib.suppress(OSError, ValueError):  # reported by `read_access`
+        for part in Path(path).read_bytes().split(_PEM_BEGIN)[1:]:
+            certificate = x509.load_pem_x509_certificate(_PEM_BEGIN + part)
+            at = getattr(certificate, "not_valid_after_utc", None)  # cryptography 42 deprecates the other one
+            expiries.append(at or certificate.not_valid_after.replace(tzinfo=timezone.utc))
+    return min((at.timestamp() for at in expiries), default=math.inf)
+
+
+def _expiry_notes(name: str, at: float) -> list[str]:
+    """Return a note if a certificate expires within weeks: both nodes would lose etcd at once."""
+    if at - time.time() > EXPIRY_WARNING_S:
+        return []
+    day = time.strftime("%Y-%m-%d", time.gmtime(at))
+    return [
+        f"etcd: a certificate of {name} ends on {day}, and then neither node can use etcd: renew it ({DOCS})"
+    ]
+
+
+def _report_unwritten(url: str, slots: SlotReplies, node: str, findings: EtcdFindings) -> None:
+    """Report the nodes that have not written their slots to this etcd."""
+    missing = [
+        link for link, reply in slots.items() if not any(slot.get("value") for slot in reply.get("kvs", ()))
+    ]
+    if any(link.node == node for link in missing):
+        findings.notes.append(
+            f"etcd: {url} has no heartbeat of this node yet: hbmgr reload here, or start the daemon"
+        )
+        return
+    findings.obstacles.extend(
+        f"etcd: {url} has nothing of {link.node} ({link.address}): start its daemon; if that runs, hbmgr "
+        "check there tells which etcd it reaches"
+        for link in missing
+    )
+
+
+def _check_room(url: str, request: SendRequest, slots: SlotReplies, findings: EtcdFindings) -> None:
+    """Report an etcd whose database is full, or will be, because old revisions are never removed."""
+    status: Mapping[str, Any] = {}
+    with contextlib.suppress(RefusedError):  # some releases refuse this to ordinary users
+        status = request("maintenance/status", {})
+    if any("NOSPACE" in str(error) for error in status.get("errors", ())):
+        findings.obstacles.append(
+            f"etcd: {url}: its database is full, and takes no more writes: see docs/vote.md"
+        )
+        return
+    for link, reply in slots.items():
+        for slot in reply.get("kvs", ()):
+            if int(slot["version"]) * beat_interval_for([link.timeout_s]) < HISTORY_MAX_S:
+                continue
+            try:
+                request("kv/range", {**encode_key(link.address), "revision": slot["create_revision"]})
+            except OSError:
+                continue  # compacted
+            findings.notes.append(
+                f"etcd: {url} keeps every beat for ever, until its database is full: start it with "
+                "--auto-compaction-retention=1h (docs/vote.md)"
+            )
+            return
+
+
+def local_addresses() -> tuple[str, ...]:
+    return tuple(str(entry.address) for entry in read_network().addresses)

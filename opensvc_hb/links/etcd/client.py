@@ -1,0 +1,338 @@
+"""The etcd client: uses the JSON gateway over one persistent connection, with a timeout and URL failover.
+
+No answer may come from one member's memory (`serializable`), so an isolated member answers nothing. If a URL
+fails, the next one is asked within the same limit.
+
+All URLs must be members of one etcd, because two etcds would each grant a vote. So the etcd must have as many
+members as there are URLs, or, while a member is replaced, more than half of the URLs must lead to it. A URL
+that leads elsewhere is skipped. A new or older etcd in place of the known one is an error: see `identity`.
+
+Runs in: the thread of one link, or of a command.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import functools
+import http.client
+import io
+import json
+import math
+import os
+import socket
+import ssl
+import time
+from typing import Any, Callable, Mapping, Optional, Sequence
+from urllib.parse import urlsplit
+
+from opensvc_hb.links.etcd.credentials import Access, AccessError
+from opensvc_hb.links.etcd.identity import EtcdIdentity
+from opensvc_hb.linux.process.bounded_io import LimitedStream, TooLongError
+
+ROUND_PAUSE_S = 0.2  # the pause after all URLs have failed
+ANSWER_BYTES_MAX = 4 << 20  # twice etcd's usual limit for one request
+_UNAVAILABLE = (4, 14)
+# `_UNAVAILABLE`: gRPC codes after which another member, or a retry, may succeed. These texts mean the same,
+# but have other codes from etcd 3.6 on: the member is being added, or has just started.
+_TRY_ANOTHER_TEXTS = ("not supported for learner", "not capable")
+_BAD_TOKEN_TEXTS = ("invalid auth token", "auth store is old", "user name is empty")
+_EXPLANATIONS = (
+    ("space exceeded", "its database is full, and takes no more writes: see docs/vote.md"),
+    ("no leader", "it has no leader: too few of its members reach each other"),
+    ("leader changed", "it has no leader: too few of its members reach each other"),
+    ("request timed out", "it has no leader: too few of its members reach each other"),
+    ("user name is empty", "it wants a user: name one in [etcd] of hb.conf"),
+    ("authentication failed", "it refuses the user or the password of [etcd] in hb.conf"),
+    ("permission denied", "the user of [etcd] in hb.conf may not use this key: see docs/vote.md"),
+)
+
+
+_HANG_UP_TEXTS = {
+    "http": "hung up; if it speaks TLS, write https:// in the monitor file",
+    "https": "hung up; it may want a certificate that it knows: see [etcd] in hb.conf",
+}
+TIMEOUT_TEXT = "does not answer in time"
+
+
+class RefusedError(OSError):
+    """Etcd has refused the request, and any other member would refuse it as well."""
+
+    # `server_message`: etcd's own error text.
+    def __init__(self, explanation: str, server_message: str = "") -> None:
+        super().__init__(errno.EACCES, explanation)
+        self.server_message = server_message
+
+
+class ClusterError(RefusedError):
+    """This URL leads to a different etcd cluster than the other URLs."""
+
+
+class EtcdClient:
+    """Asks one etcd."""
+
+    def __init__(
+        self,
+        urls: Sequence[str],  # the members, in no order of preference
+        access: Access,  # certificates and credentials
+        timeout_s: float,  # time limit of a request with all retries; name resolution may exceed it
+        # cached addresses by host name; a name is resolved again if its addresses fail
+        addresses: Optional[dict[str, list[str]]] = None,
+        member_urls: Sequence[str] = (),  # URLs that must be members of the same etcd; () for `urls`
+        identity: Optional[EtcdIdentity] = None,  # what is known about the etcd that answered before
+        distrust_s: float = math.inf,  # how long a replaced etcd is refused
+        clock: Callable[[], float] = time.monotonic,  # monotonic seconds
+    ) -> None:
+        self._urls = tuple(urls)
+        self._members = tuple(member_urls) or self._urls
+        self._access = access
+        self._within_s = timeout_s
+        self._clock = clock
+        self._url_index = 0
+        self._connection: Optional[http.client.HTTPConnection] = None
+        self._context: Optional[ssl.SSLContext] = None
+        self._addresses = {} if addresses is None else addresses
+        self._token: Optional[str] = None  # None: not requested yet; "": etcd needs no login
+        self._identity = identity or EtcdIdentity()
+        self._distrust_s = distrust_s
+
+    @property
+    def url(self) -> str:
+        return self._urls[self._url_index]
+
+    @property
+    def certificate_expiry(self) -> str:
+        """Return when the server's certificate expires, in ssl's format; "" without TLS."""
+        sock = self._connection.sock if self._connection is not None else None
+        certificate: Optional[Mapping[str, Any]] = getattr(sock, "getpeercert", dict)()
+        return str((certificate or {}).get("notAfter", ""))
+
+    def close(self) -> None:
+        """Close the connection; the next request opens a new one."""
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    def request(self, path: str, body: Mapping[str, Any]) -> dict[str, Any]:
+        """Send a request, trying each URL in turn; raises OSError with a one-line message."""
+        deadline = self._clock() + self._within_s
+        attempt_s = self._within_s / max(2, len(self._urls))
+        has_one_url = len(self._urls) == 1
+        errors: dict[str, str] = {}
+        failed = 0
+        foreign: dict[str, ClusterError] = {}
+        while True:
+            is_reused = self._connection is not None
+            # A new connection may have to log in, which takes long on a busy etcd: a retry would start all
+            # over.
+            limit = deadline if has_one_url and not is_reused else min(deadline, self._clock() + attempt_s)
+            try:
+                return self._request_current(path, body, limit)
+            except ClusterError as error:
+                explanation, foreign[self.url] = str(error.strerror), error
+                errors[self.url] = explanation.partition(": ")[2]
+                if len(foreign) == len(self._urls):
+                    self.close()
+                    raise
+            except (RefusedError, AccessError):
+                self.close()
+                raise
+            except (OSError, http.client.HTTPException, ValueError, TypeError, RecursionError) as error:
+                explanation = _explain_error(error, urlsplit(self.url).scheme)
+                if explanation != TIMEOUT_TEXT or self.url not in errors:
+                    errors[self.url] = explanation
+            self.close()
+            if is_reused and explanation != TIMEOUT_TEXT:
+                continue  # the connection was closed since the last answer, as by a restart
+            self._url_index = (self._url_index + 1) % len(self._urls)
+            failed += 1
+            if failed % len(self._urls) == 0:
+                self._addresses.clear()
+                time.sleep(max(0.0, min(ROUND_PAUSE_S, deadline - self._clock())))
+            if self._clock() >= deadline:
+                raise OSError(errno.EIO, "; ".join(f"{url}: {errors[url]}" for url in sorted(errors)))
+
+    def _request_current(self, path: str, body: Mapping[str, Any], deadline: float) -> dict[str, Any]:
+        """Send a request to the current URL, with a token if there is a user; renew an expired token."""
+        if self._connection is None or self._connection.sock is None:
+            self._connect(deadline)
+            if len(self._members) > 1:
+                self._count_members(deadline)
+        reply = self._request_as_user(path, body, deadline)
+        self._check_identity(reply["header"])
+        return reply
+
+    def _request_as_user(self, path: str, body: Mapping[str, Any], deadline: float) -> dict[str, Any]:
+        if self._access.user and self._token is None:
+            self._token = self._new_token(deadline)
+        try:
+            return self._post(path, body, deadline)
+        except RefusedError as error:
+            if not self._access.user or not any(text in error.server_message for text in _BAD_TOKEN_TEXTS):
+                raise
+        self._token = self._new_token(deadline)
+        return self._post(path, body, deadline)
+
+    def _connect(self, deadline: float) -> None:
+        parts = urlsplit(self.url)
+        host, port = parts.hostname or "", parts.port or 0
+        sock = self._open_socket(host, port, deadline)
+        if parts.scheme == "https":
+            if self._context is None:
+                self._context = self._access.context()
+            try:
+                sock.settimeout(self._remaining_s(deadline))
+                sock = self._context.wrap_socket(sock, server_hostname=host)
+            except BaseException:
+                sock.close()
+                raise
+        self._connection = http.client.HTTPConnection(host, port)
+        self._connection.sock = sock
+
+    def _count_members(self, deadline: float) -> None:
+        """Raise StrayError unless this etcd has a member for each URL, or most URLs lead to it."""
+        try:
+            reply = self._request_as_user("cluster/member/list", {}, deadline)
+        except RefusedError as error:
+            if "permission denied" in error.server_message:
+                return  # releases 3.4.42, 3.5.28 and 3.6.9 list members only for root
+            raise
+        count = len(reply.get("members", ()))
+        if count < len(self._members) and not self._has_url_majority(reply["header"]["cluster_id"], deadline):
+            size = f"{count} member{'s' if count > 1 else ''}"
+            text = f"an etcd of {size}, while {len(self._members)} URLs are named"
+            raise ClusterError(f"{self.url}: {text}: all must be members of one, or both nodes may win")
+
+    def _has_url_majority(self, cluster: str, deadline: float) -> bool:
+        """Tell whether more than half of the URLs lead to this etcd."""
+        others = [url for url in self._members if url != self.url]
+        agreeing = 1
+        for index, url in enumerate(others):
+            if 2 * agreeing > len(self._members):
+                break
+            # share the time: a URL may hang, and the real request is still to come
+            limit_s = self._remaining_s(deadline) / (len(others) - index + 1)
+            other = EtcdClient([url], self._access, limit_s, clock=self._clock)
+            with contextlib.suppress(OSError), contextlib.closing(other):
+                agreeing += other.request("cluster/member/list", {})["header"]["cluster_id"] == cluster
+        return 2 * agreeing > len(self._members)
+
+    def _open_socket(self, host: str, port: int, deadline: float) -> socket.socket:
+        """Connect to a host, trying each of its addresses; the name is resolved unless it is cached."""
+        if host not in self._addresses:
+            found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+            self._addresses[host] = list(dict.fromkeys(str(entry[4][0]) for entry in found))
+        addresses = self._addresses[host]
+        for index, address in enumerate(addresses, start=1):
+            limit_s = self._remaining_s(deadline) / (len(addresses) - index + 1)
+            try:
+                sock = socket.create_connection((address, port), limit_s)
+            except OSError:
+                if index == len(addresses):
+                    raise
+                continue
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            return sock
+        raise OSError(errno.EADDRNOTAVAIL, "has no address")
+
+    def _new_token(self, deadline: float) -> str:
+        """Return a token for our user; "" if etcd requires no authentication."""
+        self._token = None
+        credentials = {"name": self._access.user, "password": self._access.password()}
+        try:
+            return str(self._post("auth/authenticate", credentials, deadline).get("token", ""))
+        except RefusedError as error:
+            if "authentication is not enabled" in error.server_message:
+                return ""
+            raise
+
+    def _post(self, path: str, body: Mapping[str, Any], deadline: float) -> dict[str, Any]:
+        connection = self._connection
+        assert connection is not None, "connected before anything is asked"
+        headers = {"Content-Type": "application/json"}
+        if self._token:
+            headers["Authorization"] = self._token
+        if connection.sock is None:
+            raise http.client.NotConnected  # the previous response closed the connection
+        connection.sock.settimeout(self._remaining_s(deadline))
+        factory = functools.partial(_Response, lambda: self._remaining_s(deadline))
+        connection.response_class = factory  # type: ignore[assignment]  # it is called as the class is
+        connection.request("POST", f"/v3/{path}", json.dumps(body), headers)
+        with connection.getresponse() as response:
+            if (response.length or 0) > ANSWER_BYTES_MAX:
+                raise TooLongError(ANSWER_BYTES_MAX)
+            content = response.read()
+        if response.status == http.client.OK:
+            reply = json.loads(content)
+            if isinstance(reply, dict) and isinstance(reply.get("header"), dict):
+                return reply
+            raise ValueError("no answer of an etcd")
+        raise self._refusal(response.status, content)
+
+    def _refusal(self, status: int, content: bytes) -> OSError:
+        """Return the exception for an HTTP status other than 200."""
+        try:
+            body = json.loads(content)
+            text = str(body["message"] if "message" in body else body["error"])  # older ones have both
+            code = int(body.get("code", 0))
+        except (ValueError, KeyError, TypeError):
+            return OSError(
+                errno.EPROTO, f"no etcd of version 3.4 or newer answers there (HTTP status {status})"
+            )
+        explanation = next((explanation for part, explanation in _EXPLANATIONS if part in text), text)
+        if code in _UNAVAILABLE or any(part in text for part in _TRY_ANOTHER_TEXTS):
+            return OSError(errno.EAGAIN, explanation)
+        return RefusedError(f"{self.url}: {explanation}", text)
+
+    def _check_identity(self, header: Mapping[str, Any]) -> None:
+        """Raise RefusedError if the etcd cluster was recently replaced, or its revision went back."""
+        if self._identity.note_header(str(header.get("cluster_id", "")), int(header.get("revision", 0))):
+            self._addresses.clear()  # the host name may resolve differently by now
+        self.require_trusted()
+
+    def require_trusted(self) -> None:
+        """Raise RefusedError if a different etcd has recently replaced the known one."""
+        reason = self._identity.distrust_reason(self._distrust_s)
+        if reason:
+            raise RefusedError(f"{self.url}: {reason}: it counts after a timeout")
+
+    def _remaining_s(self, deadline: float) -> float:
+        left_s = deadline - self._clock()
+        if left_s <= 0:
+            raise TimeoutError(errno.ETIMEDOUT, TIMEOUT_TEXT)
+        return left_s
+
+
+class _Response(http.client.HTTPResponse):
+    """An HTTP response with a size limit, and one deadline for the whole response, not for each read."""
+
+    def __init__(self, left_s: Callable[[], float], sock: socket.socket, method: Optional[str]) -> None:
+        super().__init__(sock, method=method)
+        self.fp.close()
+        self.fp = io.BufferedReader(LimitedStream(sock, left_s, ANSWER_BYTES_MAX))
+
+
+def _explain_error(error: Exception, scheme: str) -> str:
+    """Return a readable reason why no etcd answered."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"its certificate is refused: {error.verify_message}"
+    if isinstance(error, ssl.SSLError):
+        if error.reason == "WRONG_VERSION_NUMBER":
+            return "does not speak TLS: write http:// in the monitor file, or have it speak TLS"
+        # no reason: a write has found the connection closed, as with a broken pipe
+        if not error.reason or "CERTIFICATE" in error.reason or "UNKNOWN_CA" in error.reason:
+            return _HANG_UP_TEXTS["https"]
+        if "EOF" in error.reason:
+            return "hung up as TLS began; if it speaks none, write http:// in the monitor file"
+        return f"no TLS with it: {error.reason.replace('_', ' ').lower()}"
+    if isinstance(error, (TimeoutError, socket.timeout)):  # one and the same from Python 3.10 on
+        return TIMEOUT_TEXT
+    if isinstance(error, socket.gaierror):
+        return "nobody knows an address of that name"
+    if isinstance(error, (BrokenPipeError, ConnectionResetError)):  # whichever is noticed first
+        return _HANG_UP_TEXTS[scheme]
+    if isinstance(error, OSError):
+        return error.strerror or (os.strerror(error.errno) if error.errno else str(error))
+    if isinstance(error, http.client.HTTPException):
+        return "hung up"
+    return "no etcd answers there"

@@ -1,0 +1,188 @@
+"""The section `[etcd]` of hb.conf: certificates and credentials for all etcd links.
+
+    [etcd]
+    ca = /etc/opensvc/hb/vote/ca.pem
+    certificate = /etc/opensvc/hb/vote/client.pem
+    key = /etc/opensvc/hb/vote/client.key
+    user = opensvc
+    password_file = /etc/opensvc/hb/vote/password
+
+The password is in a file of its own, or `password_script` prints it: it never appears on a command line, in a
+log or in output. Missing or invalid files are detected when hb.conf is read. The files are read again when a
+link that has failed is opened again, so that a renewed certificate needs no reload.
+
+`read_access` runs wherever hb.conf is read, the rest in the thread of one link.
+"""
+
+from __future__ import annotations
+
+import codecs
+import errno
+import os
+import stat
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Optional
+
+from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.parsing.ini import Configuration, Entry
+from opensvc_hb.parsing.values import one_word
+
+if TYPE_CHECKING:
+    import ssl
+
+SECTION = "etcd"
+SCRIPT_LIMIT_S = 5.0
+_KEYWORDS = ("ca", "certificate", "key", "user", "password_file", "password_script")
+
+
+@dataclass(frozen=True)
+class Access:
+    """The certificates and credentials for etcd; each field may be ""."""
+
+    # file with the CA certificates that must have signed etcd's; "" for the system's
+    ca: str = ""
+    # certificate, key: our files, if etcd requires a client certificate
+    certificate: str = ""
+    key: str = ""
+    user: str = ""
+    password_file: str = ""  # a file whose first line is the password
+    password_script: str = ""  # a program that prints the password
+
+    def context(self) -> ssl.SSLContext:
+        """Return the TLS context; raises AccessError, which names the unusable file."""
+        import ssl
+
+        try:
+            context = ssl.create_default_context(cafile=self.ca or None)
+        except (OSError, ValueError) as error:
+            raise _unusable_error(self.ca, "certificates in PEM format", error) from None
+        if self.certificate:
+            try:
+                # a key with a password of its own must be refused, not asked for on a terminal
+                context.load_cert_chain(self.certificate, self.key or None, password=lambda: b"")
+            except (OSError, ValueError) as error:
+                expected = "certificate with its key, in PEM format and without a password"
+                raise _unusable_error(
+                    " with ".join(filter(None, (self.certificate, self.key))), expected, error
+                ) from None
+        return context
+
+    def password(self) -> str:
+        """Return the user's password; raises AccessError, whose text never contains the password."""
+        if self.password_file:
+            try:
+                data = Path(self.password_file).read_bytes()
+            except OSError as error:
+                problem = f"{self.password_file} cannot be read: {error.strerror}"
+                raise AccessError(error.errno, problem) from None
+            return _password_in(data, f"{self.password_file} is empty")
+        return _run_password_script(self.password_script)
+
+
+class AccessError(OSError):
+    """A local file or program is unusable, so trying another etcd member would not help."""
+
+
+NO_ACCESS = Access()  # for an etcd without authentication
+
+
+def _unusable_error(path: str, expected: str, error: Exception) -> AccessError:
+    """Return an error that explains why files cannot be used, because OpenSSL's texts do not help."""
+    missing = isinstance(error, OSError) and error.errno in (errno.ENOENT, errno.EACCES)
+    why = os.strerror(error.errno or 0) if missing and isinstance(error, OSError) else f"holds no {expected}"
+    return AccessError(errno.EINVAL, f"{path}: {why}")
+
+
+def _run_password_script(script: str) -> str:
+    import subprocess
+
+    try:
+        done = run_bounded([script], SCRIPT_LIMIT_S, undecoded="surrogateescape", stderr=subprocess.DEVNULL)
+    except subprocess.TimeoutExpired:
+        raise AccessError(errno.ETIMEDOUT, f"{script} did not end within {SCRIPT_LIMIT_S:g} s") from None
+    except OSError as error:
+        raise AccessError(error.errno, f"{script} cannot be run: {error.strerror or error}") from None
+    if done.returncode:
+        raise AccessError(errno.EIO, f"{script} ended with status {done.returncode}")
+    return _password_in(done.stdout.encode("utf-8", "surrogateescape"), f"{script} has printed no password")
+
+
+def _password_in(data: bytes, empty_text: str) -> str:
+    """Return the first line without BOM and line ending; raises AccessError if it is empty."""
+    line = data.partition(b"\n")[0].removeprefix(codecs.BOM_UTF8).rstrip(b"\r")
+    if not line:
+        raise AccessError(errno.EINVAL, empty_text)
+    return line.decode("utf-8", "surrogateescape")
+
+
+def read_access(file: Configuration) -> tuple[Access, list[ConfigurationError], list[ConfigurationError]]:
+    """Return the settings of the section, its errors, and which files cannot be used now."""
+    # Unusable files may appear later: a daemon starts without them, and the link is DOWN.
+    errors: list[ConfigurationError] = []
+    unusable: list[ConfigurationError] = []
+    entries: dict[str, Entry] = {entry.key: entry for entry in file.entries(SECTION)}
+
+    def error(keyword: str, problem: str) -> ConfigurationError:
+        line = entries[keyword].line if keyword in entries else file.section_lines.get(SECTION, 0)
+        return ConfigurationError(str(file.path), line, f"{SECTION}.{keyword}", problem)
+
+    values: dict[str, str] = {}
+    for keyword, entry in entries.items():
+        try:
+            values[keyword] = one_word(entry.value)
+        except ValueError as reason:
+            errors.append(error(keyword, str(reason)))
+    if errors:
+        return NO_ACCESS, errors, []
+    for keyword, value in values.items():
+        if keyword == "password":
+            errors.append(error(keyword, "belongs into a file of its own: name that by password_file"))
+        elif keyword not in _KEYWORDS:
+            errors.append(error(keyword, f"unknown keyword (have {', '.join(_KEYWORDS)})"))
+        elif keyword != "user" and value and not value.startswith("/"):
+            shown = "what stands there" if keyword.startswith("password") else f"'{value}'"
+            errors.append(error(keyword, f"{shown} is no absolute path"))
+    if values.get("key") and not values.get("certificate"):
+        errors.append(error("key", "is of no use without certificate"))
+    passwords = [name for name in ("password_file", "password_script") if values.get(name)]
+    if values.get("user") and len(passwords) != 1:
+        errors.append(error("user", "one of password_file and password_script is needed"))
+    if passwords and not values.get("user"):
+        errors.append(error(passwords[0], "is of no use without user"))
+    if errors:
+        return NO_ACCESS, errors, []
+    access = Access(**values)
+    for keyword in ("ca", "certificate", "key", *passwords):
+        why = _file_problem(values.get(keyword, ""), keyword)
+        if why:
+            unusable.append(error(keyword, why))
+    if not unusable and (access.ca or access.certificate) and os.geteuid() == 0:
+        try:
+            access.context()
+        except OSError as failure:
+            keyword = (
+                "ca" if access.ca and str(failure.strerror).startswith(f"{access.ca}:") else "certificate"
+            )
+            unusable.append(error(keyword, str(failure.strerror)))
+    return access, [], unusable
+
+
+def _file_problem(path: str, keyword: str) -> Optional[str]:
+    """Return why a file cannot be used, None if it can."""
+    if not path:
+        return None
+    try:
+        status = Path(path).stat()
+    except PermissionError:
+        return None  # the daemon may have the permission that this command lacks
+    except OSError as error:
+        return f"{path}: {os.strerror(error.errno or errno.ENOENT)}"
+    if not stat.S_ISREG(status.st_mode):
+        return f"{path} is no file"
+    if keyword == "password_script" and not status.st_mode & 0o111:
+        return f"{path} cannot be executed: chmod 700 {path}"
+    if keyword in ("key", "password_file") and status.st_mode & 0o007:
+        return f"everybody can read {path}: chmod 600 {path}"
+    return None

@@ -1,0 +1,172 @@
+"""Is this the same etcd that a link used before? The answer survives reopening the link.
+
+An etcd may be installed again, restored from a copy, or replaced, while the other node still uses the old
+one. If another etcd answers than before:
+
+- nothing is believed for a timeout: by then a lease that only the old one had renewed has expired here;
+- our writes renew no lease before the other node has written there as well;
+- a copy's content about the other node counts only once it changes.
+
+All lines of one etcd learn of it from the first one. A later daemon learns of it from a file, which exists
+only until another node was seen at the new etcd.
+
+A memory belongs to the thread of one link, then to that of the next one of the same line.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import threading
+import time
+from pathlib import Path
+from typing import Callable, Optional, Sequence
+
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.node.atomic_file import WriteError, replace_file
+
+LOG = logging.getLogger("links")
+
+OTHER_ETCD_TEXT = "another etcd answers there than before"
+OLDER_COPY_TEXT = "an older copy of etcd answers there than before"
+KEY_REPLACED_TEXT = "its key was replaced there"
+
+
+class Endpoint:
+    """The URLs of one etcd."""
+
+    # `is_doubted`: the etcd at these URLs was replaced, and no peer has been seen at the new one. `save`:
+    # called when that changes.
+    def __init__(self, is_doubted: bool = False, save: Callable[[], None] = lambda: None) -> None:
+        self.replacements = 0  # how often the etcd at these URLs was replaced
+        self.is_doubted = is_doubted
+        self._save = save
+
+    def set_doubted(self, is_doubted: bool) -> None:
+        """Record whether it is in doubt that another node uses the same etcd."""
+        if is_doubted != self.is_doubted:
+            self.is_doubted = is_doubted
+            self._save()
+
+
+class EtcdIdentity:
+    """What a link remembers about its etcd."""
+
+    # `endpoint`: shared with the other links that have the same URLs. `clock`: monotonic seconds.
+    def __init__(self, store: Optional[Endpoint] = None, clock: Callable[[], float] = time.monotonic) -> None:
+        self._endpoint = store or Endpoint()
+        self._clock = clock
+        self._replacements = self._endpoint.replacements
+        self._change_text = ""
+        self._changed_at = 0.0
+        self._reset()
+        self._is_new, self.lacks_peers = False, self._endpoint.is_doubted
+
+    def _reset(self) -> None:
+        self._cluster = ""
+        self._revision = 0  # the revision of the whole etcd, which only grows
+        self._writes = 0  # the version of this link's key: two etcds may have equal revisions
+        # etcd's revision when this link's key was last read or written, and the key's own revision then.
+        self.last_revisions = (0, 0)
+        self._is_new = True
+        # The revision that the key had when this etcd, replacing another one, was first trusted.
+        self._inherited_revision: Optional[int] = None
+        # The etcd was replaced, and not all other nodes are known to write to the new one.
+        self.lacks_peers = True
+        # Revisions of the other nodes' keys when ours was first written to this etcd.
+        self._peer_revisions: tuple[int, ...] = ()
+
+    def note_header(self, cluster: str, revision: int) -> bool:
+        """Record the header of an answer; tell whether the etcd has changed since the last answer."""
+        # `revision`: 0 if the reply has none.
+        before = self._replacements
+        if before != self._endpoint.replacements:
+            self._note_replacement(OTHER_ETCD_TEXT, is_first=False)
+            return True  # this reply may come from the old etcd, over a connection that is still open
+        if self._cluster not in ("", cluster):
+            self._note_replacement(OTHER_ETCD_TEXT)
+        elif revision and revision < self._revision:
+            self._note_replacement(OLDER_COPY_TEXT)
+        self._cluster = cluster
+        self._revision = revision or self._revision
+        return self._replacements != before
+
+    def has_lost_writes(self, writes: int) -> bool:
+        """Tell whether the key's write count has dropped: the key was deleted, or the etcd replaced."""
+        return writes < self._writes
+
+    def note_deleted(self) -> None:
+        self._writes = 0
+
+    def note_revision(self, revision: int, writes: int = 0) -> None:
+        """Record the revision at which the link's key was last read or written."""
+        # `writes`: how many this link has just made.
+        self.last_revisions = (self._revision, revision)
+        self._writes += writes
+
+    def note_key(self, writes: int, revision: int) -> None:
+        """Record how often the line's key was written, and the revision of the last write; 0 for never."""
+        if writes < self._writes:
+            self._note_replacement(KEY_REPLACED_TEXT)
+        elif self._is_new:
+            self._inherited_revision, self._is_new = revision, False
+        self._writes = writes
+
+    def distrust_reason(self, distrust_s: float) -> str:
+        """Return why the current etcd is not trusted yet; "" if it is trusted."""
+        return "" if self._clock() >= self._changed_at + distrust_s else self._change_text
+
+    def is_inherited(self, revision: int) -> bool:
+        """Tell whether the key has not been written since this etcd replaced the previous one."""
+        return revision == self._inherited_revision
+
+    def note_peer_keys(self, revisions: Sequence[int]) -> None:
+        """Record when the other nodes' keys were last written; 0 for never."""
+        self._peer_revisions = self._peer_revisions or tuple(revisions)
+        self.lacks_peers = any(now == before for now, before in zip(revisions, self._peer_revisions))
+        self._endpoint.set_doubted(self.lacks_peers)
+
+    def _note_replacement(self, change: str, is_first: bool = True) -> None:
+        self._reset()
+        self._change_text, self._changed_at = change, self._clock()
+        if is_first:  # a link that learns of the replacement from another one does not count it again
+            self._endpoint.replacements += 1
+            self._endpoint.set_doubted(True)
+        self._replacements = self._endpoint.replacements
+
+
+class EtcdIdentities:
+    """The `EtcdIdentity` of each etcd link of a node, kept across reloads."""
+
+    # `path`: the file for the next daemon, None for none. `clock`: monotonic seconds.
+    def __init__(self, path: Optional[Path] = None, clock: Callable[[], float] = time.monotonic) -> None:
+        self._path = path
+        self._clock = clock
+        self._lock = threading.Lock()
+        self._endpoints = {urls: Endpoint(True, self._save) for urls in self._load_doubted()}
+        self._identities: dict[str, EtcdIdentity] = {}
+
+    def for_link(self, link: Link) -> EtcdIdentity:
+        endpoint = self._endpoints.setdefault(link.device, Endpoint(save=self._save))
+        return self._identities.setdefault(link.id, EtcdIdentity(endpoint, self._clock))
+
+    def _load_doubted(self) -> Sequence[str]:
+        """Return the URLs of each etcd that the previous daemon had in doubt."""
+        with contextlib.suppress(OSError):
+            text = "" if self._path is None else self._path.read_text(encoding="utf-8", errors="replace")
+            return text.splitlines()
+        return ()
+
+    def _save(self) -> None:
+        """Save the URLs of each etcd in doubt for the next daemon; a failure is only logged."""
+        if self._path is None:
+            return
+        with self._lock:
+            doubted = [urls for urls, endpoint in dict(self._endpoints).items() if endpoint.is_doubted]
+            try:
+                if doubted:
+                    replace_file(self._path, "".join(f"{urls}\n" for urls in doubted).encode())
+                else:
+                    self._path.unlink(missing_ok=True)
+            except (OSError, WriteError) as error:
+                LOG.warning("which etcd is doubted is not kept: %s", error)

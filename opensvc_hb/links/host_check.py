@@ -1,0 +1,304 @@
+"""Can this machine send and listen on its links as the monitor file says?
+
+An error refuses a start; a note does not. A disk or interface that is missing now is an error for commands,
+and a note for a daemon: the link is DOWN and tried again. Nothing is changed, and no block of a device is
+read, because a dead disk must not delay a daemon's start.
+
+Called by the daemon before anything starts, by `hbmgr config check`, and before a disk is written
+(`objection`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import fcntl
+import ipaddress
+import os
+import re
+import stat
+import struct
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Callable, Mapping, Optional, Sequence, Union
+
+from opensvc_hb.core.model.config import Link, LinkType, Protocol
+from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.links.cluster_files import overlap_error
+from opensvc_hb.links.disk.carrier import PAGE_BYTES
+from opensvc_hb.links.openha.limits import slot_blocks
+from opensvc_hb.links.wire.sectors import Extent, conflict_text, next_free_offset
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
+from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.network.addresses import read_network
+
+NOT_A_DEVICE = "is neither a block device nor an image file"
+STABLE_DIRS = (Path("/dev/mapper"), Path("/dev/disk/by-id"))
+_UNSTABLE_NAME = re.compile(r"/dev/(sd|vd|xvd|hd)[a-z]+\d*$|/dev/(nvme|dm-|mmcblk)\d+(n\d+)?(p\d+)?$")
+_BLKSSZGET = 0x1268  # logical sector size, from linux/fs.h
+
+
+@dataclass(frozen=True)
+class DeviceFacts:
+    """What is known of a device or image file."""
+
+    identity: str  # equal for two paths of one device
+    is_image: bool
+    size_bytes: int
+    sector_bytes: int
+    in_use_by: str = ""  # what else uses the device, as text; "" for nothing
+    stable_name: str = ""  # a name that survives a boot, if the given path may not; else ""
+
+
+@dataclass(frozen=True)
+class MachineFacts:
+    """What a check looks at."""
+
+    interfaces: Mapping[str, tuple[str, ...]]  # IP addresses, without masks and scopes, by interface name
+    # returns the facts of a device, or one line that says why there are none
+    device: Callable[[str], Union[DeviceFacts, str]]
+
+
+def this_machine() -> MachineFacts:
+    """Return the facts of this machine, with its current interfaces."""
+    network = read_network()
+    interfaces = {
+        interface.name: tuple(
+            str(entry.address) for entry in network.addresses if entry.interface == interface.name
+        )
+        for interface in network.interfaces
+    }
+    return MachineFacts(interfaces, device_facts)
+
+
+def check_machine(
+    links: Sequence[Link],
+    node: str,
+    path: str = "monitor",
+    machine: Optional[MachineFacts] = None,
+    protocol: Protocol = Protocol.NATIVE,
+    may_be_late: Callable[[Link], bool] = lambda _link: False,
+) -> tuple[tuple[ConfigurationError, ...], tuple[str, ...]]:
+    """Check the links against this machine; return errors and notes (`FILE:LINE: column: text`)."""
+    # `may_be_late`: tells whether the device or interface of a link may be missing now.
+    blocks = {link: slot_blocks(link, protocol, links) for link in links if link.type.is_disk}
+    check = _MachineCheck(node, path, this_machine() if machine is None else machine, blocks, may_be_late)
+    for link in links:
+        if link.type.is_disk:
+            check.check_disk(link)
+        elif not link.type.is_slot and not check.targets_other_node(link, links):
+            check.check_network(link)
+    return tuple(check.errors), tuple(check.notes)
+
+
+def objection(link: Link, links: Sequence[Link], node: str, protocol: Protocol) -> str:
+    """Return why a link's disk must not be written; "" if it may be, or if the disk is missing."""
+    disks = [other for other in links if other.type.is_disk]
+    errors, _ = check_machine(
+        disks, node, machine=MachineFacts({}, device_facts), protocol=protocol, may_be_late=lambda _link: True
+    )
+    return next((error.what for error in errors if error.line == link.line), "")
+
+
+@dataclass(eq=False)
+class _MachineCheck:
+    """One check of one file: collects errors and notes, remembers the slots seen."""
+
+    node: str
+    path: str
+    machine: MachineFacts
+    blocks: Mapping[Link, int]
+    may_be_late: Callable[[Link], bool]
+
+    def __post_init__(self) -> None:
+        self._slots: list[tuple[Link, DeviceFacts]] = []
+        self._placed: dict[str, list[Extent]] = {}
+        self.errors: list[ConfigurationError] = []
+        self.notes: list[str] = []
+
+    def targets_other_node(self, link: Link, links: Sequence[Link]) -> bool:
+        """Tell whether a unicast line goes to a third node, while its sender has another one to this node."""
+        own = {address for addresses in self.machine.interfaces.values() for address in addresses}
+        if link.type is not LinkType.UNICAST or link.address in own or len({k.node for k in links}) < 3:
+            return False
+        return any(other.node == link.node and other.address in own for other in links)
+
+    def check_network(self, link: Link) -> None:
+        """Check the link's interface, if this node's end of the link uses it."""
+        # Source: OpenHA's unicast sender leaves the interface to routing; ours does too.
+        sends = link.node == self.node
+        if sends and link.type is LinkType.UNICAST:
+            return
+        interfaces = self.machine.interfaces
+        if link.device not in interfaces:
+            names = ", ".join(sorted(interfaces))
+            self._missing(link, "interface", f"{link.device!r} does not exist on {self.node} (have {names})")
+            return
+        version = ipaddress.ip_address(link.address).version
+        addresses = [a for a in interfaces[link.device] if ipaddress.ip_address(a).version == version]
+        if not addresses:
+            self._missing(link, "interface", f"{link.device} has no IPv{version} address on {self.node}")
+        elif link.type is LinkType.UNICAST and not _has_address(link, addresses):
+            self._note(
+                link,
+                "address",
+                f"{link.address} is not an address of {link.device} here (it has {', '.join(addresses)}): "
+                f"{self.node} will not hear {link.node} on this link",
+            )
+
+    def check_disk(self, link: Link) -> None:
+        facts = self.machine.device(link.device)
+        if isinstance(facts, str):
+            report = self._error if facts == NOT_A_DEVICE else self._missing
+            report(link, "device", f"{link.device} {facts}")
+            return
+        if facts.is_image:
+            self._note(link, "device", f"{link.device} is an image file")
+        if facts.in_use_by:
+            self._error(
+                link, "device", f"{link.device} is {facts.in_use_by}: a link needs a device of its own"
+            )
+        if facts.stable_name:
+            text = f"{link.device} may be another disk after a boot, {facts.stable_name} is always this one"
+            self._note(link, "device", text)
+        slot_bytes = self.blocks[link] * BLOCK_BYTES
+        end_bytes = int(link.address) * BLOCK_BYTES + slot_bytes
+        if facts.size_bytes == 0:
+            # A disk that lost its array must not keep a node with live networks out of the cluster.
+            self._note(link, "device", f"{link.device} has no blocks now: the link is DOWN until it has")
+        elif end_bytes > facts.size_bytes:
+            last = (facts.size_bytes - slot_bytes) // BLOCK_BYTES
+            room = f"offsets 0 to {last} fit" if last >= 0 else "not even one slot fits"
+            self._error(
+                link,
+                "offset",
+                f"{link.address} lies behind the end of {link.device}: {room}",
+            )
+        if self._check_overlap(link, facts):
+            self._check_sectors(link, facts)
+        self._slots.append((link, facts))
+
+    def _check_sectors(self, link: Link, facts: DeviceFacts) -> None:
+        """Refuse a slot that shares a sector with an earlier slot, and suggest a free offset."""
+        start = int(link.address)
+        slot = Extent(start, start + self.blocks[link])
+        placed = self._placed.setdefault(facts.identity, [])
+        text = conflict_text(slot, placed, facts.sector_bytes)
+        if text:
+            self._error(link, "offset", text)
+            start = next_free_offset(slot, placed, facts.sector_bytes)
+        # record the suggested offset, so that the advice for the next line allows for it
+        placed.append(Extent(start, start + self.blocks[link]))
+
+    def _check_overlap(self, link: Link, facts: DeviceFacts) -> bool:
+        """Compare the slot with earlier slots on the same device, under any of the device's names."""
+        # Returns True if the slot overlaps no other.
+        overlaps = False
+        for earlier, earlier_facts in self._slots:
+            if earlier_facts.identity != facts.identity:
+                continue
+            first, second = sorted((link, earlier), key=lambda item: int(item.address))
+            if int(second.address) - int(first.address) < self.blocks[first]:
+                overlaps = True
+                # If both lines use the same name, `read_monitor` has reported the overlap already.
+                if link.device != earlier.device:
+                    self.errors.append(overlap_error(self.path, link, earlier, self.blocks[first]))
+            elif LinkType.DISK in (link.type, earlier.type) and self._share_page(first, second):
+                self._note(
+                    link,
+                    "offset",
+                    f"{link.address} shares a page with the slot of line {earlier.line}, so that buffered "
+                    "writes of one may undo the other's for a moment: dio has no such trouble, nor have "
+                    f"offsets that are multiples of {2 * PAGE_BYTES // BLOCK_BYTES}",
+                )
+        return not overlaps
+
+    def _share_page(self, first: Link, second: Link) -> bool:
+        """Tell whether two slots that do not overlap touch one page."""
+        last_block = int(first.address) + self.blocks[first] - 1
+        return last_block * BLOCK_BYTES // PAGE_BYTES == int(second.address) * BLOCK_BYTES // PAGE_BYTES
+
+    def _error(self, link: Link, column: str, problem: str) -> None:
+        self.errors.append(ConfigurationError(self.path, link.line, column, problem))
+
+    def _missing(self, link: Link, column: str, problem: str) -> None:
+        """Report a missing device or interface: as a note if it may appear later, else as an error."""
+        if self.may_be_late(link):
+            self._note(link, column, f"{problem}: the link is DOWN until that is fixed")
+        else:
+            self._error(link, column, problem)
+
+    def _note(self, link: Link, column: str, problem: str) -> None:
+        self.notes.append(f"{self.path}:{link.line}: {column}: {problem}")
+
+
+def device_facts(path: str) -> Union[DeviceFacts, str]:
+    """Return the facts of a block device or image file, or why it is unusable (`does not exist`)."""
+    # The device is not opened if sysfs has the answer: opening a hung device may block.
+    try:
+        status = os.stat(path)  # noqa: PTH116  # a path as the monitor file has it
+        if stat.S_ISREG(status.st_mode):
+            identity = f"file {status.st_dev}:{status.st_ino}"
+            return DeviceFacts(identity, True, status.st_size, BLOCK_BYTES)
+        if not stat.S_ISBLK(status.st_mode):
+            return NOT_A_DEVICE
+        number = f"{os.major(status.st_rdev)}:{os.minor(status.st_rdev)}"
+        size_bytes, sector_bytes = _sysfs_sizes(number) or _ioctl_sizes(path)
+    except FileNotFoundError:
+        return "does not exist"
+    except OSError as error:
+        return f"cannot be opened: {os.strerror(error.errno or errno.EIO)}"
+    stable = stable_name(path, status.st_rdev)
+    return DeviceFacts(f"block {number}", False, size_bytes, sector_bytes, _in_use_by(number), stable)
+
+
+def _sysfs_sizes(number: str) -> Optional[tuple[int, int]]:
+    """Return a device's size and sector size in bytes; None without sysfs, as in a container."""
+    folder = Path(f"/sys/dev/block/{number}")
+    disk = folder / ".." if (folder / "partition").exists() else folder
+    try:
+        blocks, sector_bytes = (folder / "size").read_text(), (disk / "queue/logical_block_size").read_text()
+    except OSError:
+        return None
+    return int(blocks) * BLOCK_BYTES, int(sector_bytes)
+
+
+def _ioctl_sizes(path: str) -> tuple[int, int]:
+    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+    try:
+        (sector_bytes,) = struct.unpack("i", fcntl.ioctl(descriptor, _BLKSSZGET, bytes(4)))
+        return os.lseek(descriptor, 0, os.SEEK_END), sector_bytes
+    finally:
+        os.close(descriptor)
+
+
+def stable_name(path: str, number: int, folders: Sequence[Path] = STABLE_DIRS) -> str:
+    """Return a name of a device that does not depend on the order in which disks appear."""
+    # `path`: the device's present name; "" is returned if that name is stable already.
+    if not _UNSTABLE_NAME.match(path):
+        return ""
+    for folder in folders:
+        names = folder.iterdir() if folder.is_dir() else ()
+        for name in sorted(names, key=lambda entry: (not entry.name.startswith("wwn-"), entry.name)):
+            with contextlib.suppress(OSError):
+                if name.stat().st_rdev == number:
+                    return str(name)
+    return ""
+
+
+def _in_use_by(number: str) -> str:
+    """Return what uses a block device: a mount, or a device built on it; "" if nothing does."""
+    for line in Path("/proc/self/mountinfo").read_text(encoding="utf-8", errors="replace").splitlines():
+        columns = line.split()
+        if len(columns) > 4 and columns[2] == number:
+            return f"mounted on {columns[4]}"
+    # Without sysfs (a bare container) nothing more can be known.
+    holders = sorted(names_in(f"/sys/dev/block/{number}/holders"))
+    return f"part of {', '.join(holders)}" if holders else ""
+
+
+def _has_address(link: Link, addresses: Sequence[str]) -> bool:
+    """Tell whether the link's interface has the link's address; loopback has all of 127.0.0.0/8."""
+    return link.address in addresses or (
+        link.device == "lo" and ipaddress.ip_address(link.address).is_loopback
+    )

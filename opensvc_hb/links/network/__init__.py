@@ -1,0 +1,1 @@
+"""Links over UDP: multicast and unicast."""

@@ -1,0 +1,185 @@
+"""What the two network carriers share: one UDP socket, never blocking.
+
+Answers: how are datagrams read and written, and is the interface still the one we opened?
+`net` and `unicast` say only how their sockets are made.
+
+Runs in: the thread of one link.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import ipaddress
+import logging
+import socket
+import struct
+import time
+from abc import abstractmethod
+from typing import Optional, Sequence, Union
+
+from opensvc_hb.core.lease.arrival import BACKDATE_MAX_S
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.core.model.messages import link_tag
+from opensvc_hb.links.carrier import NATIVE_FORMAT, Arrival, Carrier, CarrierFormat, ForeignKind, LinkRole
+from opensvc_hb.links.network import socket_filter
+
+LOG = logging.getLogger("opensvc_hb.links")
+
+RECEIVE_BUFFER_BYTES = 1 << 20
+# Longer than any of our datagrams in either format; a longer one is truncated, and then rejected.
+READ_BYTES = 16384
+
+# A lower bound of the receive buffer space that the kernel charges for one datagram, however short.
+SMALLEST_CHARGE_BYTES = 512
+
+SO_TIMESTAMPNS = 35  # from asm-generic/socket.h; the socket module does not name it
+_TIMESPEC = struct.Struct("@ll")
+_ANCILLARY_BYTES = socket.CMSG_SPACE(_TIMESPEC.size)
+
+REFRESH_MIN_S = 1.0
+REFRESH_MAX_S = 60.0
+# Share of the timeout. A refresh usually follows a beat. The next one must not come just as that beat times
+# out, because a takeover then waits for this thread.
+REFRESH_SHARE = 0.95
+
+
+def datagram_age_s(ancillary: Sequence[tuple[int, int, bytes]], wall_s: float) -> float:
+    """Return how long before `wall_s` the kernel received a datagram; 0 if that is unknown."""
+    # The kernel stamps by the wall clock, so an age that only a change of that clock explains is ignored.
+    # `ancillary`: the datagram's ancillary data. `wall_s`: the wall clock, from after the read.
+    for level, kind, data in ancillary:
+        if (level, kind, len(data)) == (socket.SOL_SOCKET, SO_TIMESTAMPNS, _TIMESPEC.size):
+            seconds, nanoseconds = _TIMESPEC.unpack(data)
+            age = wall_s - seconds - nanoseconds / 1e9
+            return age if 0.0 <= age <= BACKDATE_MAX_S else 0.0
+    return 0.0
+
+
+SocketAddress = Union[tuple[str, int], tuple[str, int, int, int]]
+
+
+class SocketCarrier(Carrier):
+    """A carrier that has one socket while it is open."""
+
+    _socket: Optional[socket.socket] = None
+
+    def close(self) -> None:
+        if self._socket is not None:
+            self._socket.close()
+            self._socket = None
+
+    def fileno(self) -> Optional[int]:
+        """Return the socket's descriptor; safe in other threads, even while the socket is being closed."""
+        sock = self._socket
+        descriptor = -1 if sock is None else sock.fileno()
+        return None if descriptor < 0 else descriptor
+
+
+class DatagramCarrier(SocketCarrier):
+    """A UDP socket on one interface."""
+
+    needs_interface: tuple[LinkRole, ...]  # the roles that use the interface that the link names
+
+    def __init__(self, link: Link, cluster_tag: bytes, wire_format: CarrierFormat = NATIVE_FORMAT) -> None:
+        super().__init__(link, cluster_tag, wire_format)
+        self._interface_index = 0
+        self._drop_count = 0
+        self.is_ipv6 = ipaddress.ip_address(link.address).version == 6
+        self.refresh_every_s = min(REFRESH_MAX_S, max(REFRESH_MIN_S, REFRESH_SHARE * link.timeout_s))
+
+    def open(self, role: LinkRole) -> None:
+        """Create the socket for sending or for listening; raises OSError."""
+        self.close()
+        self.note = ""
+        self._interface_index = self._find_interface() if role in self.needs_interface else 0
+        family = socket.AF_INET6 if self.is_ipv6 else socket.AF_INET
+        sock = socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC)
+        try:
+            sock.setblocking(False)
+            if role is LinkRole.SENDER:
+                self.set_up_sender(sock, self._interface_index)
+            else:
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                with contextlib.suppress(OSError):  # without timestamps a beat counts from its read
+                    sock.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
+                granted = sock.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF)
+                self.backlog_max = granted // SMALLEST_CHARGE_BYTES + 1
+                self.set_up_listener(sock, self._interface_index)
+        except OSError:
+            sock.close()
+            raise
+        self._socket, self._drop_count = sock, 0
+
+    def set_up_sender(self, sock: socket.socket, interface_index: int) -> None:
+        """Prepare a socket for `write`; by default routing chooses the interface."""
+
+    @abstractmethod
+    def set_up_listener(self, sock: socket.socket, interface_index: int) -> None:
+        """Bind a socket to the address where the link's datagrams arrive."""
+
+    def read(self) -> Optional[Arrival]:
+        """Return the next datagram, None when there is none."""
+        assert self._socket is not None, "opened before"
+        try:
+            datagram, ancillary, _flags, _sender = self._socket.recvmsg(READ_BYTES, _ANCILLARY_BYTES)
+        except BlockingIOError:
+            return None
+        return Arrival(datagram, age_s=datagram_age_s(ancillary, time.time()))
+
+    def set_filter(self, kinds: Optional[ForeignKind]) -> int:
+        """Attach a kernel filter that drops these datagrams; if that fails, they are read as before."""
+        sock = self._socket
+        if sock is None:
+            return 0
+        try:
+            previous, self._drop_count = self._drop_count, socket_filter.drop_count(sock)
+            if kinds is None:
+                socket_filter.detach(sock)
+                return (self._drop_count - previous) % (1 << 32)
+            link, accepts_openha = self.link, self.wire_format.accepts_openha
+            program = socket_filter.build_filter(
+                self.cluster_tag, link_tag(link.id), link.node, kinds, accepts_openha
+            )
+            socket_filter.attach(sock, program)
+        except OSError as error:
+            LOG.debug("%s: no filter: %s", self.link.id, error.strerror)
+        return 0
+
+    def write(self, datagram: bytes) -> None:
+        assert self._socket is not None, "opened before"
+        self._socket.sendto(datagram, self.address())
+
+    def refresh(self) -> None:
+        """Raise OSError if our interface is gone or was replaced."""
+        # A socket stays bound to the *number* of an interface, and hears nothing for ever after when the
+        # interface was removed and added again.
+        if self._interface_index and self._find_interface() != self._interface_index:
+            raise OSError(errno.ENODEV, f"interface {self.link.device} was replaced")
+
+    def address(self) -> SocketAddress:
+        if self.is_ipv6:
+            return (self.link.address, self.link.port, 0, self._scope_id())
+        return (self.link.address, self.link.port)
+
+    def bind_to_device(self, sock: socket.socket) -> None:
+        """Bind the socket to the link's interface; if that is not permitted, set the link's note."""
+        # Kernels before 5.7 require a privilege for SO_BINDTODEVICE.
+        try:
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self.link.device.encode() + b"\0")
+        except PermissionError:
+            self.note = f"not bound to {self.link.device}: not permitted"
+
+    def _scope_id(self) -> int:
+        """Return the interface number that a link-local address needs, 0 for other addresses."""
+        address = ipaddress.ip_address(self.link.address)
+        if not (address.is_link_local or address.is_multicast):
+            return 0
+        return self._interface_index or self._find_interface()
+
+    def _find_interface(self) -> int:
+        try:
+            return socket.if_nametoindex(self.link.device)
+        except OSError:
+            raise OSError(errno.ENODEV, f"interface {self.link.device} does not exist") from None

@@ -1,0 +1,74 @@
+"""When should the kernel drop datagrams? After many that were not our heartbeats.
+
+For a quarter of a timeout, similar datagrams are then dropped unread. Foreign datagrams that matter (another
+key, the C program) are dropped only if they were reported recently, so that no alarm and no sign of life is
+lost.
+
+Runs in: the listening thread of one link.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import Callable, Optional
+
+from opensvc_hb.links.carrier import ForeignKind
+from opensvc_hb.links.wire.codec import RejectReason
+
+REFUSED_MAX = 100  # rejected datagrams in a quarter of a timeout, after which the filter is set
+
+# Reasons for which the kernel can refuse a datagram as well.
+_FILTERABLE = frozenset(
+    {
+        RejectReason.TOO_SHORT,
+        RejectReason.NOT_OURS,
+        RejectReason.VERSION,
+        RejectReason.FOREIGN_CLUSTER,
+        RejectReason.OPENHA,
+    }
+)
+
+
+class FloodGate:
+    """Closed while there is a flood on one line."""
+
+    # `set_filter`: makes the kernel drop junk and these kinds of datagrams; None removes the filter. It
+    # returns how many were dropped since its previous call. `window_s`: a quarter of the link's timeout.
+    def __init__(self, set_filter: Callable[[Optional[ForeignKind]], int], window_s: float) -> None:
+        self._set_filter = set_filter
+        self._window_s = window_s
+        self._window_start = -math.inf
+        self._count = 0
+        self.opens_at: Optional[float] = None  # when the filter is removed; None without a filter
+
+    def on_rejected(
+        self, reason: RejectReason, now: float, other_key_at: float, openha_at: Optional[float]
+    ) -> None:
+        """Count a rejected datagram; after too many, let the kernel drop such datagrams for a while."""
+        # `other_key_at`: when a beat with another key was last reported. `openha_at`: when an OpenHA packet
+        # was last seen on a link that does not accept it.
+        if reason not in _FILTERABLE or self.opens_at is not None:
+            return
+        if now >= self._window_start + self._window_s:
+            self._window_start, self._count = now, 0
+        self._count += 1
+        if self._count < REFUSED_MAX:
+            return
+        kinds = ForeignKind.NONE
+        if now < other_key_at + self._window_s:
+            kinds |= ForeignKind.DUPLICATE_NODE
+        if openha_at is not None and now < openha_at + self._window_s:
+            kinds |= ForeignKind.OPENHA_PACKET
+        self._set_filter(kinds)
+        self.opens_at = now + self._window_s
+
+    def update(self, now: float) -> int:
+        """Remove the filter when its time is over; return how many datagrams the kernel has dropped."""
+        if self.opens_at is None or now < self.opens_at:
+            return 0
+        self.opens_at, self._window_start = None, -math.inf
+        return self._set_filter(None)
+
+    def wait_s(self, now: float) -> float:
+        """Return the seconds until the filter is to be removed; infinite if there is no filter."""
+        return math.inf if self.opens_at is None else max(0.0, self.opens_at - now)

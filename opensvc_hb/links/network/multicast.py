@@ -1,0 +1,110 @@
+"""The `net` link: multicast on one interface.
+
+It sends with a TTL of 6 as OpenHA does, and with loopback, so that two daemons on one machine hear each
+other. A listener is bound to the group, and joins it again every minute, because switches that snoop IGMP
+forget members if there is no querier.
+
+Runs in: the thread of one link.
+Source: OpenHA heartd/heartc (SO_BINDTODEVICE, IP_MULTICAST_IF, TTL 6, source port as the other).
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import struct
+
+from opensvc_hb.core.model.messages import link_tag
+from opensvc_hb.links.carrier import LinkRole
+from opensvc_hb.links.network.datagram import REFRESH_MAX_S, DatagramCarrier
+
+TTL = 6
+
+_IP_MULTICAST_ALL = 49  # from linux/in.h; the socket module does not name it
+
+
+class NetCarrier(DatagramCarrier):
+    """Multicast, IPv4 or IPv6."""
+
+    needs_interface = (LinkRole.SENDER, LinkRole.LISTENER)
+    _refreshes = 0
+
+    def set_up_sender(self, sock: socket.socket, interface_index: int) -> None:
+        """Send only on the link's interface, regardless of routing."""
+        self.bind_to_device(sock)
+        if self.wire_format.has_own_port:
+            self._bind_to_port(sock)
+        if self.is_ipv6:
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_IF, interface_index)
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_HOPS, TTL)
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_MULTICAST_LOOP, 1)
+        else:
+            sock.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_IF, self._membership(interface_index))
+            sock.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_TTL, TTL)
+            sock.setsockopt(socket.IPPROTO_IP, socket.IP_MULTICAST_LOOP, 1)
+
+    def set_up_listener(self, sock: socket.socket, interface_index: int) -> None:
+        """Bind to the group and join it on the interface."""
+        # A link is deaf for a moment while it joins the group again, so each link does that at another time.
+        assert self.refresh_every_s is not None, "set by the constructor"
+        self._refreshes = link_tag(self.link.id) % int(REFRESH_MAX_S / self.refresh_every_s)
+        self.bind_to_device(sock)
+        if not self.is_ipv6:
+            # Receive only the groups that this socket joined, not those of every socket on the machine.
+            sock.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)
+        sock.bind(self.address())
+        self._join(sock, interface_index)
+
+    def _bind_to_port(self, sock: socket.socket) -> None:
+        """Use the destination port as source port, as OpenHA does.
+
+        No receiver requires that, so a failure only sets the link's note.
+        """
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        # This socket is never read: receive no group, and buffer almost nothing else that is sent to the
+        # port.
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1)
+        if not self.is_ipv6:
+            sock.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)
+        try:
+            sock.bind(("::" if self.is_ipv6 else "0.0.0.0", self.link.port))  # noqa: S104 - as C does
+        except OSError as error:
+            self.note = f"does not send from port {self.link.port}: {error.strerror}"
+
+    def refresh(self) -> None:
+        """Check that the interface still exists; once a minute, leave the group and join it again."""
+        super().refresh()
+        self._refreshes += 1
+        assert self.refresh_every_s is not None, "set by the constructor"
+        if self._socket is not None and self._refreshes * self.refresh_every_s >= REFRESH_MAX_S:
+            self._refreshes = 0
+            self._leave(self._socket, self._interface_index)
+            self._join(self._socket, self._interface_index)
+
+    def _join(self, sock: socket.socket, interface_index: int) -> None:
+        option = socket.IPV6_JOIN_GROUP if self.is_ipv6 else socket.IP_ADD_MEMBERSHIP
+        _setsockopt_without_gil(sock, option, self._membership(interface_index))
+
+    def _leave(self, sock: socket.socket, interface_index: int) -> None:
+        option = socket.IPV6_LEAVE_GROUP if self.is_ipv6 else socket.IP_DROP_MEMBERSHIP
+        _setsockopt_without_gil(sock, option, self._membership(interface_index))
+
+    def _membership(self, interface_index: int) -> bytes:
+        """Return the kernel's ip_mreqn or ipv6_mreq: a group and an interface, by number."""
+        if self.is_ipv6:
+            return struct.pack("@16sI", socket.inet_pton(socket.AF_INET6, self.link.address), interface_index)
+        return struct.pack("@4s4si", socket.inet_aton(self.link.address), bytes(4), interface_index)
+
+
+def _setsockopt_without_gil(sock: socket.socket, option: int, value: bytes) -> None:
+    """Set a socket option like `setsockopt`, but release the GIL during the call."""
+    # For a multicast group the kernel takes the lock that protects all interfaces of the machine. On a busy
+    # machine the lock's holder may be descheduled, and `socket.setsockopt` would then block every thread of
+    # this daemon, including the senders.
+    import ctypes
+
+    level = socket.IPPROTO_IPV6 if sock.family == socket.AF_INET6 else socket.IPPROTO_IP
+    library = ctypes.CDLL(None, use_errno=True)
+    if library.setsockopt(sock.fileno(), level, option, value, len(value)) != 0:
+        error_number = ctypes.get_errno()
+        raise OSError(error_number, os.strerror(error_number))

@@ -1,0 +1,118 @@
+"""Reads a multicast line of our own as packets, before the kernel looks at addresses.
+
+A clone has its original's addresses, and the kernel drops datagrams from its own addresses. A packet socket
+receives them, and not what this machine sends; a filter passes only the line's datagrams. It is open only
+while this node is silent.
+
+Runs in: the thread of one link.
+Source: packet(7), and the kernel's Documentation/networking/filter.rst.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import ipaddress
+import socket
+import struct
+from typing import Optional
+
+from opensvc_hb.links.carrier import Arrival, LinkRole
+from opensvc_hb.links.network.datagram import READ_BYTES, SocketCarrier
+from opensvc_hb.links.network.multicast import NetCarrier
+from opensvc_hb.links.network.socket_filter import Instruction, attach
+
+POLL_SHARE = 0.1  # share of the timeout within which a pulled cable is noticed
+
+# From linux/if_ether.h, linux/sockios.h and linux/if.h.
+_ETH_P_IP, _ETH_P_IPV6 = 0x0800, 0x86DD
+_SIOCGIFFLAGS = 0x8913
+_IFF_RUNNING = 0x40
+
+# BPF instructions: load at an offset, load after the IPv4 header, compare, test bits, return.
+_LOAD_BYTE, _LOAD_HALF, _LOAD_WORD = 0x30, 0x28, 0x20
+_LOAD_HALF_AFTER_IP, _LOAD_IP_LENGTH = 0x48, 0xB1
+_IF_EQUAL, _IF_ANY_BIT, _RETURN = 0x15, 0x45, 0x06
+
+_UDP = 17
+_UDP_HEADER_BYTES = 8
+_IPV6_HEADER_BYTES = 40
+
+
+class PacketCarrier(SocketCarrier):
+    """Listens for one multicast line of our own."""
+
+    def __init__(self, net: NetCarrier) -> None:
+        super().__init__(net.link, net.cluster_tag, net.wire_format)
+        self._net = net
+        self.poll_s = POLL_SHARE * net.link.timeout_s
+
+    def open(self, role: LinkRole) -> None:
+        """Join the multicast group, so that switches forward it here, and listen; raises OSError."""
+        self.close()
+        self._net.open(role)
+        self.refresh()
+        sock = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC, 0)
+        try:
+            sock.setblocking(False)
+            attach(sock, line_filter(self.link.address, self.link.port))
+            sock.bind((self.link.device, _ETH_P_IPV6 if self._net.is_ipv6 else _ETH_P_IP))
+        except OSError:
+            sock.close()
+            raise
+        self._socket = sock
+
+    def read(self) -> Optional[Arrival]:
+        """Return the next datagram that another machine sent, None when there is none."""
+        assert self._socket is not None, "opened before"
+        try:
+            packet = self._socket.recv(READ_BYTES)
+        except BlockingIOError:
+            return None
+        header_bytes = _IPV6_HEADER_BYTES if self._net.is_ipv6 else 4 * (packet[0] & 0x0F)
+        return Arrival(packet[header_bytes + _UDP_HEADER_BYTES :])
+
+    def write(self, datagram: bytes) -> None:
+        """Raise AssertionError: this carrier only listens."""
+        raise AssertionError("it only listens")
+
+    def close(self) -> None:
+        """Leave the group, and stop listening."""
+        self._net.close()
+        super().close()
+
+    def refresh(self) -> None:
+        """Raise OSError if the interface is missing, down, or has no carrier."""
+        self._net.refresh()
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            request = struct.pack("16sH14x", self.link.device.encode(), 0)
+            (flags,) = struct.unpack_from("H", fcntl.ioctl(probe, _SIOCGIFFLAGS, request), 16)
+        if not flags & _IFF_RUNNING:
+            raise OSError(errno.ENETDOWN, f"interface {self.link.device} has no connection")
+
+
+def line_filter(address: str, port: int) -> list[Instruction]:
+    """Return the filter that passes whole UDP datagrams to one address and port."""
+    group = ipaddress.ip_address(address)
+    checks: list[tuple[Instruction, int]] = []  # (load instruction, required value)
+    if group.version == 4:
+        checks = [((_LOAD_BYTE, 0, 0, 9), _UDP), ((_LOAD_WORD, 0, 0, 16), int(group))]
+    else:
+        words = struct.unpack("!4I", group.packed)
+        checks = [((_LOAD_BYTE, 0, 0, 6), _UDP)]
+        checks += [((_LOAD_WORD, 0, 0, 24 + 4 * index), word) for index, word in enumerate(words)]
+        checks += [((_LOAD_HALF, 0, 0, _IPV6_HEADER_BYTES + 2), port)]
+    code = [step for load, value in checks for step in (load, (_IF_EQUAL, 0, 0, value))]
+    if group.version == 4:
+        code += [(_LOAD_HALF, 0, 0, 6), (_IF_ANY_BIT, 0, 0, 0x3FFF)]  # reject fragments
+        code += [(_LOAD_IP_LENGTH, 0, 0, 0), (_LOAD_HALF_AFTER_IP, 0, 0, 2), (_IF_EQUAL, 0, 0, port)]
+    reject_at = len(code) + 1
+    jumps = {_IF_EQUAL: (0, 1), _IF_ANY_BIT: (1, 0)}
+
+    def with_jumps(index: int, step: Instruction) -> Instruction:
+        if step[0] not in jumps:
+            return step
+        if_true, if_false = (reject_at - index - 1 if is_reject else 0 for is_reject in jumps[step[0]])
+        return (step[0], if_true, if_false, step[3])
+
+    return [*(with_jumps(*pair) for pair in enumerate(code)), (_RETURN, 0, 0, READ_BYTES), (_RETURN, 0, 0, 0)]

@@ -1,0 +1,113 @@
+"""Which datagrams need not even wake us? A kernel filter (classic BPF) drops them on arrival.
+
+The filter is attached only during a flood. Otherwise every datagram is read, counted and reported by reason,
+since a stray datagram is a hint: of a wrong line, another version, another cluster on the same port.
+
+The filter never drops a beat that names our cluster, from whichever release, nor an OpenHA packet on a link
+that accepts those. Two kinds of foreign datagrams show that the other node is alive (`ForeignKind`): they are
+dropped only for a moment after one of them was reported.
+
+Source: linux/filter.h; for a UDP socket the program sees the datagram from its UDP header on.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import socket
+import struct
+
+from opensvc_hb.links.carrier import ForeignKind
+from opensvc_hb.links.openha.packet import PACKET_BYTES
+from opensvc_hb.links.wire.codec import (
+    CLUSTER_TAG_AT,
+    DATAGRAM_MIN_BYTES,
+    FORMAT_VERSION,
+    LINK_TAG_AT,
+    MAGIC,
+    NAME_AT,
+    NAME_LENGTH_AT,
+)
+
+# From asm-generic/socket.h; the socket module does not name them.
+_SO_ATTACH_FILTER, _SO_DETACH_FILTER, _SO_MEMINFO = 26, 27, 55
+# From linux/sock_diag.h; the last number counts the socket's dropped datagrams.
+_MEMINFO = struct.Struct("9I")
+
+_LOAD_LENGTH, _LOAD_WORD, _LOAD_HALF, _LOAD_BYTE = 0x80, 0x20, 0x28, 0x30
+_IF_EQUAL, _IF_NOT_LESS, _RETURN = 0x15, 0x35, 0x06
+_LOADS = {4: _LOAD_WORD, 2: _LOAD_HALF, 1: _LOAD_BYTE}
+_INSTRUCTION = struct.Struct("HBBI")
+_UDP_HEADER_BYTES = 8
+_ACCEPT = 0xFFFFFFFF
+
+# Operation, how many to skip if true, how many if false, and a constant.
+Instruction = tuple[int, int, int, int]
+
+
+def build_filter(
+    cluster_tag: bytes, link_tag: int, node: str, dropped: ForeignKind, accepts_openha: bool
+) -> list[Instruction]:
+    """Return the BPF filter for one link of another node."""
+    # `dropped`: the kinds of datagrams to drop in addition to plain junk.
+    openha_verdict = 0 if ForeignKind.OPENHA_PACKET in dropped and not accepts_openha else _ACCEPT
+    other_key_verdict = 0 if ForeignKind.DUPLICATE_NODE in dropped else _ACCEPT
+    openha_length = _UDP_HEADER_BYTES + PACKET_BYTES
+    name = node.encode()
+    return [
+        (_LOAD_LENGTH, 0, 0, 0),
+        (_IF_NOT_LESS, 0, 3, openha_length),
+        (_IF_EQUAL, 0, 1, openha_length),
+        (_RETURN, 0, 0, openha_verdict),
+        (_RETURN, 0, 0, _ACCEPT),
+        (_IF_NOT_LESS, 1, 0, _UDP_HEADER_BYTES + DATAGRAM_MIN_BYTES),
+        (_RETURN, 0, 0, 0),
+        *_drop_unless(0, MAGIC + bytes([FORMAT_VERSION])),
+        *_load_and_skip(CLUSTER_TAG_AT, cluster_tag[:4], 3),
+        *_load_and_skip(CLUSTER_TAG_AT + 4, cluster_tag[4:], 1),
+        (_RETURN, 0, 0, _ACCEPT),
+        *_drop_unless(LINK_TAG_AT, link_tag.to_bytes(4, "big")),
+        *_drop_unless(NAME_LENGTH_AT, bytes([len(name)])),
+        *_drop_unless(NAME_AT, name),
+        (_RETURN, 0, 0, other_key_verdict),
+    ]
+
+
+def _load_and_skip(offset: int, wanted: bytes, skipped: int) -> list[Instruction]:
+    """Compare 1, 2 or 4 bytes of the datagram; skip this many instructions if they differ."""
+    value = int.from_bytes(wanted, "big")
+    return [(_LOADS[len(wanted)], 0, 0, _UDP_HEADER_BYTES + offset), (_IF_EQUAL, 0, skipped, value)]
+
+
+def _drop_unless(offset: int, wanted: bytes) -> list[Instruction]:
+    """Return instructions that drop a datagram unless it has the bytes `wanted` at offset `offset`."""
+    instructions: list[Instruction] = []
+    while wanted:
+        size = next(size for size in _LOADS if size <= len(wanted))
+        value = int.from_bytes(wanted[:size], "big")
+        instructions += [
+            (_LOADS[size], 0, 0, _UDP_HEADER_BYTES + offset),
+            (_IF_EQUAL, 1, 0, value),
+            (_RETURN, 0, 0, 0),
+        ]
+        offset, wanted = offset + size, wanted[size:]
+    return instructions
+
+
+def attach(sock: socket.socket, instructions: list[Instruction]) -> None:
+    """Attach a BPF filter to the socket, replacing any earlier filter; raises OSError."""
+    code = ctypes.create_string_buffer(b"".join(_INSTRUCTION.pack(*op) for op in instructions))
+    sock.setsockopt(
+        socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("HP", len(instructions), ctypes.addressof(code))
+    )
+
+
+def detach(sock: socket.socket) -> None:
+    """Accept all datagrams again."""
+    with contextlib.suppress(FileNotFoundError):  # no filter was attached
+        sock.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
+
+
+def drop_count(sock: socket.socket) -> int:
+    """Return how many datagrams the kernel has dropped (by filter or full buffer), modulo 2^32."""
+    return int(_MEMINFO.unpack(sock.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO.size))[-1])

@@ -1,0 +1,181 @@
+"""Heartbeats as OpenHA packets, optionally followed by a native heartbeat.
+
+The packet contains only the states of our services. With `protocol = both` a native beat follows in the same
+datagram: C cuts it off, and a native node reads nothing else. A native beat never goes without a packet,
+because C would copy it over the beginning of the last packet. With `protocol = openha` nothing after a packet
+is read.
+
+C starts a service whose other node reports STOPPED, FROZEN_STOP or UNKNOWN. So a service of ours whose state
+is not known yet is announced as STARTING, which makes C wait.
+
+A received packet must be from the line's node. It is not authentic, and becomes an event of its own
+(`OpenHaBeatReceived`). If the native beat with it has another key, the packet still counts, because a living
+node must not be taken for silent. If the native beat was replayed or is another node's, the packet does not
+count either.
+
+An `OpenHaWriter` or `OpenHaReader` belongs to the thread of one link.
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Optional, Sequence, Union
+
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.core.model.events import OpenHaBeatReceived
+from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.core.model.states import State
+from opensvc_hb.links.openha.host import Host
+from opensvc_hb.links.openha.packet import (
+    PACKET_BYTES,
+    SERVICES_MAX,
+    OpenHaPacket,
+    decode,
+    encode,
+    native_part,
+    split,
+)
+from opensvc_hb.links.wire.codec import MAGIC, Opener, OpenResult, Rejected, RejectReason, Sealer
+
+# The longest native beat after an OpenHA packet: with an MTU of 1,500 the datagram then still fits into the
+# seven fragments that the packet alone needs.
+NATIVE_MAX_BYTES = 968
+
+UNKNOWN_IS_SENT_AS = State.STARTING
+
+ReadResult = Union[OpenResult, OpenHaBeatReceived]
+
+# Returns the names of our services in their configured order; any thread may call it.
+ServiceOrder = Callable[[], Sequence[str]]
+
+# Reasons that reject a native beat, but not the OpenHA packet before it.
+_UNREADABLE_REASONS = (
+    RejectReason.TOO_SHORT,
+    RejectReason.UNKNOWN_KEY,
+    RejectReason.FOREIGN_CLUSTER,
+    RejectReason.NOT_AUTHENTIC,
+    RejectReason.VERSION,
+    RejectReason.MALFORMED,
+)
+
+
+def is_unreadable(result: ReadResult) -> bool:
+    """Tell whether a native heartbeat is unreadable, so that the OpenHA packet is used instead."""
+    return isinstance(result, Rejected) and result.reason in _UNREADABLE_REASONS
+
+
+class OpenHaWriter:
+    """Builds the OpenHA packets for one of our links."""
+
+    # `order`: names of our services, in file order.
+    def __init__(self, link: Link, host: Host, order: ServiceOrder) -> None:
+        self._link = link
+        self._host = host
+        self._order = order
+        self._has_sent_services = False
+
+    def packet(self, beat: Beat) -> bytes:
+        """Return the OpenHA packet with the service states of this heartbeat."""
+        services = self._services(beat)
+        self._has_sent_services = self._has_sent_services or bool(services)
+        is_disk = self._link.type.is_disk
+        return encode(
+            OpenHaPacket(
+                node=self._host.name,
+                services=services,
+                elapsed=self._host.elapsed(),
+                pid=self._host.pid,
+                hostid=self._host.hostid,
+                port="" if is_disk else str(self._link.port),
+                address="" if is_disk else self._link.address,
+                # For a disk, C sets this field when it copies the first service.
+                up=int(self._has_sent_services or not is_disk),
+            )
+        )
+
+    def _services(self, beat: Beat) -> tuple[tuple[str, State], ...]:
+        """Return the names and states of services: first in the configured order, then the unlisted."""
+        states = {entry.service: entry.state.openha for entry in beat.table or ()}
+        listed = self._order()
+        names = [*listed, *(name for name in states if name not in listed)]
+        pairs = ((name, states.get(name, State.UNKNOWN)) for name in names[:SERVICES_MAX])
+        return tuple((name, UNKNOWN_IS_SENT_AS if state is State.UNKNOWN else state) for name, state in pairs)
+
+
+class OpenHaSealer:
+    """Builds the datagrams for one of our links: OpenHA packets, optionally with a native heartbeat."""
+
+    # `sealer`: seals the native beats; None sends only OpenHA packets.
+    def __init__(self, writer: OpenHaWriter, sealer: Optional[Sealer]) -> None:
+        self._writer = writer
+        self._sealer = sealer
+
+    def seal(self, beat: Beat, with_table: bool, limit_bytes: int) -> list[bytes]:
+        packet = self._writer.packet(beat)
+        if self._sealer is None:
+            return [packet]
+        natives = self._sealer.seal(beat, with_table, min(limit_bytes, NATIVE_MAX_BYTES))
+        return [packet + native for native in natives]
+
+
+class NativeReader:
+    """Reads native heartbeats, and skips an OpenHA packet that precedes them.
+
+    A node with `protocol = native` therefore understands a node with `protocol = both`.
+    """
+
+    def __init__(self, opener: Opener) -> None:
+        self._opener = opener
+
+    def read(self, data: bytes) -> tuple[ReadResult, ...]:
+        opened = self._opener.open(native_part(data))
+        if len(data) == PACKET_BYTES and isinstance(opened, Rejected):
+            packet = decode(data)
+            if isinstance(packet, OpenHaPacket) and packet.node.lower() == self._opener.sender:
+                return (Rejected(RejectReason.OPENHA, f"{packet.node!a} runs the C program"),)
+        return (opened,)
+
+    def reset(self) -> None:
+        """Forget the accepted heartbeats."""
+        self._opener.reset()
+
+
+class OpenHaReader:
+    """Reads the OpenHA packets that arrive on one link of another node."""
+
+    # `node`: this node. `opener`: opens the native beats after packets; None leaves them unread.
+    def __init__(self, link: Link, node: str, opener: Optional[Opener]) -> None:
+        self._link = link
+        self._node = node
+        self._opener = opener
+
+    def read(self, data: bytes) -> tuple[ReadResult, ...]:
+        """Decode the native heartbeat, or else the OpenHA packet; rejections are returned as well."""
+        # A native beat without a packet is accepted too, if this link reads native beats.
+        packet, native = split(data)
+        if native is None and len(data) < PACKET_BYTES and data.startswith(MAGIC):
+            packet, native = b"", data
+        if native is None or self._opener is None:
+            return (self.decode_packet(packet),)
+        opened = self._opener.open(native)
+        if packet and is_unreadable(opened):
+            return (opened, self.decode_packet(packet))
+        return (opened,)
+
+    def reset(self) -> None:
+        """Forget the accepted native heartbeats; OpenHA packets have no sequence to forget."""
+        if self._opener is not None:
+            self._opener.reset()
+
+    def decode_packet(self, data: bytes) -> Union[OpenHaBeatReceived, Rejected]:
+        """Return the heartbeat in an OpenHA packet; reject a malformed packet, or another sender's."""
+        packet = decode(data)
+        if isinstance(packet, Rejected):
+            return packet
+        if packet.node.lower() != self._link.node:
+            if packet.node.lower() == self._node:
+                return Rejected(RejectReason.OWN_BEAT, "a structure in our own name")
+            return Rejected(
+                RejectReason.WRONG_SENDER,
+                f"the line is {self._link.node}'s, the structure says {packet.node!a}",
+            )
+        return OpenHaBeatReceived(self._link.id, self._link.node, packet.services, packet.elapsed, packet.pid)

@@ -1,0 +1,164 @@
+"""The limits of OpenHA's format; if that format is configured, they are checked before a daemon starts.
+
+Answers: can the nodes that run the C program live with this monitor file and these services, and
+how much of a disk does a slot take? C checks little of this itself: it writes beyond its tables,
+crashes, or is silent. Every error says what to change; there is always the other way, not to
+choose the protocol.
+
+    services               128, names of at most 63 bytes
+    node names             127 bytes (the `nodes` file allows no longer ones)
+    addresses              IPv4, which are at most 15 characters
+    timeouts               whole seconds, 2 or more
+    lines of other nodes   16 on each node
+    slots of one device    19 blocks of 512 bytes apart; 29 to carry a native slot, too
+
+Called by the daemon at start and reload, by `hbmgr config check`, and by `threads/factory` for the slots.
+Source: OpenHA 0.5.0: 129 services, 17 lines and slots 18 blocks apart were tried.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from typing import Iterable, Iterator, Sequence
+
+from opensvc_hb.core.model.config import Link, LinkType, Protocol
+from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.links.openha import packet
+from opensvc_hb.links.wire import slot_format
+from opensvc_hb.links.wire.sectors import Extent
+
+TIMEOUT_MIN_S = 2
+LISTENERS_MAX = 16
+BOTH_SLOT_BLOCKS = packet.SLOT_BLOCKS + slot_format.SLOT_BLOCKS
+
+
+def slot_blocks(link: Link, protocol: Protocol, links: Sequence[Link]) -> int:
+    """Return how many blocks the slot of a disk link takes."""
+    if protocol is Protocol.NATIVE:
+        return slot_format.SLOT_BLOCKS
+    if protocol is Protocol.BOTH and has_native_slot(link, links):
+        return BOTH_SLOT_BLOCKS
+    return packet.SLOT_BLOCKS
+
+
+def slot_extent(link: Link, protocol: Protocol, links: Sequence[Link]) -> Extent:
+    """Return the blocks that the slot of a disk link occupies."""
+    start = int(link.address)
+    return Extent(start, start + slot_blocks(link, protocol, links))
+
+
+def has_native_slot(link: Link, links: Sequence[Link]) -> bool:
+    """Tell whether a native slot fits between a disk link's OpenHA packet and the next slot."""
+    # The monitor file alone decides, so that both ends of the link come to the same answer.
+    start = int(link.address)
+    return not any(
+        start < int(other.address) < start + BOTH_SLOT_BLOCKS
+        for other in links
+        if other.type.is_disk and other.device == link.device
+    )
+
+
+def check_links(
+    links: Sequence[Link], protocol: Protocol, path: str
+) -> tuple[tuple[ConfigurationError, ...], tuple[str, ...]]:
+    """Return errors for lines of the monitor file that OpenHA does not support, and notes."""
+    # `protocol`: the configured one; NATIVE has no limits.
+    if protocol is Protocol.NATIVE:
+        return (), ()
+    context = f"with protocol = {protocol.value} in hb.conf"
+    errors: list[ConfigurationError] = []
+    notes: list[str] = []
+    for index, link in enumerate(links):
+        for column, problem in _unsupported_columns(link, links[:index], protocol, context):
+            errors.append(ConfigurationError(path, link.line, column, problem))
+        if link.type.is_disk:
+            notes.extend(_disk_notes(link, links, protocol, path))
+    errors.extend(_listener_errors(links, path, context))
+    return tuple(errors), tuple(notes)
+
+
+def check_services(names: Iterable[str], protocol: Protocol, path: str) -> tuple[ConfigurationError, ...]:
+    """Return errors if the services are too many for an OpenHA packet, or their names too long."""
+    # `protocol`: the configured one; NATIVE has no limits.
+    if protocol is Protocol.NATIVE:
+        return ()
+    services = list(names)
+    column = "hb.protocol"
+    remedy = "or set protocol = native once no node runs the C program"
+    errors = []
+    if len(services) > packet.SERVICES_MAX:
+        problem = (
+            f"{protocol.value} carries {packet.SERVICES_MAX} services, this node has "
+            f"{len(services)}: have fewer of them, {remedy}"
+        )
+        errors.append(ConfigurationError(path, 0, column, problem))
+    for name in services:
+        length = len(name.encode())
+        if length > packet.SERVICE_NAME_MAX_BYTES:
+            problem = (
+                f"{protocol.value} carries service names of {packet.SERVICE_NAME_MAX_BYTES} bytes, "
+                f"{name} has {length}: give it a shorter one, {remedy}"
+            )
+            errors.append(ConfigurationError(path, 0, column, problem))
+    return tuple(errors)
+
+
+def _unsupported_columns(
+    link: Link, earlier: Sequence[Link], protocol: Protocol, context: str
+) -> Iterator[tuple[str, str]]:
+    """Yield each column of a line that OpenHA does not support, with the reason."""
+    if link.type is LinkType.ETCD:
+        if protocol is Protocol.OPENHA:
+            yield "type", f"etcd carries native beats only: leave this line out, {context}"
+        return
+    if link.timeout_s < TIMEOUT_MIN_S or link.timeout_s != int(link.timeout_s):
+        why = f"the C program counts whole seconds, {TIMEOUT_MIN_S} or more"
+        yield "timeout", f"{link.timeout_s:g} is not allowed {context}: {why}"
+    if link.type.is_disk:
+        yield from (("offset", problem) for problem in _spacing_errors(link, earlier, context))
+    elif ipaddress.ip_address(link.address).version != 4:
+        yield "address", f"{link.address} is not an IPv4 address: the C program, {context}, knows no other"
+
+
+def _spacing_errors(link: Link, earlier: Sequence[Link], context: str) -> Iterator[str]:
+    """Yield an error for each earlier slot that overlaps this one only in OpenHA's larger format."""
+    for other in earlier:
+        if not other.type.is_disk or other.device != link.device:
+            continue
+        distance = abs(int(link.address) - int(other.address))
+        # Closer slots overlap in every format, which `read_monitor` has reported already.
+        if slot_format.SLOT_BLOCKS <= distance < packet.SLOT_BLOCKS:
+            yield (
+                f"{link.address} overlaps the slot of line {other.line} at {other.address}: {context} a slot "
+                f"takes {packet.SLOT_BLOCKS} blocks of {slot_format.BLOCK_BYTES} bytes, so offsets are at "
+                f"least {packet.SLOT_BLOCKS} apart (and {BOTH_SLOT_BLOCKS} for both formats)"
+            )
+
+
+def _disk_notes(link: Link, links: Sequence[Link], protocol: Protocol, path: str) -> list[str]:
+    notes = []
+    if protocol is Protocol.BOTH and not has_native_slot(link, links):
+        notes.append(
+            f"{path}:{link.line}: offset: the next slot is less than {BOTH_SLOT_BLOCKS} blocks away, so that "
+            "this link carries the C program's structure only: native nodes hear each other on other links"
+        )
+    if link.type is LinkType.DISK:
+        notes.append(
+            f"{path}:{link.line}: type: the C program's disk links go through each node's own page cache: "
+            "between two machines use dio"
+        )
+    return notes
+
+
+def _listener_errors(links: Sequence[Link], path: str, context: str) -> list[ConfigurationError]:
+    """Return an error for each node that would listen on more links than OpenHA supports."""
+    errors = []
+    for node in sorted({link.node for link in links}):
+        others = [link for link in links if link.node != node and link.type is not LinkType.ETCD]
+        if len(others) > LISTENERS_MAX:
+            problem = (
+                f"{node} would listen on {len(others)} lines: {context} "
+                f"a node has at most {LISTENERS_MAX} lines of others, beyond which the C program crashes"
+            )
+            errors.append(ConfigurationError(path, others[LISTENERS_MAX].line, "node", problem))
+    return errors

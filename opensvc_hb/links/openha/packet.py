@@ -1,0 +1,191 @@
+"""The C program's structure: 9,384 bytes, written and read byte for byte.
+
+Answers: what does one of OpenHA's beats say, and which bytes say that? The same structure travels
+in UDP datagrams and lies in disk slots. It has no magic, version or checksum, and anybody who reaches
+the port can send one: `decode` refuses whatever no program of ours or theirs would have written,
+and the rest is a claim. Any bytes give a `OpenHaPacket` or a `Rejected`.
+
+Layout, numbers little-endian:
+
+    0     node name (128)
+    128   up (4), srv_lock (4, never set)
+    136   port as text (5), address as text (15): both without a terminator when they are full
+    156   128 service names of 64 bytes; the first empty one ends the list
+    8348  128 states (4 each), then 128 locks (4 each, never set)
+    9372  hostid (4), wall clock in seconds (4), process id (4)
+
+Behind the structure a datagram may carry a native beat (protocol `both`): a C listener cuts what
+is longer. In a slot it is followed by zeros up to 19 blocks; C leaves whatever it had in memory.
+
+Pure; called by `codec`, and to decode a capture.
+Source: measured on OpenHA 0.5.0: captured beats and slots of its four heartbeat types.
+"""
+
+from __future__ import annotations
+
+import struct
+from dataclasses import dataclass
+from typing import Optional, Union
+
+from opensvc_hb.core.model.states import State
+from opensvc_hb.links.wire.codec import MAGIC, Rejected, RejectReason
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
+
+PACKET_BYTES = 9384
+SLOT_BLOCKS = 19
+# The size of a slot; C itself only requires slots to be further apart than one packet.
+SLOT_BYTES = SLOT_BLOCKS * BLOCK_BYTES
+
+SERVICES_MAX = 128
+SERVICE_NAME_MAX_BYTES = 63
+NODE_NAME_MAX_BYTES = 127
+
+# C's initialisation sets only this many states to STOPPED, and the others to UNKNOWN.
+_ZEROED_STATES = 16
+
+# The range of a plausible wall clock in a packet: none is older than the C program.
+_MIN_ELAPSED, _MAX_ELAPSED = 1_000_000_000, 0xF0000000
+
+_HEAD = struct.Struct("<128sii5s15s")
+_NAMES_AT = _HEAD.size
+_NAME_BYTES = 64
+_STATES_AT = _NAMES_AT + SERVICES_MAX * _NAME_BYTES
+_STATES = struct.Struct(f"<{SERVICES_MAX}i")
+_TAIL_AT = _STATES_AT + 2 * _STATES.size
+_TAIL = struct.Struct("<IIi")
+_EMPTY = bytes(PACKET_BYTES)
+
+assert _TAIL_AT + _TAIL.size == PACKET_BYTES, "the fields fill the structure"
+
+
+@dataclass(frozen=True)
+class OpenHaPacket:
+    """The content of one OpenHA packet."""
+
+    node: str  # the sender's name, as `uname -n` prints it there
+    # the sender's services and their states, in the order of its services file
+    services: tuple[tuple[str, State], ...]
+    elapsed: int  # the sender's wall clock, seconds since 1970, 32 bits
+    pid: int  # the sending process
+    hostid: int = 0  # of the sender; 0 when its name does not resolve
+    # port, address: of the link, as text; "" on a disk
+    port: str = ""
+    address: str = ""
+    up: int = 1  # 0 in a slot whose sender never had a service, else 1
+    # False if the sender had never read a services file: the unused states are then all zero
+    is_cleared: bool = True
+
+
+def encode(packet: OpenHaPacket) -> bytes:
+    # Names and their number must be within the limits above, and states must be OpenHA's. `limits` has
+    # refused any other configuration, so a violation here is a bug.
+    services = packet.services
+    assert len(services) <= SERVICES_MAX, "the structure has 128 places"
+    data = bytearray(PACKET_BYTES)
+    node = packet.node.encode()
+    assert 0 < len(node) <= NODE_NAME_MAX_BYTES, "a node name fits, with its terminator"
+    port, address = packet.port.encode(), packet.address.encode()
+    _HEAD.pack_into(data, 0, node, packet.up, 0, port, address)
+    unused = [
+        State.UNKNOWN if packet.is_cleared and index >= _ZEROED_STATES else State.STOPPED
+        for index in range(len(services), SERVICES_MAX)
+    ]
+    for index, (name, _) in enumerate(services):
+        text = name.encode()
+        assert 0 < len(text) <= SERVICE_NAME_MAX_BYTES, "a service name fits, with its terminator"
+        offset = _NAMES_AT + index * _NAME_BYTES
+        data[offset : offset + len(text)] = text
+    _STATES.pack_into(data, _STATES_AT, *(int(state.openha) for _, state in services), *unused)
+    _TAIL.pack_into(data, _TAIL_AT, packet.hostid, packet.elapsed & 0xFFFFFFFF, packet.pid)
+    return bytes(data)
+
+
+def encode_slot(packet: bytes) -> bytes:
+    assert len(packet) == PACKET_BYTES, "a structure has one size"
+    return packet.ljust(SLOT_BYTES, b"\0")
+
+
+def decode(data: bytes) -> Union[OpenHaPacket, Rejected]:
+    """Decode an OpenHA packet (`PACKET_BYTES` long), or return why it is invalid. Accepts any bytes."""
+    if len(data) != PACKET_BYTES:
+        reason = RejectReason.TOO_SHORT if len(data) < PACKET_BYTES else RejectReason.TOO_LONG
+        return Rejected(reason, f"{len(data)} bytes, OpenHA's structure has {PACKET_BYTES}")
+    node_bytes, up, _, port, address = _HEAD.unpack_from(data)
+    node = _decode_name(node_bytes, "the node name")
+    if isinstance(node, Rejected):
+        return node
+    if not node:
+        return Rejected(RejectReason.MALFORMED, "names no node")
+    states = _STATES.unpack_from(data, _STATES_AT)
+    services = []
+    for index in range(SERVICES_MAX):
+        offset = _NAMES_AT + index * _NAME_BYTES
+        name = _decode_name(data[offset : offset + _NAME_BYTES], f"the name of service {index}")
+        if isinstance(name, Rejected):
+            return name
+        if not name:
+            break
+        if not 0 <= states[index] <= State.FORCE_STOP:
+            return Rejected(RejectReason.STATE, f"service {index} has state {states[index]}: 0 to 9 exist")
+        services.append((name, State(states[index])))
+    hostid, elapsed, pid = _TAIL.unpack_from(data, _TAIL_AT)
+    unused = states[max(len(services), _ZEROED_STATES) :]
+    return OpenHaPacket(
+        node=node,
+        services=tuple(services),
+        elapsed=elapsed,
+        pid=pid,
+        hostid=hostid,
+        port=_decode_text(port),
+        address=_decode_text(address),
+        up=up,
+        is_cleared=not unused or any(unused),
+    )
+
+
+def is_plausible(data: bytes, node: str) -> bool:
+    """Tell whether this is a real OpenHA packet; file system blocks may decode as one by accident."""
+    # `node`: the expected writer, whose packet has `up` 0 if it never had a service.
+    packet = decode(data)
+    if isinstance(packet, Rejected) or packet.pid <= 0 or not _MIN_ELAPSED < packet.elapsed < _MAX_ELAPSED:
+        return False
+    has_states = all(0 <= state <= State.FORCE_STOP for state in _STATES.unpack_from(data, _STATES_AT))
+    return has_states and (packet.up == 1 or packet.node.lower() == node)
+
+
+def is_never_written(data: bytes) -> bool:
+    """Tell whether a slot has only zeros in place of an OpenHA packet."""
+    return data[:PACKET_BYTES] == _EMPTY
+
+
+def split(data: bytes) -> tuple[bytes, Optional[bytes]]:
+    """Split a datagram into its OpenHA packet and the native heartbeat after it (None if absent)."""
+    # Trailing bytes that do not begin like a native beat stay with the packet, which is then too long.
+    if data[PACKET_BYTES : PACKET_BYTES + len(MAGIC)] == MAGIC:
+        return data[:PACKET_BYTES], data[PACKET_BYTES:]
+    return data, None
+
+
+def native_part(data: bytes) -> bytes:
+    """Return a datagram's native heartbeat: the bytes after an OpenHA packet, or the whole datagram."""
+    _, native = split(data)
+    return data if native is None else native
+
+
+def _decode_name(field: bytes, label: str) -> Union[str, Rejected]:
+    """Decode a zero-terminated name, which may be empty; reject an invalid name."""
+    text, terminator, _ = field.partition(b"\0")
+    if not terminator:
+        return Rejected(RejectReason.UNTERMINATED, f"{label} has no end within its {len(field)} bytes")
+    try:
+        name = text.decode()
+    except UnicodeDecodeError:
+        return Rejected(RejectReason.MALFORMED, f"{label} is no text: {text[:20]!r}")
+    if not name.isprintable() or " " in name:
+        return Rejected(RejectReason.MALFORMED, f"{label} is no name: {name[:20]!a}")
+    return name
+
+
+def _decode_text(field: bytes) -> str:
+    """Return port or address, which receivers only display; bytes after the terminator are garbage."""
+    return field.partition(b"\0")[0].decode("ascii", "backslashreplace")

@@ -1,0 +1,1 @@
+"""The threads that send and receive heartbeats, one for each link."""

@@ -1,0 +1,194 @@
+"""The thread of one link: its name, its counters, and how it fails and recovers.
+
+Common to the sender loop (`sender`) and the listener loop (`listener`). Only the core decides whether a link
+is up.
+
+Runs in: the thread of one link, except `LinkCounters`, which everybody may read.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+import threading
+from abc import ABC, abstractmethod
+from collections import Counter
+from dataclasses import dataclass, field
+from pathlib import Path
+from types import MappingProxyType
+from typing import Any, Callable, Mapping, Optional
+
+from opensvc_hb.core.model.events import Event, LinkFailed
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.links.carrier import LinkEnd, LinkRole
+from opensvc_hb.links.wire.codec import RejectReason
+
+LOG = logging.getLogger("opensvc_hb.links")
+
+RETRY_MAX_S = 5.0
+_RETRY_FIRST_S = 0.05
+_CRASH_PAUSE_S = 0.5
+
+Clock = Callable[[], float]  # seconds of CLOCK_BOOTTIME
+
+PutEvent = Callable[[Event], None]  # puts an event into the event loop's inbox; never blocks
+
+
+@dataclass(frozen=True)
+class LinkCounters:
+    """What one thread counted since it started; replaced as a whole, never changed."""
+
+    link_id: str
+    role: LinkRole
+    sent: int = 0  # datagrams handed to the kernel, or slots written
+    received: int = 0  # datagrams accepted as beats or pieces of tables
+    # datagrams, or changes of a slot, that were refused, by reason
+    rejected: Mapping[RejectReason, int] = field(default_factory=lambda: MappingProxyType({}))
+    errors: int = 0  # how often the path failed
+    failing: bool = False  # whether the link is failing now
+    last_error: str = ""  # the last failure's reason, also after it is over; "" for none
+    last_rejection: str = ""  # why the last datagram was rejected; "" for none
+    last_at: Optional[float] = None  # clock seconds of the last beat sent or accepted; None for none yet
+    note: str = ""  # a remark on the link's present state, for the status; "" for none
+    key_id: int = 0  # the key that sealed the last beat accepted; 0 for none yet
+    # when the last OpenHA packet arrived on a link that accepts only native beats; None for never
+    openha_at: Optional[float] = None
+
+
+class LinkThread(ABC):
+    """The thread of one link: its name, its counters, and how it fails and recovers.
+
+    Runs in: the link's thread, except `start`, `stop`, `join` and reading `counters`.
+    """
+
+    def __init__(self, carrier: LinkEnd, role: LinkRole, put: PutEvent, clock: Clock) -> None:
+        link = carrier.link
+        direction = "send" if role is LinkRole.SENDER else "listen"
+        self.link = link
+        self.counters = LinkCounters(link.id, role)  # the published copy, for any thread
+        self._counts = self.counters  # the working copy, for the link's thread only
+        self._carrier = carrier
+        self._role = role
+        self._put = put
+        self._clock = clock
+        self._is_open = False
+        self._failures = 0
+        self._retry_at = 0.0
+        self._rejected: Counter[RejectReason] = Counter()
+        self._failure_reason = ""
+        # a check that can veto opening the link; to be set before `start`
+        self.veto: Callable[[], str] = lambda: ""
+        self._stop_at = 0.0
+        self._stopped = threading.Event()
+        self._thread = threading.Thread(
+            target=self._run, name=f"{link.type.value}-{direction} {link.device}:{link.address}", daemon=True
+        )
+
+    def start(self) -> None:
+        """Start the thread; everything that may fail or hang happens in the thread."""
+        self._thread.start()
+
+    def stop(self) -> None:
+        """Ask the thread to stop; the thread closes its carrier itself."""
+        self._stop_at = self._clock()
+        self._stopped.set()
+        self._wake()
+
+    def join(self, timeout_s: float) -> bool:
+        """Wait for the thread; tell whether it has ended (it may be blocked on a hung disk)."""
+        self._thread.join(max(0.0, timeout_s))
+        return not self._thread.is_alive()
+
+    @abstractmethod
+    def _wake(self) -> None:
+        """Make the thread look at `_stopped` now. Runs in: any thread."""
+
+    @abstractmethod
+    def _loop(self) -> None: ...
+
+    def _run(self) -> None:
+        arrow = ">" if self._role is LinkRole.SENDER else "<"
+        _name_kernel_thread(f"{self.link.type.value}{arrow}{Path(self.link.device).name}")
+        while True:
+            try:
+                self._loop()
+                break
+            except Exception as error:  # last resort: the thread must survive a bug
+                LOG.exception("%s: the thread failed and begins again", self.link.id)
+                self._fail(f"internal error: {error!r}")
+                if self._stopped.wait(_CRASH_PAUSE_S):
+                    break
+        self._close_carrier()
+
+    def _open_carrier(self) -> None:
+        veto_reason = self.veto()
+        if veto_reason:
+            raise OSError(errno.EBUSY, veto_reason)
+        self._carrier.open(self._role)
+
+    def _ensure_open(self) -> bool:
+        """Open a closed carrier when its retry is due, and report failures; tell whether it is open."""
+        if not self._is_open and self._clock() >= self._retry_at:
+            try:
+                self._open_carrier()
+                self._is_open = True
+            except OSError as error:
+                # Nothing arrives over a missing interface or disk. Otherwise beats may arrive that we cannot
+                # receive.
+                is_path_present = not self.link.type.is_slot and error.errno != errno.ENODEV
+                self._fail(error_text(error), is_path_present and self._role is LinkRole.LISTENER)
+        return self._is_open
+
+    def _fail(self, reason: str, is_deaf: bool = False) -> None:
+        """Close the carrier and count the failure; report the failure if its reason is new."""
+        # The first retry comes with the next beat or poll, later ones after up to a quarter of the timeout: a
+        # link that recovers must be heard well before it times out.
+        self._close_carrier()
+        self._count(errors=self._counts.errors + 1, last_error=reason)
+        longest_s = min(RETRY_MAX_S, self.link.timeout_s / 4)
+        self._retry_at = self._clock() + min(longest_s, _RETRY_FIRST_S * 2 ** min(self._failures, 10))
+        self._failures += 1
+        if reason != self._failure_reason:
+            self._failure_reason = reason
+            LOG.warning("%s %s: %s", self._role.value, self.link.id, reason)
+            self._put(LinkFailed(self.link.id, reason, is_deaf))
+        self._publish()
+
+    def _on_success(self) -> None:
+        self._failures = 0
+        if self._failure_reason:
+            LOG.info("%s %s: works again, after: %s", self._role.value, self.link.id, self._failure_reason)
+            self._failure_reason = ""
+
+    def _close_carrier(self) -> None:
+        self._is_open = False
+        try:
+            self._carrier.close()
+        except OSError as error:
+            LOG.warning("%s %s: %s", self._role.value, self.link.id, error_text(error))
+
+    def _note(self) -> str:
+        """Return a note on the link's current state; "" if there is none."""
+        return self._carrier.note
+
+    def _count(self, **changes: Any) -> None:
+        self._counts = replace(self._counts, **changes)
+
+    def _publish(self) -> None:
+        """Publish the current counters to other threads atomically."""
+        rejected, failing = MappingProxyType(dict(self._rejected)), bool(self._failure_reason)
+        self.counters = replace(self._counts, rejected=rejected, failing=failing, note=self._note())
+
+
+def error_text(error: OSError) -> str:
+    """Return the error as one readable line."""
+    return error.strerror or str(error) or type(error).__name__
+
+
+def _name_kernel_thread(name: str) -> None:
+    """Name the thread for `top` and `ps`, with at most 15 bytes; without /proc it stays unnamed."""
+    try:
+        Path(f"/proc/self/task/{threading.get_native_id()}/comm").write_bytes(name.encode()[:15])
+    except OSError as error:
+        LOG.debug("thread %d of process %d not named: %s", threading.get_native_id(), os.getpid(), error)

@@ -1,0 +1,76 @@
+"""The listener of a network link: datagrams are read at once, or dropped unread during a flood.
+
+Runs in: the listening thread of one link.
+"""
+
+from __future__ import annotations
+
+import select
+from typing import Callable, Optional
+
+from opensvc_hb.core.model.link_events import REFUSAL_EVENTS_PER_TIMEOUT
+from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.links.carrier import Carrier
+from opensvc_hb.links.network.flood import FloodGate
+from opensvc_hb.links.threads.base import Clock, PutEvent
+from opensvc_hb.links.threads.listener import Listener, Reader
+from opensvc_hb.links.wire.codec import Rejected, RejectReason
+
+# Under a flood, the thread checks for drain and stop requests after this many datagrams.
+READS_PER_BATCH = 256
+
+POLL_MAX_S = 60.0  # an idle listener checks this often whether its thread should stop
+
+
+class DatagramListener(Listener):
+    """Listens for datagrams."""
+
+    def __init__(self, carrier: Carrier, reader: Reader, put: PutEvent, clock: Clock) -> None:
+        super().__init__(carrier, reader, put, clock)
+        self._datagrams = carrier
+        self._refresh_at = 0.0
+        self._emptied_at = 0.0
+        self._gate = FloodGate(carrier.set_filter, carrier.link.timeout_s / REFUSAL_EVENTS_PER_TIMEOUT)
+        # called by this link's thread for every heartbeat; to be set before `start`
+        self.on_beat: Callable[[Beat], None] = lambda _beat: None
+
+    def _on_beat(self, beat: Beat) -> None:
+        self.on_beat(beat)
+
+    def _next_poll_s(self) -> float:
+        now = self._clock()
+        refresh_in_s = POLL_MAX_S if self._datagrams.refresh_every_s is None else self._refresh_at - now
+        return min(refresh_in_s, self._gate.wait_s(now))
+
+    def _count_rejection(self, rejected: Rejected) -> None:
+        super()._count_rejection(rejected)
+        self._gate.on_rejected(rejected.reason, self._clock(), self._logged_at, self._counts.openha_at)
+
+    def _poll_fd(self) -> Optional[int]:
+        return self._datagrams.fileno()
+
+    def _is_drained(self) -> bool:
+        """Tell whether the socket is empty, and the thread has processed everything."""
+        descriptor = self._poll_fd() if self._is_idle and self._is_listening else None
+        if descriptor is None:
+            return False
+        poll = select.poll()
+        poll.register(descriptor, select.POLLIN)
+        return not poll.poll(0) and self._is_idle
+
+    def _deliver(self, is_drain: bool) -> None:
+        backlog_max = self._datagrams.backlog_max
+        for _ in range(backlog_max if is_drain else min(backlog_max, READS_PER_BATCH)):
+            arrival = self._datagrams.read()
+            if arrival is None:
+                self._emptied_at = self._clock()  # any later datagram arrived after this time
+                break
+            self._process(arrival, max(self._clock() - arrival.age_s, self._emptied_at))
+        every_s = self._datagrams.refresh_every_s
+        now = self._clock()
+        dropped = self._gate.update(now)
+        if dropped:
+            self._rejected[RejectReason.FLOOD] += dropped
+        if every_s is not None and now >= self._refresh_at and not is_drain:  # a drain goes first
+            self._refresh_at = now + every_s
+            self._datagrams.refresh()

@@ -1,0 +1,124 @@
+"""Does another machine use this node's name? Its own lines are listened to while this node is silent.
+
+On a multicast line the evidence is a beat with our key and name that this daemon did not send; in our slot it
+is any change. A unicast line leads to the other node, so nothing of it arrives here. Old content of a slot
+counts only if it promises that a daemon will be back, because its services still run.
+
+Runs in: the thread of one line.
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Optional, Union
+
+from opensvc_hb.core.model.events import DuplicateNodeDetected, Event, LinkFailed, LinkWorks, OwnLinkListening
+from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.links.carrier import Arrival, Carrier, SlotCarrier
+from opensvc_hb.links.network.multicast import NetCarrier
+from opensvc_hb.links.network.raw_socket import PacketCarrier
+from opensvc_hb.links.openha.codec import NativeReader
+from opensvc_hb.links.threads.base import Clock, PutEvent
+from opensvc_hb.links.threads.factory import LinkContext
+from opensvc_hb.links.threads.listener import Listener, Reader
+from opensvc_hb.links.wire.codec import ClearHeader, Opener, Rejected, RejectReason, read_clear_header
+from opensvc_hb.links.wire.slot_format import SLOT_BYTES, SlotBeat, decode_slot
+
+READS_MAX = 100  # after this many reads the thread checks whether it should stop
+
+
+def own_listener(
+    carrier: Union[Carrier, SlotCarrier], context: LinkContext, sessions: frozenset[bytes]
+) -> Optional[Listener]:
+    """Return a listener for one of our own links; None if a duplicate node cannot be heard there."""
+    reader = NativeReader(Opener(context.keyring, carrier.link, {}, ""))
+    if isinstance(carrier, SlotCarrier):
+        return OwnSlotListener(carrier, reader, context.put, context.clock)
+    if isinstance(carrier, NetCarrier):
+        return OwnNetworkListener(PacketCarrier(carrier), reader, sessions, context.put, context.clock)
+    return None
+
+
+def _as_own_link_events(put: PutEvent, promise_s: Callable[[], float]) -> PutEvent:
+    """Wrap `put` so that `LinkWorks` and `LinkFailed` are reported as `OwnLinkListening`."""
+
+    def forward(event: Event) -> None:
+        if isinstance(event, LinkFailed):
+            put(OwnLinkListening(event.link_id, is_listening=False))
+        elif isinstance(event, LinkWorks):
+            put(OwnLinkListening(event.link_id, is_listening=True, restarting_for_s=promise_s()))
+        else:
+            put(event)
+
+    return forward
+
+
+class OwnNetworkListener(Listener):
+    """Listens to a multicast line of ours."""
+
+    # `sessions`: the session ids of this daemon's own senders.
+    def __init__(
+        self, carrier: PacketCarrier, reader: Reader, sessions: frozenset[bytes], put: PutEvent, clock: Clock
+    ) -> None:
+        super().__init__(carrier, reader, _as_own_link_events(put, lambda: 0.0), clock)
+        self._packets = carrier
+        self._sessions = sessions
+
+    def _next_poll_s(self) -> float:
+        return self._packets.poll_s
+
+    def _poll_fd(self) -> Optional[int]:
+        return self._packets.fileno()
+
+    def _deliver(self, is_drain: bool) -> None:
+        self._packets.refresh()
+        for _ in range(READS_MAX):
+            arrival = self._packets.read()
+            if arrival is None:
+                break
+            self._check_datagram(arrival)
+
+    def _check_datagram(self, arrival: Arrival) -> None:
+        header = read_clear_header(arrival.datagram)
+        if not isinstance(header, ClearHeader) or header.session in self._sessions:
+            return
+        for result in self._reader.read(arrival.datagram):
+            if isinstance(result, Beat):
+                self._put(DuplicateNodeDetected(self.link.id, result.restarting_for_s))
+            elif isinstance(result, Rejected) and result.reason is RejectReason.NAME_QUERY:
+                self._put(DuplicateNodeDetected(self.link.id))
+
+
+class OwnSlotListener(Listener):
+    """Reads one of our own slots before this daemon writes to it."""
+
+    def __init__(self, carrier: SlotCarrier, reader: Reader, put: PutEvent, clock: Clock) -> None:
+        super().__init__(carrier, reader, _as_own_link_events(put, lambda: self._promise_s), clock)
+        self._slot = carrier
+        self._last_content: Optional[bytes] = None
+        self._promise_s = 0.0
+
+    def _next_poll_s(self) -> float:
+        return self._slot.reads_every_s
+
+    def _deliver(self, is_drain: bool) -> None:
+        content = self._slot.read()
+        if self._stopped.is_set():
+            return  # this daemon may have written the slot by now
+        if self._last_content is None:
+            self._promise_s = self._read_promise_s(content)
+        elif content != self._last_content:
+            self._put(DuplicateNodeDetected(self.link.id, self._read_promise_s(content)))
+        self._last_content = content
+
+    def _read_promise_s(self, content: bytes) -> float:
+        """Return the restart time that the slot's last writer announced, in seconds; 0 if none."""
+        slot = decode_slot(content[-SLOT_BYTES:], self._slot.cluster_tag)
+        if not isinstance(slot, SlotBeat):
+            return 0.0
+        beats = [result for result in self._reader.read(slot.datagram) if isinstance(result, Beat)]
+        return max((beat.restarting_for_s for beat in beats), default=0.0)
+
+    def _fail(self, reason: str, is_deaf: bool = False) -> None:
+        """Close the failed link; the next content read from the slot counts as old."""
+        self._last_content = None
+        super()._fail(reason, is_deaf)

@@ -1,0 +1,123 @@
+"""Which thread, carrier and codec does a line of the monitor file get?
+
+Three formats (`Protocol`) and two kinds of link make six pairs of sender and listener; only this module looks
+at the protocol. If a disk's slots are too close for a native slot after the OpenHA packet, `both` sends only
+the packet on that line.
+
+Pure, except that threads are created (not started); called by `base`.
+"""
+
+from __future__ import annotations
+
+from typing import Mapping, NamedTuple, Optional, Sequence, Union
+
+from opensvc_hb.core.model.config import Link, LinkType, Protocol
+from opensvc_hb.core.model.messages import Beat, link_tag
+from opensvc_hb.links.carrier import NATIVE_FORMAT, Carrier, CarrierFormat, SlotCarrier
+from opensvc_hb.links.openha import packet
+from opensvc_hb.links.openha.codec import (
+    NativeReader,
+    OpenHaReader,
+    OpenHaSealer,
+    OpenHaWriter,
+    ServiceOrder,
+)
+from opensvc_hb.links.openha.host import Host
+from opensvc_hb.links.openha.limits import has_native_slot, slot_blocks, slot_extent
+from opensvc_hb.links.openha.slot_watch import OpenHaSlotWatch
+from opensvc_hb.links.threads.base import Clock, PutEvent
+from opensvc_hb.links.threads.datagram_listener import DatagramListener
+from opensvc_hb.links.threads.listener import Listener, SlotListener
+from opensvc_hb.links.threads.sender import AnySealer, DatagramSender, Sender
+from opensvc_hb.links.threads.slot_sender import OpenHaSlotSender, SlotSender
+from opensvc_hb.links.threads.slot_watch import SlotWatch
+from opensvc_hb.links.wire.codec import Opener, Sealer
+from opensvc_hb.links.wire.documents import Documents
+from opensvc_hb.links.wire.keyring import Keyring
+from opensvc_hb.links.wire.lease_block import LeaseSeal
+from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
+
+
+class LinkContext(NamedTuple):
+    """What all ends of one node share."""
+
+    node: str  # this node
+    protocol: Protocol
+    links: Sequence[Link]  # the monitor file
+    keyring: Keyring
+    min_incarnations: Mapping[str, int]  # the highest incarnation accepted from each node so far
+    host: Host  # this node as OpenHA packets describe it
+    service_order: ServiceOrder  # names of our services, in file order
+    put: PutEvent
+    clock: Clock
+    encoder: TableEncoder  # encodes our tables
+    decoders: Mapping[str, TableDecoder]  # decode each peer's tables
+    documents: Optional[Documents] = None
+
+
+def carrier_format(link: Link, protocol: Protocol, links: Sequence[Link]) -> CarrierFormat:
+    """Return the format that a link's carrier must support under this protocol."""
+    if link.type.is_disk:
+        others = [other for other in links if other.type.is_disk and other.device == link.device]
+        neighbours = tuple(slot_extent(other, protocol, links) for other in others if other != link)
+        return CarrierFormat(slot_blocks=slot_blocks(link, protocol, links), neighbours=neighbours)
+    if protocol is Protocol.NATIVE or link.type.is_slot:
+        return NATIVE_FORMAT
+    return CarrierFormat(has_own_port=link.type is LinkType.NET, accepts_openha=True)
+
+
+def make_sender(link: Link, carrier: Union[Carrier, SlotCarrier], context: LinkContext) -> Sender:
+    """Return the sender for one of this node's links."""
+    put, clock = context.put, context.clock
+    is_native = context.protocol is Protocol.NATIVE
+    writer = OpenHaWriter(link, context.host, context.service_order)
+    sealer = None
+    if is_native or _carries_native(link, context):
+        sealer = Sealer(context.keyring, context.node, link.id, None, context.encoder, context.documents)
+    if not isinstance(carrier, SlotCarrier):
+        sealing: AnySealer = sealer if is_native and sealer is not None else OpenHaSealer(writer, sealer)
+        return DatagramSender(carrier, sealing, put, clock)
+
+    def openha_slot(beat: Beat) -> bytes:
+        return packet.encode_slot(writer.packet(beat))
+
+    if sealer is None:
+        return OpenHaSlotSender(carrier, openha_slot, put, clock)
+    if is_native or not link.type.is_disk:
+        return SlotSender(carrier, sealer, _lease_seal(link, context), put, clock)
+    return SlotSender(carrier, sealer, _lease_seal(link, context), put, clock, make_prefix=openha_slot)
+
+
+def make_listener(link: Link, carrier: Union[Carrier, SlotCarrier], ctx: LinkContext) -> Listener:
+    """Return the listener for a link of another node."""
+    put, clock = ctx.put, ctx.clock
+    opener: Optional[Opener] = None
+    if ctx.protocol is not Protocol.OPENHA:
+        tables = ctx.decoders[link.node]
+        opener = Opener(ctx.keyring, link, ctx.min_incarnations, ctx.node, tables, ctx.documents)
+    if ctx.protocol is Protocol.NATIVE or link.type is LinkType.ETCD:
+        assert opener is not None, "no line of etcd goes with the C program's format alone"
+        if isinstance(carrier, SlotCarrier):
+            return SlotListener(carrier, NativeReader(opener), _slot_watch(link, ctx), put, clock)
+        return DatagramListener(carrier, NativeReader(opener), put, clock)
+    reader = OpenHaReader(link, ctx.node, opener)
+    if not isinstance(carrier, SlotCarrier):
+        return DatagramListener(carrier, reader, put, clock)
+    watch = _slot_watch(link, ctx) if _carries_native(link, ctx) else None
+    openha_watch = OpenHaSlotWatch(reader, link.timeout_s)
+    return SlotListener(carrier, reader, watch, put, clock, openha_watch)
+
+
+def _carries_native(link: Link, context: LinkContext) -> bool:
+    if context.protocol is not Protocol.BOTH:
+        return False
+    return not link.type.is_disk or has_native_slot(link, context.links)
+
+
+def _slot_watch(link: Link, context: LinkContext) -> SlotWatch:
+    floor = context.min_incarnations.get(link.node, 0)
+    return SlotWatch(_lease_seal(link, context), context.keyring.cluster_tag, floor)
+
+
+def _lease_seal(link: Link, context: LinkContext) -> LeaseSeal:
+    return LeaseSeal(context.keyring, link.node, link_tag(link.id))

@@ -1,0 +1,328 @@
+"""The listener loop: what arrives on one line of another node becomes events for the core.
+
+It sleeps until the network has data, a slot is due, or a drain is requested. It delivers beats, and counts
+everything else.
+
+After `drain(token)` it reads everything that had arrived before, then puts `LinkDrained(token)`. On a network
+the receive buffer limits that, so that a flood does not postpone the answer; a slot is read once. A failed
+link answers at once; a link that hangs may never answer.
+
+A node writes its slot when it sends its beats. So after a beat from a network the slots of its sender are
+read early, and the silence of a node that dies counts from its last beat.
+
+Runs in: the listening thread of one link, except `drain` and `expect` (any thread).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import queue
+import select
+from abc import abstractmethod
+from threading import Event
+from typing import Optional, Union
+
+from opensvc_hb.core.model import events as ev
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.core.model.link_events import REFUSAL_EVENTS_PER_TIMEOUT
+from opensvc_hb.core.model.messages import Beat, link_tag
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.links.carrier import Arrival, LinkEnd, LinkRole, SlotCarrier
+from opensvc_hb.links.openha.codec import NativeReader, OpenHaReader, ReadResult, is_unreadable
+from opensvc_hb.links.openha.packet import SLOT_BYTES as STRUCTURE_SLOT_BYTES
+from opensvc_hb.links.openha.packet import native_part
+from opensvc_hb.links.openha.slot_watch import OpenHaSlotWatch
+from opensvc_hb.links.threads.base import Clock, LinkThread, PutEvent, error_text
+from opensvc_hb.links.threads.slot_watch import SlotWatch
+from opensvc_hb.links.wire.codec import Rejected, RejectReason, read_clear_header, sealing_key_id
+from opensvc_hb.linux.wakeup import PollableWakeup, TimedQueue
+
+# After an expected write, the next poll is postponed by this many intervals. The node's next write usually
+# comes earlier, and its beat on a network triggers a read at once. If no network brings that beat, the poll
+# comes right after the write.
+REST_POLLS = 5
+
+_KEY_ERRORS = frozenset({RejectReason.FOREIGN_CLUSTER, RejectReason.UNKNOWN_KEY, RejectReason.NOT_AUTHENTIC})
+
+
+Reader = Union[NativeReader, OpenHaReader]  # decodes datagrams; each codec has its own reader
+
+
+class Listener(LinkThread):
+    """Listens to one line of another node."""
+
+    def __init__(self, carrier: LinkEnd, reader: Reader, put: PutEvent, clock: Clock) -> None:
+        super().__init__(carrier, LinkRole.LISTENER, put, clock)
+        self._reader = reader
+        self._tokens: TimedQueue[int] = TimedQueue()
+        self._wakeup = PollableWakeup()
+        self._is_listening = False  # `LinkWorks` was reported, and the link has not failed since
+        self._logged_at = -math.inf
+        self._is_idle = False  # the thread has delivered all that it has read, and is sleeping
+
+    def drain(self, token: int) -> None:
+        """Deliver everything that has arrived, then report `LinkDrained`."""
+        # If the caller can see that nothing is pending, the link's thread need not wake up.
+        if self._is_drained():
+            self._put(ev.LinkDrained(self.link.id, token))
+            return
+        self._tokens.put(token)
+        self._wake()
+
+    @abstractmethod
+    def _next_poll_s(self) -> float:
+        """Return the longest time to sleep, in seconds."""
+
+    @abstractmethod
+    def _deliver(self, is_drain: bool) -> None:
+        """Read the waiting data and turn its heartbeats into events; raises OSError."""
+        # `is_drain`: read everything that had arrived, however much it is.
+
+    def _is_drained(self) -> bool:
+        """Tell whether everything received was delivered; False if only the link's thread can know.
+
+        Runs in: any thread.
+        """
+        return False
+
+    def _await_expected(self, tokens: list[int]) -> list[int]:
+        """Let a subclass wait for expected data; return the tokens of all `drain` calls so far."""
+        return tokens
+
+    def _on_beat(self, beat: Beat) -> None: ...
+
+    def _poll_fd(self) -> Optional[int]:
+        """Return the descriptor that becomes readable, None when there is none."""
+        return None
+
+    def _slot_view(self) -> Optional[ev.SlotView]:
+        """Return the result of the latest read of the slot; None if there is none."""
+        return None
+
+    def _wake(self) -> None:
+        self._wakeup.notify()
+
+    def _run(self) -> None:
+        super()._run()
+        self._wakeup.close()
+
+    def _loop(self) -> None:
+        while not self._stopped.is_set():
+            if self._ensure_open():
+                self._wait(self._next_poll_s() if self._is_listening else 0.0)
+            else:
+                self._wait(max(0.0, self._retry_at - self._clock()))
+            if self._stopped.is_set():
+                return
+            tokens = self._await_expected(self._take_tokens())
+            if self._is_open:
+                self._poll(bool(tokens))
+            for token in tokens:
+                self._put(ev.LinkDrained(self.link.id, token, self._slot_view()))
+
+    def _wait(self, timeout_s: float) -> None:
+        """Sleep until data arrives, `drain` is called, or `timeout_s` has passed."""
+        poll = select.poll()
+        poll.register(self._wakeup, select.POLLIN)
+        descriptor = self._poll_fd() if self._is_open else None
+        if descriptor is not None:
+            poll.register(descriptor, select.POLLIN)
+        self._is_idle = True
+        # the timeout is negative if this thread was stalled, and poll would then wait for ever
+        try:
+            poll.poll(max(0.0, timeout_s) * 1000)
+        finally:
+            self._is_idle = False
+
+    def _take_tokens(self) -> list[int]:
+        """Take the tokens of the pending `drain` calls; to be called before reading."""
+        self._wakeup.clear()
+        tokens = []
+        while True:
+            try:
+                tokens.append(self._tokens.get_nowait())
+            except queue.Empty:
+                return tokens
+
+    def _poll(self, is_drain: bool) -> None:
+        try:
+            self._deliver(is_drain)
+        except OSError as error:
+            self._fail(error_text(error))
+            return
+        self._on_success()
+        self._publish()
+
+    def _on_success(self) -> None:
+        super()._on_success()
+        if not self._is_listening:
+            self._is_listening = True
+            self._put(ev.LinkWorks(self.link.id))
+
+    def _fail(self, reason: str, is_deaf: bool = False) -> None:
+        self._is_listening = False
+        super()._fail(reason, is_deaf)
+
+    def _process(self, arrival: Arrival, at: float) -> tuple[ReadResult, ...]:
+        """Decode a datagram, send its events to the core, and return the decoded results."""
+        if arrival.is_baseline:
+            self._reader.reset()
+        results = self._reader.read(arrival.datagram)
+        for result in results:
+            if isinstance(result, Rejected):
+                self._count_rejection(result)
+                if result.reason is RejectReason.NAME_QUERY:
+                    self._put(ev.DuplicateNodeDetected(self.link.id))
+                if result.reason in _KEY_ERRORS and not arrival.is_baseline:
+                    self._report_refused(result.text, native_part(arrival.datagram))
+                elif result.reason is RejectReason.OPENHA and not arrival.is_baseline:
+                    self._report_refused(result.text)
+            elif arrival.is_baseline:
+                if isinstance(result, Beat) and result.restarting_for_s > 0:
+                    beat_id = (result.incarnation, result.sequence)
+                    self._put(ev.PromiseFound(self.link.id, *beat_id, result.restarting_for_s))
+            else:
+                self._count(received=self._counts.received + 1)
+                if isinstance(result, ev.OpenHaBeatReceived):
+                    self._deliver_openha(result, at)
+                elif isinstance(result, Beat):
+                    self._count(last_at=self._clock(), key_id=sealing_key_id(native_part(arrival.datagram)))
+                    self._on_beat(result)
+                    self._put(ev.BeatReceived(self.link.id, result, at))
+        return results
+
+    def _count_rejection(self, rejected: Rejected) -> None:
+        self._rejected[rejected.reason] += 1
+        self._count(last_rejection=rejected.text)
+        if rejected.reason is RejectReason.OPENHA:
+            self._count(openha_at=self._clock())
+
+    def _report_refused(self, why: str, datagram: Optional[bytes] = None) -> None:
+        """Tell the core, at a limited rate, that messages under the peer's name cannot be decoded."""
+        now = self._clock()
+        if now < self._logged_at + self.link.timeout_s / REFUSAL_EVENTS_PER_TIMEOUT:
+            return
+        if datagram is None or _names_link(datagram, self.link):
+            self._logged_at = now
+            self._put(ev.BeatRefused(self.link.id, why))
+
+    def _deliver_openha(self, beat: ev.OpenHaBeatReceived, at: float) -> None:
+        self._count(last_at=self._clock())
+        self._put(replace(beat, at=at))
+
+
+def _names_link(datagram: bytes, link: Link) -> bool:
+    """Tell whether a datagram's unverified header names this link and its node."""
+    header = read_clear_header(datagram)
+    if isinstance(header, Rejected):
+        return False
+    return header.sender == link.node and header.link_tag == link_tag(link.id)
+
+
+class SlotListener(Listener):
+    """Reads another node's slot at regular intervals, and earlier when a write is expected."""
+
+    def __init__(
+        self,
+        carrier: SlotCarrier,
+        reader: Reader,
+        watch: Optional[SlotWatch],  # evaluates the native slot; None if there is none
+        put: PutEvent,
+        clock: Clock,
+        # evaluates the OpenHA packet that precedes the native slot; None if there is none
+        openha_watch: Optional[OpenHaSlotWatch] = None,
+    ) -> None:
+        super().__init__(carrier, reader, put, clock)
+        self._watch = watch
+        self._openha_watch = openha_watch
+        self._slot = carrier
+        self._expected = Event()
+        # Until when to poll fast for an expected write that has not appeared yet.
+        self._late_until: Optional[float] = None
+        self._late_pause_s = carrier.write_delay_s
+        self._newest = (0, 0)  # incarnation and sequence of the newest beat in the slot
+        self._idle_until = 0.0  # no poll before this time, unless a write is expected
+
+    def expect(self, beat: Beat) -> None:
+        """Schedule an early read of the slot, because this heartbeat has just arrived on a network."""
+        if (beat.incarnation, beat.sequence) > self._newest and not self._expected.is_set():
+            self._expected.set()
+            self._wake()
+
+    def _on_beat(self, beat: Beat) -> None:
+        self._newest = (beat.incarnation, beat.sequence)
+
+    def _next_poll_s(self) -> float:
+        if self._late_until is not None:
+            return self._late_pause_s
+        return max(self._slot.reads_every_s, self._idle_until - self._clock())
+
+    def _await_expected(self, tokens: list[int]) -> list[int]:
+        """Wait briefly for an expected write, unless an `drain` call needs a read at once."""
+        self._late_pause_s *= 2
+        if self._late_until is not None and self._clock() >= self._late_until:
+            self._late_until = None
+        if self._expected.is_set():
+            self._late_until = self._clock() + self._slot.late_write_s
+            self._late_pause_s = self._slot.write_delay_s
+            if not tokens:
+                tokens = self._await_tokens(self._slot.write_delay_s)
+            self._expected.clear()
+        return tokens
+
+    def _await_tokens(self, timeout_s: float) -> list[int]:
+        """Wait for an `drain` call on the queue, because `poll` cannot wait less than a millisecond."""
+        with contextlib.suppress(queue.Empty):
+            return [self._tokens.get(timeout=timeout_s), *self._take_tokens()]
+        return self._take_tokens()
+
+    def _on_change(self) -> None:
+        """Record that the slot has changed, so no further read is urgent."""
+        if self._late_until is not None:
+            self._late_until = None
+            self._idle_until = self._clock() + REST_POLLS * self._slot.reads_every_s
+
+    def _deliver(self, is_drain: bool) -> None:
+        """Read the slot once; this read serves all `drain` calls that were taken before it."""
+        read_at = self._clock()
+        content = self._slot.read()
+        seen_at = self._clock()
+        packet: Union[ev.OpenHaBeatReceived, Rejected, None] = None
+        if self._openha_watch is not None:
+            packet = self._openha_watch.on_read(content[:STRUCTURE_SLOT_BYTES], read_at)
+            content = content[STRUCTURE_SLOT_BYTES:]
+        if packet is not None:
+            self._on_change()
+        if isinstance(packet, Rejected):
+            self._count_rejection(packet)
+        results = () if self._watch is None else self._read_native(self._watch, content, read_at, seen_at)
+        # An OpenHA packet adds nothing to a readable native beat.
+        if isinstance(packet, ev.OpenHaBeatReceived) and all(is_unreadable(result) for result in results):
+            self._count(received=self._counts.received + 1)
+            self._deliver_openha(packet, seen_at)
+
+    def _read_native(
+        self, watch: SlotWatch, content: bytes, read_at: float, seen_at: float
+    ) -> tuple[ReadResult, ...]:
+        arrival = watch.on_read(content, read_at, seen_at)
+        if watch.has_foreign_writer and self._openha_watch is None:
+            self._report_refused(watch.note)
+        if arrival is None:
+            return ()
+        self._on_change()
+        return self._process(arrival, seen_at)
+
+    def _slot_view(self) -> Optional[ev.SlotView]:
+        return None if self._watch is None else self._watch.view
+
+    def _fail(self, reason: str, is_deaf: bool = False) -> None:
+        """Close the failed link; the next content read from the slot does not prove the peer alive."""
+        for watch in (self._openha_watch, self._watch):
+            if watch is not None:
+                watch.on_read_failed()
+        super()._fail(reason, is_deaf)
+
+    def _note(self) -> str:
+        watch = self._openha_watch or self._watch
+        return watch.note if watch is not None and watch.note else super()._note()

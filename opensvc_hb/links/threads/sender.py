@@ -1,0 +1,167 @@
+"""The sender loop: sends the newest heartbeat on one of our links, without blocking the caller.
+
+A new beat replaces one that was not sent yet. So a hung disk delays no other link, and when it works again it
+gets the present state.
+
+Runs in: the sending thread of one link, except `offer` (any thread).
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from abc import abstractmethod
+from dataclasses import dataclass, replace
+from typing import Optional, Union
+
+from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.links.carrier import Carrier, LinkEnd, LinkRole
+from opensvc_hb.links.openha.codec import OpenHaSealer
+from opensvc_hb.links.threads.base import Clock, LinkThread, PutEvent, error_text
+from opensvc_hb.links.wire.codec import BeatTooLargeError, Sealer
+from opensvc_hb.linux.wakeup import Wakeup
+
+FINAL_BEAT_WITHIN_S = 1.0
+
+# After a table a link pauses this long for each service. A peer with thousands of services must finish one
+# table before the next comes, and a thousand starts in a row should not write a thousand slots. Beats that
+# are queued meanwhile are merged.
+TABLE_PAUSE_S = 25e-6
+
+TABLE_PAUSE_MAX_S = 0.1
+
+
+@dataclass(frozen=True)
+class Outgoing:
+    """A beat to be sent."""
+
+    beat: Beat
+    with_table: bool  # whether the beat's table is sent too
+    queued_at: float  # clock seconds, from before the beat was queued on any link
+
+
+class Mailbox:
+    """Holds one outgoing beat; a newer beat replaces the waiting one. One thread takes, other threads put."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._wakeup = Wakeup()
+        self._waiting: Optional[Outgoing] = None
+        self._is_closed = False
+
+    def put(self, queued: Outgoing) -> None:
+        """Replace the waiting beat. Never blocks for longer than a moment."""
+        # If the replaced beat was to carry the table, the new one carries it.
+        with self._lock:
+            replaced = self._waiting
+            if replaced is not None and replaced.with_table and not queued.with_table:
+                table = queued.beat.table
+                if table is None and replaced.beat.table_digest == queued.beat.table_digest:
+                    table = replaced.beat.table
+                queued = Outgoing(replace(queued.beat, table=table), table is not None, queued.queued_at)
+            self._waiting = queued
+        if replaced is None:  # else the wakeup is pending already, perhaps for days if a disk hangs
+            self._wakeup.notify()
+
+    def take(self, timeout_s: Optional[float]) -> Optional[Outgoing]:
+        """Return the newest beat, waiting for one; None after `timeout_s`, or when closed and empty."""
+        deadline = None if timeout_s is None else time.monotonic() + timeout_s
+        while self._waiting is None and not self._is_closed:
+            if not self._wakeup.wait(None if deadline is None else deadline - time.monotonic()):
+                break
+        with self._lock:
+            taken, self._waiting = self._waiting, None
+            return taken
+
+    def close(self) -> None:
+        """Let `take` return at once from now on."""
+        self._is_closed = True
+        self._wakeup.notify()
+
+
+class Sender(LinkThread):
+    """Sends on one line of ours."""
+
+    def __init__(self, carrier: LinkEnd, put: PutEvent, clock: Clock) -> None:
+        super().__init__(carrier, LinkRole.SENDER, put, clock)
+        self._mailbox = Mailbox()
+        self._paused_until = 0.0
+
+    def enqueue(self, outgoing: Outgoing) -> None:
+        """Send this beat as soon as the thread can. Runs in: any thread."""
+        self._mailbox.put(outgoing)
+
+    @abstractmethod
+    def _write(self, queued: Outgoing, began_at: float) -> bool:
+        """Send the beat; tell whether it was sent. Raises OSError or BeatTooLargeError."""
+        # `began_at`: clock seconds, from before anything that may have blocked.
+
+    def _next_send_in_s(self) -> Optional[float]:
+        """Return the seconds until `_due_beat` is to be called if no beat is queued; None for never."""
+        return None
+
+    def _due_beat(self) -> Optional[Outgoing]:
+        """Return a beat that must be sent although no new one was queued; None if there is none."""
+        return None
+
+    def _wake(self) -> None:
+        self._mailbox.close()
+
+    def _loop(self) -> None:
+        while True:
+            self._stopped.wait(max(0.0, self._paused_until - self._clock()))
+            taken = self._mailbox.take(self._next_send_in_s())
+            if self._stopped.is_set():
+                self._send_final(taken)
+                return
+            if taken is None:
+                taken = self._due_beat()
+            if taken is not None:
+                self._send(taken)
+
+    def _send_final(self, outgoing: Optional[Outgoing]) -> None:
+        """Send the heartbeat offered just before `stop`, because it may be the daemon's last one."""
+        # Not if the thread hung meanwhile: the beat would be stale by now.
+        if outgoing is not None and self._clock() - self._stop_at < FINAL_BEAT_WITHIN_S:
+            self._send(outgoing)
+
+    def _send(self, outgoing: Outgoing) -> None:
+        began_at = self._clock()
+        if not self._ensure_open():
+            return
+        services = len(outgoing.beat.table or ()) if outgoing.with_table else 0
+        self._paused_until = began_at + min(services * TABLE_PAUSE_S, TABLE_PAUSE_MAX_S)
+        try:
+            is_sent = self._write(outgoing, began_at)
+        except BeatTooLargeError as error:
+            self._fail(str(error))
+        except OSError as error:
+            self._fail(error_text(error))
+        else:
+            if is_sent:
+                self._count(last_at=self._clock())
+            self._on_success()
+            self._publish()
+
+
+AnySealer = Union[Sealer, OpenHaSealer]  # makes a beat's datagrams
+
+
+class DatagramSender(Sender):
+    """Sends datagrams; all datagrams of one heartbeat are sent together."""
+
+    def __init__(self, carrier: Carrier, sealer: AnySealer, put: PutEvent, clock: Clock) -> None:
+        super().__init__(carrier, put, clock)
+        self._datagrams = carrier
+        self._sealer = sealer
+
+    @property
+    def session(self) -> bytes:
+        """The session id in this sender's datagrams; b"" if it sends OpenHA packets."""
+        return self._sealer.session if isinstance(self._sealer, Sealer) else b""
+
+    def _write(self, queued: Outgoing, began_at: float) -> bool:
+        for datagram in self._sealer.seal(queued.beat, queued.with_table, self._datagrams.limit_bytes):
+            self._datagrams.write(datagram)
+            self._count(sent=self._counts.sent + 1)
+        return True

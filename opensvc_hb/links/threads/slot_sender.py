@@ -1,0 +1,232 @@
+"""The sender of a disk slot: each beat is a write, and each write is read back.
+
+After the write the slot is read past every cache and compared: only then `SlotWritten` follows, from which
+the core counts the lease. It counts from before the beat was offered to any link, so that a node which hears
+that beat on a network knows the lease's age.
+
+A path is read before its first write, because the slot remembers this node's lives even if its store does
+not. A beat below the slot's is not written, since no reader would accept it; the core learns of it
+(`SlotFound`) and takes a higher incarnation.
+
+If the slot is empty although this daemon wrote it before, the name leads to another disk, which other nodes
+may not see. Only the next daemon writes there.
+
+A long table goes in pieces, one with each write. Each piece stays until the slowest reader has seen it.
+
+Runs in: the sending thread of one link.
+"""
+
+from __future__ import annotations
+
+import errno
+from dataclasses import dataclass, replace
+from typing import Callable, Optional
+
+from opensvc_hb.core.model.events import DuplicateNodeDetected, SlotFound, SlotWritten
+from opensvc_hb.core.model.messages import Beat, LeaseBlock, Table
+from opensvc_hb.links.carrier import SlotCarrier
+from opensvc_hb.links.threads.base import LOG, Clock, PutEvent, error_text
+from opensvc_hb.links.threads.sender import Outgoing, Sender
+from opensvc_hb.links.wire.codec import Sealer
+from opensvc_hb.links.wire.lease_block import LeaseSeal, NoLease
+from opensvc_hb.links.wire.slot_format import SLOT_BYTES, SlotProblem, decode_slot, encode_slot
+
+_WRITES_PER_S = 1_000_000
+
+
+@dataclass(frozen=True)
+class _Piece:
+    """The piece of a table that is in the slot now, or is the first to be written."""
+
+    # table, digest: the table being written; later beats with the same digest continue it
+    table: Table
+    digest: bytes
+    start: int = 0  # where the piece starts
+    next_start: int = 0  # where the next piece starts; 0 for the last, and until this one is written
+    written_at: Optional[float] = None  # when the piece was first written; None until then
+    must_repeat: bool = False  # the table was requested again while its pieces were being written
+
+
+def write_and_read_back(carrier: SlotCarrier, content: bytes) -> None:
+    """Write a slot and read it back; raises OSError if the content differs."""
+    carrier.write(content)
+    if carrier.read() != content:
+        raise OSError(
+            errno.EIO,
+            f"{carrier.link.device}: what is read back from {carrier.link.address} differs: "
+            "written by another node, or the write was lost",
+        )
+
+
+class SlotSender(Sender):
+    """Writes one slot of ours."""
+
+    def __init__(
+        self,
+        carrier: SlotCarrier,
+        sealer: Sealer,
+        seal: LeaseSeal,
+        put: PutEvent,
+        clock: Clock,
+        # returns the whole blocks that precede the native slot in the same write
+        make_prefix: Callable[[Beat], bytes] = lambda _beat: b"",
+    ) -> None:
+        super().__init__(carrier, put, clock)
+        self._make_prefix = make_prefix
+        self._slot = carrier
+        self._sealer = sealer
+        self._lease_seal = seal
+        self._writes = 0
+        self._newest: Optional[Outgoing] = None
+        self._piece: Optional[_Piece] = None
+        # Incarnation and sequence found in the slot when it was opened, (0, 0) for none; None: not read yet.
+        self._found: Optional[tuple[int, int]] = None
+        self._blocked = ""
+        self._must_erase = False
+        self._last_content: Optional[bytes] = None
+        # Incarnation and sequence of our newest write that was read back.
+        self._last_id = (0, 0)
+
+    def erase_on_close(self) -> None:
+        """Have the slot erased on closing, so it proves nothing. Runs in: any thread, before `stop`."""
+        self._must_erase = True
+
+    def _send_final(self, outgoing: Optional[Outgoing]) -> None:
+        super()._send_final(outgoing)
+        if not self._must_erase or self._last_content is None:
+            return
+        try:
+            self._slot.write(bytes(self._slot.slot_bytes))
+        except OSError as error:
+            LOG.warning("%s: the slot was not emptied: %s", self.link.id, error_text(error))
+
+    def _next_send_in_s(self) -> Optional[float]:
+        """Return the seconds until the table's next piece is due; None if there is none, or no open link."""
+        piece = self._piece
+        if piece is None or piece.written_at is None or piece.next_start == 0 or not self._is_open:
+            return None
+        return max(0.0, piece.written_at + self._slot.piece_pause_s - self._clock())
+
+    def _due_beat(self) -> Optional[Outgoing]:
+        """Return the newest beat again, if the next piece of the table is due."""
+        if self._newest is None or self._next_send_in_s() != 0.0:
+            return None
+        return replace(self._newest, with_table=False)
+
+    def _close_carrier(self) -> None:
+        self._found = self._last_content = None
+        super()._close_carrier()
+
+    def _note(self) -> str:
+        return self._blocked or super()._note()
+
+    def _is_behind_slot(self, beat: Beat) -> bool:
+        """Tell whether the slot held a newer heartbeat of ours when opened; if so, notify the core."""
+        # Raises OSError if this is another disk than the one this thread wrote to.
+        if self._found is None:
+            content = self._slot.read()
+            if self.link.type.is_disk and self._last_id > (0, 0) and not content.strip(b"\0"):
+                problem = "it is another disk than before: if that is meant, systemctl restart opensvc-hb"
+                raise OSError(errno.ESTALE, f"{self.link.device}: {problem}")
+            self._found = self._beat_id_in(content)
+        is_behind = (beat.incarnation, beat.sequence) < self._found
+        self._blocked = ""
+        if is_behind:
+            self._blocked = "not written: it holds incarnation {} sequence {} of this node".format(
+                *self._found
+            )
+            self._put(SlotFound(self.link.id, *self._found))
+        return is_behind
+
+    def _check_other_writer(self) -> None:
+        """Report a duplicate node name if another writer left a heartbeat at least as new as ours."""
+        # An older beat is one of our own writes that was delayed.
+        if self._last_content is None:
+            return
+        try:
+            content = self._slot.read()
+        except OSError:
+            return  # the read-back will fail too, and report the error
+        if content != self._last_content and self._beat_id_in(content) >= self._last_id:
+            self._put(DuplicateNodeDetected(self.link.id))
+
+    def _beat_id_in(self, content: bytes) -> tuple[int, int]:
+        slot = decode_slot(content[-SLOT_BYTES:], self._slot.cluster_tag)
+        if isinstance(slot, SlotProblem):
+            return 0, 0
+        lease = self._lease_seal.decode(slot.lease, slot.datagram)
+        return (0, 0) if isinstance(lease, NoLease) else (lease.incarnation, lease.sequence)
+
+    def _write(self, queued: Outgoing, began_at: float) -> bool:
+        if self._is_behind_slot(queued.beat):
+            return False
+        self._newest = queued
+        self._piece = self._piece_due(queued, began_at)
+        datagram, next_start = self._seal_beat(queued.beat)
+        slot = encode_slot(datagram, self._slot.cluster_tag, self._lease(queued.beat, began_at, datagram))
+        content = self._make_prefix(queued.beat) + slot
+        self._check_other_writer()
+        write_and_read_back(self._slot, content)
+        self._last_content, self._last_id = content, (queued.beat.incarnation, queued.beat.sequence)
+        self._count(sent=self._counts.sent + 1)
+        if self._piece is not None:
+            since = self._clock() if self._piece.written_at is None else self._piece.written_at
+            self._piece = replace(self._piece, next_start=next_start, written_at=since)
+        self._put(SlotWritten(self.link.id, queued.beat.incarnation, queued.beat.sequence, queued.queued_at))
+        return True
+
+    def _piece_due(self, outgoing: Outgoing, now: float) -> Optional[_Piece]:
+        """Return the piece of the table to write with this heartbeat; None if there is none."""
+        # Once begun, a table is written to its end even if later beats need no table: its pieces go out with
+        # their heads, as long as these have the same table digest.
+        beat, piece = outgoing.beat, self._piece
+        table = beat.table if outgoing.with_table else None
+        if piece is None or piece.digest != beat.table_digest:
+            return None if table is None else _Piece(table, beat.table_digest)
+        must_stay = piece.written_at is None or now < piece.written_at + self._slot.piece_pause_s
+        must_repeat = piece.must_repeat or (table is not None and (piece.start > 0 or not must_stay))
+        if must_stay:
+            return replace(piece, must_repeat=must_repeat)
+        if piece.next_start:
+            return _Piece(piece.table, piece.digest, piece.next_start, must_repeat=must_repeat)
+        return _Piece(piece.table, piece.digest) if must_repeat else None
+
+    def _seal_beat(self, beat: Beat) -> tuple[bytes, int]:
+        """Return the encrypted heartbeat with the due piece of the table, and the next piece's offset."""
+        piece, limit_bytes = self._piece, self._slot.limit_bytes
+        if piece is None:
+            return self._sealer.seal(beat, with_table=False, limit_bytes=limit_bytes, most=1)[0], 0
+        return self._sealer.seal_piece(replace(beat, table=piece.table), piece.start, limit_bytes)
+
+    def _lease(self, beat: Beat, began_at: float, datagram: bytes) -> bytes:
+        """Return the lease block of this write."""
+        # Writes are numbered by the clock, so that those of the next sender of this incarnation (after a
+        # reload) are above those of this one.
+        self._writes = max(self._writes + 1, int(began_at * _WRITES_PER_S))
+        block = LeaseBlock(
+            node=beat.sender,
+            incarnation=beat.incarnation,
+            sequence=beat.sequence,
+            write_count=self._writes,
+            longest_timeout_s=beat.longest_timeout_s,
+            claimed_node=beat.claimed_node,
+            counts_from_beat=True,
+        )
+        return self._lease_seal.encode(block, datagram)
+
+
+class OpenHaSlotSender(Sender):
+    """Writes one of our slots that holds only an OpenHA packet: no lease, no acknowledgement."""
+
+    # `content`: makes the whole slot for a beat.
+    def __init__(
+        self, carrier: SlotCarrier, content: Callable[[Beat], bytes], put: PutEvent, clock: Clock
+    ) -> None:
+        super().__init__(carrier, put, clock)
+        self._slot = carrier
+        self._make_content = content
+
+    def _write(self, queued: Outgoing, began_at: float) -> bool:
+        write_and_read_back(self._slot, self._make_content(queued.beat))
+        self._count(sent=self._counts.sent + 1)
+        return True

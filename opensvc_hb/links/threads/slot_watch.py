@@ -1,0 +1,123 @@
+"""Evaluates the reads of one slot: its heartbeats, and how long it has been unchanged.
+
+Answers: does this read bring a datagram to be opened, and what may be said of the slot as a
+record of its node's lease? A slot's first content is a baseline: it may be the last word of a
+node that died a year ago. Content that did not change is nothing new.
+
+`unchanged_since` counts only content that a living node of ours can have written last: a slot
+never written, foreign, torn, without a valid lease block, or with one that is not above what was
+accepted before, is seen for the first time by every read that shows it. So is whatever comes
+after a read that failed: nobody knows what stood there meanwhile.
+
+The first content read is only a provisional floor: until newer content is seen, older content becomes the new
+baseline. Otherwise a node with a lost store and a torn slot would be refused for ever by a peer that never
+heard it, and so cannot tell it which numbers it refuses. Like every baseline, that content is not a beat, and
+the slot's age counts from it. The floor that the core gave stays.
+
+Pure; belongs to the thread of one `SlotListener`.
+Source: OpenHA's disk listener takes a stale slot for a live peer at boot, and a slot never
+written for one that lives for ever; neither can happen here.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from typing import Optional
+
+from opensvc_hb.core.model.events import SlotView
+from opensvc_hb.core.model.messages import LeaseBlock
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.links.carrier import Arrival
+from opensvc_hb.links.wire.lease_block import LeaseSeal, NoLease
+from opensvc_hb.links.wire.slot_format import SlotProblem, decode_slot
+
+_DIGEST_BYTES = 16
+
+
+class SlotWatch:
+    """The reads of one slot, one after the other."""
+
+    # `seal`: verifies the lease blocks of the slot's node. `cluster_tag`: the tag of our cluster. `floor`:
+    # the highest incarnation accepted from the node so far; lower ones are outdated.
+    def __init__(self, seal: LeaseSeal, cluster_tag: bytes, floor: int) -> None:
+        self._seal = seal
+        self._cluster_tag = cluster_tag
+        self._floor = floor
+        # The slot's content since its last change, and the view of the read that first showed it.
+        self._data: Optional[bytes] = None
+        self._content: Optional[SlotView] = None
+        self._accepted: Optional[tuple[int, int, int]] = None
+        self._accepted_digest = b""
+        # The last accepted block is still the one of the first read: no newer block has been seen.
+        self._is_provisional = True
+        # The result of the newest read; None if it failed, or before the first.
+        self.view: Optional[SlotView] = None
+        # A node of another cluster has written the slot between the last two reads.
+        self.has_foreign_writer = False
+
+    @property
+    def note(self) -> str:
+        """Return a note on the slot's content; "" if there is none."""
+        return "" if self._content is None else self._content.problem
+
+    def on_read(self, data: bytes, read_at: float, seen_at: float) -> Optional[Arrival]:
+        """Process a read; return the datagram if the slot has changed since the last read."""
+        # `read_at`: clock seconds from before the read.
+        arrival = None
+        is_baseline, is_changed = self._data is None, data != self._data
+        if is_changed:
+            digest = hashlib.blake2b(data, digest_size=_DIGEST_BYTES).digest()
+            self._content, arrival = self._evaluate(data, SlotView(read_at, seen_at, digest), is_baseline)
+            self._data = data
+        content = self._content
+        assert content is not None, "judged when it was new"
+        is_written = is_changed and not is_baseline
+        self.has_foreign_writer = is_written and content.problem == SlotProblem.OTHER_CLUSTER.value
+        previous, unchanged_since = self.view, seen_at
+        if previous is not None and not is_changed and not content.problem:
+            unchanged_since = previous.unchanged_since
+        self.view = replace(content, read_at=read_at, unchanged_since=unchanged_since)
+        return arrival
+
+    def on_read_failed(self) -> None:
+        """Record that a read failed; the content seen before still counts as known."""
+        self.view = None
+
+    def _evaluate(self, data: bytes, view: SlotView, is_baseline: bool) -> tuple[SlotView, Optional[Arrival]]:
+        """Decode and verify new content of the slot; return the result, and the datagram if any."""
+        slot = decode_slot(data, self._cluster_tag)
+        if isinstance(slot, SlotProblem):
+            return replace(view, problem=slot.value, is_blank=slot is SlotProblem.NEVER_WRITTEN), None
+        lease = self._seal.decode(slot.lease, slot.datagram)
+        if isinstance(lease, NoLease):
+            self._is_provisional = self._is_provisional and is_baseline
+            return replace(view, problem=lease.reason), Arrival(slot.datagram, is_baseline)
+        is_baseline = is_baseline or self._is_new_baseline(lease)
+        problem = self._check_age(lease, view.digest, is_baseline)
+        sequence = lease.sequence if lease.counts_from_beat else 0
+        lease_fields = (lease.longest_timeout_s, lease.incarnation, sequence)
+        content = SlotView(view.read_at, view.unchanged_since, view.digest, problem, *lease_fields)
+        return content, Arrival(slot.datagram, is_baseline)
+
+    def _is_new_baseline(self, lease: LeaseBlock) -> bool:
+        """Tell whether the lease is older than the first one read, and no newer one was read since."""
+        if self._accepted is None or not self._is_provisional or lease.incarnation < self._floor:
+            return False
+        return (lease.incarnation, lease.sequence, lease.write_count) < self._accepted
+
+    def _check_age(self, lease: LeaseBlock, digest: bytes, is_baseline: bool) -> str:
+        """Return why the block is older than the last accepted one; "" if it is not."""
+        if lease.incarnation < self._floor:
+            return f"of an older life: incarnation {lease.incarnation}, while {self._floor} was heard"
+        position = (lease.incarnation, lease.sequence, lease.write_count)
+        if is_baseline or self._accepted is None or position > self._accepted:
+            self._accepted, self._accepted_digest = position, digest
+            self._is_provisional = is_baseline
+            return ""
+        if digest == self._accepted_digest:
+            return ""
+        return f"older than what was read: {_format(position)} is not above {_format(self._accepted)}"
+
+
+def _format(position: tuple[int, int, int]) -> str:
+    return "incarnation {} sequence {} write {}".format(*position)

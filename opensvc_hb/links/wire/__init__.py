@@ -1,0 +1,1 @@
+"""The formats of heartbeats, slots and the lease block, as bytes."""

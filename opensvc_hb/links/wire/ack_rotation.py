@@ -1,0 +1,63 @@
+"""Which peers does a heartbeat list, if it has no room for all that its node hears?
+
+With many nodes, long names and several links, a datagram has room for only some peers; the others are listed
+in the next beat. In every release, a peer that is not listed takes that as "no news". Peers with news come
+first, then those that were not listed for the longest time.
+
+All links of a node list the same peers in a beat, because a peer reads only the copy that arrives first.
+
+Runs in: the threads of the links, under a lock that is held for a moment.
+"""
+
+from __future__ import annotations
+
+import threading
+from typing import Sequence
+
+from opensvc_hb.core.model.messages import Ack, Beat
+from opensvc_hb.links.wire.head import ack_size
+
+SKIPS_MAX = 2  # a peer that was left out of more beats than this is as urgent as one with news
+
+_AckContent = tuple[object, ...]
+
+
+class AckRotation:
+    """Chooses the peers to list, in rotation, for all links of a node with the same datagram size."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._beat_id = (0, 0)
+        self._beat_count = 0
+        self._chosen: tuple[str, ...] = ()
+        self._last_sent: dict[str, tuple[int, _AckContent]] = {}
+
+    def select(self, beat: Beat, room_bytes: int) -> tuple[Ack, ...]:
+        """Return the `Ack` records that fit into this heartbeat, in their original order."""
+        position = (beat.incarnation, beat.sequence)
+        with self._lock:
+            if position != self._beat_id:
+                self._beat_id = position
+                self._beat_count += 1
+                self._chosen = tuple(self._choose(beat.acks, room_bytes))
+            return tuple(ack for ack in beat.acks if ack.node in self._chosen)
+
+    def _choose(self, acks: Sequence[Ack], room_bytes: int) -> list[str]:
+        chosen: list[str] = []
+        for ack in sorted(acks, key=self._rank):
+            room_bytes -= ack_size(ack)
+            if room_bytes < 0:
+                break
+            chosen.append(ack.node)
+            self._last_sent[ack.node] = (self._beat_count, _ack_content(ack))
+        return chosen
+
+    def _rank(self, ack: Ack) -> tuple[bool, int]:
+        sent_in, content = self._last_sent.get(ack.node, (0, ()))
+        is_urgent = content != _ack_content(ack) or self._beat_count - sent_in > SKIPS_MAX
+        return not is_urgent, sent_in
+
+
+def _ack_content(ack: Ack) -> _AckContent:
+    tags = tuple(link.tag for link in ack.links)
+    return ack.incarnation, ack.table_digest, ack.lease_acquired, ack.slot_unreadable, tags

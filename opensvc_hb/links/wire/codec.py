@@ -1,0 +1,475 @@
+"""The native codec: encodes heartbeats as encrypted datagrams, and decodes or rejects datagrams.
+
+Answers: may we believe these bytes, and what do they say? Any bytes give a `Beat`, a
+`PartialTable` or a `Rejected`; nothing a peer or a stranger sends raises.
+
+A datagram, version 1, numbers big-endian:
+
+    clear     magic "OSHB" (4), version (1), length of the sender's name (1), key id (2),
+              cluster tag (8), link tag (4), session (16), counter (8), sender's name
+    sealed    length of the head (2), head; with a table also: the table's compressed
+              length (4), where this piece of it starts (4), the piece
+    (AES-256-GCM: the clear part is associated data, 16 bytes of tag at the end)
+
+The sealing key is derived (HKDF-SHA256) from the cluster's key for one cluster, sender, link and session; a
+session is 16 random bytes of one `Sealer`, whose counter is the nonce: two nodes, two links, two lives of a
+daemon, or a reinstalled node never use a nonce twice. A machine that is restored from a memory snapshot
+continues unnoticed with an old counter, and perhaps with old random bytes. So the counter ends in
+`NONCE_HASH_BITS` bits of a hash of the plaintext: different content gets a different nonce.
+
+Every datagram carries a whole head, so that a beat whose table lost a piece is still a beat. Where not all
+hearings fit, it names some of the peers, and the next beat the others (`ack_rotation`).
+Pieces of one table (same session, digest and length) may come with different beats: on disk
+one piece is written at a time, each with the newest head. An `Opener` gives, for a beat with
+a table in several pieces, a steady `Beat` (table None) for the first datagram, `PartialTable`
+for those between, and for the one that completes the table the beat *again*, with its table:
+the one case in which a sequence is handed over twice.
+
+Replays: `(incarnation, sequence)` must grow on this link, or be equal and bring a new piece.
+Not authenticated here: that a beat is *recent* when this daemon has just started; that is
+what acknowledgements are for (core), and the baseline of a disk slot (`threads/slot_watch`).
+
+Runs in: the link's own thread; a `Sealer` or `Opener` belongs to one thread.
+"""
+
+from __future__ import annotations
+
+import enum
+import hashlib
+import os
+import struct
+from collections import OrderedDict
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import TYPE_CHECKING, Mapping, Optional, Union
+
+from opensvc_hb.core.model.messages import Beat, link_tag
+from opensvc_hb.errors import HbError
+from opensvc_hb.links.wire import head as wire_head
+from opensvc_hb.links.wire import table
+from opensvc_hb.links.wire.ack_rotation import AckRotation
+from opensvc_hb.links.wire.cipher import TAG_BYTES, Cipher, derive
+from opensvc_hb.links.wire.documents import Documents
+from opensvc_hb.links.wire.head import MalformedError
+from opensvc_hb.links.wire.table import TABLE_COMPRESSED_MAX_BYTES, TableDecoder, TableEncoder
+from opensvc_hb.links.wire.table_assembly import TableAssembly
+
+if TYPE_CHECKING:
+    from opensvc_hb.core.model.config import Link
+    from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
+
+MAGIC = b"OSHB"
+FORMAT_VERSION = 1
+DATAGRAM_MAX_BYTES = 1200
+# Room that the longest head must leave for a piece of the table; else a table could take hundreds of
+# datagrams.
+PIECE_MIN_BYTES = 256
+SESSION_BYTES = 16
+NONCE_HASH_BITS = 30  # the counter's other 34 bits last ten years at 50 datagrams a second
+SESSIONS_MAX = 16  # derived keys kept by an opener: a peer's sessions follow each other, so a few are enough
+
+_CLEAR_HEADER = struct.Struct("!4sBBH8sI16sQ")
+_HEAD_LENGTH = struct.Struct("!H")
+_PIECE = struct.Struct("!II")
+_NONCE = struct.Struct("!IQ")
+NAME_LENGTH_AT, CLUSTER_TAG_AT, LINK_TAG_AT = 5, 8, 16
+NAME_AT = _CLEAR_HEADER.size  # this and the line above: offsets in a datagram
+DATAGRAM_MIN_BYTES = _CLEAR_HEADER.size + 1 + _HEAD_LENGTH.size + TAG_BYTES
+
+
+class RejectReason(str, enum.Enum):
+    """Why bytes are not a beat; the value names the counter, in JSON too."""
+
+    TOO_SHORT = "too short"
+    NOT_OURS = "not ours"
+    VERSION = "other version"
+    FOREIGN_CLUSTER = "foreign cluster"
+    OTHER_LINK = "other link"
+    UNKNOWN_KEY = "unknown key"
+    OWN_BEAT = "own beat"
+    WRONG_SENDER = "wrong sender"
+    NOT_AUTHENTIC = "not authentic"
+    MALFORMED = "malformed"
+    REPLAYED = "replayed"
+    NAME_QUERY = "call of a machine just switched on"  # a name query: another machine may have its name
+    FLOOD = "flood"  # dropped unread by the kernel's filter, after many invalid datagrams
+    # On a link that accepts only native beats: the other node runs the C program.
+    OPENHA = "OpenHA's structure"
+    # For OpenHA packets only.
+    TOO_LONG = "too long"
+    UNTERMINATED = "name not terminated"
+    STATE = "state out of range"
+
+
+@dataclass(frozen=True)
+class Rejected:
+    """Bytes that are not a valid heartbeat for this link; `text` is the reason, in one line."""
+
+    reason: RejectReason
+    text: str
+
+
+_NOT_AUTHENTIC = Rejected(RejectReason.NOT_AUTHENTIC, "does not open with the cluster's key")
+
+
+@dataclass(frozen=True)
+class PartialTable:
+    """An authentic piece of a table that is still incomplete; its heartbeat was delivered earlier."""
+
+
+OpenResult = Union[Beat, PartialTable, Rejected]
+
+
+@dataclass(frozen=True)
+class ClearHeader:
+    """The unencrypted header of a datagram; its content is not verified."""
+
+    key_id: int
+    cluster_tag: bytes
+    link_tag: int
+    session: bytes
+    counter: int
+    sender: str
+
+
+class BeatTooLargeError(HbError):
+    """A heartbeat does not fit into datagrams: its head is too long, or its table too big."""
+
+
+class Sealer:
+    """Encrypts the heartbeats of one link. Not thread-safe."""
+
+    def __init__(
+        self,
+        keyring: Keyring,
+        sender: str,  # this node
+        link_id: str,  # `Link.id`
+        # `SESSION_BYTES` random bytes that no other sealer ever had; None takes them from the system
+        random_session: Optional[bytes] = None,
+        tables: Optional[TableEncoder] = None,  # shared by all sealers of this node; None for a private one
+        documents: Optional[Documents] = None,
+    ) -> None:
+        session = os.urandom(SESSION_BYTES) if random_session is None else random_session
+        assert len(session) == SESSION_BYTES, "a session has 16 bytes"
+        self._sender = sender.encode()
+        self._counter = 0
+        self._key_id = keyring.sealing_key.id
+        self._cluster_tag = keyring.cluster_tag
+        self._link_tag = link_tag(link_id)
+        self.session = session
+        self._cipher = _cipher(keyring, keyring.sealing_key, self._sender, self._link_tag, session)
+        secret = keyring.sealing_key.secret
+        self._nonce_key = hashlib.blake2b(session, key=secret, person=b"hb beat nonce").digest()
+        self._tables = TableEncoder() if tables is None else tables
+        self._fingerprints = b"".join(keyring.fingerprints.values())
+        self._overhead_bytes = overhead_bytes(sender)
+        self._documents, self._table_digest = documents or Documents(), b""
+
+    def seal(
+        self, beat: Beat, with_table: bool, limit_bytes: int = DATAGRAM_MAX_BYTES, most: int = 16
+    ) -> list[bytes]:
+        """Return a beat's datagrams, none longer than `limit_bytes`; `most` of them carry the document."""
+        # Raises BeatTooLargeError: no datagram of that size can hold a head, or its table is beyond every
+        # limit.
+        is_new, self._table_digest = beat.table_digest != self._table_digest, beat.table_digest
+        head, room_bytes = (
+            wire_head.encode_head(beat, self._fingerprints),
+            limit_bytes - self._overhead_bytes,
+        )
+        pieces = self._documents.pieces(self._link_tag, beat, room_bytes - _PIECE.size - len(head))
+        # A new table never waits for the document. An older release rejects a piece as a replay unless it
+        # seems to begin another table, so the length that is claimed changes with each datagram.
+        claimed = (_PIECE.pack(TABLE_COMPRESSED_MAX_BYTES - self._counter % 4096, 0) + it for it in pieces)
+        datagrams = [
+            self._seal(head, it) for it in islice(claimed, 0 if is_new or beat.is_name_query else most)
+        ]
+        if not with_table or beat.table is None:
+            return datagrams or [self._seal(self._encode_head(beat, room_bytes, limit_bytes), b"")]
+        start = 0
+        while True:
+            datagram, start = self.seal_piece(beat, start, limit_bytes)
+            datagrams.append(datagram)
+            if start == 0:
+                return datagrams
+
+    def seal_piece(self, beat: Beat, start: int, limit_bytes: int) -> tuple[bytes, int]:
+        """Return a datagram with the piece of the table at `start`, and the offset of the next piece."""
+        # The next start is 0 when this piece was the last one. `start` must come from a piece of the same
+        # table (same digest), or be 0.
+        assert beat.table is not None, "a steady beat has no pieces"
+        table = self._compressed(beat)
+        room = limit_bytes - self._overhead_bytes - _PIECE.size
+        piece_bytes = min(len(table), PIECE_MIN_BYTES if len(beat.acks) > 1 else 1)
+        head = self._encode_head(beat, room - piece_bytes, -limit_bytes)
+        piece = table[start : start + room - len(head)]
+        end = start + len(piece)
+        datagram = self._seal(head, _PIECE.pack(len(table), start) + piece)
+        return datagram, end if end < len(table) else 0
+
+    def _encode_head(self, beat: Beat, room_bytes: int, kind: int) -> bytes:
+        """Encode the head of a heartbeat with as many peers as fit; see `AckRotation`."""
+        head = wire_head.encode_head(beat, self._fingerprints)
+        if len(head) <= room_bytes:
+            return head
+        room_bytes -= len(head) - sum(map(wire_head.ack_size, beat.acks))
+        acks = self._tables.rotations.setdefault(kind, AckRotation()).select(beat, room_bytes)
+        if not acks:
+            raise BeatTooLargeError(f"what is heard of {len(beat.acks)} peers has no room in a beat")
+        return wire_head.encode_head(replace(beat, acks=acks), self._fingerprints)
+
+    def _compressed(self, beat: Beat) -> bytes:
+        assert beat.table is not None, "only a beat with a table is asked for it"
+        table = self._tables.encode(beat.table)
+        if len(table) > TABLE_COMPRESSED_MAX_BYTES:
+            raise BeatTooLargeError(f"the table of {len(beat.table)} services is too large to be sent")
+        return table
+
+    def _seal(self, head: bytes, tail: bytes) -> bytes:
+        plain = _HEAD_LENGTH.pack(len(head)) + head + tail
+        self._counter += 1
+        counter = self._counter << NONCE_HASH_BITS | self._nonce_hash(plain)
+        clear = (
+            _CLEAR_HEADER.pack(
+                MAGIC,
+                FORMAT_VERSION,
+                len(self._sender),
+                self._key_id,
+                self._cluster_tag,
+                self._link_tag,
+                self.session,
+                counter,
+            )
+            + self._sender
+        )
+        return clear + self._cipher.seal(_NONCE.pack(0, counter), plain, clear)
+
+    def _nonce_hash(self, plain: bytes) -> int:
+        """Return a keyed hash of the plaintext, `NONCE_HASH_BITS` long; without the key it reveals nothing."""
+        digest = hashlib.blake2b(plain, digest_size=8, key=self._nonce_key).digest()
+        return int.from_bytes(digest, "big") >> 64 - NONCE_HASH_BITS
+
+
+class Opener:
+    """Decrypts the datagrams of one link, and rejects replays. Not thread-safe."""
+
+    def __init__(
+        self,
+        keyring: Keyring,
+        link: Link,  # the line of another node
+        floors: Mapping[str, int],  # the lowest incarnation to accept from each node; 0 for nodes not named
+        node: str,  # this node, whose own beats may come back on a multicast group
+        # shared by all openers for that peer; None for a private one
+        tables: Optional[TableDecoder] = None,
+        documents: Optional[Documents] = None,
+    ) -> None:
+        self._documents = documents or Documents()
+        self._keyring = keyring
+        self._cluster_tag = keyring.cluster_tag
+        self._link_tag = link_tag(link.id)
+        self.sender = link.node
+        self._sender_bytes = link.node.encode()
+        self._node_bytes = node.encode()
+        self._floor = floors.get(link.node, 0)
+        self._ciphers: OrderedDict[tuple[int, bytes], Cipher] = OrderedDict()
+        self._last: Optional[tuple[int, int]] = None
+        self._last_is_complete = True
+        self._assembly: Optional[TableAssembly] = None
+        self._tables = TableDecoder() if tables is None else tables
+
+    def reset(self) -> None:
+        """Forget the accepted heartbeats, but keep the lowest acceptable incarnation."""
+        self._last, self._last_is_complete, self._assembly = None, True, None
+
+    def open(self, data: bytes) -> OpenResult:
+        """Verify and decrypt a datagram. Cheap checks come first: junk costs about a microsecond."""
+        rejected = self._check_header(data)
+        if rejected is not None:
+            return rejected
+        _, _, name_length, key_id, _, _, session, counter = _CLEAR_HEADER.unpack_from(data)
+        plain = self._decrypt(data, _CLEAR_HEADER.size + name_length, key_id, session, counter)
+        if plain is None:
+            return _NOT_AUTHENTIC
+        try:
+            beat, tail = _split_head(plain, self.sender)
+            return self._accept(beat, session, tail)
+        except (MalformedError, struct.error) as error:
+            return Rejected(RejectReason.MALFORMED, str(error))
+
+    def _check_header(self, data: bytes) -> Optional[Rejected]:
+        """Return why the unencrypted header is rejected; None if the datagram is worth decrypting."""
+        malformed = _check_format(data)
+        if malformed is not None:
+            return malformed
+        _, _, name_length, key_id, cluster_tag, tag, _, _ = _CLEAR_HEADER.unpack_from(data)
+        if cluster_tag != self._cluster_tag:
+            return _foreign_cluster(cluster_tag)
+        if tag != self._link_tag:
+            return Rejected(RejectReason.OTHER_LINK, f"a beat of another link (tag {tag:08x})")
+        sender = data[_CLEAR_HEADER.size : _CLEAR_HEADER.size + name_length]
+        if sender != self._sender_bytes:
+            if sender == self._node_bytes:
+                return Rejected(RejectReason.OWN_BEAT, "our own beat came back")
+            # The name is unauthenticated: it is shown quoted, and never used.
+            return Rejected(
+                RejectReason.WRONG_SENDER,
+                f"the line is {self.sender}'s, the beat says {sender.decode('utf-8', 'replace')!a}",
+            )
+        if self._keyring.key(key_id) is None:
+            return _unknown_key(key_id)
+        return None
+
+    def _decrypt(
+        self, data: bytes, clear_length: int, key_id: int, session: bytes, counter: int
+    ) -> Optional[bytes]:
+        """Return the decrypted data, None if it is not authentic."""
+        cached = self._ciphers.get((key_id, session))
+        cipher = cached
+        if cipher is None:
+            key = self._keyring.key(key_id)
+            assert key is not None, "the clear part was checked before"
+            cipher = _cipher(self._keyring, key, self._sender_bytes, self._link_tag, session)
+        plain = cipher.open(_NONCE.pack(0, counter), data[clear_length:], data[:clear_length])
+        if plain is not None and cached is None:
+            # Only ciphers that have opened a datagram are cached, so that junk cannot evict them.
+            self._ciphers[(key_id, session)] = cipher
+            if len(self._ciphers) > SESSIONS_MAX:
+                self._ciphers.popitem(last=False)
+        return plain
+
+    def _accept(self, beat: Beat, session: bytes, tail: bytes) -> OpenResult:
+        """Apply the replay rules, then add the piece of a table that follows the head."""
+        if beat.is_name_query:
+            return Rejected(RejectReason.NAME_QUERY, f"{beat.sender} was switched on, and listens")
+        position = (beat.incarnation, beat.sequence)
+        if beat.incarnation < self._floor:
+            return Rejected(
+                RejectReason.REPLAYED,
+                f"incarnation {beat.incarnation}, while {self._floor} was accepted before this daemon",
+            )
+        is_new = self._last is None or position > self._last
+        if not is_new and (position != self._last or self._last_is_complete):
+            return self._replayed(position)
+        if not tail:
+            if not is_new:
+                return self._replayed(position)
+            self._last, self._last_is_complete = position, True
+            return beat
+        total, start = _PIECE.unpack_from(tail)
+        if start == 0 and tail[_PIECE.size :].startswith(b"\0"):
+            self._documents.add_piece(beat, tail[_PIECE.size :])
+            self._last, self._last_is_complete = position, False
+            return beat if is_new else PartialTable()
+        key = (session, beat.table_digest, total)
+        assembly = self._assembly
+        if assembly is None or assembly.key != key:
+            assembly = TableAssembly(key, total)
+        added = assembly.add(start, tail[_PIECE.size :])
+        if not is_new and not added:
+            return self._replayed(position)
+        self._assembly = assembly
+        self._last, self._last_is_complete = position, False
+        if assembly.received_bytes < total:
+            return beat if is_new else PartialTable()
+        self._assembly = None
+        self._last_is_complete = True
+        try:
+            return replace(beat, table=self._tables.decode(assembly.joined()))
+        except MalformedError as error:
+            if is_new:
+                # The head is authentic and new, so the beat counts although its table is malformed.
+                return beat
+            return Rejected(RejectReason.MALFORMED, str(error))
+
+    def _replayed(self, position: tuple[int, int]) -> Rejected:
+        assert self._last is not None, "the first beat is no replay"
+        text = "incarnation {} sequence {} is not above {} sequence {}".format(*position, *self._last)
+        return Rejected(RejectReason.REPLAYED, text)
+
+
+def overhead_bytes(sender: str) -> int:
+    """Return the overhead of a datagram: all bytes except the heartbeat's head and table."""
+    return _CLEAR_HEADER.size + len(sender.encode()) + _HEAD_LENGTH.size + TAG_BYTES
+
+
+def ack_room_bytes(beat: Beat, limit_bytes: int = DATAGRAM_MAX_BYTES) -> int:
+    """Return how many bytes a heartbeat without a table has left for its `Ack` records."""
+    fixed_bytes = len(wire_head.encode_head(replace(beat, acks=()), b"k" * _NONCE.size))
+    return limit_bytes - overhead_bytes(beat.sender) - fixed_bytes
+
+
+def sealing_key_id(datagram: bytes) -> int:
+    return int(_CLEAR_HEADER.unpack_from(datagram)[3])
+
+
+def read_clear_header(data: bytes) -> Union[ClearHeader, Rejected]:
+    malformed = _check_format(data)
+    if malformed is not None:
+        return malformed
+    _, _, name_length, key_id, cluster_tag, tag, session, counter = _CLEAR_HEADER.unpack_from(data)
+    sender = data[_CLEAR_HEADER.size : _CLEAR_HEADER.size + name_length].decode("utf-8", "replace")
+    return ClearHeader(key_id, cluster_tag, tag, session, counter, sender)
+
+
+def open_captured(data: bytes, keyring: Keyring) -> Union[Beat, Rejected]:
+    """Decrypt a captured datagram, whatever its sender, link and age."""
+    # For inspecting captures: no state is kept, and replays are not detected. The beat has its table only if
+    # this datagram contains all of it.
+    header = read_clear_header(data)
+    if isinstance(header, Rejected):
+        return header
+    if header.cluster_tag != keyring.cluster_tag:
+        return _foreign_cluster(header.cluster_tag)
+    key = keyring.key(header.key_id)
+    if key is None:
+        return _unknown_key(header.key_id)
+    name_end = _CLEAR_HEADER.size + data[NAME_LENGTH_AT]
+    cipher = _cipher(keyring, key, data[_CLEAR_HEADER.size : name_end], header.link_tag, header.session)
+    plain = cipher.open(_NONCE.pack(0, header.counter), data[name_end:], data[:name_end])
+    if plain is None:
+        return _NOT_AUTHENTIC
+    try:
+        beat, tail = _split_head(plain, header.sender)
+        if not tail:
+            return beat
+        total, start = _PIECE.unpack_from(tail)
+        piece = tail[_PIECE.size :]
+        is_complete = start == 0 and len(piece) == total
+        return replace(beat, table=table.TableDecoder().decode(piece)) if is_complete else beat
+    except (MalformedError, struct.error) as error:
+        return Rejected(RejectReason.MALFORMED, str(error))
+
+
+def _check_format(data: bytes) -> Optional[Rejected]:
+    """Return why the bytes are not a native datagram of any cluster; None if they may be one."""
+    if len(data) < DATAGRAM_MIN_BYTES:
+        return Rejected(RejectReason.TOO_SHORT, f"{len(data)} bytes are too few for a beat")
+    if not data.startswith(MAGIC):
+        return Rejected(RejectReason.NOT_OURS, "does not begin like a beat")
+    if data[len(MAGIC)] != FORMAT_VERSION:
+        version = data[len(MAGIC)]
+        return Rejected(RejectReason.VERSION, f"format version {version}, {FORMAT_VERSION} is known here")
+    return None
+
+
+def _foreign_cluster(cluster_tag: bytes) -> Rejected:
+    return Rejected(RejectReason.FOREIGN_CLUSTER, f"of the cluster with tag {cluster_tag.hex()}")
+
+
+def _unknown_key(key_id: int) -> Rejected:
+    return Rejected(RejectReason.UNKNOWN_KEY, f"sealed with key {key_id}, which we do not have")
+
+
+def _split_head(plain: bytes, sender: str) -> tuple[Beat, bytes]:
+    """Split a decrypted datagram into the heartbeat without its table, and the remaining bytes."""
+    # Raises MalformedError or struct.error for invalid bytes.
+    (head_length,) = _HEAD_LENGTH.unpack_from(plain)
+    head_end = _HEAD_LENGTH.size + head_length
+    return wire_head.decode_head(plain[_HEAD_LENGTH.size : head_end], sender), plain[head_end:]
+
+
+def _cipher(keyring: Keyring, key: ClusterKey, sender: bytes, tag: int, session: bytes) -> Cipher:
+    """Derive the cipher of one session from the key, the cluster, the sender and the link."""
+    # AES-GCM rather than ChaCha20: hosts in FIPS mode have it too.
+    # Each part with its length in front: no two different lists give the same bytes.
+    parts = (b"opensvc_hb beat", keyring.cluster_id, sender, tag.to_bytes(4, "big"), session)
+    return derive(key.secret, b"".join(len(part).to_bytes(4, "big") + part for part in parts))

@@ -1,0 +1,70 @@
+"""Each node publishes one JSON document, which travels in pieces after the heads of its heartbeats.
+
+An older release takes such a piece for the beginning of a table that never completes, and ignores it.
+Runs in: the threads of the links, and the thread that publishes and reads.
+"""
+
+from __future__ import annotations
+
+import json
+import struct
+import threading
+import zlib
+from typing import Any, Callable, Iterator
+
+from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.links.wire.table import TABLE_MAX_BYTES, decompressed
+from opensvc_hb.links.wire.table_assembly import TableAssembly
+
+COMPRESSED_MAX_BYTES = 256 << 10
+REPEAT_BEATS = 120  # a new document is sent twice, and then once in this number of heartbeats
+HEADER = struct.Struct("!xQII")  # a zero, with which no table begins; the version, its length, the offset
+
+
+class Documents:
+    """This node's document, and the newest complete document of each peer."""
+
+    def __init__(self, on_arrival: Callable[[], None] = lambda: None) -> None:
+        self.own = (0, b"")  # the version, and the compressed document
+        self._on_arrival = on_arrival
+        self._lock = threading.Lock()
+        self._assemblies: dict[str, tuple[tuple[int, int], TableAssembly]] = {}
+        self._received: dict[str, tuple[int, bytes]] = {}
+        self._positions: dict[int, tuple[tuple[int, int], int, int]] = {}  # document, offset, due sequence
+
+    def publish(self, document: Any) -> bool:
+        """Replace this node's document; return False, and change nothing, if the new one is too large."""
+        data = zlib.compress(plain := json.dumps(document).encode())
+        fits = len(data) <= COMPRESSED_MAX_BYTES and len(plain) <= TABLE_MAX_BYTES
+        self.own = (self.own[0] + 1, data) if fits and data != self.own[1] else self.own
+        return fits
+
+    def received(self) -> dict[str, tuple[int, Any]]:
+        """Return each peer's document, with the incarnation that sent it."""
+        return {node: (number, json.loads(plain)) for node, (number, plain) in self._received.copy().items()}
+
+    def add_piece(self, beat: Beat, piece: bytes) -> None:
+        """Store a piece that came with an authentic heartbeat; raises MalformedError or struct.error."""
+        version, total, start = HEADER.unpack_from(piece)
+        number = (beat.incarnation, version)
+        with self._lock:
+            if beat.sender not in self._assemblies or self._assemblies[beat.sender][0] < number:
+                self._assemblies[beat.sender] = (number, TableAssembly((b"", b"", total), total))
+            newest, assembly = self._assemblies[beat.sender]
+            is_new = newest == number and assembly.add(start, piece[HEADER.size :])
+            if is_new and assembly.received_bytes == total:
+                self._received[beat.sender] = (beat.incarnation, decompressed(assembly.joined()))
+                self._on_arrival()
+
+    def pieces(self, link_tag: int, beat: Beat, room_bytes: int) -> Iterator[bytes]:
+        """Yield the pieces that are due on a link; the next call continues after the last one taken."""
+        version, data = self.own
+        number, offset, due = self._positions.get(link_tag, ((0, 0), 0, 0))
+        if number != (beat.incarnation, version):
+            number, offset, due = (beat.incarnation, version), 0, 0
+        while data and room_bytes > HEADER.size and beat.sequence >= due:
+            start, piece = offset, data[offset : offset + room_bytes - HEADER.size]
+            offset = (start + len(piece)) % len(data)
+            due = due if offset else beat.sequence + (REPEAT_BEATS if due else 1)
+            self._positions[link_tag] = (number, offset, due)
+            yield HEADER.pack(version, len(data), start) + piece

@@ -1,0 +1,180 @@
+"""The byte format of a heartbeat's head, in plaintext.
+
+A beat has two halves: the
+*head* (everything but the table; a steady beat is a head alone), here, and the *table*
+(`table`).
+
+Pure, and independent of keys, datagrams and slots; called by `codec` only. Decoding
+raises `MalformedError` for invalid bytes; `codec` turns it into a value.
+
+Numbers are big-endian. A text is its length (1 byte) and UTF-8.
+
+A release ignores unknown flags, but refuses any byte after the head. Therefore new data that is longer than a
+flag is encoded as a `Ack` of a node with an impossible name: `_EXTRAS_NODE`.
+"""
+
+from __future__ import annotations
+
+import math
+import struct
+from typing import Any
+
+from opensvc_hb.core.model.messages import Ack, Beat, LinkAck
+from opensvc_hb.core.model.replace import replace
+
+NODE_NAME_MAX_BYTES = 127
+
+_HEAD = struct.Struct("!QQddB")
+_ACK = struct.Struct("!QQ")
+_LINK_ACK = struct.Struct("!IQ")
+# The flags that are fields of `Beat`.
+_FLAGS = {
+    "left": 0x01,
+    "knows_targets": 0x02,
+    "node_degraded": 0x04,
+    "is_name_query": 0x08,
+    "sees_duplicate": 0x10,
+    "partial": 0x80,
+}
+_LEASE_ACQUIRED = 0x20
+_SLOT_UNREADABLE = 0x40  # set if true of any listed peer; the flag above, if true of all
+# A name that no node can have. If the two flags differ between the listed peers, an ack with this name has
+# one bit for each peer, the first peer's lowest: `lease_acquired` in its incarnation, `slot_unreadable` in
+# its sequence. An older release reads only the flags, which err on the safe side.
+_LEASE_BITS_NODE = "  "
+# Another impossible name. This ack carries `Beat.key_fingerprints` in its incarnation and sequence (padded
+# with zeros), `Beat.mac_addresses` as its digest, and `Beat.sent_at`, in milliseconds, in its only link.
+_EXTRAS_NODE = " "
+
+
+class MalformedError(ValueError):
+    """The bytes cannot be decoded, whether or not they are authentic."""
+
+
+def encode_head(beat: Beat, keys: bytes = b"") -> bytes:
+    """Encode a heartbeat without its table, and without its sender, which is sent unencrypted."""
+    lease_bits = _encode_lease_bits(beat)
+    has_extras = bool(keys or beat.macs or beat.sent_at)
+    flags = sum(bit for name, bit in _FLAGS.items() if getattr(beat, name))
+    flags |= _LEASE_ACQUIRED if beat.acks and all(ack.lease_acquired for ack in beat.acks) else 0
+    flags |= _SLOT_UNREADABLE if any(ack.slot_unreadable for ack in beat.acks) else 0
+    parts = [
+        _HEAD.pack(beat.incarnation, beat.sequence, beat.longest_timeout_s, beat.restarting_for_s, flags),
+        _prefixed(beat.table_digest),
+        _prefixed(beat.config_digest),
+        bytes([len(beat.acks) + bool(lease_bits) + has_extras]),
+    ]
+    for ack in beat.acks:
+        parts.append(_prefixed(ack.node.encode()))
+        parts.append(_ACK.pack(ack.incarnation, ack.sequence))
+        parts.append(_prefixed(ack.table_digest))
+        parts.append(bytes([len(ack.links)]))
+        parts.extend(_LINK_ACK.pack(link.tag, link.sequence) for link in ack.links)
+    if lease_bits:
+        parts += [_prefixed(_LEASE_BITS_NODE.encode()), lease_bits, _prefixed(b""), b"\0"]
+    if has_extras:
+        at = b"\1" + _LINK_ACK.pack(0, round(beat.sent_at * 1000)) if beat.sent_at else b"\0"
+        parts += [_prefixed(_EXTRAS_NODE.encode()), keys.ljust(_ACK.size, b"\0"), _prefixed(beat.macs), at]
+    return b"".join(parts)
+
+
+def ack_size(ack: Ack) -> int:
+    """Return the size of an encoded `Ack`, in bytes."""
+    text_bytes = 3 + len(ack.node.encode()) + len(ack.table_digest)
+    return text_bytes + _ACK.size + _LINK_ACK.size * len(ack.links)
+
+
+def _encode_lease_bits(beat: Beat) -> bytes:
+    """Encode the lease flags `taken` and `unreadable` of each peer; b"" if all peers have the same flags."""
+    if len({(ack.lease_acquired, ack.slot_unreadable) for ack in beat.acks}) < 2:
+        return b""
+    acquired = sum(ack.lease_acquired << at for at, ack in enumerate(beat.acks))
+    unreadable = sum(ack.slot_unreadable << at for at, ack in enumerate(beat.acks))
+    return _ACK.pack(acquired, unreadable)
+
+
+def decode_head(data: bytes, sender: str) -> Beat:
+    """Return the beat without its table."""
+    reader = _Reader(data)
+    incarnation, sequence, longest_timeout_s, restarting_for_s, flags = reader.unpack(_HEAD)
+    for seconds in (longest_timeout_s, restarting_for_s):
+        if not math.isfinite(seconds) or seconds < 0:
+            raise MalformedError("a duration is not a number of seconds")
+    table_digest = reader.prefixed()
+    config_digest = reader.prefixed()
+    acks, lease_bits, fingerprints, macs, at = [], None, b"", b"", 0.0
+    for _ in range(reader.byte()):
+        node = decode_name(reader.prefixed(), NODE_NAME_MAX_BYTES)
+        heard_incarnation, heard_sequence = reader.unpack(_ACK)
+        heard_digest = reader.prefixed()
+        links = tuple(LinkAck(*reader.unpack(_LINK_ACK)) for _ in range(reader.byte()))
+        lease_flags = (bool(flags & _LEASE_ACQUIRED), bool(flags & _SLOT_UNREADABLE))
+        if node == _EXTRAS_NODE:
+            fingerprints, macs = _ACK.pack(heard_incarnation, heard_sequence), heard_digest
+            at = links[0].sequence / 1000 if links else 0.0
+        elif node == _LEASE_BITS_NODE:
+            lease_bits = heard_incarnation, heard_sequence
+        else:
+            acks.append(Ack(node, heard_incarnation, heard_sequence, heard_digest, links, *lease_flags))
+    if reader.offset != len(data):
+        raise MalformedError("bytes are left behind the head")
+    if lease_bits is not None:
+        taken, unread = ([bool(bits >> at & 1) for at in range(len(acks))] for bits in lease_bits)
+        acks = [replace(ack, lease_acquired=t, slot_unreadable=u) for ack, t, u in zip(acks, taken, unread)]
+    flag_fields: dict[str, Any] = {name: bool(flags & bit) for name, bit in _FLAGS.items()}
+    return Beat(
+        sender=sender,
+        incarnation=incarnation,
+        sequence=sequence,
+        table_digest=table_digest,
+        table=None,
+        acks=tuple(acks),
+        config_digest=config_digest,
+        longest_timeout_s=longest_timeout_s,
+        restarting_for_s=restarting_for_s,
+        key_fingerprints=fingerprints,
+        macs=macs,
+        sent_at=at,
+        **flag_fields,
+    )
+
+
+class _Reader:
+    """Reads bytes in sequence; raises `MalformedError` if they end too early."""
+
+    def __init__(self, data: bytes) -> None:
+        self._data = data
+        self.offset = 0
+
+    def take(self, count: int) -> bytes:
+        end = self.offset + count
+        if end > len(self._data):
+            raise MalformedError("the bytes end too early")
+        chunk = self._data[self.offset : end]
+        self.offset = end
+        return chunk
+
+    def byte(self) -> int:
+        return self.take(1)[0]
+
+    def prefixed(self) -> bytes:
+        return self.take(self.byte())
+
+    def unpack(self, layout: struct.Struct) -> tuple[int, ...]:
+        """Unpack the next numbers of a beat."""
+        return layout.unpack(self.take(layout.size))
+
+
+def _prefixed(data: bytes) -> bytes:
+    assert len(data) < 256, "names and digests are short"
+    return bytes([len(data)]) + data
+
+
+def decode_name(data: bytes, bytes_max: int) -> str:
+    """Decode a name; raises `MalformedError` if it is empty, too long, or not UTF-8."""
+    if not 1 <= len(data) <= bytes_max:
+        raise MalformedError(f"a name has {len(data)} bytes, 1 to {bytes_max} are allowed")
+    try:
+        return data.decode()
+    except UnicodeDecodeError:
+        raise MalformedError("a name is not UTF-8") from None

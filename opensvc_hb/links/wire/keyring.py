@@ -1,0 +1,243 @@
+"""The `key` file: who belongs to the cluster, and how a key is replaced without a gap.
+
+Answers: which cluster is this, with which key are beats sealed, with which may they be
+opened? Copying this one file joins a node. Never logs or shows a secret.
+
+    # opensvc_hb cluster key
+    version 1
+    cluster 5f0c...   (16 bytes in hexadecimal digits)
+    key 1 8d1b...     (id, then 32 bytes in hexadecimal digits)
+
+The first key seals, all keys open. A rotation takes three steps, and after each of them the
+file is copied to every node and reloaded there, in any order, while beats go on: the new key
+is added behind the old one (all can open it), then put first (all begin to seal with it),
+then the old one is dropped. `rotate` takes the next step.
+
+Called by the daemon, which reads, and by `hbmgr keygen`, which writes.
+"""
+
+from __future__ import annotations
+
+import enum
+import hashlib
+import os
+import re
+import secrets
+import stat
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Mapping, Optional
+
+from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
+from opensvc_hb.node.atomic_file import WriteError, replace_file
+from opensvc_hb.parsing.text_file import MAX_BYTES, character_error, check_size, decode, split_columns
+
+CLUSTER_ID_BYTES = 16
+SECRET_BYTES = 32
+KEY_ID_MAX = 65535
+KEYS_MAX = 2
+FINGERPRINT_BYTES = 4
+FORMAT_VERSION = 1
+
+_HEX = re.compile(r"([0-9a-fA-F]{2})+")
+_KEY_ID = re.compile(r"[0-9]{1,5}")
+_HEADING = (
+    "# opensvc_hb cluster key: anybody who reads it can speak for any node.\n"
+    "# The same file on every node, mode 0600. The first key seals, all keys open.\n"
+)
+
+
+class KeyFileExistsError(HbError):
+    """The key file exists, and `write` was not told to replace it."""
+
+    exit_code = ExitCode.REFUSED
+
+    def __init__(self, path: Path) -> None:
+        super().__init__(f"{path}: exists already, and every node of its cluster needs it: not overwritten")
+
+
+class Rotation(enum.Enum):
+    """The stage of a key rotation; the value is shown to users."""
+
+    ONE_KEY = "step 3 of 3: the old key is dropped"
+    ADDED = "step 1 of 3: a second key opens; the first still seals"
+    SWITCHED = "step 2 of 3: the new key seals; the old one still opens"
+
+
+@dataclass(frozen=True)
+class ClusterKey:
+    """One key of the cluster. Ids grow: the higher of two is the newer."""
+
+    id: int
+    secret: bytes = field(repr=False)
+
+    @property
+    def fingerprint(self) -> bytes:
+        """A fingerprint that identifies this key without revealing it."""
+        return hashlib.blake2b(self.secret, digest_size=FINGERPRINT_BYTES, person=b"hb key mark").digest()
+
+
+@dataclass(frozen=True)
+class Keyring:
+    """The content of a key file."""
+
+    cluster_id: bytes  # `CLUSTER_ID_BYTES` random bytes
+    keys: tuple[ClusterKey, ...]  # one or two; the first seals
+
+    @property
+    def sealing_key(self) -> ClusterKey:
+        return self.keys[0]
+
+    @property
+    def key_ids(self) -> tuple[int, ...]:
+        """The ids of the keys; the key that encrypts comes first."""
+        return tuple(key.id for key in self.keys)
+
+    @property
+    def fingerprints(self) -> dict[int, bytes]:
+        """The fingerprints of the keys by id; the key that encrypts comes first."""
+        return {key.id: key.fingerprint for key in self.keys}
+
+    @property
+    def cluster_tag(self) -> bytes:
+        """8 unencrypted bytes that identify the cluster on the network and on disk."""
+        return hashlib.blake2b(self.cluster_id, digest_size=8, person=b"hb cluster tag").digest()
+
+    @property
+    def rotation(self) -> Rotation:
+        """The current stage of the key rotation."""
+        if len(self.keys) == 1:
+            return Rotation.ONE_KEY
+        return Rotation.ADDED if self.keys[0].id < self.keys[1].id else Rotation.SWITCHED
+
+    def key(self, key_id: int) -> Optional[ClusterKey]:
+        """Return the key with this id; None if the keyring does not have it."""
+        return next((key for key in self.keys if key.id == key_id), None)
+
+
+def accepted_key_ids(reported: bytes, fingerprints: Mapping[int, bytes]) -> Optional[tuple[int, ...]]:
+    """Return the ids of our keys that a peer accepts, in the peer's order; None if it reports none."""
+    # `reported`: the peer's `Beat.key_fingerprints`. `fingerprints`: ours, by id.
+    ids = {fingerprint: key_id for key_id, fingerprint in fingerprints.items()}
+    chunks = (reported[at : at + FINGERPRINT_BYTES] for at in range(0, len(reported), FINGERPRINT_BYTES))
+    return tuple(ids[fingerprint] for fingerprint in chunks if fingerprint in ids) if reported else None
+
+
+def generate() -> Keyring:
+    return Keyring(secrets.token_bytes(CLUSTER_ID_BYTES), (ClusterKey(1, secrets.token_bytes(SECRET_BYTES)),))
+
+
+def rotate(keyring: Keyring) -> Keyring:
+    """Return the keyring after the next step of a rotation (see the module's text)."""
+    # Each step must have reached all nodes before the next one is taken.
+    if keyring.rotation is Rotation.ONE_KEY:
+        old = keyring.keys[0]
+        if old.id == KEY_ID_MAX:
+            raise HbError(f"key id {KEY_ID_MAX} is the last one: generate a new cluster key")
+        return Keyring(keyring.cluster_id, (old, ClusterKey(old.id + 1, secrets.token_bytes(SECRET_BYTES))))
+    if keyring.rotation is Rotation.ADDED:
+        return Keyring(keyring.cluster_id, (keyring.keys[1], keyring.keys[0]))
+    return Keyring(keyring.cluster_id, (keyring.keys[0],))
+
+
+def render(keyring: Keyring) -> str:
+    lines = [f"version {FORMAT_VERSION}", f"cluster {keyring.cluster_id.hex()}"]
+    lines += [f"key {key.id} {key.secret.hex()}" for key in keyring.keys]
+    return _HEADING + "\n".join(lines) + "\n"
+
+
+def parse(text: str, path: str) -> Keyring:
+    # Raises ConfigurationError for the first invalid or missing line; the message never contains a secret.
+    version: Optional[int] = None
+    cluster_id: Optional[bytes] = None
+    keys: list[ClusterKey] = []
+    for number, columns in split_columns(text):
+        keyword = columns[0]
+        reason = character_error(" ".join(columns))
+        if reason:
+            raise ConfigurationError(path, number, "", reason)
+        if keyword == "version" and len(columns) == 2 and version is None:
+            if columns[1] != str(FORMAT_VERSION):
+                raise ConfigurationError(path, number, "version", f"only {FORMAT_VERSION} is known here")
+            version = FORMAT_VERSION
+        elif keyword == "cluster" and len(columns) == 2 and cluster_id is None:
+            cluster_id = _parse_hex(columns[1], CLUSTER_ID_BYTES, path, number, "cluster")
+        elif keyword == "key" and len(columns) == 3:
+            keys.append(_parse_key(columns[1], columns[2], keys, path, number))
+        else:
+            raise ConfigurationError(
+                path,
+                number,
+                "",
+                "not one of `version 1`, `cluster HEX`, `key ID HEX`, or there twice",
+            )
+    if version is None:
+        raise ConfigurationError(path, 0, "version", f"is missing: `version {FORMAT_VERSION}` comes first")
+    if cluster_id is None:
+        raise ConfigurationError(path, 0, "cluster", "is missing: copy the whole file from another node")
+    if not 1 <= len(keys) <= KEYS_MAX:
+        raise ConfigurationError(path, 0, "key", f"{len(keys)} keys, 1 to {KEYS_MAX} are allowed")
+    return Keyring(cluster_id, tuple(keys))
+
+
+def read(path: Path) -> Keyring:
+    """Return the keyring of a key file."""
+    # Raises ConfigurationError if the file is missing, unreadable, readable by others, not ours, or invalid.
+    try:
+        # O_NONBLOCK: a FIFO at this path must not block us.
+        descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        try:
+            # Check the open file, not the path, so that nobody can swap it in between.
+            _check_permissions(path, os.fstat(descriptor))
+            content = os.read(descriptor, MAX_BYTES + 1)
+        finally:
+            os.close(descriptor)
+    except FileNotFoundError:
+        raise ConfigurationError(
+            str(path), 0, "", "does not exist: run `hbmgr keygen` on one node, then copy it to the others"
+        ) from None
+    except OSError as error:
+        raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from error
+    return parse(decode(check_size(content, str(path)), str(path)).text, str(path))
+
+
+def _check_permissions(path: Path, info: os.stat_result) -> None:
+    """Raise ConfigurationError unless this is a regular file that we own and nobody else can access."""
+    if not stat.S_ISREG(info.st_mode):
+        raise ConfigurationError(str(path), 0, "", "is not a regular file")
+    mode = stat.S_IMODE(info.st_mode)
+    if mode & 0o077:
+        text = f"{mode:04o} lets others read the key: run `chmod 600 {path}`"
+        raise ConfigurationError(str(path), 0, "mode", text)
+    uid = os.geteuid()
+    if info.st_uid != uid:
+        text = f"uid {info.st_uid} is not ours ({uid}): run `chown {uid} {path}` and `chmod 600 {path}`"
+        raise ConfigurationError(str(path), 0, "owner", text)
+
+
+def write(path: Path, keyring: Keyring, *, replace: bool = False) -> None:
+    """Write the key file atomically with mode 0600; a missing directory is created."""
+    # Raises KeyFileExistsError if the file exists and `replace` is False, and WriteError if it could not be
+    # written.
+    if not replace and os.path.lexists(path):
+        raise KeyFileExistsError(path)
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+    except OSError as error:
+        raise WriteError(path, error) from error
+    replace_file(path, render(keyring).encode("ascii"), 0o600)
+
+
+def _parse_hex(hex_text: str, size: int, path: str, number: int, field_name: str) -> bytes:
+    if not _HEX.fullmatch(hex_text) or len(hex_text) != 2 * size:
+        raise ConfigurationError(path, number, field_name, f"{2 * size} hexadecimal digits are needed")
+    return bytes.fromhex(hex_text)
+
+
+def _parse_key(id_text: str, hex_text: str, earlier: list[ClusterKey], path: str, number: int) -> ClusterKey:
+    key_id = int(id_text) if _KEY_ID.fullmatch(id_text) else 0
+    if not 1 <= key_id <= KEY_ID_MAX:
+        raise ConfigurationError(path, number, "key", f"id {id_text!r}: 1 to {KEY_ID_MAX} is allowed")
+    if any(key.id == key_id for key in earlier):
+        raise ConfigurationError(path, number, "key", f"id {key_id} is there twice")
+    return ClusterKey(key_id, _parse_hex(hex_text, SECRET_BYTES, path, number, "key"))

@@ -1,0 +1,154 @@
+"""The lease block: the 512 bytes of a slot by which its node proves that it is alive.
+
+A node renews its lease by writing its slot, and every write has a new lease block (block 1, see `slot`). A
+peer reads the block to see who wrote the slot, in which incarnation, and with which timeout. This module
+encodes and verifies blocks; the core decides whether a lease has expired. Any bytes decode to a `LeaseBlock`,
+or to a `NoLease` with the reason.
+
+Layout, version 1, numbers big-endian: magic (8 bytes), version (1), flags (1), key id (2), cluster tag (8),
+link tag (4), incarnation (8), sequence (8), write count (8), longest timeout in seconds (8, a double),
+lengths of the node's name (1) and of the claimed node's name (1), both names, zeros, and the seal (last 16).
+Flag 1 is `LeaseBlock.counts_from_beat`; older releases write 0 and ignore it.
+
+The seal is a keyed BLAKE2b over the block and the digest of the slot's datagram, so a torn write never
+verifies. Its key is derived from the cluster's key for one cluster, node and link. The block has no secret
+and is not encrypted: `hbmgr decode` can show it without a key, but cannot verify it then.
+
+Pure; a `LeaseSeal` belongs to the thread of one link.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import math
+import struct
+from dataclasses import dataclass
+from typing import Union
+
+from opensvc_hb.core.model.messages import LeaseBlock
+from opensvc_hb.links.wire.head import NODE_NAME_MAX_BYTES
+from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
+
+LEASE_MAGIC = b"OSHBLEAS"
+LEASE_VERSION = 1
+
+_FIXED_PART = struct.Struct("!8sBBH8sIQQQdBB")
+_FLAG_FROM_BEAT = 1
+_SEAL_BYTES = 16
+_SEAL_AT = BLOCK_BYTES - _SEAL_BYTES
+_DIGEST_BYTES = 32
+_ZEROS = bytes(BLOCK_BYTES)
+_PERSON = b"opensvc_hb lease"
+
+
+@dataclass(frozen=True)
+class NoLease:
+    """A block without a valid lease; `reason` is one line about the slot."""
+
+    reason: str
+
+
+@dataclass(frozen=True)
+class UnverifiedLease:
+    """The content of a lease block, not verified."""
+
+    key_id: int
+    cluster_tag: bytes
+    link_tag: int
+    block: LeaseBlock
+
+
+class LeaseSeal:
+    """Makes the lease blocks of one node's slot on one link, and checks them."""
+
+    # `node`: the slot's owner. `link_tag`: `messages.link_tag` of the link's id.
+    def __init__(self, keyring: Keyring, node: str, link_tag: int) -> None:
+        self._keyring = keyring
+        self._node = node
+        self._link_tag = link_tag
+        self._keys: dict[int, bytes] = {}
+
+    def encode(self, block: LeaseBlock, datagram: bytes) -> bytes:
+        """Return the lease block (`BLOCK_BYTES` long) to be written together with this datagram."""
+        names = (block.node.encode(), block.claimed_node.encode())
+        assert block.node == self._node, "a node writes its own slot only"
+        assert all(len(name) <= NODE_NAME_MAX_BYTES for name in names), "names of nodes are short"
+        key = self._keyring.sealing_key
+        fixed = _FIXED_PART.pack(
+            LEASE_MAGIC,
+            LEASE_VERSION,
+            _FLAG_FROM_BEAT if block.counts_from_beat else 0,
+            key.id,
+            self._keyring.cluster_tag,
+            self._link_tag,
+            block.incarnation,
+            block.sequence,
+            block.write_count,
+            block.longest_timeout_s,
+            *map(len, names),
+        )
+        body = (fixed + b"".join(names)).ljust(_SEAL_AT, b"\0")
+        return body + self._seal(key, body, datagram)
+
+    def decode(self, data: bytes, datagram: bytes) -> Union[LeaseBlock, NoLease]:
+        """Verify and decode a lease block that was read with this datagram. Accepts any bytes."""
+        parsed = parse_unverified(data)
+        if isinstance(parsed, NoLease):
+            return parsed
+        if parsed.cluster_tag != self._keyring.cluster_tag:
+            return NoLease(f"its lease is of the cluster with tag {parsed.cluster_tag.hex()}")
+        if parsed.block.node != self._node:
+            # The name is unauthenticated: it is shown quoted, and never used.
+            return NoLease(f"the line is {self._node}'s, its lease says {parsed.block.node!a}")
+        if parsed.link_tag != self._link_tag:
+            return NoLease(f"its lease is of another link (tag {parsed.link_tag:08x})")
+        key = self._keyring.key(parsed.key_id)
+        if key is None:
+            return NoLease(f"its lease is sealed with key {parsed.key_id}, which we do not have")
+        if not hmac.compare_digest(data[_SEAL_AT:], self._seal(key, data[:_SEAL_AT], datagram)):
+            return NoLease("its lease is of another write, or not authentic")
+        return parsed.block
+
+    def _seal(self, key: ClusterKey, body: bytes, datagram: bytes) -> bytes:
+        digest = hashlib.blake2b(datagram, digest_size=_DIGEST_BYTES).digest()
+        return hashlib.blake2b(
+            body + digest, digest_size=_SEAL_BYTES, key=self._derived_key(key), person=_PERSON
+        ).digest()
+
+    def _derived_key(self, key: ClusterKey) -> bytes:
+        """Return the key for this cluster, node and link, derived from a cluster key."""
+        derived = self._keys.get(key.id)
+        if derived is None:
+            # Each part with its length in front: no two different lists give the same bytes.
+            parts = (self._keyring.cluster_id, self._node.encode(), self._link_tag.to_bytes(4, "big"))
+            info = b"".join(len(part).to_bytes(4, "big") + part for part in parts)
+            derived = hashlib.blake2b(info, digest_size=32, key=key.secret, person=_PERSON).digest()
+            self._keys[key.id] = derived
+        return derived
+
+
+def parse_unverified(data: bytes) -> Union[UnverifiedLease, NoLease]:
+    """Decode a lease block for display, without a key and without verifying it."""
+    if data == _ZEROS:
+        return NoLease("written by a version without lease")
+    if len(data) != BLOCK_BYTES or not data.startswith(LEASE_MAGIC):
+        return NoLease("foreign content where its lease should be")
+    _, version, flags, key_id, cluster_tag, link_tag, *numbers = _FIXED_PART.unpack_from(data)
+    incarnation, sequence, writes, longest_timeout_s, node_length, claimed_length = numbers
+    if version != LEASE_VERSION:
+        return NoLease(f"its lease is of format version {version}, {LEASE_VERSION} is known here")
+    if not 1 <= node_length <= NODE_NAME_MAX_BYTES or claimed_length > NODE_NAME_MAX_BYTES:
+        return NoLease("its lease is malformed: a name is too long, or missing")
+    if not math.isfinite(longest_timeout_s) or longest_timeout_s < 0:
+        return NoLease("its lease is malformed: its timeout is not a number of seconds")
+    node_end = _FIXED_PART.size + node_length
+    try:
+        node = data[_FIXED_PART.size : node_end].decode()
+        claimed = data[node_end : node_end + claimed_length].decode()
+    except UnicodeDecodeError:
+        return NoLease("its lease is malformed: a name is not UTF-8")
+    from_beat = bool(flags & _FLAG_FROM_BEAT)
+    block = LeaseBlock(node, incarnation, sequence, writes, longest_timeout_s, claimed, from_beat)
+    return UnverifiedLease(key_id, cluster_tag, link_tag, block)

@@ -1,0 +1,57 @@
+"""Which sectors of a disk does a slot touch, and are they its own?
+
+With sectors of 4,096 bytes direct I/O transfers more than a slot. Two nodes that write one sector would undo
+each other's beats, so slots must not share one. Offsets 0 and 16 do not, nor do 0 and 10 with sectors of 512
+bytes.
+
+Pure; called by the disk carriers, and by the check of the monitor file against this machine.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple, Optional, Sequence
+
+from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
+
+
+class Extent(NamedTuple):
+    """A range of 512-byte blocks; the end is exclusive."""
+
+    start: int
+    end: int
+
+
+def whole_sectors(slot: Extent, sector_bytes: int) -> Extent:
+    """Return the blocks of all sectors that a slot touches."""
+    sector_blocks = max(1, sector_bytes // BLOCK_BYTES)
+    return Extent(slot.start // sector_blocks * sector_blocks, -(-slot.end // sector_blocks) * sector_blocks)
+
+
+def sector_conflict(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> Optional[Extent]:
+    """Return the first of `others` that shares a sector with `slot`; None if none does."""
+    own = whole_sectors(slot, sector_bytes)
+    for other in others:
+        other_sectors = whole_sectors(other, sector_bytes)
+        if own.start < other_sectors.end and other_sectors.start < own.end:
+            return other
+    return None
+
+
+def next_free_offset(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> int:
+    """Return the lowest offset, at or after the slot's own, where the slot would share no sector."""
+    length = slot.end - slot.start
+    while (other := sector_conflict(slot, others, sector_bytes)) is not None:
+        start = whole_sectors(other, sector_bytes).end
+        slot = Extent(start, start + length)
+    return slot.start
+
+
+def conflict_text(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> str:
+    """Return a message that names the slot sharing a sector, and a free offset; "" if none shares."""
+    other = sector_conflict(slot, others, sector_bytes)
+    if other is None:
+        return ""
+    return (
+        f"{slot.start} shares a sector of {sector_bytes} bytes with the slot at {other.start}: "
+        f"the next offset that does not is {next_free_offset(slot, others, sector_bytes)}"
+    )

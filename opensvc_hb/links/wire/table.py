@@ -1,0 +1,228 @@
+"""The byte format of a table of services, designed to stay cheap with a thousand services.
+
+A table is compressed as a whole, so that the same table always gives the same bytes and can travel
+in pieces, the pieces of one table with the heads of different beats. Its numbers are of variable
+length (7 bits a byte, lowest first), its names are written as what differs from the name before,
+both because a thousand services should fit few datagrams.
+
+The services' targets and the digests of their files follow the entries, as notes: see `target_notes`.
+
+All links of a node send the same table, and a peer's table comes in over all of them; from one table to the
+next few entries change. So the links share one `TableEncoder`, and those that listen to one node share one
+`TableDecoder`: each table is encoded or decoded once, and the bytes and objects of unchanged entries are
+reused.
+
+Independent of keys, datagrams and slots; called by `codec`.
+
+Runs in: the threads of the links, under a lock that is held while bytes are computed, never for I/O.
+"""
+
+from __future__ import annotations
+
+import threading
+import zlib
+from os.path import commonprefix
+from typing import Mapping, Sequence
+
+from opensvc_hb.core.model.messages import Entry, Table
+from opensvc_hb.core.model.states import State
+from opensvc_hb.links.wire.ack_rotation import AckRotation
+from opensvc_hb.links.wire.head import MalformedError, decode_name
+from opensvc_hb.links.wire.target_notes import (
+    NOTE_FLAG,
+    NotesDecoder,
+    NotesEncoder,
+    parse_digests,
+    parse_lines,
+    parse_times,
+    target_of,
+)
+from opensvc_hb.links.wire.varint import decode_varint, varint
+
+TABLE_MAX_BYTES = 4 << 20  # limit of a table before compression; some 40,000 services with long names
+
+TABLE_COMPRESSED_MAX_BYTES = 1 << 20
+SERVICE_NAME_MAX_BYTES = 63
+
+COMPRESSION_LEVEL = 1  # the fastest level: a tenth larger than the best, in a fifth of its time
+
+_STATE_MASK = 0x0F
+_RESOURCES_UP = 0x10
+_CONFIRMED = 0x20
+
+# An entry's name, the bytes behind it, its wish, its file's mark, why it cannot start, where it was switched
+# to, its request for a switch, and the numbers from its notes.
+_Key = tuple[bytes, bytes, bytes, str, str, str, str, tuple[int, ...]]
+
+
+class TableEncoder:
+    """Encodes this node's tables, and caches the last one.
+
+    `rotations` chooses the peers to list, which must also be the same on all links.
+    """
+
+    def __init__(self) -> None:
+        # by kind of datagram: all links with datagrams of one kind share one rotation
+        self.rotations: dict[int, AckRotation] = {}
+        self._lock = threading.Lock()
+        self._table: Table = ()
+        self._parts: list[bytes] = []
+        self._notes = NotesEncoder()
+        self._encoded = _compressed([])
+
+    def encode(self, table: Table) -> bytes:
+        """Return the table, compressed; equal tables give equal bytes in one process."""
+        with self._lock:
+            if table is not self._table:
+                self._parts = _encode_entries(table, self._table, self._parts)
+                self._encoded = _compressed([*self._parts, *self._notes.encode(table)])
+                self._table = table
+            return self._encoded
+
+
+class TableDecoder:
+    """Reads one peer's tables; remembers the last one, whose unchanged entries are used again."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._data = b""
+        self._table: Table = ()
+        self._cache: dict[_Key, Entry] = {}
+        self._notes = NotesDecoder()
+
+    def decode(self, data: bytes) -> Table:
+        """Decode a table; the data is never decompressed beyond `TABLE_MAX_BYTES`."""
+        # Raises MalformedError if the bytes are no table.
+        with self._lock:
+            if data != self._data:
+                rows = _decode(decompressed(data), self._cache, self._notes)
+                self._data, self._table, self._cache = data, tuple(entry for _key, entry in rows), dict(rows)
+            return self._table
+
+
+def _compressed(parts: Sequence[bytes]) -> bytes:
+    return zlib.compress(b"".join([varint(len(parts)), *parts]), COMPRESSION_LEVEL)
+
+
+def _encode_entries(table: Table, last: Table, last_parts: list[bytes]) -> list[bytes]:
+    """Encode each entry; reuse the last table's bytes if the entry and the preceding name are the same."""
+    parts: list[bytes] = []
+    previous = ""
+    for at, entry in enumerate(table):
+        is_cached = at < len(last) and last[at] is entry and (not at or last[at - 1].service == previous)
+        parts.append(last_parts[at] if is_cached else _encode_entry(previous, entry))
+        previous = entry.service
+    return parts
+
+
+def _encode_entry(previous: str, entry: Entry) -> bytes:
+    name = entry.service.encode()
+    shared = len(commonprefix((previous.encode(), name)))  # noqa: RUF071  # names, not paths
+    flags = int(entry.state)
+    flags |= _RESOURCES_UP if entry.resources_up else 0
+    flags |= _CONFIRMED if entry.confirmed else 0
+    return b"".join(
+        (
+            bytes([shared, len(name) - shared]),
+            name[shared:],
+            bytes([flags]),
+            varint(entry.state_sequence),
+            varint(entry.epoch),
+            varint(entry.highest_epoch),
+        )
+    )
+
+
+def decompressed(data: bytes) -> bytes:
+    inflater = zlib.decompressobj()
+    try:
+        plain = inflater.decompress(data, TABLE_MAX_BYTES)
+    except zlib.error as error:
+        raise MalformedError(f"the table cannot be decompressed: {error}") from error
+    if not inflater.eof or inflater.unused_data:
+        raise MalformedError("the table is cut, too long, or followed by something else")
+    return plain
+
+
+def _decode(plain: bytes, cache: Mapping[_Key, Entry], decoder: NotesDecoder) -> list[tuple[_Key, Entry]]:
+    """Decode the entries of a table, in order; entries found in `cache` are reused."""
+    entries: list[tuple[bytes, bytes]] = []
+    notes: Mapping[int, bytes] = {}
+    previous = b""
+    try:
+        count, at = decode_varint(plain, 0)
+        for index in range(count):
+            shared, name_at = plain[at], at + 2
+            name_end = name_at + plain[at + 1]
+            if plain[name_end] & NOTE_FLAG:
+                notes, at = decoder.decode(plain[at:], count - index), len(plain)
+                break
+            if shared > len(previous):
+                raise MalformedError("a service name refers to more than the name before")
+            previous = previous[:shared] + plain[name_at:name_end]
+            at = name_end + 1
+            for _field in range(3):
+                while plain[at] >= 0x80:
+                    at += 1
+                at += 1
+            entries.append((previous, plain[name_end:at]))
+    except IndexError:
+        raise MalformedError("the bytes end too early") from None
+    if at != len(plain):
+        raise MalformedError("bytes are left behind the table")
+    count = len(entries)
+    digests = parse_digests(notes.get(count, b""), count)
+    reasons, moves, requests = (parse_lines(notes.get(count + at, b"")) for at in (1, 3, 4))
+    columns = (parse_times(notes.get(count + at, b""), count) for at in (2, 5, 6))
+    keys = [
+        (
+            *raw,
+            notes.get(at, b""),
+            digest,
+            reasons.get(at, ""),
+            moves.get(at, ""),
+            requests.get(at, ""),
+            numbers,
+        )
+        for at, (raw, digest, numbers) in enumerate(zip(entries, digests, zip(*columns)))
+    ]
+    return [(key, cache.get(key) or _decode_entry(*key)) for key in keys]
+
+
+def _decode_entry(
+    name: bytes,
+    rest: bytes,
+    target: bytes,
+    digest: str,
+    reason: str,
+    to: str,
+    requests: str,
+    numbers: Sequence[int],
+) -> Entry:
+    """Decode one entry from its bytes (flags, then three numbers) and its notes."""
+    service = decode_name(name, SERVICE_NAME_MAX_BYTES)
+    flags = rest[0]
+    try:
+        state = State(flags & _STATE_MASK)
+    except ValueError:
+        raise MalformedError(f"{flags & _STATE_MASK} is no state") from None
+    state_sequence, at = decode_varint(rest, 1)
+    epoch, at = decode_varint(rest, at)
+    highest_epoch, _end = decode_varint(rest, at)
+    return Entry(
+        service=service,
+        state=state,
+        state_sequence=state_sequence,
+        epoch=epoch,
+        highest_epoch=highest_epoch,
+        resources_up=bool(flags & _RESOURCES_UP),
+        confirmed=bool(flags & _CONFIRMED),
+        target=target_of(target),
+        file_digest=digest,
+        problem=reason,
+        file_mtime=numbers[0],
+        monitor_moves=numbers[1],
+        start_failed=bool(numbers[2]),
+        switchover_to=to,
+        switch_request=requests,
+    )

@@ -1,0 +1,48 @@
+"""A table that arrives in pieces, in any order, some of them twice.
+
+Answers: is the table complete, and what are its bytes? Belongs to one `Opener` of
+`codec`, which decides which pieces are of one table.
+
+Pure; used in the thread of one link.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.links.wire.head import MalformedError
+from opensvc_hb.links.wire.table import TABLE_COMPRESSED_MAX_BYTES
+
+
+class TableAssembly:
+    """The pieces of one table, by where they start."""
+
+    # `key`: the values that all pieces of one table share. `total`: the table's compressed length, which
+    # every piece states.
+    def __init__(self, key: tuple[bytes, bytes, int], total: int) -> None:
+        if not 1 <= total <= TABLE_COMPRESSED_MAX_BYTES:
+            raise MalformedError(f"a table of {total} bytes is not allowed")
+        self.key = key
+        self._total = total
+        self._bytes = bytearray(total)
+        self._ranges: dict[int, int] = {}
+        self.received_bytes = 0
+
+    def add(self, start: int, piece: bytes) -> bool:
+        """Store a piece; tell whether it contained bytes that were missing."""
+        # Pieces may overlap, because the heads before them differ in length. Raises MalformedError if the
+        # piece lies outside of the table.
+        end = start + len(piece)
+        if not piece or end > self._total:
+            raise MalformedError("a piece of the table lies outside of it")
+        self._bytes[start:end] = piece
+        for known_start, known_end in sorted(self._ranges.items()):
+            if known_start <= end and start <= known_end:
+                start, end = min(start, known_start), max(end, known_end)
+                del self._ranges[known_start]
+        self._ranges[start] = end
+        received_before = self.received_bytes
+        self.received_bytes = sum(known_end - known_start for known_start, known_end in self._ranges.items())
+        return self.received_bytes > received_before
+
+    def joined(self) -> bytes:
+        """Return the table's bytes; missing ones are zeros."""
+        return bytes(self._bytes)

@@ -1,0 +1,158 @@
+"""Notes, which follow the entries of a table: the services' targets, and the digests of their files.
+
+A target (`wish`) has texts of any length, for which an entry of format version 1 has no room. A note is an
+entry with a special flag: its name is a piece of text that is no service's name, and its first two numbers
+are its service's position in the table and the target's count. The positions after the last service
+carry, in this order: the digests of all files, why services cannot start (a line each, after the service's
+position), when the files were written, where services were switched to, requests for a switch, the
+monitor's moves, and failed starts. Release 0.1.0 ignores notes as unknown services; later releases ignore
+unknown positions.
+
+Notes rarely change: encoder and decoder cache the last ones. Called by `table`, under its locks.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from itertools import chain
+from typing import Mapping, Optional, Sequence
+
+from opensvc_hb.core.model.messages import FILE_DIGEST_CHARS, Table
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.target import TargetOrder, TargetState
+from opensvc_hb.links.wire.head import MalformedError
+from opensvc_hb.links.wire.varint import decode_varint, varint
+
+NOTE_FLAG = 0x80  # the flag that marks a note
+
+_NAME_PREFIX = b"\x01"  # the first byte of a note's name; the text follows it
+_NAME_MAX_BYTES = 63
+_FIELD_COUNT = 5
+_NO_DIGEST = "." * FILE_DIGEST_CHARS
+_LINE_MAX = 20  # a position and a time of ten digits
+_TARGET_STATES = {state.value: state for state in TargetState}
+
+
+class NotesEncoder:
+    """Makes the notes of one node's tables."""
+
+    def __init__(self) -> None:
+        self._targets: list[Optional[TargetOrder]] = []
+        self._notes: list[bytes] = []
+
+    def encode(self, table: Table) -> list[bytes]:
+        """Encode a table's notes (targets, file digests and more), split into pieces as needed."""
+        goals = [entry.target for entry in table]
+        if goals != self._targets:
+            self._notes = [note for index, goal in enumerate(goals) if goal for note in _encode(index, goal)]
+            self._targets = goals
+        digests = "".join([entry.file_digest or _NO_DIGEST for entry in table])
+        texts = (
+            digests if any(entry.file_digest for entry in table) else "",
+            _format_lines([entry.problem for entry in table]),
+            _format_lines([entry.file_mtime for entry in table]),
+            _format_lines([entry.switchover_to for entry in table]),
+            _format_lines([entry.switch_request for entry in table]),
+            _format_lines([entry.monitor_moves for entry in table]),
+            _format_lines([int(entry.start_failed) for entry in table]),
+        )
+        extras = (_extra_notes(index, text) for index, text in enumerate(texts, start=len(table)))
+        return list(chain(self._notes, *extras))
+
+
+class NotesDecoder:
+    """Reads the notes of another node's tables."""
+
+    def __init__(self) -> None:
+        self._data = b""
+        self._notes: Mapping[int, bytes] = {}
+
+    def decode(self, data: bytes, count: int) -> Mapping[int, bytes]:
+        """Return the notes by the position of their service, for `target_of`."""
+        # Raises MalformedError or IndexError if the bytes are not valid notes.
+        if data != self._data:
+            self._notes = _decode_notes(data, count)
+            self._data = data
+        return self._notes
+
+
+def target_of(note: bytes) -> Optional[TargetOrder]:
+    """Return the target in a note; None if there is none, or only a later release knows it."""
+    if not note:
+        return None
+    count, at = decode_varint(note, 0)
+    fields = note[at:].decode("utf-8", "replace").split("\n")
+    if fields[0] not in _TARGET_STATES:
+        return None
+    if len(fields) != _FIELD_COUNT:
+        raise MalformedError("a note says no wish")
+    state, node, who, wall, reason = fields
+    return TargetOrder(_TARGET_STATES[state], count, node, who, reason, wall)
+
+
+def parse_digests(note: bytes, count: int) -> list[str]:
+    """Return the file digests of `count` services; "" for each unknown digest."""
+    text = note[1:].decode("utf-8", "replace")  # skip the count, which is 0
+    if len(text) != count * FILE_DIGEST_CHARS:
+        return [""] * count
+    digests = [text[at : at + FILE_DIGEST_CHARS] for at in range(0, len(text), FILE_DIGEST_CHARS)]
+    return ["" if digest == _NO_DIGEST else digest for digest in digests]
+
+
+def parse_lines(note: bytes) -> dict[int, str]:
+    """Return texts by service position: why the service cannot start, where it was handed, what is asked."""
+    lines = (line.partition(" ") for line in note[1:].decode("utf-8", "replace").split("\n"))
+    return {int(position): text for position, _, text in lines if position.isdecimal()}
+
+
+def parse_times(note: bytes, count: int) -> list[int]:
+    """Return a number for each of `count` services, such as its file's time; 0 for each unknown number."""
+    times = [0] * count
+    for line in note[1:].decode("utf-8", "replace").split("\n"):
+        position, _, at = line.partition(" ")
+        is_valid = position.isdecimal() and at.isdecimal() and len(line) <= _LINE_MAX
+        if is_valid and int(position) < count:
+            times[int(position)] = int(at)
+    return times
+
+
+def _format_lines(values: Sequence[object]) -> str:
+    return "\n".join([f"{position} {value}" for position, value in enumerate(values) if value])
+
+
+@lru_cache(maxsize=16)
+def _extra_notes(position: int, text: str) -> list[bytes]:
+    return _split_note(position, 0, text.encode())
+
+
+def _encode(position: int, order: TargetOrder) -> list[bytes]:
+    text = "\n".join((order.state.value, order.node, order.who, order.wall, order.reason))
+    return _split_note(position, order.count, text.encode())
+
+
+def _split_note(index: int, count: int, text: bytes) -> list[bytes]:
+    trailer = bytes([NOTE_FLAG | int(State.STOPPED)]) + varint(index) + varint(count) + varint(0)
+    notes = []
+    while text:
+        end = min(len(text), _NAME_MAX_BYTES - len(_NAME_PREFIX))
+        while end < len(text) and text[end] & 0xC0 == 0x80:  # do not split a UTF-8 character
+            end -= 1
+        notes.append(bytes([0, len(_NAME_PREFIX) + end]) + _NAME_PREFIX + text[:end] + trailer)
+        text = text[end:]
+    return notes
+
+
+def _decode_notes(data: bytes, count: int) -> Mapping[int, bytes]:
+    notes: dict[int, bytes] = {}
+    at = 0
+    for _ in range(count):
+        text_at, flags_at = at + 2 + len(_NAME_PREFIX), at + 2 + data[at + 1]
+        if data[at] or not data[flags_at] & NOTE_FLAG:
+            raise MalformedError("a service stands among the notes")
+        position, count_at = decode_varint(data, flags_at + 1)
+        _count, count_end = decode_varint(data, count_at)
+        _spare, at = decode_varint(data, count_end)
+        notes[position] = notes.get(position, data[count_at:count_end]) + data[text_at:flags_at]
+    if at != len(data):
+        raise MalformedError("bytes are left behind the notes")
+    return notes

@@ -1,0 +1,1 @@
+"""Container engines: docker, podman and compose."""

@@ -1,0 +1,147 @@
+"""Which containers does a command line of docker, podman or compose start?
+
+The options are parsed as the program parses them. So a name in another option, or among the arguments of the
+container's own program, does not count. Source: docker-run(1), podman-run(1), `docker compose --help`.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Mapping, NamedTuple, Optional, Sequence
+
+from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.node.ownership import Holding, HoldingKind
+
+# The options without a value; every other option has one.
+_SWITCHES = re.compile(
+    r"-[aditPqD]|--(all-resources|attach|compatibility|debug|detach|disable-content-trust|env-host|http-proxy"
+    r"|init|interactive|no-[a-z]+|oom-kill-disable|passwd|privileged|publish-all|quiet|read-only(-tmpfs)?"
+    r"|remote|replace|rmi?|rootfs|sig-proxy|syslog|tls-?verify|tty|unsetenv-all|use-api-socket|verbose)"
+)
+_OTHER_ENGINE = {"-H", "--host", "-c", "--context", "--connection", "--remote", "--url", "--root"}
+COMPOSE_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+_PROJECT_NAME = re.compile(r"""^name:\s*["']?([^\s"']+)""", re.MULTILINE)
+_ASSIGNMENT = re.compile(r"""^\s*(?:export\s+)?(\w+)=("[^"\n]*"|'[^'\n]*'|\S*)""", re.MULTILINE)
+_NAME = re.compile(r"[A-Za-z0-9][\w.-]*")
+
+
+class ContainerCommand(NamedTuple):
+    """A command that starts containers."""
+
+    engine: str  # docker or podman
+    started: tuple[Holding, ...] = ()  # empty if the command does not name them literally
+    declares: bool = False  # `run` or `compose up`, as opposed to `start`
+    is_nameless: bool = False  # the engine invents a name, so nothing can be declared
+    is_detached: bool = False  # the containers outlive the command, or have a restart policy
+
+
+def container_command(
+    argv: Sequence[str], folder: str, variables: Mapping[str, str]
+) -> Optional[ContainerCommand]:
+    """Parse a command that runs in `folder`; None if the kernel's control group covers all that it starts."""
+    program = argv[0].rpartition("/")[2]
+    engine = program.partition("-")[0].partition(".")[0]
+    options: dict[str, list[str]] = {}
+    if program == "docker-compose":
+        args = ["compose", *argv[1:]]
+    elif program in ("docker", "docker.io", "podman"):
+        options, args = _split_options(argv[1:])
+    else:
+        return None
+    verb, *args = args[args[:1] == ["container"] :] or [""]
+    if verb == "compose":
+        command = _parse_compose(engine, args, folder, variables)
+    elif verb == "run":
+        command = _parse_run(engine, args)
+    elif verb in ("start", "restart") or verb.startswith("$"):
+        command = ContainerCommand(engine, _containers(engine, _split_options(args)[1]), is_detached=True)
+    else:
+        starts_pods = verb in ("pod", "kube", "play") and {"start", "play", "kube"} & set(args[:1])
+        return ContainerCommand(engine) if starts_pods else None
+    is_remote = _OTHER_ENGINE & options.keys() or "DOCKER_HOST" in variables
+    return ContainerCommand(engine) if command is not None and is_remote else command
+
+
+def _parse_run(engine: str, args: Sequence[str]) -> Optional[ContainerCommand]:
+    options, rest = _split_options(args)
+    if options.get("--cgroups") == ["split"]:  # as in Quadlet's units
+        return None
+    names = options.get("--name", [])[-1:]
+    is_nameless = not names and not any(arg.startswith("$") for arg in rest[:1]) and "--name" not in rest
+    is_detached = bool({"-d", "--detach", "--restart"} & options.keys())
+    return ContainerCommand(engine, _containers(engine, names), True, is_nameless, is_detached)
+
+
+def _containers(engine: str, names: Sequence[str]) -> tuple[Holding, ...]:
+    is_literal = all(map(_NAME.fullmatch, names))
+    return tuple(Holding(HoldingKind.CONTAINER, f"{engine}:{name}") for name in names if is_literal)
+
+
+def _parse_compose(
+    engine: str, args: Sequence[str], folder: str, variables: Mapping[str, str]
+) -> Optional[ContainerCommand]:
+    options, rest = _split_options(args, short=True)
+    if not rest or not (rest[0] in ("up", "start", "restart") or rest[0].startswith("$")):
+        return None
+    name = _project_name(options, folder, variables) if engine == "docker" and "$" not in rest[0] else ""
+    started = (Holding(HoldingKind.PROJECT, name),) if name and not set("$%") & set(name) else ()
+    return ContainerCommand(engine, started, rest[0] == "up", is_detached=True)
+
+
+def _project_name(options: Mapping[str, list[str]], folder: str, variables: Mapping[str, str]) -> str:
+    """Return `NAME`, or `NAME from PLACE` if other files of the folder may share the name.
+
+    If the file cannot be read, the name is `?`. Without a folder the result is "".
+    """
+
+    def values(*names: str) -> list[str]:
+        return [value for name in names for value in options.get(name, ())]
+
+    if values("-p", "--project-name"):
+        return values("-p", "--project-name")[-1]
+    named = values("-f", "--file") or variables.get("COMPOSE_FILE", "").split(":")
+    if not (folder or named[0].startswith("/")):
+        return ""
+    files = [Path(folder, name) for name in named if name]
+    directory = Path(folder, *values("--project-directory")[-1:])
+    candidates = (place / name for place in (directory, *directory.parents) for name in COMPOSE_FILES)
+    paths = files or [path for path in candidates if path.exists()][:1]
+    if not paths or not paths[0].exists():
+        return f"? from {files[0] if files else directory}"
+    home = directory if values("--project-directory") else paths[0].parent
+    defaults = (Path(folder, name) for name in values("--env-file") or [str(home / ".env")])
+    variables = {**parse_variables("\n".join(map(text_of, defaults))), **variables}
+    overrides = (
+        () if files else (paths[0].with_name(f"{paths[0].stem}.override.{ext}") for ext in ("yml", "yaml"))
+    )
+    in_files = _PROJECT_NAME.findall("\n".join(map(text_of, (*paths, *overrides))))
+    literal = variables.get("COMPOSE_PROJECT_NAME") or "".join(in_files[-1:])
+    name = "?" if "$" in literal else re.sub(r"[^a-z0-9_-]", "", (literal or home.name).lower()).lstrip("_-")
+    # An explicit name stays the same if the project's folder changes with a release.
+    return name if literal and not files and name != "?" else f"{name} from {files[0] if files else home}"
+
+
+def _split_options(args: Sequence[str], short: bool = False) -> tuple[dict[str, list[str]], list[str]]:
+    """Split off the leading options; with `short`, a short option always has a value."""
+    options: dict[str, list[str]] = {}
+    rest = list(args)
+    while rest and rest[0].startswith("-"):
+        arg = rest.pop(0)
+        if arg.startswith("--"):
+            name, has_value, value = arg.partition("=")
+        else:
+            name, value = arg[:2], arg[2:].removeprefix("=")
+            has_value = arg[2:]
+        if _SWITCHES.fullmatch(name) and not (short and len(name) == 2):
+            if len(name) == 2 and arg[2:3].isalpha():  # several letters in one word
+                rest.insert(0, f"-{value}")
+        elif not has_value and rest and not rest[0].startswith("--"):
+            value = rest.pop(0)
+        options.setdefault(name, []).append(value)
+    return options, rest
+
+
+def parse_variables(text: str) -> dict[str, str]:
+    """Return the assignments in a script or an environment file."""
+    return {name: value.strip("\"'") for name, value in _ASSIGNMENT.findall(text)}

@@ -1,0 +1,123 @@
+"""What is a compose project? Compose itself is asked, with the options that the project's user gives it.
+
+Nothing here changes a container. Runs in: the process of an action or a query; `hbmgr add`.
+Source: `docker compose --help`, the Compose Specification.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Mapping, Sequence
+
+from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.containers.commands import COMPOSE_FILES, parse_variables
+from opensvc_hb.linux.containers.declared import PROJECT, SYSTEM_SOCKET
+from opensvc_hb.linux.containers.docker_api import parsing_docker_reply
+from opensvc_hb.linux.containers.docker_engine import Container
+from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.managers.systemd_unit import Run
+from opensvc_hb.linux.process.bounded_io import CommandResult
+
+LIMIT_S = 30.0
+NONE = "none"  # in `overrides`: no further file
+_OVERRIDES = [f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yml", "yaml")]
+# Patterns for the YAML that compose 1 prints: a service with its lines, and a service's profiles.
+_SERVICE = re.compile(r"^  '?([\w.-]+)'?:\n((?:    .*\n|\n)*)", re.MULTILINE)
+_PROFILES = re.compile(r"^    profiles:\n((?:    - .*\n)*)", re.MULTILINE)
+
+
+def paths_of(container: Container, label: str = "config_files") -> tuple[str, ...]:
+    """Return the compose files that a container was made with, or its `environment_file`s."""
+    folder, names = (container.labels.get(f"{PROJECT}.{key}", "") for key in ("working_dir", label))
+    return tuple(str(Path(folder, name)) for name in names.split(",") if name)
+
+
+@dataclass(frozen=True)
+class Compose:
+    """Compose with the options of one project. A method that asks compose raises ActionError."""
+
+    run: Run
+    file: str
+    project: str = ""  # "" lets compose choose the name
+    directory: str = ""
+    overrides: Sequence[str] = ()
+    env_files: Sequence[str] = ()
+    profiles: Sequence[str] = ()
+    docker: str = "docker"
+    socket: str = SYSTEM_SOCKET
+
+    @property
+    def folder(self) -> Path:
+        return Path(self.directory or Path(self.file).parent)
+
+    @property
+    def files(self) -> tuple[str, ...]:
+        """The compose files; by default those that compose reads if it finds `file` by itself."""
+        if self.overrides:
+            return (self.file, *(str(self.folder / name) for name in self.overrides if name != NONE))
+        listed = [str(self.folder / name) for name in self._setting("COMPOSE_FILE").split(":")]
+        if listed[0] == self.file:
+            return tuple(listed)
+        file = Path(self.file)
+        defaults = map(file.with_name, _OVERRIDES if file.name in COMPOSE_FILES else ())
+        return (self.file, *[str(path) for path in defaults if path.exists()][:1])
+
+    def _setting(self, name: str) -> str:
+        texts = (text_of(self.folder / each) for each in self.env_files or (".env",))
+        return parse_variables("\n".join(texts)).get(name, "")
+
+    @functools.cached_property
+    def _program(self) -> tuple[str, ...]:
+        """The plugin `docker compose`, or else `docker-compose`, which needs no client."""
+        with contextlib.suppress(ActionError):
+            if self.run([self.docker, "compose", "version"], LIMIT_S).status == 0:
+                return (self.docker, "compose")
+        return ("docker-compose",)
+
+    @functools.cached_property
+    def is_v1(self) -> bool:
+        """Whether this is compose 1, which has neither JSON nor a dry run."""
+        is_binary = len(self._program) == 1
+        return is_binary and self.run([*self._program, "version", "--short"], LIMIT_S).stdout.startswith("1.")
+
+    def command(self, *args: str) -> tuple[str, ...]:
+        """Return a command line that runs compose in the project's directory."""
+        return (
+            *("env", f"--chdir={self.folder}", f"PWD={self.folder}", f"DOCKER_HOST=unix://{self.socket}"),
+            *self._program,
+            *([f"--project-name={self.project}"] if self.project else ()),
+            *([f"--project-directory={self.directory}"] if self.directory else ()),
+            *(f"--file={path}" for path in self.files),
+            *(f"--env-file={self.folder / name}" for name in self.env_files),
+            *(f"--profile={name}" for name in self.profiles),
+            *args,
+        )
+
+    def query(self, *args: str) -> CommandResult:
+        result = self.run(self.command(*args), LIMIT_S)
+        if result.status != 0:
+            raise ActionError(f"compose cannot use {self.file}: {' '.join(result.stderr.split())[-400:]}")
+        return result
+
+    def config(self, all_profiles: bool = False) -> Mapping[str, Any]:
+        """Return the project with the services that a start runs, or with those of all profiles."""
+        if not self.is_v1:
+            result = self.query(*["--profile=*"] * all_profiles, "config", "--format=json")
+            with parsing_docker_reply():
+                project = json.loads(result.stdout.replace("$$", "$"))
+                return {**project, "services": project.get("services") or {}}
+        active = {*(self.profiles or self._setting("COMPOSE_PROFILES").split(","))}
+        text = re.split(r"\n(?=\S)", f"\n{self.query('config').stdout}".partition("\nservices:")[2])[0]
+        services: dict[str, Any] = {}
+        for name, lines in _SERVICE.findall(f"{text}\n"):
+            profiles = re.findall(r"- '?([\w.-]+)", "".join(_PROFILES.findall(lines)))
+            scale = re.search(r"^(?:    scale|      replicas): (\d+)", lines, re.MULTILINE)
+            if all_profiles or not profiles or active.intersection(profiles):
+                services[name] = {"profiles": profiles, "scale": int(scale[1]) if scale else 1}
+        name = self.project or self._setting("COMPOSE_PROJECT_NAME") or self.folder.name
+        return {"name": re.sub(r"[^a-z0-9_-]", "", name.lower()), "services": services}

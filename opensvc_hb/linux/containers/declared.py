@@ -1,0 +1,193 @@
+"""The containers that a service declares by name or by compose project: how are they, and how are they ended?
+
+The engine is asked each time, so a container that was replaced is found. If docker's daemon is gone, its
+files tell whose containers still run. Runs in: the process of an action or a query; a child of the guardian.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import math
+import os
+import re
+import shutil
+import signal
+from dataclasses import replace
+from typing import Any, Collection, Iterator, Mapping, Sequence
+
+from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.containers.docker_api import EngineDownError, parsing_docker_reply
+from opensvc_hb.linux.containers.docker_engine import QUERY_S, Container, Engine, parse_entry
+from opensvc_hb.linux.kernel_files import bytes_of, names_in
+from opensvc_hb.linux.managers.external_manager import ExternallyManaged, ManagerReply, ReportedState
+from opensvc_hb.linux.managers.systemd_unit import Run
+from opensvc_hb.linux.process.table import Process, boottime, list_processes, signal_process
+from opensvc_hb.node.ownership import Holding, HoldingKind
+
+SYSTEM_SOCKET = "/var/run/docker.sock"
+_RUNC_STATE = "/run/docker/runtime-runc/moby"  # has a folder for each container that the system's docker runs
+_DAEMON_JSON = "/etc/docker/daemon.json"
+PROJECT = "com.docker.compose.project"  # a label, and the prefix of related labels
+DEFAULT_GRACE_S = 10  # for a container that sets no stop timeout, as in docker and podman
+_SIGNAL_AGAIN_S = 2.0
+_ID = re.compile(r"[0-9a-f]{64}")
+
+
+def includes(holding: Holding, engine: str, name: str, labels: Mapping[str, str]) -> bool:
+    """Tell whether a declared container or project includes a container."""
+    if holding.kind is HoldingKind.CONTAINER:
+        return holding.name in (name, f"{engine}:{name}")
+    project, _, path = holding.name.partition(" from ")
+    if PROJECT not in labels or project not in (labels[PROJECT], "?"):
+        return False
+    directory = labels.get(f"{PROJECT}.working_dir", "")
+    files = (os.path.join(directory, each) for each in labels.get(f"{PROJECT}.config_files", "").split(","))  # noqa: PTH118
+    return not path or os.path.realpath(path) in map(os.path.realpath, (directory, *files))
+
+
+def service_of(container: Container) -> str:
+    return container.labels.get("com.docker.compose.service", "")
+
+
+def is_one_off(container: Container) -> bool:
+    """Tell whether `compose run` made a container."""
+    return container.labels.get("com.docker.compose.oneoff", "").lower() == "true"
+
+
+def _depends_on(container: Container, other: Container) -> bool:
+    """Tell whether compose stops `container` before `other`. For compose 1, only the start order tells."""
+    if container.labels.get(PROJECT) != other.labels.get(PROJECT):
+        return False
+    if container.labels.get("com.docker.compose.version", "").startswith("1."):
+        return container.started_at > other.started_at
+    needed = container.labels.get("com.docker.compose.depends_on", "").split(",")
+    return service_of(other) in (each.partition(":")[0] for each in needed if each)
+
+
+def processes_of(ids: Collection[str]) -> tuple[Process, ...]:
+    """Return the processes whose control group has one of these ids; in user.slice anybody could forge it."""
+
+    def has_id(pid: int) -> bool:
+        group = bytes_of(f"/proc/{pid}/cgroup").decode(errors="replace")
+        return "/user.slice/" not in group and any(each in ids for each in _ID.findall(group))
+
+    return tuple(each for each in list_processes().values() if each.alive and has_id(each.pid)) if ids else ()
+
+
+class Containers(ExternallyManaged):
+    """Declared containers. If an engine cannot tell, `query` reports that; other methods raise ActionError."""
+
+    has_parts = True
+    repeat_stop_s = 0.1  # soon, because other containers may be due next
+
+    def __init__(self, declared: Sequence[Holding], run: Run, socket: str = SYSTEM_SOCKET) -> None:
+        self.name = ", ".join(map(str, declared))
+        self._declared = declared
+        self._run = run
+        self._docker = Engine(socket)
+        self.was_stopped = False  # at the last query: no crash, or docker is gone
+        self._docker_down = ""  # why the docker daemon could not be queried
+        self.has_failed = False  # at the last query: a container had failed
+        self.begin_stop(0.0)
+
+    def existing(self) -> list[Container]:
+        """Return the containers that exist, whether they run or not."""
+        return [*self._docker_containers(), *self._podman_containers()]
+
+    def _affects_state(self, container: Container) -> bool:
+        """Tell whether a container has a part in the state."""
+        return not is_one_off(container)
+
+    def _is_declared(self, engine: str, name: str, labels: Mapping[str, str]) -> bool:
+        return any(includes(each, engine, name, labels) for each in self._declared)
+
+    def _docker_containers(self) -> list[Container]:
+        if all(each.name.startswith("podman:") for each in self._declared):
+            return []
+        try:
+            return self._docker.select(lambda name, labels: self._is_declared("docker", name, labels))
+        except EngineDownError:
+            self._docker_down = "docker daemon is not running"
+            return [each for each in _orphans() if self._is_declared("docker", each.name, each.labels)]
+
+    def _podman_containers(self) -> Iterator[Container]:
+        named = [each.name for each in self._declared if each.kind is HoldingKind.CONTAINER]
+        names = [name.removeprefix("podman:") for name in named if not name.startswith("docker:")]
+        for name in names if names and shutil.which("podman") else ():
+            result = self._run(["podman", "container", "inspect", name], QUERY_S)
+            if result.status != 0 and "no such container" not in result.stderr.lower():
+                raise ActionError(f"podman does not tell of {name}: {' '.join(result.stderr.split())}")
+            with parsing_docker_reply():
+                found = [
+                    replace(parse_entry(each), engine="podman") for each in json.loads(result.stdout or "[]")
+                ]
+            for each in (each for each in found if each.name == name):  # podman also matches ids
+                # Podman has no daemon, and keeps reporting a killed container as "running".
+                is_killed = each.is_alive and not processes_of({each.id})
+                yield replace(each, state="dead") if is_killed else each
+
+    def query(self, since: float = 0.0) -> ManagerReply:
+        """Report up if a container runs and none has failed since a wall time; some may have finished."""
+        self._docker_down = ""
+        try:
+            containers = list(filter(self._affects_state, self.existing()))
+        except ActionError as error:
+            return ManagerReply(ReportedState.UNKNOWN, str(error))
+        self.was_stopped = all(each.is_alive or each.may_have_been_stopped for each in containers)
+        failed = [each for each in containers if each.has_failed and each.finished_at >= since]
+        self.has_failed = bool(failed)
+        reason = ", ".join(f"{each.name} is {each.state} ({each.exit_code})" for each in failed)
+        if not any(each.is_alive for each in containers):
+            return ManagerReply(ReportedState.DOWN, self._docker_down)
+        if self._docker_down:
+            return ManagerReply(ReportedState.UNKNOWN, reason or self._docker_down)
+        return ManagerReply(ReportedState.DOWN if failed else ReportedState.UP, reason)
+
+    def processes(self) -> tuple[Process, ...]:
+        return processes_of({each.id for each in self.existing()})
+
+    def clear_restart_policies(self) -> None:
+        """Remove the restart policies: the engine would start the containers whoever has the service."""
+        for each in self.existing():
+            if each.engine == "docker":
+                with contextlib.suppress(EngineDownError):  # the next start or stop removes it
+                    self._docker.clear_restart_policy(each)
+            elif each.restart_policy != "no":  # podman before 5.1 refuses, and an alarm remains
+                self._run(["podman", "update", "--restart=no", each.id], QUERY_S)
+
+    def begin_stop(self, deadline: float) -> None:
+        self._half_time = (boottime() + deadline) / 2
+        self._signalled_at: dict[str, float] = {}  # by container id
+        self._awaited_until: dict[str, float] = {}  # by container id: the end of its grace period
+
+    def order_stop(self) -> None:
+        """Send each container its stop signal, in compose's order; `docker stop` would kill it after 10 s.
+
+        A container waits for those that need it, at most for their grace period and half of the stop's time.
+        """
+        alive, now = [each for each in self.existing() if each.is_alive], boottime()
+        awaited = [c for c in alive if now < min(self._awaited_until.get(c.id, math.inf), self._half_time)]
+        for each in alive:
+            is_needed = any(_depends_on(other, each) for other in awaited)
+            if is_needed or now < self._signalled_at.get(each.id, -math.inf) + _SIGNAL_AGAIN_S:
+                continue
+            self._awaited_until.setdefault(each.id, now + (each.stop_grace_s or DEFAULT_GRACE_S))
+            self._signalled_at[each.id] = now
+            if each.engine == "docker":
+                try:
+                    self._docker.send_stop_signal(each)
+                except EngineDownError:
+                    for process in processes_of({each.id}):
+                        signal_process(process, signal.SIGTERM)
+            else:
+                self._run(["podman", "kill", "--signal", each.stop_signal, each.id], QUERY_S)
+
+
+def _orphans() -> Iterator[Container]:
+    """Yield the containers that have outlived the system's docker daemon; raises ActionError if unknown."""
+    for each in (each for each in names_in(_RUNC_STATE) if processes_of({each})):
+        with parsing_docker_reply():
+            directory = json.loads(bytes_of(_DAEMON_JSON) or "{}").get("data-root", "/var/lib/docker")
+            config: Mapping[str, Any] = json.loads(bytes_of(f"{directory}/containers/{each}/config.v2.json"))
+            yield parse_entry({**config, "Id": each, "State": {"Status": "running"}})

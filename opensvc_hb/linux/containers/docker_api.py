@@ -1,0 +1,144 @@
+"""How is a docker daemon queried? By HTTP on its socket, each request with a time limit.
+
+Three failures differ: if nobody listens, the daemon is down; after a timeout, any container may be running;
+after a refusal, nothing may be concluded.
+Source: Docker Engine API.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import socket
+from typing import Any, Callable, Iterator, Optional
+
+from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.process.bounded_io import LimitedStream, TooLongError
+from opensvc_hb.linux.process.table import boottime
+
+SOCKET_PATH_BYTES_MAX = 107  # Source: unix(7), sun_path, without the terminating zero
+CONNECT_LIMIT_S = 2.0
+REPLY_BYTES_MAX = 16 << 20  # enough for a list of thousands of containers
+_STATUS = re.compile(rb"HTTP/1\.[01] (\d{3})")
+_VERSION = re.compile(rb"^api-version: *([0-9.]+)\r?$", re.IGNORECASE | re.MULTILINE)
+_BAD_REQUEST = 400
+_NOT_FOUND = 404
+
+
+class EngineDownError(ActionError):
+    """Nobody listens on the daemon's socket."""
+
+
+class EngineTimeout(ActionError):
+    """A daemon is there and does not answer in time: what it runs is not known."""
+
+
+class EngineRefusedError(ActionError):
+    """The daemon refused a request, or cannot be queried for the reason in the message."""
+
+
+class Conversation:
+    """A series of requests to a docker daemon, beginning with a ping.
+
+    The constructor and each request may raise EngineDownError, EngineSilentError or EngineRefusedError.
+    """
+
+    def __init__(self, path: str, limit_s: Optional[float], clock: Callable[[], float] = boottime) -> None:
+        self._path = path
+        self._limit_s = limit_s  # for all requests together; None for no limit
+        self._clock = clock
+        self._deadline = None if limit_s is None else clock() + limit_s
+        status, head, body = self._exchange("GET", "/_ping")
+        if status >= _BAD_REQUEST:
+            raise _refusal(body)
+        version = _VERSION.search(head)
+        self._version = f"/v{version[1].decode()}" if version else ""
+
+    def request(self, method: str, target: str, document: Any = None) -> Any:
+        """Send a request and return its JSON answer; None if that is empty or a GET finds nothing."""
+        payload = "" if document is None else json.dumps(document)
+        status, _, body = self._exchange(method, self._version + target, payload)
+        if status == _NOT_FOUND and method == "GET":
+            return None
+        if status >= _BAD_REQUEST:
+            raise _refusal(body)
+        try:
+            return json.loads(body) if body.strip() else None
+        except (ValueError, RecursionError) as error:
+            raise _query_error(error) from error
+
+    def _exchange(self, method: str, target: str, data: str = "") -> tuple[int, bytes, bytes]:
+        """Send one HTTP 1.0 request; return the status, headers and body of the answer."""
+        type_line = "Content-Type: application/json\r\n" if data else ""
+        header = (
+            f"{method} {target} HTTP/1.0\r\nHost: docker\r\n{type_line}Content-Length: {len(data)}\r\n\r\n"
+        )
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as connection:
+            try:
+                connection.settimeout(self._left_s())
+                connection.connect(self._path)
+                connection.sendall((header + data).encode())
+                with LimitedStream(connection, self._left_s, REPLY_BYTES_MAX) as stream:
+                    reply = stream.readall()
+            except TooLongError as error:
+                raise _query_error(f"it {error}") from None
+            except (BlockingIOError, socket.timeout):
+                raise EngineTimeout(f"docker daemon does not answer within {self._limit_s:g} s") from None
+            except OSError as error:
+                # the connection breaks if the daemon exits; a daemon that still listens is alive
+                if not is_listening(self._path):
+                    raise EngineDownError("docker daemon is not running") from None
+                raise _query_error(error) from error
+        head, _, body = reply.partition(b"\r\n\r\n")
+        status = _STATUS.match(head)
+        if status is None:
+            raise _query_error(f"it answers {head[:40]!r}" if head else "it hangs up")
+        return int(status[1]), head, body
+
+    def _left_s(self) -> Optional[float]:
+        if self._deadline is None:
+            return None
+        left_s = self._deadline - self._clock()
+        if left_s <= 0:
+            raise socket.timeout
+        return left_s
+
+
+@contextlib.contextmanager
+def parsing_docker_reply() -> Iterator[None]:
+    """Raise EngineRefusedError if the block fails on an answer that is not in docker's format."""
+    try:
+        yield
+    except (LookupError, TypeError, ValueError, AttributeError, RecursionError) as error:
+        raise _query_error(f"what it answers is not of docker: {error!r}") from error
+
+
+def is_listening(path: str) -> bool:
+    """Tell whether a process listens on a Unix socket; True in case of doubt."""
+    with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as connection:
+        connection.settimeout(CONNECT_LIMIT_S)
+        try:
+            connection.connect(path)
+        except (ConnectionRefusedError, FileNotFoundError, NotADirectoryError):
+            return False
+        except OSError:
+            return not socket_path_excess(path)
+    return True
+
+
+def socket_path_excess(path: str) -> int:
+    return max(0, len(os.fsencode(path)) - SOCKET_PATH_BYTES_MAX)
+
+
+def _refusal(body: bytes) -> EngineRefusedError:
+    try:
+        message = json.loads(body)["message"]
+    except (ValueError, TypeError, KeyError, RecursionError):
+        message = body.decode(errors="replace")
+    return EngineRefusedError(f"docker daemon: {' '.join(str(message).split())}")
+
+
+def _query_error(reason: object) -> EngineRefusedError:
+    return EngineRefusedError(f"docker daemon cannot be asked, what it runs is not known: {reason}")

@@ -1,0 +1,228 @@
+"""What does a docker daemon run, and how is it told to start or stop something?
+
+Every request has a time limit; all requests of one `query` share one deadline. Source: Docker Engine API.
+"""
+
+from __future__ import annotations
+
+import re
+import signal
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import Any, Callable, Mapping, Optional
+from urllib.parse import quote
+
+from opensvc_hb.linux.containers.docker_api import Conversation, EngineTimeout, parsing_docker_reply
+
+QUERY_S = 10.0  # time limit of a whole query, because a status must take a bounded time
+# The limit of each order but a start, beyond the grace of a stop: one that hangs holds up no switch.
+ACT_LIMIT_S = 60.0
+SHORT_ID_DIGITS = 12
+_DIGEST_PREFIX = "sha256:"
+_ANONYMOUS_VOLUME = re.compile("[0-9a-f]{64}")  # the name of an anonymous volume
+
+
+@dataclass(frozen=True)
+class Container:
+    """A container as its daemon knows it."""
+
+    id: str  # 64 hexadecimal digits
+    name: str  # without the leading slash
+    image_id: str  # the id of its image, without the prefix `sha256:`
+    state: str  # created, running, paused, restarting, removing, exited or dead
+    restart_policy: str = "no"
+    exit_code: int = 0
+    # seconds that a stop waits before it kills: negative for no limit, None for the daemon's default
+    stop_grace_s: Optional[int] = None
+    labels: Mapping[str, str] = field(default_factory=dict)  # set by the user and by `docker`
+    # the container's anonymous volumes: {path in the container: volume name}
+    anonymous_volumes: Mapping[str, str] = field(default_factory=dict)
+    writable: Mapping[str, str] = field(
+        default_factory=dict
+    )  # writable mounts: {path in the container: path on the node}
+    command: tuple[str, ...] = ()  # the arguments after the image, or the image's own
+    stop_signal: str = "SIGTERM"
+    finished_at: float = 0.0  # when the container last exited, by the wall clock
+    started_at: float = 0.0
+    mounts: Mapping[str, str] = field(default_factory=dict)  # {container path: volume or node path}
+    engine: str = "docker"  # or podman, which describes a container in the same format
+    image: str = ""  # the name of the image, as it was given
+
+    @property
+    def short_id(self) -> str:
+        return self.id[:SHORT_ID_DIGITS]
+
+    @property
+    def is_alive(self) -> bool:
+        return self.state in ("running", "paused", "restarting", "removing")
+
+    @property
+    def has_failed(self) -> bool:
+        return not self.is_alive and (self.exit_code != 0 or self.state in ("dead", "created"))
+
+    @property
+    def may_have_been_stopped(self) -> bool:
+        """Whether the exit code fits a clean stop: 0 or SIGTERM. SIGKILL may be for lack of memory."""
+        return self.exit_code in (0, 128 + signal.SIGTERM)
+
+
+@dataclass(frozen=True)
+class Image:
+    """An image."""
+
+    id: str
+    tags: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class Snapshot:
+    """All containers of a daemon at one moment, and the images that were asked for."""
+
+    containers: tuple[Container, ...] = ()
+    images: Mapping[str, Image] = field(default_factory=dict)
+
+    def find_container(self, name: str) -> Optional[Container]:
+        return next((container for container in self.containers if container.name == name), None)
+
+    def find_image(self, text: str) -> Optional[Image]:
+        return self.images.get(text)
+
+
+class Engine:
+    """One docker daemon. Every request may raise the errors of `docker_api`."""
+
+    def __init__(self, socket_path: str, look_limit_s: float = QUERY_S) -> None:
+        self.socket_path = socket_path
+        self._query_limit_s = look_limit_s
+
+    @property
+    def url(self) -> str:
+        return f"unix://{self.socket_path}"
+
+    def ping(self, limit_s: Optional[float] = None) -> None:
+        self._session(self._query_limit_s if limit_s is None else limit_s)
+
+    def query(self, *images: str) -> Snapshot:
+        """Return all containers, and these images; a list of all images may take many seconds."""
+        api = self._session(self._query_limit_s)
+        details = (
+            api.request("GET", f"/containers/{listed['Id']}/json")
+            for listed in api.request("GET", "/containers/json?all=1") or ()
+        )
+        with parsing_docker_reply():
+            containers = tuple(parse_entry(each) for each in details if each is not None)
+            by_ref = {name: api.request("GET", f"/images/{quote(name, '/:@')}/json") for name in set(images)}
+            return Snapshot(containers, {name: _parse_image(each) for name, each in by_ref.items() if each})
+
+    def select(self, is_wanted: Callable[[str, Mapping[str, str]], bool]) -> list[Container]:
+        """Return the containers that `is_wanted` chooses by name and labels, the youngest first."""
+        api = self._session(self._query_limit_s)
+        with parsing_docker_reply():
+            details = [
+                api.request("GET", f"/containers/{listed['Id']}/json")
+                for listed in api.request("GET", "/containers/json?all=1") or ()
+                if any(is_wanted(name[1:], listed.get("Labels") or {}) for name in listed["Names"] or ())
+            ]
+            return [parse_entry(each) for each in details if each is not None]
+
+    def inspect(self, container_id: str) -> Optional[Container]:
+        api = self._session(self._query_limit_s)
+        details = api.request("GET", f"/containers/{container_id}/json")
+        with parsing_docker_reply():
+            return None if details is None else parse_entry(details)
+
+    def start(self, container_id: str, limit_s: float) -> None:
+        self._session(limit_s).request("POST", f"/containers/{container_id}/start")
+
+    def keeps_running(self, container_id: str, duration_s: float) -> bool:
+        try:
+            self._session(duration_s).request("POST", f"/containers/{container_id}/wait")
+        except EngineTimeout:
+            return True
+        return False
+
+    def stop(self, container: Container, default_grace_s: int) -> None:
+        """Stop a container within its grace period, by default `default_grace_s`; unpause it first."""
+        grace_s = default_grace_s if container.stop_grace_s is None else container.stop_grace_s
+        api = self._session(None if grace_s < 0 else ACT_LIMIT_S + grace_s)
+        if container.state == "paused":
+            api.request("POST", f"/containers/{container.id}/unpause")
+        api.request("POST", f"/containers/{container.id}/stop")
+
+    def resume(self, container: Container) -> None:
+        self._session(ACT_LIMIT_S).request("POST", f"/containers/{container.id}/unpause")
+
+    def kill(self, container_id: str) -> None:
+        self._session(ACT_LIMIT_S).request("POST", f"/containers/{container_id}/kill")
+
+    def send_stop_signal(self, container: Container) -> None:
+        """Send a container its stop signal without waiting; unpause it first if necessary."""
+        api = self._session(ACT_LIMIT_S)
+        if container.state == "paused":
+            api.request("POST", f"/containers/{container.id}/unpause")
+        api.request("POST", f"/containers/{container.id}/kill?signal={quote(container.stop_signal)}")
+
+    def clear_restart_policy(self, container: Container) -> None:
+        """Remove a container's restart policy, so that the daemon never starts it without the cluster."""
+        if container.restart_policy != "no":
+            api = self._session(ACT_LIMIT_S)
+            api.request("POST", f"/containers/{container.id}/update", {"RestartPolicy": {"Name": "no"}})
+
+    def rename(self, container_id: str, name: str) -> None:
+        self._session(ACT_LIMIT_S).request("POST", f"/containers/{container_id}/rename?name={quote(name)}")
+
+    def remove(self, container_id: str) -> None:
+        """Remove a container that does not run; its volumes stay."""
+        self._session(ACT_LIMIT_S).request("DELETE", f"/containers/{container_id}")
+
+    def _session(self, limit_s: Optional[float]) -> Conversation:
+        return Conversation(self.socket_path, limit_s)
+
+
+def restart_warnings(container: Container) -> tuple[str, ...]:
+    """Return why the node's daemon would start a container at a boot, with the remedy."""
+    if container.restart_policy == "no":
+        return ()
+    text = f"{container.engine} itself starts {container.name} again (--restart={container.restart_policy})"
+    return (f"{text}: {container.engine} update --restart=no {container.name}",)
+
+
+def parse_entry(info: Mapping[str, Any]) -> Container:
+    state = info.get("State") or {}
+    config = info.get("Config") or {}
+    policy = ((info.get("HostConfig") or {}).get("RestartPolicy") or {}).get("Name") or "no"
+    return Container(
+        id=str(info["Id"]),
+        name=str(info.get("Name") or "").lstrip("/"),
+        image_id=str(info.get("Image") or "").removeprefix(_DIGEST_PREFIX),
+        state=str(state.get("Status") or "exited"),
+        restart_policy=str(policy),
+        exit_code=int(state.get("ExitCode") or 0),
+        stop_grace_s=config.get("StopTimeout"),
+        labels=config.get("Labels") or {},
+        anonymous_volumes={
+            mount["Destination"]: mount["Name"]
+            for mount in info.get("Mounts") or ()
+            if mount.get("Type") == "volume" and _ANONYMOUS_VOLUME.fullmatch(mount.get("Name") or "")
+        },
+        writable={it["Destination"]: it["Source"] for it in info.get("Mounts") or () if it.get("RW")},
+        command=tuple(config.get("Cmd") or ()),
+        image=str(config.get("Image") or ""),
+        stop_signal=str(config.get("StopSignal") or "SIGTERM"),
+        finished_at=_parse_time(str(state.get("FinishedAt") or "")),
+        started_at=_parse_time(str(state.get("StartedAt") or "")),
+        mounts={it["Destination"]: it.get("Name") or it.get("Source", "") for it in info.get("Mounts") or ()},
+    )
+
+
+def _parse_time(text: str) -> float:
+    """Convert a time of RFC 3339, with any fraction of a second, to seconds since 1970; 0 for none."""
+    parts = re.fullmatch(r"(2.{18})(\.\d+)?(Z|[+-].{5})", text)
+    if parts is None:
+        return 0.0
+    moment = datetime.fromisoformat(parts[1] + parts[3].replace("Z", "+00:00"))
+    return moment.timestamp() + float(parts[2] or 0)
+
+
+def _parse_image(details: Mapping[str, Any]) -> Image:
+    return Image(str(details["Id"]).removeprefix(_DIGEST_PREFIX), tuple(details.get("RepoTags") or ()))

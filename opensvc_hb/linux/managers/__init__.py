@@ -1,0 +1,1 @@
+"""Other managers of this node: systemd, libvirt, dpkg and rpm."""

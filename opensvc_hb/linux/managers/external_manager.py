@@ -1,0 +1,187 @@
+"""How does another daemon run something for a service: a unit of systemd's, a container, a virtual machine?
+
+Queries, orders and the search for processes differ by daemon (`ExternallyManaged`); the answers are
+interpreted in the same way for all.
+If a daemon does not answer, the state is "unknown", never "down". Its "stopped" is not trusted: a stop is
+over when the processes are gone. Somebody else's start may cancel our stop, so the order is checked and
+repeated.
+To add a daemon: a subclass of `ExternallyManaged`, as `systemd_unit`, and a driver that gives it to
+`resource/_external_manager`, as `app/unit`. Processes that do not descend from ours also need
+`Holding`s, by which the guardian finds them when no daemon answers (`unit_groups`). Runs in: the process of
+an action, or of a question.
+"""
+
+from __future__ import annotations
+
+import enum
+import signal
+import time
+from typing import Callable, ClassVar, NamedTuple, Sequence
+
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.process.table import Process, boottime, signal_process
+from opensvc_hb.linux.process.terminate import KILLED_WITHIN_S, command_of, end_after, wait_for_exit
+
+GRACE_S = 5.0  # the time that an urgent stop allows before it kills
+# The first and the longest pause between polls. The exit of a process is noticed at once.
+_PAUSE_S, _PAUSE_MAX_S = 0.02, 0.5
+_RETRY_PAUSES_S = (0.2, 0.8, 1.5)
+SHOWN_MAX = 4
+
+LogLine = Callable[[str], None]
+
+
+class ManagerError(HbError):
+    """The daemon did not carry out an order, or the result was undone; the text gives the state now."""
+
+
+class CannotStartError(ManagerError):
+    """No start can succeed on this node until a person has fixed the problem in the text."""
+
+
+class ReportedState(enum.Enum):
+    """What a daemon tells of something that it runs."""
+
+    UP = "up"
+    DOWN = "down"
+    UNKNOWN = "unknown"
+
+
+class ManagerReply(NamedTuple):
+    """A daemon's reply; `reason` is for people, and `is_stopping` means running but already stopping."""
+
+    state: ReportedState
+    reason: str = ""
+    is_stopping: bool = False
+
+
+class ExternallyManaged:
+    """Something that another daemon runs; each query has a time limit of its own."""
+
+    name = ""  # its name in the managing daemon
+    repeat_stop_s: ClassVar[float] = 2.0  # repeat an ignored stop order after this long
+    # True if it is down as soon as one part is down. A start then completes it, and running parts are no
+    # leftovers.
+    has_parts: ClassVar[bool] = False
+
+    def query(self) -> ManagerReply:
+        """Ask the managing daemon for the state; never raises."""
+        raise NotImplementedError
+
+    def processes(self) -> tuple[Process, ...]:
+        """Return the living processes, without asking the managing daemon."""
+        raise NotImplementedError
+
+    def order_start(self, limit_s: float) -> None:
+        """Order the start and wait until it is done; raises HbError."""
+        raise NotImplementedError
+
+    def begin_stop(self, deadline: float) -> None:
+        """Note that a stop begins, and that the rest is killed at `deadline`."""
+
+    def order_stop(self) -> None:
+        """Order the stop without waiting for it; raises HbError."""
+        raise NotImplementedError
+
+
+def settled_state(managed: ExternallyManaged) -> ManagerReply:
+    """Return the state; if it is unknown, ask again for a few seconds."""
+    reply = managed.query()
+    for pause_s in _RETRY_PAUSES_S:
+        if reply.state is not ReportedState.UNKNOWN:
+            break
+        time.sleep(pause_s)
+        reply = managed.query()
+    return reply
+
+
+def start(item: ExternallyManaged, limit_s: float, log: LogLine) -> None:
+    """End leftover processes, then start `item`; raises HbError if it is down afterwards."""
+    left = () if item.has_parts else item.processes()
+    if left:
+        log(f"{item.name} is not up, and has left {pid_list(left)}: ended first")
+        end_after(item.processes, 0.0, GRACE_S, log)
+        left = item.processes()
+        if left:
+            raise ManagerError(f"{item.name} is not started next to {pid_list(left)}, which cannot be ended")
+    item.order_start(limit_s)
+    reply = item.query()
+    if reply.state is ReportedState.DOWN:
+        raise ManagerError(f"{item.name} was started, and is not up{reason_suffix(reply)}")
+
+
+def stop(item: ExternallyManaged, deadline: float, log: LogLine) -> None:
+    """Stop `item`, and kill it at the deadline `deadline`; raises NotDoneError if it still runs."""
+    item.begin_stop(deadline)
+    problem = ""
+    order_at, pause_s = 0.0, _PAUSE_S
+    while True:
+        reply, left, now = item.query(), item.processes(), boottime()
+        if not left and reply.state is not ReportedState.UP:
+            return
+        if now >= deadline:
+            break
+        if reply.state is ReportedState.DOWN and not item.has_parts:
+            log(f"{item.name} is down, and has left {pid_list(left)}")
+            end_after(item.processes, 0.0, deadline - now, log)
+            continue
+        if not reply.is_stopping and now >= order_at:
+            problem = _try_stop(item)
+            order_at = now + item.repeat_stop_s
+        _wait(left, min(pause_s, deadline - now))
+        pause_s = min(2 * pause_s, _PAUSE_MAX_S)
+    _kill(item, left, log)
+    reply, left = item.query(), item.processes()
+    if left or reply.state is ReportedState.UP:
+        text = f"of {item.name} {pid_list(left)} cannot be killed" if left else f"{item.name} is still up"
+        raise ManagerError(f"{text}{f': {problem}' if problem else reason_suffix(reply)}")
+
+
+def active_parts(managed: ExternallyManaged) -> tuple[str, ...]:
+    """Describe the running processes of `managed`; return only its name if it is up without any."""
+    left = managed.processes()
+    if left:
+        return (f"{managed.name}: {pid_list(left)}",)
+    return (managed.name,) if managed.query().state is ReportedState.UP else ()
+
+
+def pid_list(processes: Sequence[Process]) -> str:
+    """Return a list of processes for a message; beyond the first few they are only counted."""
+    names = [f"process {each.pid} ({command_of(each.pid)})" for each in processes[:SHOWN_MAX]]
+    more = len(processes) - SHOWN_MAX
+    return ", ".join(names) + (f" and {more} more" if more > 0 else "")
+
+
+def reason_suffix(reply: ManagerReply) -> str:
+    """Return ": REASON" to append to a message, or "" if the reply has no reason."""
+    return f": {reply.reason}" if reply.reason else ""
+
+
+def _try_stop(managed: ExternallyManaged) -> str:
+    """Order the stop; return the error text if that fails, otherwise ""."""
+    try:
+        managed.order_stop()
+    except HbError as error:
+        return str(error)
+    return ""
+
+
+def _wait(processes: Sequence[Process], limit_s: float) -> None:
+    """Wait up to `limit_s` for the processes to end; without processes just sleep."""
+    if processes:
+        wait_for_exit(processes, limit_s)
+    else:
+        time.sleep(limit_s)  # no process to wait for, and no event for the stop's next step
+
+
+def _kill(managed: ExternallyManaged, left: Sequence[Process], log: LogLine) -> None:
+    """Send SIGKILL repeatedly until nothing of `managed` runs, for at most KILLED_WITHIN_S."""
+    log(f"{managed.name} has not ended in its time: killed{f': {pid_list(left)}' if left else ''}")
+    give_up_at = boottime() + KILLED_WITHIN_S
+    while boottime() < give_up_at:
+        for process in left:
+            signal_process(process, signal.SIGKILL)
+        _wait(left, _PAUSE_S)
+        left = managed.processes()
+        if not left and managed.query().state is not ReportedState.UP:
+            return

@@ -1,0 +1,46 @@
+"""Which files does a virtual machine of libvirt's need, next to its definition, and which is its process?
+
+Its disks; the boot entries of UEFI, and the keys of its TPM. It may not boot without the entries, and cannot
+open an encrypted disk without the keys. If these two are missing, libvirt makes new ones, and says nothing:
+they go to the other nodes with its definition.
+
+Source: libvirt's formatdomain, "BIOS bootloader", "TPM device" and "Hard drives"; swtpm's state, by the
+machine's UUID.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Iterator
+
+from opensvc_hb.linux.kernel_files import command_line, text_of
+from opensvc_hb.linux.process.table import Process, read_pid
+
+_NVRAM = re.compile(r"<nvram\b[^>]*>\s*(?:<source\b[^>]*\bfile=['\"]([^'\"]+)|([^<\s][^<]*))")
+_TPM = re.compile(r"<backend\b[^>]*\btype=['\"]emulator['\"]")
+_DISK = re.compile(r"<disk\b.*?</disk>", re.DOTALL)
+_FILE = re.compile(r"<source\b[^>]*\bfile=['\"]([^'\"]+)")
+_UUID = re.compile(r"<uuid>\s*([\w-]+)\s*</uuid>")
+
+
+def machine_processes(name: str, top: str = "") -> tuple[Process, ...]:
+    """Return a machine's qemu process, if it runs; not every machine has a control group of its own."""
+    pid = text_of(f"{top}/run/libvirt/qemu/{name}.pid")
+    argv = command_line(int(pid)) if pid.isdigit() else []
+    is_guest = any(name == word or word.split(",")[0] == f"guest={name}" for word in argv)
+    process = read_pid(int(pid)) if is_guest else None
+    return (process,) if process is not None and process.alive else ()
+
+
+def firmware_files(definition: str) -> Iterator[str]:
+    """Yield the paths of the UEFI variables and the TPM state in a libvirt machine definition."""
+    for in_source, plain in _NVRAM.findall(definition):
+        yield (in_source or plain).strip()
+    uuid = _UUID.search(definition)
+    if uuid is not None and _TPM.search(definition):
+        yield f"/var/lib/libvirt/swtpm/{uuid[1]}"
+
+
+def disk_files(definition: str) -> list[str]:
+    """Return the paths of the disk image files in a libvirt machine definition."""
+    return [path for disk in _DISK.findall(definition) for path in _FILE.findall(disk)[:1]]

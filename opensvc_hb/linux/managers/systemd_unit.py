@@ -1,0 +1,324 @@
+"""A unit of systemd's: what do its states mean, and how is it stopped without a deadlock?
+
+As root, `systemctl` needs no D-Bus daemon. A query is repeated if systemd has just re-executed itself (seen
+with 252 and 257).
+Normally a stop job makes systemd refuse any start that is ordered during it. But at shutdown the units of
+services are stopped after our daemon: an ordinary stop would wait for the daemon, and the daemon for the
+stop. So dependencies are ignored then, and the dependent units are named explicitly. Runs in: the process of
+an action, or of a question.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import re
+import time
+from pathlib import Path
+from typing import Callable, Mapping, Sequence
+
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.managers import unit_groups
+from opensvc_hb.linux.managers.external_manager import (
+    CannotStartError,
+    ExternallyManaged,
+    ManagerError,
+    ManagerReply,
+    ReportedState,
+)
+from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.process.table import Process
+from opensvc_hb.node.ownership import UNIT_SUFFIXES
+
+OUR_UNIT = "opensvc-hb.service"
+# The unit that is stopped first at a halt, and waits until our daemon has handed the services over.
+HANDOVER_UNIT = "opensvc-handover.service"
+QUERY_LIMIT_S = 3.0
+ORDER_LIMIT_S = 10.0  # for a request that does not wait for its job; a daemon-reload may delay it
+# A unit that has been starting for longer counts as down: the unit may have no limit of its own.
+STARTING_LIMIT_S = 120.0
+# The wait after starting a unit of Type=simple, to notice a program that exits at once.
+SETTLE_S = 0.1
+_RETRY_PAUSES_S = (0.2, 0.8)  # pauses before retries: systemd re-executes itself quickly
+QUERIES_S = 15.0  # four queries, and the pauses between them (`external_manager.settled_state`)
+
+_OTHER_KINDS = (".mount", ".automount", ".swap", ".target", ".device", ".slice", ".scope")
+_PROPERTIES = (
+    *(
+        "Id",
+        "Type",
+        "LoadState",
+        "ActiveState",
+        "SubState",
+        "Result",
+        "ExecMainStatus",
+        "StateChangeTimestampMonotonic",
+    ),
+    *(
+        "UnitFileState",
+        "FragmentPath",
+        "DropInPaths",
+        "NeedDaemonReload",
+        "TriggeredBy",
+        "PartOf",
+        "RequiredBy",
+    ),
+    *("BoundBy", "ConsistsOf", "TimeoutStopUSec", "SendSIGKILL", "RemainAfterExit", "Restart", "Job"),
+    *("ActiveExitTimestampMonotonic", "ExecMainExitTimestampMonotonic"),
+)
+# The directories of unit files, in order of precedence.
+_FOLDERS = (
+    *("/etc/systemd/system", "/run/systemd/system", "/run/systemd/generator", "/run/systemd/generator.late"),
+    *("/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"),
+)
+_NAME = re.compile(r"[A-Za-z0-9:_.\\@-]+")  # Source: systemd.unit(5): the characters of a name
+_SPAN = re.compile(r"([\d.]+)(y|month|w|d|h|min|s|ms|us)\b")
+_SECONDS = {
+    "y": 31557600.0,
+    "month": 2629800.0,
+    "w": 604800.0,
+    "d": 86400.0,
+    "h": 3600.0,
+    "min": 60.0,
+    "s": 1.0,
+}
+_CANNOT_LOAD = {
+    "not-found": "is not on this node: install its package",
+    "masked": "is masked on this node: systemctl unmask {name}",
+    "bad-setting": "has a file that systemd refuses: systemd-analyze verify {name}",
+    "error": "has a file that systemd cannot read: systemctl status {name}",
+}
+
+
+Run = Callable[
+    [Sequence[str], float], CommandResult
+]  # runs a command with a time limit in seconds; raises HbError
+
+
+def unit_name(text: str) -> str:
+    """Return the full name of a unit; raises ValueError if the unit cannot be a resource."""
+    name = text if text.endswith((*UNIT_SUFFIXES, *_OTHER_KINDS)) else f"{text}.service"
+    if not name.endswith(UNIT_SUFFIXES):
+        kinds = ", ".join(UNIT_SUFFIXES)
+        hint = ": a file system is [fs#N]" if name.endswith(".mount") else ""
+        hint = ": name each of its units in a section of its own" if name.endswith(".target") else hint
+        raise ValueError(f"'{text}' is no unit that can be started and stopped here ({kinds}){hint}")
+    if name == OUR_UNIT:
+        raise ValueError(f"'{text}' starts the services, and is none")
+    if (
+        not _NAME.fullmatch(name)  # such as a glob, which would make systemctl stop many units
+        or name.startswith((".", "-"))
+        or name.partition(".")[0].endswith("@")
+    ):
+        raise ValueError(f"'{text}' is not the name of one unit, as `systemctl list-units` has it")
+    return name
+
+
+def unit_and_triggered(name: str, folders: Sequence[str] = _FOLDERS) -> tuple[str, ...]:
+    """Return a unit's name and that of the unit it triggers; for an Accept=yes socket, the template."""
+    stem, _, kind = name.rpartition(".")
+    if kind in ("service", "target"):
+        return (name,)
+    props = {key.strip(): value.strip() for key, value in parse_properties(unit_text(name, folders)).items()}
+    prefix, _, instance = stem.partition("@")
+    if props.get("Accept", "").lower() in ("yes", "true", "on", "1"):
+        return (name, f"{prefix}@.service")
+    triggered = props.get("Unit") or props.get("Service") or f"{stem}.service"
+    for code, value in (("%i", instance), ("%I", instance), ("%p", prefix), ("%P", prefix), ("%N", stem)):
+        triggered = triggered.replace(code, value)
+    return (name, triggered) if triggered.endswith(UNIT_SUFFIXES) and _NAME.fullmatch(triggered) else (name,)
+
+
+def paths_of_unit(name: str, folders: Sequence[str] = _FOLDERS, with_ours: bool = True) -> list[str]:
+    """Return a unit's file, followed by its drop-ins."""
+    paths = _files_of(name, folders)[:1]
+    for folder in reversed(folders):
+        for each in _file_names(name):
+            paths += sorted(str(path) for path in Path(folder, f"{each}.d").glob("*.conf"))
+    return [path for path in paths if with_ours or "opensvc-hb" not in Path(path).name]
+
+
+def unit_text(name: str, folders: Sequence[str] = _FOLDERS) -> str:
+    texts = []
+    for file in paths_of_unit(name, folders):
+        with contextlib.suppress(OSError):
+            texts.append(Path(file).read_text(encoding="utf-8", errors="replace"))
+    return "\n".join(texts)
+
+
+def _file_names(name: str) -> tuple[str, ...]:
+    """Return the file names that define a unit: its own and, for an instance, its template's."""
+    stem, at, _ = name.partition("@")
+    return (name, f"{stem}@{name[name.rindex('.') :]}") if at else (name,)
+
+
+def _files_of(name: str, folders: Sequence[str]) -> list[str]:
+    paths = (f"{folder}/{each}" for each in _file_names(name) for folder in folders)
+    return [path for path in paths if os.path.lexists(path)]  # a dangling link counts too
+
+
+class Unit(ExternallyManaged):
+    """A unit of the system's."""
+
+    def __init__(self, name: str, run: Run) -> None:
+        self.name = name
+        self._run = run
+        self._type = ""
+        self.is_active = False  # at the last query: active, starting or stopping
+        self.was_stopped = False  # at the last query: stopped on request, and not failed
+        self.names = unit_and_triggered(self.name)  # this unit, and the unit that it triggers
+
+    def query(self) -> ManagerReply:
+        try:
+            return reply_from(self._query_properties(), time.clock_gettime(time.CLOCK_MONOTONIC))
+        except HbError as error:
+            return ManagerReply(ReportedState.UNKNOWN, str(error))
+
+    def processes(self) -> tuple[Process, ...]:
+        return tuple(process for unit in self.names for process in unit_groups.processes_of(unit))
+
+    def properties(self) -> Mapping[str, str]:
+        """Return the properties of this unit; raises HbError after retries."""
+        for pause_s in _RETRY_PAUSES_S:
+            try:
+                return self._query_properties()
+            except ManagerError:
+                time.sleep(pause_s)
+        return self._query_properties()
+
+    def _query_properties(self) -> Mapping[str, str]:
+        done = self._run(show_argv(self.name), QUERY_LIMIT_S)
+        props = parse_properties(done.stdout)
+        if done.status != 0 or not props.get("ActiveState"):
+            raise ManagerError(f"systemd does not answer: {_output(done) or f'exit status {done.status}'}")
+        self._type, self.was_stopped = props.get("Type", ""), was_stopped(props)
+        self.is_active = props["ActiveState"] not in ("inactive", "failed")
+        return props
+
+    def require_loadable(self) -> Mapping[str, str]:
+        """Return the unit's properties; raises CannotStartError if systemd cannot load it."""
+        props = self.properties()
+        problem = load_error(self.name, props)
+        if problem:
+            raise CannotStartError(problem)
+        return props
+
+    def order_start(self, limit_s: float) -> None:
+        """Start the unit, after resetting its failed state so that systemd's start limit is cleared."""
+        self._run(["systemctl", "reset-failed", "--", self.name], ORDER_LIMIT_S)
+        result = self._run(["systemctl", "start", "--", self.name], limit_s)
+        if result.status != 0:
+            raise ManagerError(f"systemctl start {self.name}: {self._failure_reason(result)}")
+        if self._type == "simple":
+            time.sleep(SETTLE_S)
+
+    def order_stop(self) -> None:
+        """Stop the unit, and the units that would start it again."""
+        props = self.properties()
+        names = [name.replace("@.", "@*.") for name in self.names]  # all instances of a template
+        names += props.get("TriggeredBy", "").split()
+        mode = "replace-irreversibly"
+        if self._is_halting():
+            mode = "ignore-dependencies"
+            dependent = " ".join(props.get(key, "") for key in ("RequiredBy", "BoundBy", "ConsistsOf"))
+            names += [name for name in dependent.split() if name.endswith(UNIT_SUFFIXES)]
+        argv = ["systemctl", "stop", "--no-block", f"--job-mode={mode}", "--", *dict.fromkeys(names)]
+        result = self._run(argv, ORDER_LIMIT_S)
+        if result.status != 0:
+            raise ManagerError(f"{' '.join(argv)}: {_output(result)}")
+
+    def _is_halting(self) -> bool:
+        return self._run(["systemctl", "is-system-running"], QUERY_LIMIT_S).stdout.strip() == "stopping"
+
+    def _failure_reason(self, command: CommandResult) -> str:
+        try:
+            props = self.properties()
+            journal = self._run(
+                ["journalctl", "--quiet", "--output=cat", "--lines=1", f"_SYSTEMD_UNIT={self.name}"], 5.0
+            )
+        except HbError:
+            return _output(command)
+        result, status = props.get("Result", ""), props.get("ExecMainStatus", "0")
+        reason = f"{result}, exit status {status}" if result == "exit-code" else result
+        last = " ".join(journal.stdout.split())[:160]
+        if result in ("", "success"):
+            return _output(command)
+        return f"{reason}{f', and said last: {last}' if last else ''}; see: journalctl -u {self.name}"
+
+
+def show_argv(name: str) -> Sequence[str]:
+    return ["systemctl", "show", f"--property={','.join(_PROPERTIES)}", "--", name]
+
+
+def reply_from(props: Mapping[str, str], now_s: float) -> ManagerReply:
+    """Convert systemd's properties of a unit into a state; `now_s` is in CLOCK_MONOTONIC."""
+    active, sub = props.get("ActiveState", ""), props.get("SubState", "")
+    if active in ("active", "reloading", "refreshing"):
+        return ManagerReply(ReportedState.UP, "" if active == "active" else f"systemd calls it {active}")
+    if active == "deactivating":
+        return ManagerReply(ReportedState.UP, f"it is stopping ({sub})", is_stopping=True)
+    if active == "activating":
+        if sub.startswith("auto-restart"):
+            return ManagerReply(ReportedState.DOWN, "systemd is about to start it again")
+        since_s = int(props.get("StateChangeTimestampMonotonic") or 0) / 1e6
+        if now_s - since_s > STARTING_LIMIT_S:
+            return ManagerReply(
+                ReportedState.DOWN, f"it has been starting for {now_s - since_s:.0f} s ({sub})"
+            )
+        return ManagerReply(ReportedState.UNKNOWN, f"it is starting ({sub})")
+    if active in ("inactive", "failed"):
+        reason = "" if active == "inactive" else f"it has failed ({props.get('Result', '')})"
+        return ManagerReply(ReportedState.DOWN, reason)
+    return ManagerReply(ReportedState.UNKNOWN, f"systemd calls it {active or 'nothing'}")
+
+
+def was_stopped(props: Mapping[str, str]) -> bool:
+    """Tell whether a unit was stopped cleanly on request, rather than its program ending by itself.
+
+    After a requested stop, the unit has left the active state before its program ends.
+    """
+    if props.get("ActiveState") != "inactive" or props.get("Result") != "success":
+        return False
+    inactive_at, exit_at = (
+        int(props.get(f"{event}TimestampMonotonic") or 0) for event in ("ActiveExit", "ExecMainExit")
+    )
+    runs_no_program = "ExecMainExitTimestampMonotonic" not in props or props.get("RemainAfterExit") == "yes"
+    return 0 < inactive_at < exit_at or inactive_at == exit_at == 0 or (inactive_at > 0 and runs_no_program)
+
+
+def load_error(name: str, props: Mapping[str, str]) -> str:
+    problem = _CANNOT_LOAD.get(props.get("LoadState", ""), "")
+    if problem:
+        return f"{name} {problem.format(name=name)}"
+    real_name = props.get("Id") or name
+    return "" if real_name == name else f"{name} is another name of {real_name}: write that"
+
+
+def file_error(name: str, folders: Sequence[str] = _FOLDERS) -> str:
+    """Return a message if a unit's file is missing or masked, without asking systemd; otherwise ""."""
+    for path in _files_of(name, folders):
+        is_masked = os.path.realpath(path) == os.devnull
+        return f"{name} {_CANNOT_LOAD['masked'].format(name=name)}" if is_masked else ""
+    return f"{name} {_CANNOT_LOAD['not-found']}"
+
+
+def timespan_s(text: str) -> float:
+    """Convert a systemd time span, such as `1min 30s` or `infinity`, to seconds."""
+    if text == "infinity":
+        return math.inf
+    return sum(float(number) * _SECONDS.get(unit, 0.0) for number, unit in _SPAN.findall(text))
+
+
+def parse_properties(text: str) -> dict[str, str]:
+    return dict(line.split("=", 1) for line in text.splitlines() if "=" in line)
+
+
+def parse_units(text: str) -> dict[str, dict[str, str]]:
+    """Parse the output of `systemctl show` into the properties of each unit, by `Id`."""
+    units = (parse_properties(block) for block in text.split("\n\n"))
+    return {unit.get("Id", ""): unit for unit in units}
+
+
+def _output(result: CommandResult) -> str:
+    return " ".join((result.stderr or result.stdout).split())

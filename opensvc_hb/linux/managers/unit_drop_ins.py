@@ -1,0 +1,143 @@
+"""How is a service's unit kept from being started outside the cluster? By a drop-in file.
+
+The drop-ins are in /etc, because the boot comes before our daemon. With one, a unit starts only while a
+service has permitted it (`unit_groups`). At shutdown systemd leaves its stop to us. systemd does not
+restart a unit that a section names, because the cluster counts restarts; a unit that is only pulled in keeps
+its own `Restart=`.
+A blocked start reports success: otherwise the upgrade of the unit's package would fail and stay half done.
+Drop-ins take effect after a daemon-reload, during which systemd does not answer. So that is done once for all
+units when the services' files are read, and by a start only if it was missed. Runs in: the runner's worker
+that reads the services' files; the process of a start.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from pathlib import Path
+from typing import Callable, Mapping, Optional, Sequence
+
+from opensvc_hb.linux.kernel_files import bytes_of, text_of
+from opensvc_hb.linux.managers import unit_groups
+from opensvc_hb.linux.managers.external_manager import ManagerError
+from opensvc_hb.linux.managers.systemd_unit import HANDOVER_UNIT, ORDER_LIMIT_S, Run
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.ownership import Holding, HoldingKind
+
+UNIT_FOLDER = Path("/etc/systemd/system")
+DROP_IN_NAME = "zz-opensvc-hb.conf"  # sorts after all others, even `override.conf`: the last one counts
+_HEADER = "# Made by opensvc-hb for the service "
+_ROLES = {HoldingKind.UNIT: "has this unit", HoldingKind.PULLED_UNIT: "pulls this unit in"}
+_TEMPLATE = """\
+{head}{svcname}, which {role}: the cluster alone starts it.
+# By hand: hbmgr on {svcname}; without its daemon: the OpenSVC agent's own start, see docs/agents.md
+# These lines go when the service's file names the unit no more{unless}.
+[Unit]
+Before={behind}
+ConditionPathExists={permit}
+"""
+# systemd 254 and later do not test the conditions of [Unit] at an automatic restart.
+_SERVICE_SECTIONS = {
+    HoldingKind.UNIT: "\n[Service]\nRestart=no\nManagedOOMPreference=omit\n",
+    HoldingKind.PULLED_UNIT: "\n[Service]\nExecCondition=+test -e {permit}\n",
+}
+# The drop-in that `hbmgr remove` leaves, until a service has the unit again.
+_NEEDS_MOUNTS = """\
+# Made by hbmgr remove: the data of this unit are on a shared disk. Without that disk the unit would start
+# on an empty or outdated directory. Delete this file if you have put the data on the node's own disk.
+[Unit]
+"""
+
+
+def kind_of_drop_in(unit: str, place: Optional[Path] = None) -> Optional[HoldingKind]:
+    """Tell by its drop-in whether a service names a unit or only pulls it in; None without a drop-in."""
+    head = text_of((place or UNIT_FOLDER) / f"{unit}.d" / DROP_IN_NAME).partition("\n")[0]
+    return next((kind for kind, role in _ROLES.items() if f"which {role}:" in head), None)
+
+
+class DropIns:
+    """The drop-in files that we add to units."""
+
+    def __init__(self, runtime: str, run: Run, place: Optional[Path] = None) -> None:
+        self._runtime = runtime
+        self._run = run
+        self._folder = place or UNIT_FOLDER
+
+    def path_of(self, unit: str) -> Path:
+        return self._folder / f"{unit}.d" / DROP_IN_NAME
+
+    def mounts_path(self, unit: str) -> Path:
+        return self.path_of(unit).with_name("opensvc-hb-data.conf")
+
+    def require_mounts(self, units: Sequence[str], mount_points: Sequence[str]) -> None:
+        """Let the units of a service that is being removed start only while its data are mounted."""
+        points = [each.replace("%", "%%") for each in mount_points]
+        lines = (f'RequiresMountsFor="{each}"\nConditionPathIsMountPoint={each}\n' for each in points)
+        data = os.fsencode(_NEEDS_MOUNTS + "".join(lines))
+        for path in map(self.mounts_path, units):
+            path.parent.mkdir(parents=True, exist_ok=True)
+            replace_file(path, data, 0o644)
+        self.reload()
+
+    def installed(self) -> dict[str, str]:
+        """Map each unit that has our drop-in to its service; "" if the drop-in names none."""
+        owners = {}
+        for path in self._folder.glob(f"*.d/{DROP_IN_NAME}"):
+            with contextlib.suppress(OSError):
+                head = path.read_text(encoding="utf-8", errors="replace").partition(",")[0]
+                owners[path.parent.name[:-2]] = head[len(_HEADER) :] if head.startswith(_HEADER) else ""
+        return owners
+
+    def sync(self, wanted: Mapping[Holding, str], is_known: Callable[[str], bool]) -> None:
+        """Write drop-ins for the units in `wanted`, and remove all others; raises HbError, OSError.
+
+        Args:
+            wanted: the service of each unit.
+            is_known: tells whether `wanted` has all units of a service. If not, its units stay as they
+                are; so does a named unit that runs by a start.
+        """
+        has_changed = [self._write(unit, svcname) for unit, svcname in wanted.items()]
+        names = {unit.name for unit in wanted}
+        for unit, svcname in self.installed().items():
+            is_named = kind_of_drop_in(unit, self._folder) is HoldingKind.UNIT
+            runs = is_named and unit_groups.is_permitted(self._runtime, unit)
+            if unit not in names and not runs and is_known(svcname):
+                self.path_of(unit).unlink()
+                with contextlib.suppress(OSError):  # the folder may have other drop-ins
+                    self.path_of(unit).parent.rmdir()
+                has_changed.append(True)
+        if any(has_changed):
+            self.reload()
+
+    def ensure(self, holdings: Sequence[Holding], svcname: str, properties: Mapping[str, str]) -> None:
+        """Before a start, write the missing drop-ins and reload if needed; `properties` is of the first unit."""
+        units = [each for each in holdings if each.kind in _ROLES]
+        missing = [each for each in units if kind_of_drop_in(each.name, self._folder) is not each.kind]
+        is_loaded = str(self.path_of(units[0].name)) in properties.get("DropInPaths", "").split()
+        if [self._write(unit, svcname) for unit in missing] or not is_loaded:
+            self.reload()
+
+    def _write(self, holding: Holding, svcname: str) -> bool:
+        """Write the unit's drop-in; tell whether it has changed."""
+        unit, is_named = holding.name, holding.kind is HoldingKind.UNIT
+        text = _TEMPLATE + (_SERVICE_SECTIONS[holding.kind] if unit.endswith(".service") else "")
+        data = text.format(
+            head=_HEADER,
+            svcname=svcname,
+            role=_ROLES[holding.kind],
+            unless="" if is_named else ", or lists it in node_units",
+            behind=HANDOVER_UNIT,
+            permit=unit_groups.permit_path(self._runtime, unit).replace("%", "%%"),
+        ).encode()
+        path = self.path_of(unit)
+        if bytes_of(path) == data:
+            return False
+        path.parent.mkdir(parents=True, exist_ok=True)
+        replace_file(path, data, 0o644)
+        self.mounts_path(unit).unlink(missing_ok=True)
+        return True
+
+    def reload(self) -> None:
+        result = self._run(["systemctl", "daemon-reload"], 6 * ORDER_LIMIT_S)
+        if result.status != 0:
+            raise ManagerError(f"systemctl daemon-reload: {' '.join(result.stderr.split())}")

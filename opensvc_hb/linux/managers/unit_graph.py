@@ -1,0 +1,126 @@
+"""Which units does a service's unit pull in, and which of them are the node's own? systemd is asked.
+
+A unit that the boot starts anyway is the node's own. So are container engines, the daemons of storage
+clients, systemd's own units, and mounts. Every other unit that a service's unit pulls in belongs to that
+service, unless a service names it.
+Changes nothing. Runs in: the process of an action or a query.
+Source: systemd.unit(5), systemd.special(7).
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+
+from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, parse_properties
+from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
+from opensvc_hb.node.ownership import UNIT_SUFFIXES, HoldingKind
+
+_PULLS = ("Requires", "Wants", "BindsTo", "Upholds", "Triggers")
+_STARTED_BY = ("RequiredBy", "WantedBy", "BoundBy", "UpheldBy", "TriggeredBy")
+_FIELDS = ("Names", "LoadState", "ActiveState", "Documentation", "FragmentPath", "DropInPaths")
+# The targets are listed only to save a query for most units: their documentation says the same.
+_NODE_UNITS = re.compile(
+    r"(docker|snap\.docker\..*|containerd|podman|crio|libvirtd.*|virt[a-z]+d(-.*)?|dbus(-broker)?|polkit"
+    r"|rpcbind|rpc-statd|iscsid|multipathd"
+    r"|systemd-(?!nspawn).*|(modprobe|user|user-runtime-dir)@.*)\.\w+|(sysinit|basic|network|network-online)\.target"
+)
+
+
+class UnitGraph:
+    """systemd's dependencies at one time. Each method raises ActionError if systemd does not answer."""
+
+    def __init__(self, run: Run, named: Collection[str] = ()) -> None:
+        self._run = run
+        self._named = named  # units that services name, and that may not have their drop-in yet
+        self._properties: dict[str, Mapping[str, str]] = {}
+
+    def fetch(self, units: Iterable[str]) -> None:
+        """Query these units in one call."""
+        new = [unit for unit in dict.fromkeys(units) if unit not in self._properties]
+        if new:
+            result = self._run(graph_argv(new), ORDER_LIMIT_S)
+            blocks = result.stdout.strip().split("\n\n")
+            if result.status != 0 or len(blocks) != len(new):
+                raise ActionError(f"systemd does not answer: {' '.join(result.stderr.split())}")
+            self._properties.update(zip(new, map(parse_properties, blocks)))
+
+    def values_of(self, unit: str, *keys: str) -> list[str]:
+        """Return the words of a unit's properties; systemd quotes a name that has a backslash."""
+        self.fetch([unit])
+        words = (word for key in keys for word in self._properties[unit].get(key, "").split())
+        return [word[1:-1].replace("\\\\", "\\") if word.startswith('"') else word for word in words]
+
+    def pulled_in(
+        self, units: Sequence[str], node_units: Collection[str], former: Sequence[str] = ()
+    ) -> list[str]:
+        """Return the units that belong to a service because its `units` pull them in, the nearest first.
+
+        `former` were pulled in when it was started.
+        """
+
+        def is_named(unit: str) -> bool:
+            return unit in units or self._is_named(unit)
+
+        def belongs(unit: str) -> bool:
+            if not self._may_belong(unit, node_units) or unit in units:
+                return False
+            # A service's unit may be enabled, but the boot does not start it.
+            starters = self._walk([unit], _STARTED_BY, lambda name: not is_named(name))
+            return not any(self._is_node_unit(each, node_units) for each in starters)
+
+        return list(dict.fromkeys((*self._walk(units, _PULLS, belongs), *filter(belongs, former))))
+
+    def boot_units(self, own_units: Sequence[str], node_units: Collection[str]) -> list[str]:
+        """Return the units that a service's `own_units` units pull in, and that only the boot makes the node's."""
+        neighbours = dict.fromkeys(each for unit in own_units for each in self.values_of(unit, *_PULLS))
+        return [unit for unit in neighbours if unit not in own_units and self._may_belong(unit, node_units)]
+
+    def _may_belong(self, unit: str, node_units: Collection[str]) -> bool:
+        is_foreign = self._is_node_unit(unit, node_units) or self._is_named(unit)
+        return not is_foreign and self.values_of(unit, "LoadState") == ["loaded"]
+
+    def _is_node_unit(self, unit: str, node_units: Collection[str]) -> bool:
+        return unit in node_units or has_node_unit_name(unit) or self._is_special(unit)
+
+    def is_needed(self, unit: str, own_units: Collection[str], is_permitted: Callable[[str], bool]) -> bool:
+        """Tell whether a service that runs here pulls in a unit; the units in `own_units` do not count."""
+
+        def runs(other: str) -> bool:
+            if self._is_named(other):
+                return is_permitted(other) or self.values_of(other, "ActiveState") == ["active"]
+            return is_permitted(other) and kind_of_drop_in(other) is None  # a service without a heartbeat
+
+        return any(map(runs, self._walk([unit], _STARTED_BY, lambda name: name not in own_units)))
+
+    def _walk(
+        self, units: Sequence[str], keys: Sequence[str], follows: Callable[[str], bool]
+    ) -> Iterator[str]:
+        """Yield the units that can be reached by these dependencies, level by level."""
+        known, level = set(units), list(units)
+        while level:
+            self.fetch(level)
+            neighbours = dict.fromkeys(each for unit in level for each in self.values_of(unit, *keys))
+            new = [each for each in neighbours if each not in known]
+            known.update(new)
+            self.fetch(each for each in new if not has_node_unit_name(each))
+            level = [each for each in new if follows(each)]
+            yield from level
+
+    def _is_named(self, unit: str) -> bool:
+        return unit in self._named or kind_of_drop_in(unit) is HoldingKind.UNIT
+
+    def _is_special(self, unit: str) -> bool:
+        """Tell whether a unit is one of systemd's own targets, or the target of the boot."""
+        words = " ".join(self.values_of(unit, "Documentation", "Names")) if unit.endswith(".target") else ""
+        return "systemd.special" in words or "default.target" in words.split()
+
+
+def graph_argv(units: Iterable[str]) -> list[str]:
+    names = (unit.replace("@.", "@opensvc.") for unit in units)  # a template cannot be shown
+    return ["systemctl", "show", f"--property={','.join((*_FIELDS, *_PULLS, *_STARTED_BY))}", "--", *names]
+
+
+def has_node_unit_name(unit: str) -> bool:
+    return not unit.endswith((*UNIT_SUFFIXES, ".target")) or _NODE_UNITS.fullmatch(unit) is not None

@@ -1,0 +1,104 @@
+"""Which processes does a unit of systemd's have, and may it start on this node?
+
+A unit that systemd calls inactive may have processes left. So the processes of its control group are asked
+for, and never systemd, which may be gone.
+
+A unit with our drop-in starts only while it has a permit, which is a file (`linux/managers/unit_drop_ins`).
+Runs in: the guardian process, and any process that drives a unit.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import Iterable, Mapping, Optional
+
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.process.table import Process, read_pid
+from opensvc_hb.node.ownership import UNIT_HOLDINGS, Holding
+
+CGROUP_ROOT = "/sys/fs/cgroup"  # the root of the control groups; with version 1, systemd's tree is below it
+_PROCS_FILE = "cgroup.procs"
+# The suffixes of a unit's control group. Groups below such a group are not units of the system.
+_UNIT_SUFFIXES = (".service", ".scope", ".socket", ".mount", ".swap")
+
+
+# -- permits -------------------------------------------------------------------------------------
+
+
+def permit_path(runtime: str, unit: str) -> str:
+    return f"{runtime}/units/{unit}"
+
+
+def permit(runtime: str, unit: str, svcname: str) -> None:
+    """Permit a unit to start; raises OSError."""
+    with contextlib.suppress(FileExistsError):
+        run_file.add(permit_path(runtime, unit), f"{svcname}\n".encode())
+
+
+def is_permitted(runtime: str, unit: str) -> bool:
+    return os.access(permit_path(runtime, unit), os.F_OK)
+
+
+def withdraw(runtime: str, units: Iterable[str]) -> None:
+    for unit in units:
+        with contextlib.suppress(OSError):  # the stop continues, and notices a unit that restarts
+            run_file.remove(permit_path(runtime, unit))
+
+
+def units_of(holdings: Iterable[Holding]) -> tuple[str, ...]:
+    return tuple(holding.name for holding in holdings if holding.kind in UNIT_HOLDINGS)
+
+
+# -- processes -----------------------------------------------------------------------------------
+
+
+def unit_of_group(group: str) -> str:
+    """Return the system's unit that a control group's path belongs to; a leading `_` is dropped."""
+    return next((part.removeprefix("_") for part in group.split("/") if part.endswith(_UNIT_SUFFIXES)), "")
+
+
+def template_of(unit: str) -> str:
+    """Return the template's name for an instance; any other name is returned unchanged."""
+    stem, at, rest = unit.partition("@")
+    return f"{stem}@{rest[rest.rindex('.') :]}" if at and "." in rest else unit
+
+
+def owner_of(group: str, owners: Mapping[str, str]) -> str:
+    """Return the service of a control group's unit; the owner of a template owns all its instances."""
+    unit = unit_of_group(group)
+    return owners.get(unit) or owners.get(template_of(unit), "")
+
+
+def processes_of(unit: str, tree: str = CGROUP_ROOT) -> tuple[Process, ...]:
+    """Return the living processes in a unit's control group and its subgroups."""
+    groups = (found for path in (tree, f"{tree}/systemd") for found in _groups_of(unit, path))
+    pids = {pid for folder in groups for pid in _pids_below(folder)}
+    found = (read_pid(pid) for pid in sorted(pids))
+    return tuple(process for process in found if process is not None and process.alive)
+
+
+def units_with_processes(units: Iterable[str], tree: str = CGROUP_ROOT) -> Optional[frozenset[str]]:
+    """Return those of the units that have processes; None if control groups cannot be read."""
+    if not names_in(tree):
+        return None
+    return frozenset(unit for unit in units if processes_of(unit, tree))
+
+
+def _groups_of(unit: str, tree: str) -> list[str]:
+    """Return the control groups of a unit, searching the root and its slices at any depth."""
+    pending, found = [tree], []
+    for folder in pending:  # the list grows during the loop
+        for each in names_in(folder):
+            if each.endswith(".slice"):
+                pending.append(f"{folder}/{each}")
+            elif unit in (each.removeprefix("_"), template_of(each)):
+                found.append(f"{folder}/{each}")
+    return found
+
+
+def _pids_below(folder: str) -> list[int]:
+    # A group may have vanished, or its members may be listed in its parent.
+    pids = (word for path, _, _ in os.walk(folder) for word in text_of(f"{path}/{_PROCS_FILE}").split())
+    return [pid for pid in map(int, pids) if pid]

@@ -1,0 +1,34 @@
+"""Is our daemon part of an ordering cycle of systemd units at boot?
+
+systemd then drops one unit of the cycle, perhaps the daemon, and says so only in its journal. Lines that
+somebody has added to other units can cause a cycle. Runs in: the process of a command.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, OUR_UNIT, Run, parse_units
+
+
+def ordering_cycle(run: Run) -> str:
+    """Describe an ordering cycle that includes our daemon, "" if there is none; raises HbError."""
+    result = run(["systemctl", "show", "--all", "--property=Id,After", "--", "*"], ORDER_LIMIT_S)
+    after = {name: unit.get("After", "").split() for name, unit in parse_units(result.stdout).items()}
+    names = _find_cycle(OUR_UNIT, after)
+    if not names:
+        return ""
+    pairs = ", ".join(f"{one} starts after {before}" for one, before in zip(names, (*names[1:], names[0])))
+    problem = "systemd leaves out one of these units at a boot, perhaps the daemon"
+    return f"{problem}: {pairs}: systemctl edit {names[-1]}"
+
+
+def _find_cycle(unit: str, after: dict[str, list[str]]) -> tuple[str, ...]:
+    paths: list[tuple[str, ...]] = [(unit,)]
+    known = {unit}
+    for path in paths:  # the list grows during the loop
+        for earlier in after.get(path[-1], ()):
+            if earlier == unit:
+                return path
+            if earlier not in known:
+                known.add(earlier)
+                paths.append((*path, earlier))
+    return ()

@@ -1,0 +1,195 @@
+"""Which addresses does this node have, on which interfaces, and which of them were added for a service?
+
+The kernel lists the addresses. Each resource writes a record in the runtime directory before it adds one, so
+that a crash loses none: a name, or the service's file, may mean another address by now.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import ipaddress
+import socket
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Iterator, Optional, Union
+
+from opensvc_hb.linux.kernel_files import names_in
+from opensvc_hb.linux.network import netlink
+
+Address = Union[ipaddress.IPv4Address, ipaddress.IPv6Address]
+
+IFF_UP = 0x1
+IFF_LOOPBACK = 0x8
+IFF_NOARP = 0x80
+IFF_LOWER_UP = 0x10000
+ARPHRD_ETHER = 1
+IFA_F_SECONDARY = 0x01
+IFA_F_PERMANENT = 0x80
+
+# The suffix of the folder SVC.addresses in the runtime directory, which has a record for each resource.
+_RECORDS_SUFFIX = ".addresses"
+
+
+@dataclass(frozen=True)
+class Interface:
+    """A network interface."""
+
+    index: int
+    name: str
+    is_up: bool  # administratively up; says nothing about the cable
+    is_loopback: bool
+    has_arp: bool  # an Ethernet interface that resolves addresses
+    mac: bytes
+    has_carrier: bool = True  # the cable, or the underlying interface, has a link
+    is_port: bool = False  # a port of a bridge or a bond, which answers ARP instead of the port
+
+
+@dataclass(frozen=True)
+class InterfaceAddress:
+    """An address on an interface."""
+
+    interface: str
+    address: Address
+    prefix_length: int
+    is_secondary: bool  # the kernel removes the address together with the subnet's primary address
+    label: str = ""  # the IPv4 label; by default the interface's name
+    expires: bool = False  # the address has a lifetime, from DHCP or a router
+
+    def __str__(self) -> str:
+        return f"{self.address} on {self.interface}"
+
+
+def subnet_of(entry: InterfaceAddress) -> Union[ipaddress.IPv4Network, ipaddress.IPv6Network]:
+    return ipaddress.ip_network(f"{entry.address}/{entry.prefix_length}", strict=False)
+
+
+def in_subnet(address: Address, entry: InterfaceAddress) -> bool:
+    host_bits = entry.address.max_prefixlen - entry.prefix_length
+    same_family = address.version == entry.address.version
+    return same_family and int(address) >> host_bits == int(entry.address) >> host_bits
+
+
+@dataclass(frozen=True)
+class NetState:
+    """All interfaces and addresses at one moment, in the kernel's order."""
+
+    interfaces: tuple[Interface, ...]
+    addresses: tuple[InterfaceAddress, ...]
+
+    def interface(self, name: str) -> Optional[Interface]:
+        return next((interface for interface in self.interfaces if interface.name == name), None)
+
+    def entries_of(self, address: Address) -> tuple[InterfaceAddress, ...]:
+        return tuple(entry for entry in self.addresses if entry.address == address)
+
+    def entry_on(self, address: Address, interface: str) -> Optional[InterfaceAddress]:
+        return next((entry for entry in self.entries_of(address) if entry.interface == interface), None)
+
+
+MAC_ADDRESSES_MAX = 16
+MAC_BYTES = 6
+
+
+def mac_addresses_of(network: NetState) -> bytes:
+    """Return the concatenated MAC addresses that may answer for this node, the likely ones first."""
+    with_address = {
+        entry.interface
+        for entry in network.addresses
+        if not (entry.address.is_link_local or entry.address.is_loopback)
+    }
+    # Linux answers for its addresses on each interface that is up, even on one without an address.
+    answering = [
+        nic
+        for nic in network.interfaces
+        if nic.has_arp and (nic.name in with_address or (nic.is_up and not nic.is_port))
+    ]
+    macs = dict.fromkeys(nic.mac for nic in sorted(answering, key=lambda nic: nic.name not in with_address))
+    return b"".join([mac for mac in macs if len(mac) == MAC_BYTES][:MAC_ADDRESSES_MAX])
+
+
+def read_network(within_s: float = netlink.REPLY_LIMIT_S) -> NetState:
+    interfaces = tuple(
+        Interface(
+            index=index,
+            name=attributes.get(netlink.IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace"),
+            is_up=bool(flags & IFF_UP),
+            is_loopback=bool(flags & IFF_LOOPBACK),
+            has_arp=kind == ARPHRD_ETHER and not flags & IFF_NOARP,
+            mac=attributes.get(netlink.IFLA_ADDRESS, b""),
+            has_carrier=bool(flags & IFF_LOWER_UP),
+            is_port=netlink.IFLA_MASTER in attributes,
+        )
+        for index, flags, kind, attributes in netlink.links(within_s)
+    )
+    names = {interface.index: interface.name for interface in interfaces}
+    found = (_parse(body, names.get(netlink.ifindex(body), "")) for body in netlink.raw_addresses(within_s))
+    return NetState(interfaces, tuple(entry for entry in found if entry is not None))
+
+
+@functools.lru_cache(maxsize=4096)
+def _parse(body: bytes, interface: str) -> Optional[InterfaceAddress]:
+    """Parse a netlink address message; cached, because the messages rarely change."""
+    family, _index, length, flags, attributes = netlink.parse_address(body)
+    if family not in (socket.AF_INET, socket.AF_INET6):
+        return None
+    return InterfaceAddress(
+        interface=interface,
+        address=ipaddress.ip_address(attributes.get(netlink.IFA_LOCAL) or attributes[netlink.IFA_ADDRESS]),
+        prefix_length=length,
+        is_secondary=family == socket.AF_INET and bool(flags & IFA_F_SECONDARY),
+        label=attributes.get(netlink.IFA_LABEL, b"").rstrip(b"\0").decode(errors="replace"),
+        expires=not flags & IFA_F_PERMANENT,
+    )
+
+
+@dataclass(frozen=True)
+class IpRecord:
+    """The record of an address that was added for a resource."""
+
+    name: str  # as written in the service's file then: an address or a host name
+    address: Address
+    interface: str
+    is_active: bool = True  # False once the address was released
+    sent_at: float = 0.0  # when the address was announced, in clock seconds
+
+    def __str__(self) -> str:
+        return f"{self.address} on {self.interface}"
+
+
+def record_path(runtime: str, svcname: str, rid: str) -> Path:
+    return Path(runtime) / f"{svcname}{_RECORDS_SUFFIX}" / rid
+
+
+def read_record(path: Path) -> Optional[IpRecord]:
+    """Read the record of a taken address; None if it is missing or incomplete."""
+    try:
+        name, address, interface, state, sent_at = path.read_text(encoding="utf-8").split()
+        return IpRecord(name, ipaddress.ip_address(address), interface, state == "here", float(sent_at))
+    except (OSError, ValueError):
+        return None
+
+
+def write_record(path: Path, rec: IpRecord) -> None:
+    """Record a taken address; raises OSError. No fsync: a power cut also removes the address."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    tmp = path.with_name(f".{path.name}.new")
+    state = "here" if rec.is_active else "gone"
+    tmp.write_text(f"{rec.name} {rec.address} {rec.interface} {state} {rec.sent_at}\n", encoding="utf-8")
+    tmp.rename(path)
+
+
+def remove_record(path: Path) -> None:
+    with contextlib.suppress(OSError):
+        path.unlink()
+        path.parent.rmdir()
+
+
+def all_records(runtime: str) -> Iterator[IpRecord]:
+    for folder in names_in(runtime):
+        if not folder.endswith(_RECORDS_SUFFIX):
+            continue
+        for rid in names_in(f"{runtime}/{folder}"):
+            record = None if rid.startswith(".") else read_record(Path(runtime, folder, rid))
+            if record is not None:
+                yield record

@@ -1,0 +1,1 @@
+"""Starting, limiting, talking to and terminating processes."""

@@ -1,0 +1,231 @@
+"""How are answers from other programs read? Always with a limit on their size and on the total time.
+
+A sender that trickles times out as soon as a silent one, and an endless answer costs no more memory than any
+other. Runs in: any thread.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import select
+import signal
+from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Optional, Sequence
+
+from opensvc_hb.linux.process.table import boottime
+
+if TYPE_CHECKING:
+    import socket
+    import subprocess  # imported late, because a status runs no tool
+
+    from _typeshed import WriteableBuffer
+
+OUTPUT_BYTES_MAX = 4 << 20  # how much of a program's stdout, and of its stderr, is kept
+# How long output is still read after the program has exited: a process that it left behind may hold the pipe.
+DRAIN_S = 1.0
+_READ_BYTES = 65536
+
+
+class CommandResult(NamedTuple):
+    """How a command ended: exit status (negative: killed by that signal), and its output."""
+
+    argv: tuple[str, ...]
+    status: int
+    stdout: str
+    stderr: str
+
+
+class TooLongError(OSError):
+    """An answer exceeds its size limit."""
+
+    def __init__(self, max_bytes: int) -> None:
+        super().__init__(f"answers with more than {max_bytes >> 20} MiB")
+
+
+class LimitedStream(io.RawIOBase):
+    """What arrives at a socket, for one answer: too much, or too late, raises an error."""
+
+    def __init__(self, sock: socket.socket, left_s: Callable[[], Optional[float]], max_bytes: int) -> None:
+        self._socket = sock
+        self._raw = sock.makefile("rb", buffering=0)
+        self._left_s = left_s
+        self._max_bytes = max_bytes
+        self._read_bytes = 0
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: WriteableBuffer) -> Optional[int]:
+        """Read the next bytes; raises an error if the time or size limit is exceeded."""
+        self._socket.settimeout(self._left_s())
+        count = self._raw.readinto(buffer)
+        self._read_bytes += count or 0
+        if self._read_bytes > self._max_bytes:
+            raise TooLongError(self._max_bytes)
+        return count
+
+    def close(self) -> None:
+        """Close the stream, but leave the socket open for its owner."""
+        self._raw.close()
+        super().close()
+
+
+class _Buffer:
+    """The beginning and the end of what a program prints; what is between them is counted."""
+
+    def __init__(self, max_bytes: int) -> None:
+        self._half = max_bytes // 2
+        self._head = bytearray()
+        self._tail = bytearray()
+        self.dropped = 0
+
+    def add(self, data: bytes) -> None:
+        room = self._half - len(self._head)
+        self._head += data[:room]
+        self._tail += data[room:]
+        if len(self._tail) > 2 * self._half:
+            self._trim()
+
+    def _trim(self) -> None:
+        excess = len(self._tail) - self._half
+        if excess > 0:
+            self.dropped += excess
+            del self._tail[:excess]
+
+    def content(self) -> bytes:
+        """Return the kept output; if bytes were dropped, a line in the middle says how many."""
+        self._trim()
+        gap = b"\n(%d bytes are left out here)\n" % self.dropped if self.dropped else b""
+        return bytes(self._head) + gap + bytes(self._tail)
+
+
+def communicate(
+    process: subprocess.Popen[bytes],  # its pipes are closed when it has exited
+    limit_s: float,
+    words: str = "",
+    most_bytes: int = OUTPUT_BYTES_MAX,  # the beginning and the end of each output are kept
+    is_cut: bool = True,  # if False, longer output raises TooLongError
+    undecoded: str = "replace",  # the `errors` argument of `bytes.decode`
+) -> tuple[str, str]:
+    """Send `words` to a program's input, and return its stdout and stderr when it has ended.
+
+    If it does not end in time, or this is interrupted, it is killed: with its process group, if it leads one.
+
+    Raises:
+        subprocess.TimeoutExpired, TooLongError.
+    """
+    try:
+        outputs = _exchange(process, limit_s, words.encode(), most_bytes, is_cut)
+    except BaseException:
+        _kill(process)
+        raise
+    return outputs[0].decode("utf-8", undecoded), outputs[1].decode("utf-8", undecoded)
+
+
+def _exchange(
+    process: subprocess.Popen[bytes], limit_s: float, stdin_data: bytes, max_bytes: int, truncate: bool
+) -> tuple[bytes, bytes]:
+    import subprocess
+
+    deadline = boottime() + limit_s
+    buffers = {stream.fileno(): _Buffer(max_bytes) for stream in (process.stdout, process.stderr) if stream}
+    unsent = memoryview(stdin_data)
+    poll = select.poll()
+    open_fds = set(buffers)
+    for descriptor in buffers:
+        poll.register(descriptor, select.POLLIN)
+    if process.stdin is not None:
+        os.set_blocking(process.stdin.fileno(), False)
+        poll.register(process.stdin, select.POLLOUT)
+    try:
+        pidfd = os.pidfd_open(process.pid)
+    except ProcessLookupError:  # another thread has reaped the process
+        pidfd = -1
+        deadline = boottime() + DRAIN_S
+    else:
+        poll.register(pidfd, select.POLLIN)
+        open_fds.add(pidfd)
+    try:
+        while open_fds:
+            left_s = deadline - boottime()
+            if left_s <= 0:
+                if process.poll() is None:
+                    raise subprocess.TimeoutExpired(process.args, limit_s)
+                break  # a leftover process holds the pipe
+            for descriptor, _ in poll.poll(1000 * left_s + 1):
+                if descriptor == pidfd:
+                    deadline = min(deadline, boottime() + DRAIN_S)
+                elif descriptor in buffers:
+                    data = os.read(descriptor, _READ_BYTES)
+                    buffers[descriptor].add(data)
+                    if buffers[descriptor].dropped and not truncate:
+                        raise TooLongError(max_bytes)
+                    if data:
+                        continue
+                else:
+                    unsent = _write_some(descriptor, unsent)
+                    if unsent:
+                        continue
+                    assert process.stdin is not None, "nothing else is watched"
+                    process.stdin.close()
+                poll.unregister(descriptor)
+                open_fds.discard(descriptor)
+    finally:
+        if pidfd >= 0:
+            os.close(pidfd)
+    process.wait()
+    output, errors = (
+        b"" if stream is None else buffers[stream.fileno()].content()
+        for stream in (process.stdout, process.stderr)
+    )
+    _close_pipes(process)
+    return output, errors
+
+
+def _write_some(descriptor: int, stdin_data: memoryview) -> memoryview:
+    """Write as much as the pipe accepts now, and return the rest."""
+    try:
+        return stdin_data[os.write(descriptor, stdin_data) :]
+    except BlockingIOError:
+        return stdin_data
+    except BrokenPipeError:
+        return stdin_data[:0]
+
+
+def _kill(process: subprocess.Popen[bytes]) -> None:
+    """Kill the program, with its process group if it leads one, and wait only briefly for its end."""
+    import subprocess
+
+    if process.poll() is None:  # a reaped process's pid may have been reused
+        is_leader = os.getpgid(process.pid) == process.pid
+        (os.killpg if is_leader else os.kill)(process.pid, signal.SIGKILL)
+    with contextlib.suppress(subprocess.TimeoutExpired):
+        process.wait(DRAIN_S)
+    _close_pipes(process)
+
+
+def _close_pipes(process: subprocess.Popen[bytes]) -> None:
+    for stream in (process.stdin, process.stdout, process.stderr):
+        if stream is not None:
+            with contextlib.suppress(BrokenPipeError):
+                stream.close()
+
+
+def run_bounded(
+    argv: Sequence[str],
+    limit_s: float,
+    words: str = "",
+    most_bytes: int = OUTPUT_BYTES_MAX,
+    undecoded: str = "replace",
+    **opts: Any,
+) -> subprocess.CompletedProcess[str]:
+    """Run a program; raises OSError, also for output beyond `most_bytes`, or subprocess.TimeoutExpired."""
+    import subprocess
+
+    pipe = subprocess.PIPE
+    process = subprocess.Popen(
+        list(argv), **{"stdin": pipe if words else subprocess.DEVNULL, "stdout": pipe, "stderr": pipe, **opts}
+    )
+    outputs = communicate(process, limit_s, words, most_bytes, is_cut=False, undecoded=undecoded)
+    return subprocess.CompletedProcess(list(argv), process.returncode, *outputs)

@@ -1,0 +1,116 @@
+"""Where does a service live? In a control group of its own, which outlives the daemon's.
+
+systemd may end, or limit, a whole control group. So the action runner moves once, long before anything is
+urgent, into a scope that systemd leaves to it. Below that a worker makes a group for each service, and is in
+it while it acts. What a start brought up stays there when worker, runner and daemon are gone.
+
+Without a single tree of control groups (version 2), or such a scope, a worker asks systemd for one at each
+action. Runs in: the runner process (`setup_service_groups`), its workers.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from pathlib import Path
+from typing import Callable, Optional, Union
+
+from opensvc_hb.linux.kernel_files import write_to
+from opensvc_hb.linux.process.scope import enter_scope, move_to_scope, under_systemd
+from opensvc_hb.node.ownership import scope_part
+
+_ROOT = Path("/sys/fs/cgroup")
+_OWN_FILE = Path("/proc/self/cgroup")
+_PROCS_FILE = "cgroup.procs"
+_V2_PREFIX = "0::/"
+_TRIES = 5
+_OWN_PID = b"0"  # in `cgroup.procs`, pid 0 means the writing process
+
+
+class ServiceGroups:
+    """Groups below `home`, that of the runner; `number` tells them from another runner's."""
+
+    can_leave = True  # whether `leave` can succeed after `enter`
+
+    def __init__(
+        self, home: Path, number: int, make: Callable[[Path], None] = lambda group: group.mkdir(exist_ok=True)
+    ) -> None:
+        self._home = self._current = home
+        self._number = number
+        self._make_group = make
+
+    def enter(self, svcname: str) -> str:
+        """Move this worker into a service's group; return "", or why it is not there."""
+        group = self._home / f"opensvc-{scope_part(svcname)}-{self._number}.scope"
+        problem = ""
+        for _ in range(_TRIES):
+            try:
+                self._make_group(group)
+                self._move(group)
+            except OSError as error:  # the group's last process may have just removed it
+                problem = f"no control group for {svcname}: {error}"
+            else:
+                return ""
+        self.leave()  # new processes must not land in the previous service's group
+        return problem
+
+    def leave(self) -> bool:
+        """Leave a service's group; tell whether this worker is in no service's."""
+        try:
+            self._move(self._home)
+        except OSError:
+            return False
+        return True
+
+    def _move(self, group: Path) -> None:
+        """Move this process into a group, and remove the service's group that it left if now empty."""
+        previous = self._current
+        if group == previous:
+            return
+        write_to(group / _PROCS_FILE, _OWN_PID)
+        self._current = group
+        if previous != self._home:
+            with contextlib.suppress(OSError):
+                previous.rmdir()
+
+
+class ScopePerAction:
+    """A scope of systemd's for each action."""
+
+    can_leave = False
+
+    def __init__(self) -> None:
+        self._is_outside = True
+
+    def enter(self, svcname: str) -> str:
+        self._is_outside = False
+        return enter_scope(svcname, os.getpid())
+
+    def leave(self) -> bool:
+        """Tell whether the worker never entered a scope; it cannot leave one, which bears its pid."""
+        return self._is_outside
+
+
+# Moves this worker into a service's control group, or directly from one service's to the next.
+Groups = Union[ServiceGroups, ScopePerAction]
+
+
+def setup_service_groups(
+    move: Callable[..., str] = move_to_scope, tree: Path = _ROOT, own: Callable[[], str] = _OWN_FILE.read_text
+) -> Optional[Groups]:
+    """Move the runner out of the daemon's control group; return how workers enter a service's group."""
+    if not under_systemd():
+        return None
+    if _cgroup_folder(tree, own()) is None:
+        return ScopePerAction()
+    pid = os.getpid()
+    problem = move(f"opensvc_runner-{pid}.scope", "OpenSVC services and their actions", pid, is_ours=True)
+    home = None if problem else _cgroup_folder(tree, own())
+    return ScopePerAction() if home is None else ServiceGroups(home, pid)
+
+
+def _cgroup_folder(tree: Path, own: str) -> Optional[Path]:
+    """Return the directory of a process's cgroup v2; None if there is none or it is not writable."""
+    paths = [line[len(_V2_PREFIX) :] for line in own.splitlines() if line.startswith(_V2_PREFIX)]
+    folder = tree / "".join(paths)
+    return folder if paths and os.access(folder / _PROCS_FILE, os.W_OK) else None

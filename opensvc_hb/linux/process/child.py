@@ -1,0 +1,155 @@
+"""How is a child process started, talked to in lines, and restarted when it ends?
+
+`start_program` starts a program of ours. `Child` keeps such a process as long as it is needed, in a thread.
+"""
+
+from __future__ import annotations
+
+import logging
+import select
+import socket
+import subprocess
+import threading
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Callable, Mapping, Optional, Sequence
+
+import opensvc_hb
+from opensvc_hb.linux.process.line_channel import Channel
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.wakeup import PollableWakeup
+
+log = logging.getLogger("daemon")
+
+# The working directory of our programs: -m searches it first, so the child imports this same package.
+HOME = str(Path(opensvc_hb.__file__).parent.parent)
+
+# The signature of `start_program`; tests pass a substitute.
+Launch = Callable[[Sequence[str], Sequence[int], Mapping[str, str]], "subprocess.Popen[bytes]"]
+
+
+def start_program(
+    arguments: Sequence[str],
+    fds: Sequence[int],
+    environment: Mapping[str, str],
+    stream: int = subprocess.DEVNULL,
+) -> subprocess.Popen[bytes]:
+    """Start a program in a new session; it inherits the descriptors `fds`."""
+    return subprocess.Popen(
+        arguments,
+        pass_fds=fds,
+        stdin=stream,
+        stdout=stream,
+        start_new_session=True,
+        env=environment,
+        cwd=HOME,
+    )
+
+
+@dataclass(eq=False)
+class Child:
+    """A process of ours that reads lines from its standard input and writes lines, as long as it is needed.
+
+    If it ends or cannot be started, it is restarted after a pause. All callbacks run in this object's thread.
+    """
+
+    name: str
+    argv: Sequence[str]
+    environment: Mapping[str, str]
+    # returns the lines to send now, or None if the process is not needed; it then exits after its pending
+    # work. Called before the process is started, and after each `wake`.
+    get_input: Callable[[], Optional[bytes]]
+    on_line: Callable[[bytes], None]
+    on_exit: Callable[[str], None]  # called if a needed process is gone, with a reason to append to its name
+    restart_s: float  # the pause before a restart
+    _wakeup: Optional[PollableWakeup] = None
+    _is_closed = False
+
+    def start(self) -> None:
+        """Start the thread, which starts the process once it is needed."""
+        self._wakeup = PollableWakeup()
+        threading.Thread(target=self._run, args=(self._wakeup,), name=self.name, daemon=True).start()
+
+    def wake(self) -> None:
+        """Make the thread call `get_input` again; never blocks."""
+        if self._wakeup is not None:
+            self._wakeup.notify()
+
+    def close(self) -> None:
+        """Prevent further restarts; a running process still gets the lines from `get_input`."""
+        self._is_closed = True
+        self.wake()
+
+    def _run(self, wakeup: PollableWakeup) -> None:
+        try:
+            self._supervise(wakeup)
+        except Exception:  # the top of the thread
+            log.exception("the thread that keeps a process ended: %s", " ".join(self.argv))
+        finally:
+            wakeup.close()
+
+    def _supervise(self, wakeup: PollableWakeup) -> None:
+        while True:
+            lines = self.get_input()
+            if lines is None and self._is_closed:
+                return
+            if lines is None:
+                self._pause(wakeup, None)
+                continue
+            parent_end, child_end = socket.socketpair()
+            try:
+                with child_end:
+                    process = start_program(self.argv, (), self.environment, child_end.fileno())
+            except OSError as error:
+                parent_end.close()
+                reason = f"cannot be started: {error.strerror or error}"
+            else:
+                reason = self._exchange(wakeup, Channel(parent_end), process, lines)
+            if reason:
+                self.on_exit(reason)
+                if self._is_closed:
+                    return
+                self._pause(wakeup, self.restart_s)
+
+    def _exchange(
+        self, wakeup: PollableWakeup, channel: Channel, process: subprocess.Popen[bytes], first: bytes
+    ) -> str:
+        """Exchange lines with a process; return how it ended, or "" once it is no longer needed."""
+        lines: Optional[bytes] = first
+        while not channel.at_end:
+            channel.send_lines(lines or b"")
+            channel.flush()
+            if lines is None and not channel.queued_bytes:
+                channel.close_write()
+                # The process may be slow to exit, or hang in the kernel.
+                threading.Thread(target=_drain_and_reap, args=(channel, process), daemon=True).start()
+                return ""
+            poll = select.poll()
+            poll.register(wakeup, select.POLLIN)
+            poll.register(channel, select.POLLIN | (select.POLLOUT if channel.queued_bytes else 0))
+            poll.poll()
+            for line in channel.receive_lines():
+                self.on_line(line)
+            wakeup.clear()
+            lines = self.get_input()
+        channel.close()
+        status = process.wait()
+        return f"was killed by signal {-status}" if status < 0 else f"has ended with status {status}"
+
+    def _pause(self, wakeup: PollableWakeup, duration_s: Optional[float]) -> None:
+        deadline = None if duration_s is None else boottime() + duration_s
+        while not self._is_closed:
+            left_s = None if deadline is None else max(0.0, deadline - boottime())
+            woken = select.select([wakeup], [], [], left_s)[0]
+            wakeup.clear()
+            if deadline is None or not woken:
+                return
+
+
+def _drain_and_reap(channel: Channel, process: subprocess.Popen[bytes]) -> None:
+    """Discard the process's output until it ends, then reap the process."""
+    while not channel.at_end:
+        select.select([channel], [], [])
+        channel.receive_lines()
+    channel.close()
+    process.wait()

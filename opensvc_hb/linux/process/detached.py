@@ -1,0 +1,33 @@
+"""How does an action leave a small process behind that is not part of its service?
+
+Such a process outlives its action by seconds and holds nothing. So that it is not killed with the service,
+its environment has the tags of a stop action, and of a service that cannot exist.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from typing import Sequence
+
+from opensvc_hb.node.ownership import ROOT_TAG, action_tags
+
+_NO_SERVICE = "(errand)"  # not a valid service name
+
+
+def spawn_detached(code: str, arguments: Sequence[str]) -> int:
+    """Run Python code in a detached process with only the standard library; return its pid."""
+    streams = [(os.POSIX_SPAWN_OPEN, number, os.devnull, os.O_RDWR, 0) for number in (0, 1, 2)]
+    return os.posix_spawn(
+        sys.executable,
+        [sys.executable, "-I", "-S", "-c", code, *arguments],
+        action_tags(Path(os.environ.get(ROOT_TAG) or "/"), _NO_SERVICE, "stop"),
+        file_actions=streams,
+        setsid=True,
+    )
+
+
+def package_folder() -> str:
+    """Return the folder that holds the package `opensvc_hb`."""
+    return str(Path(__file__).resolve().parents[2])

@@ -1,0 +1,134 @@
+"""How does a daemon keep its time on a machine that swaps and is overloaded?
+
+Late heartbeats look like a dead node. So threads that send, read or decide run with real-time priority, the
+process's memory is locked, and the OOM killer takes others first. Each of these may be refused (no root, a
+container, a limit). A refusal is returned, never raised, since a daemon without them still works.
+
+Priority belongs to a thread, and is given up on fork and in new threads (SCHED_RESET_ON_FORK), so that no
+action of a service ever runs with it. Protection from the OOM killer is inherited, and `drop_priority`
+removes it in a child. Runs in: any thread.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Callable, Sequence
+
+from opensvc_hb.linux.kernel_files import write_to
+from opensvc_hb.linux.process.memlock import lock_all
+
+# Above the lowest real-time priorities, far below the kernel's own threads (50) and watchdogs (99).
+PRIORITY = 10
+NICE = -15  # of the threads that are not real-time
+OOM_PROTECTED = -1000
+OOM_ORDINARY = 0
+_OOM_FILE = Path("/proc/self/oom_score_adj")
+_CAP_IPC_LOCK = 14
+
+
+@dataclass(frozen=True)
+class Grant:
+    """The result of one request to the system: whether it was granted, and how or why not (one line)."""
+
+    name: str
+    granted: bool
+    detail: str
+
+
+def _request(name: str, detail: str, action: Callable[[], None]) -> Grant:
+    try:
+        action()
+    except (OSError, ValueError) as error:
+        reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
+        return Grant(name, granted=False, detail=reason)
+    return Grant(name, granted=True, detail=detail)
+
+
+def make_thread_realtime(priority: int = PRIORITY, thread_id: int = 0) -> Grant:
+    """Give one thread, by default the calling one, round-robin real-time scheduling."""
+
+    def schedule() -> None:
+        os.sched_setscheduler(thread_id, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_param(priority))
+
+    return _request("real-time priority", f"{priority}, round robin", schedule)
+
+
+def set_priority(nice: int, process_id: int = 0) -> None:
+    """Set the nice value of a process and of its session's autogroup; raises OSError.
+
+    With autogroups, the process's own value has no effect against other sessions: see sched(7).
+    """
+    os.setpriority(os.PRIO_PROCESS, process_id, nice)
+    with contextlib.suppress(FileNotFoundError):
+        write_to(f"/proc/{process_id or 'self'}/autogroup", str(nice).encode())
+
+
+def renice_threads() -> Grant:
+    """Raise the priority of the ordinary threads that are started from now on.
+
+    Such a thread may hold the GIL while a heartbeat thread waits for it. If this process leads its session,
+    the session's priority is also raised; a terminal in which somebody tries the daemon is left alone.
+    """
+
+    def schedule() -> None:
+        if os.getsid(0) == os.getpid():
+            set_priority(NICE)
+        else:
+            os.setpriority(os.PRIO_PROCESS, 0, NICE)
+
+    return _request("priority of the other threads", f"nice {NICE}", schedule)
+
+
+def lock_memory() -> Grant:
+    """Lock all current and future memory of this process.
+
+    This is refused if a limit would make a later allocation fail: better a late daemon than a dead one.
+    """
+
+    def lock() -> None:
+        unlimited = resource.RLIM_INFINITY
+        if resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] != unlimited and not _ignores_memlock_limit():
+            resource.setrlimit(resource.RLIMIT_MEMLOCK, (unlimited, unlimited))
+        lock_all()
+
+    return _request("locked memory", "all", lock)
+
+
+def _ignores_memlock_limit() -> bool:
+    """Tell whether RLIMIT_MEMLOCK does not apply: CAP_IPC_LOCK in the initial user namespace."""
+    status = Path("/proc/self/status").read_text(encoding="utf-8", errors="replace")
+    effective = next(line.split()[1] for line in status.splitlines() if line.startswith("CapEff:"))
+    is_initial_ns = Path("/proc/self/uid_map").read_text().split() == ["0", "0", str(2**32 - 1)]
+    return is_initial_ns and bool(int(effective, 16) >> _CAP_IPC_LOCK & 1)
+
+
+def protect_from_oom() -> Grant:
+    """Exempt this process and its children from the OOM killer."""
+    return _request("out-of-memory shield", str(OOM_PROTECTED), lambda: _write_score(OOM_PROTECTED))
+
+
+def become_realtime(priority: int = PRIORITY, before: Sequence[Grant] = ()) -> tuple[Grant, ...]:
+    """Request real-time priority, OOM protection and, unless `before` has that result, locked memory."""
+    memory = before or (lock_memory(),)
+    return (make_thread_realtime(priority), *memory, protect_from_oom())
+
+
+def drop_priority() -> tuple[Grant, ...]:
+    """Return to ordinary priority, in a child that works for a service."""
+
+    def schedule() -> None:
+        os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+        os.setpriority(os.PRIO_PROCESS, 0, 0)
+
+    return (
+        _request("ordinary scheduling", "nice 0", schedule),
+        _request("out-of-memory score", str(OOM_ORDINARY), lambda: _write_score(OOM_ORDINARY)),
+    )
+
+
+def _write_score(score: int) -> None:
+    _OOM_FILE.write_text(f"{score}\n")

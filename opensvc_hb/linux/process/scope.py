@@ -1,0 +1,84 @@
+"""How does a process leave the daemon's control group? Into a transient scope of systemd's.
+
+What a start brings up, and the guardian, outlive the daemon; systemd may end, or limit, a whole control
+group. Runs in: the action runner (`cgroups`), a worker of it; the guardian thread of the daemon.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import time
+from pathlib import Path
+from typing import Any, Callable, Optional
+
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.node.ownership import scope_part
+
+_SCOPE_WITHIN_S = 2.0
+_UNLIMITED = 2**64 - 1  # systemd's value for "no limit"
+
+
+def under_systemd() -> bool:
+    """Tell whether systemd runs this node and started this process's daemon."""
+    return Path("/run/systemd/system").is_dir() and "INVOCATION_ID" in os.environ
+
+
+def enter_scope(
+    svcname: str,
+    pid: int,
+    run: Callable[..., Any] = subprocess.run,
+    own_group: Callable[[], str] = Path("/proc/self/cgroup").read_text,
+) -> str:
+    """Move a process into a scope named after its service, for the guardian; return the error or ""."""
+    name = f"opensvc-{scope_part(svcname)}-{pid}.scope"
+    problem = move_to_scope(name, f"OpenSVC service {svcname}", pid, run, own_group)
+    return f"no scope for {svcname}: {problem}" if problem else ""
+
+
+def move_to_scope(
+    name: str,
+    description: str,
+    pid: int,
+    run: Callable[..., Any] = subprocess.run,
+    group_of: Optional[Callable[[], str]] = None,
+    is_ours: bool = False,
+) -> str:
+    """Move a process into a transient scope in opensvc.slice; return "" or the reason of a failure.
+
+    At shutdown the scope stops after the daemon, which stops the services itself. systemd answers before it
+    has moved the process, so this waits until the kernel shows the move.
+    """
+    read_group = group_of or Path(f"/proc/{pid}/cgroup").read_text
+    delegation = ("Delegate", "b", "true", "TasksMax", "t", str(_UNLIMITED)) if is_ours else ()
+    properties = str(5 + len(delegation) // 3)
+    argv = [
+        *("busctl", "--quiet", "call", "org.freedesktop.systemd1", "/org/freedesktop/systemd1"),
+        *("org.freedesktop.systemd1.Manager", "StartTransientUnit", "ssa(sv)a(sa(sv))", name, "fail"),
+        *(properties, *delegation, "Description", "s", description),
+        *("PIDs", "au", "1", str(pid)),
+        *("Slice", "s", "opensvc.slice"),
+        *("CollectMode", "s", "inactive-or-failed"),
+        *("Before", "as", "1", "opensvc-hb.service"),
+        "0",
+    ]
+    try:
+        result = run(
+            argv,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            timeout=_SCOPE_WITHIN_S,
+            check=False,
+        )
+        if result.returncode != 0:
+            lines = result.stderr.decode(errors="replace").strip().splitlines()
+            return lines[0] if lines else f"status {result.returncode}"
+        give_up_at = boottime() + _SCOPE_WITHIN_S
+        while not read_group().rstrip().endswith(name):
+            if boottime() >= give_up_at:
+                return f"systemd did not move process {pid} in {_SCOPE_WITHIN_S:g} s"
+            time.sleep(0.01)
+    except (OSError, subprocess.SubprocessError) as error:
+        return str(error)
+    return ""

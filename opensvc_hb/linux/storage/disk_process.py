@@ -1,0 +1,139 @@
+"""Files on disks that may hang, read and written by a separate process: see `disk_file`.
+
+A caller here only waits for a socket, so it can be killed. One process serves all files of a daemon, and is
+restarted if it has ended. Runs in: any thread; each file belongs to one thread.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import socket
+import subprocess
+import sys
+import threading
+from typing import Mapping, Optional
+
+from opensvc_hb.linux.process.child import Launch, start_program
+from opensvc_hb.linux.storage import disk_file
+from opensvc_hb.linux.storage.disk_file import DROP_CACHE, OPEN, READ, REPLY, REQUEST, SYNC, WRITE, DiskFile
+
+_KILL_WAIT_S = 0.1
+_READ_BYTES_MAX = 128 << 10  # per request: enough for any slot, and fits in one message
+
+
+class DiskProcess:
+    """The disk I/O process, started on demand."""
+
+    def __init__(self, environment: Mapping[str, str], start: Launch = start_program) -> None:
+        self._environment = environment
+        self._start = start
+        self._lock = threading.Lock()
+        self._process: Optional[subprocess.Popen[bytes]] = None
+        self._control: Optional[socket.socket] = None
+
+    def file(self) -> DiskFile:
+        return DiskProcessFile(self)
+
+    def connect(self) -> socket.socket:
+        """Return a new socket to the disk process, for one file; start the process if necessary."""
+        parent_end, child_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        try:
+            with child_end, self._lock:
+                if self._control is not None:
+                    with contextlib.suppress(OSError):
+                        socket.send_fds(self._control, [b"!"], [child_end.fileno()])
+                        return parent_end
+                self._spawn()
+                assert self._control is not None, "it has just begun"
+                socket.send_fds(self._control, [b"!"], [child_end.fileno()])
+        except OSError:
+            parent_end.close()
+            raise
+        return parent_end
+
+    def close(self) -> None:
+        with self._lock:
+            self._kill()
+
+    def _spawn(self) -> None:
+        self._kill()
+        parent_end, child_end = socket.socketpair()
+        with child_end:
+            # The options avoid needless imports; the variable makes all threads share one heap.
+            argv = [sys.executable, "-I", "-S", disk_file.__file__, str(child_end.fileno())]
+            variables = {**self._environment, "MALLOC_ARENA_MAX": "1"}
+            try:
+                self._process = self._start(argv, [child_end.fileno()], variables)
+            except OSError:
+                parent_end.close()
+                raise
+        self._control = parent_end
+
+    def _kill(self) -> None:
+        control, self._control = self._control, None
+        process, self._process = self._process, None
+        if control is not None:
+            control.close()
+        if process is not None:
+            process.kill()
+            with contextlib.suppress(subprocess.TimeoutExpired):  # the process hangs in the kernel
+                process.wait(_KILL_WAIT_S)
+
+
+class DiskProcessFile(DiskFile):
+    """A file that is read and written by the process."""
+
+    def __init__(self, disks: DiskProcess) -> None:
+        self._disks = disks
+        self._socket: Optional[socket.socket] = None
+
+    def open(self, path: str, flags: int) -> None:
+        self.close()
+        self._socket = self._disks.connect()
+        try:
+            self._request(OPEN, flags, 0, os.fsencode(path))
+        except OSError:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        """Tell the process to close the file, without waiting, because the disk may hang."""
+        connection, self._socket = self._socket, None
+        if connection is not None:
+            connection.close()
+
+    def read(self, offset: int, size: int) -> bytes:
+        """Read `size` bytes at `offset`; fewer at the end of the file."""
+        data = b""
+        while len(data) < size:
+            wanted = min(size - len(data), _READ_BYTES_MAX)
+            piece = self._request(READ, offset + len(data), wanted)
+            data += piece
+            if len(piece) < wanted:
+                break
+        return data
+
+    def write(self, offset: int, content: bytes) -> int:
+        """Write once; return how many bytes were written."""
+        return int(REPLY.unpack(self._request(WRITE, offset, REPLY.size, content))[0])
+
+    def sync(self) -> None:
+        self._request(SYNC)
+
+    def drop_cache(self, offset: int, size: int) -> None:
+        self._request(DROP_CACHE, offset, size)
+
+    def _request(self, operation: int, offset: int = 0, size: int = 0, content: bytes = b"") -> bytes:
+        connection = self._socket
+        if connection is None:
+            raise OSError(errno.EBADF, os.strerror(errno.EBADF))
+        connection.sendall(REQUEST.pack(operation, offset, size) + content)
+        reply = connection.recv(REPLY.size + size)
+        if not reply:
+            raise OSError(errno.EIO, "the process that reads and writes disks has ended")
+        (number,) = REPLY.unpack_from(reply)
+        if number:
+            raise OSError(number, os.strerror(number))
+        return reply[REPLY.size :]

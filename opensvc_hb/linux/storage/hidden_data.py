@@ -1,0 +1,43 @@
+"""Which processes use data below a mount point while the service's file system is not mounted?
+
+An old copy of the data may lie there, from before the cluster. A database started on the standby node finds
+that copy, and after a takeover would keep using it, hidden under the mount. Such processes are found by their
+open files. Runs in: the process of an action, or of a question.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from typing import Sequence
+
+from opensvc_hb.linux.kernel_files import all_pids, names_in, open_files
+from opensvc_hb.linux.process.table import Process, read_pid, with_ancestors
+from opensvc_hb.linux.storage.mounts import read_mounts
+
+
+def unmounted(mount_points: Sequence[str]) -> tuple[str, ...]:
+    """Return the mount points on which nothing is mounted."""
+    if not mount_points:
+        return ()
+    mounted = {mount.mount_point for mount in read_mounts()}
+    return tuple(path for path in mount_points if path not in mounted)
+
+
+def stale_users(mount_points: Sequence[str]) -> tuple[Process, ...]:
+    """Return processes that have a file open below mount points on which nothing is mounted."""
+    hidden = tuple(f"{path}/" for path in unmounted(mount_points) if names_in(path))
+    if not hidden:
+        return ()
+    spared = with_ancestors(os.getpid())
+    processes = (read_pid(pid) for pid in all_pids() if pid not in spared and _has_open(pid, hidden))
+    return tuple(process for process in processes if process is not None and process.alive)
+
+
+def _has_open(pid: int, mount_points: tuple[str, ...]) -> bool:
+    for link, target in open_files(pid):
+        if target.startswith(mount_points):
+            with contextlib.suppress(OSError):  # in a container the same path may be another file
+                if os.path.samestat(os.stat(link), os.stat(target)):  # noqa: PTH116  # text
+                    return True
+    return False

@@ -1,0 +1,60 @@
+"""Can a folder's file system be written now? Asked without writing there.
+
+Runs in: any thread; a file system that hangs holds it up.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+from pathlib import Path
+from typing import Callable, Iterable
+
+from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.storage.mounts import Mount, parse_mountinfo
+
+FREE_BYTES_MIN = 1 << 20  # with less free space, a program that writes at its start may fail
+
+
+def write_problem(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_result] = os.statvfs) -> str:
+    """Return a message on the first folder that cannot be written; "" if all can."""
+    checked: set[int] = set()  # devices that were checked: most folders share one
+    for folder in folders:
+        try:
+            existing = next((each for each in (folder, *folder.parents) if each.exists()), folder)
+            info, device = look_at(existing), existing.stat().st_dev
+            is_refused = device not in checked and _is_folder_given_up(existing, device)
+            checked.add(device)
+        except OSError as error:
+            return f"{folder}: {error.strerror}"
+        if info.f_flag & os.ST_RDONLY or is_refused:
+            return f"{folder} is read-only: fix its file system, and mount it again; look: dmesg | tail -20"
+        if info.f_bavail * info.f_frsize < FREE_BYTES_MIN:  # root's reserve is no use to a database
+            return f"{folder} is full; look: df -h {folder}"
+        if info.f_files and not info.f_ffree:
+            return f"{folder} has no inode left; look: df -i {folder}"
+    return ""
+
+
+def _is_folder_given_up(folder: Path, device: int) -> bool:
+    """Tell whether the kernel refuses writes to a folder's file system after an error."""
+    place = f" {os.major(device)}:{os.minor(device)} "
+    table = Path("/proc/self/mountinfo").read_text(errors="replace")
+    lines = [line for line in table.splitlines() if place in line]
+    return any(is_given_up(m._replace(mount_point=str(folder))) for m in parse_mountinfo("\n".join(lines)))
+
+
+def is_given_up(mount: Mount, sys_path: Path = Path("/sys")) -> bool:
+    """Tell whether the kernel refuses writes to a mount after an error, even if the mount table says `rw`."""
+    if mount.is_failed or "ro" in mount.options or mount.fs_type not in ("ext2", "ext3", "ext4", "xfs"):
+        return mount.is_failed
+    disk = sys_path / "dev/block" / mount.device
+    try:
+        # In Linux 6.1 only a change reveals an aborted ext4 journal. A change waits while the file system is
+        # frozen, so it is tried only after an error. The kernel counts no errors of a lost or read-only disk.
+        errors = text_of(sys_path / "fs/ext4" / disk.resolve().name / "errors_count")
+        is_suspect = mount.fs_type != "xfs" and (errors, text_of(disk / "ro")) != ("0", "0")
+        (os.removexattr if is_suspect else os.getxattr)(mount.mount_point, "user.opensvc_hb.never_set")
+    except OSError as error:
+        return error.errno in (errno.EIO, errno.EROFS)
+    return False

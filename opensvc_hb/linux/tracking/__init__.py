@@ -1,0 +1,1 @@
+"""What belongs to a service on this node: its processes, units, containers and data."""

@@ -1,0 +1,353 @@
+"""What belongs to an application besides its own processes? Only what is declared, looked up at each need.
+
+That is: the containers that the keyword `containers` lists; the units that the application's unit pulls in
+(`managers/unit_graph`); the containers that an `ExecStart` of those units names (`containers/commands`); and
+what those units have declared since their start (`former_holdings`). Only these are stopped or changed. Any
+other work that goes to another manager is only reported (`hand_offs`).
+Runs in: the process of an action or a query. A method that asks a manager raises ActionError without answer.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import math
+import re
+from pathlib import Path
+from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Sequence
+
+from opensvc_hb.errors import ActionError, HbError
+from opensvc_hb.linux.containers.commands import ContainerCommand, container_command
+from opensvc_hb.linux.containers.declared import DEFAULT_GRACE_S, Containers
+from opensvc_hb.linux.containers.docker_engine import restart_warnings
+from opensvc_hb.linux.managers import external_manager, unit_groups
+from opensvc_hb.linux.managers.external_manager import LogLine, ReportedState
+from opensvc_hb.linux.managers.systemd_unit import Run, Unit
+from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.managers.unit_graph import UnitGraph
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.tracking import former_holdings
+from opensvc_hb.linux.tracking.hand_offs import HandOff, HandOffScanner, script_text
+from opensvc_hb.linux.tracking.unit_file import UnitFile
+from opensvc_hb.node.ownership import CONTAINER_KINDS, UNIT_SUFFIXES, Holding, HoldingKind, identity_of
+
+UNDECLARED = "which the cluster does not follow, so it may run on two nodes"
+_CONTAINER = re.compile(r"(?:(docker|podman|compose):)?([A-Za-z0-9][\w.-]*)")
+_COMMENT = re.compile(r"^\s*#\s*opensvc-hb:\s*(\w+)\s*=(.*)$", re.MULTILINE)
+
+
+def container_list(text: str) -> tuple[Holding, ...]:
+    """Parse the keyword `containers`; raises ValueError."""
+    holdings = []
+    for word in text.replace(",", " ").split():
+        match = _CONTAINER.fullmatch(word)
+        if match is None:
+            raise ValueError(f"'{word}' is not NAME, docker:NAME, podman:NAME or compose:PROJECT")
+        if match[2] in ("NAME", "PROJECT"):
+            raise ValueError(f"replace {match[2]} by the name that `docker ps` or `docker compose ls` shows")
+        is_project = match[1] == "compose"
+        kind = HoldingKind.PROJECT if is_project else HoldingKind.CONTAINER
+        holdings.append(Holding(kind, match[2] if is_project else word))
+    return tuple(holdings)
+
+
+def _is_container(word: str) -> bool:
+    return _CONTAINER.fullmatch(word) is not None and word.rpartition(":")[2] not in ("NAME", "PROJECT")
+
+
+def _keyword_value(holding: Holding) -> str:
+    return f"compose:{holding.name}" if holding.kind is HoldingKind.PROJECT else holding.name
+
+
+def unit_list(text: str) -> tuple[str, ...]:
+    """Parse the keyword `node_units`."""
+    words = text.replace(",", " ").split()
+    return tuple(word if word.endswith((*UNIT_SUFFIXES, ".target")) else f"{word}.service" for word in words)
+
+
+class Application(NamedTuple):
+    """What a service declares of one application."""
+
+    units: tuple[str, ...] = ()  # the application's unit, and the unit that it triggers
+    command: tuple[str, ...] = ()  # the start command, if there is no unit
+    containers: tuple[Holding, ...] = ()
+    node_units: tuple[str, ...] = ()
+    untracked: tuple[str, ...] = ()  # programs whose work the application's own stop is trusted to stop
+    # False if no section can have these keywords: they are then read from comments in the script or unit
+    has_section: bool = True
+
+
+class Belongings:
+    """The units and containers of one application. `graph` may be replaced by one that others share."""
+
+    def __init__(self, application: Application, runtime: str, run: Run) -> None:
+        self.units = application.units
+        self.graph = UnitGraph(run)
+        self._application = application
+        self._runtime = runtime
+        self._run = run
+
+    # -- declared units and containers -----------------------------------------------------------
+
+    @functools.cached_property
+    def _declared(self) -> Application:
+        application = self._application
+        if application.has_section:
+            return application
+        text = self._unit_file(self.units[0]).text if self.units else script_text(application.command[0])
+        lines: dict[str, str] = {}
+        for keyword, value in _COMMENT.findall(text):
+            lines[keyword] = f"{lines.get(keyword, '')} {value}"
+        words = lines.get("containers", "").replace(",", " ").split()
+        return application._replace(  # an invalid name declares nothing, so its alarm remains
+            containers=container_list(" ".join(filter(_is_container, words))),
+            node_units=unit_list(lines.get("node_units", "")),
+            untracked=tuple(lines.get("untracked", "").replace(",", " ").split()),
+        )
+
+    @functools.cached_property
+    def pulled_in(self) -> list[str]:
+        former = [holding.name for holding in self._recorded(self.units, (HoldingKind.PULLED_UNIT,))]
+        return self.graph.pulled_in(self.units, self._declared.node_units, former) if self.units else []
+
+    def boot_units(self) -> list[str]:
+        """Return the units that the application needs, but that stay on each node as the boot starts them."""
+        return self.graph.boot_units((*self.units, *self.pulled_in), self._declared.node_units)
+
+    def _recorded(self, units: Iterable[str], kinds: Sequence[HoldingKind]) -> Iterator[Holding]:
+        return (h for unit in units for h in former_holdings.read(self._runtime, unit) if h.kind in kinds)
+
+    def _unit_file(self, unit: str) -> UnitFile:
+        return UnitFile(unit, self.graph.values_of(unit, "FragmentPath", "DropInPaths"))
+
+    def _commands(self, units: Iterable[str]) -> Iterator[ContainerCommand]:
+        """Yield the `ExecStart` lines that declare containers; root cannot see those of a user's podman."""
+        for file in map(self._unit_file, units):
+            for argv in filter(None, file.commands("ExecStart")):
+                command = container_command(argv, file.folder, file.variables)
+                is_rootless = command and command.engine == "podman" and file.last("User") not in ("", "root")
+                if command is not None and command.declares and not is_rootless:
+                    yield command
+
+    def containers_of(self, units: Sequence[str]) -> tuple[Holding, ...]:
+        current = (holding for command in self._commands(units) for holding in command.started)
+        return tuple(dict.fromkeys((*current, *self._recorded(units, CONTAINER_KINDS))))
+
+    @property
+    def own_containers(self) -> tuple[Holding, ...]:
+        """The containers that no other service may have: all but those of the units that are pulled in."""
+        return (*self._declared.containers, *self.containers_of(self.units))
+
+    @functools.cached_property
+    def lasting_containers(self) -> tuple[Holding, ...]:
+        """The containers that no unit's state reflects, and whose restart policy the cluster replaces."""
+        if not all(unit.endswith(".service") for unit in self.units):  # a timer's containers come and go
+            return ()
+        units = [
+            u for u in (*self.units, *self.pulled_in) if any(each.is_detached for each in self._commands([u]))
+        ]
+        return (*self._declared.containers, *self.containers_of(units))
+
+    @property
+    def restarts_container(self) -> bool:
+        """Whether the unit runs a container, and has a `Restart=` that the cluster's drop-in overrides."""
+        return any(
+            set(file.values("Restart")) - {"no"}
+            and any(argv and argv[0].endswith(("docker", "podman")) for argv in file.commands("ExecStart"))
+            for file in map(self._unit_file, self.units)
+        )
+
+    @functools.cached_property
+    def holdings(self) -> tuple[Holding, ...]:
+        return (
+            *(Holding(HoldingKind.UNIT, unit) for unit in self.units),
+            *(Holding(HoldingKind.PULLED_UNIT, unit) for unit in self.pulled_in),
+            *self.own_containers,
+            *self.containers_of(self.pulled_in),
+        )
+
+    def _all_containers(self) -> Containers:
+        return Containers([item for item in self.holdings if item.kind in CONTAINER_KINDS], self._run)
+
+    # -- hand-offs found by patterns -------------------------------------------------------------
+
+    @functools.cached_property
+    def hand_offs(self) -> tuple[HandOff, ...]:
+        command = self._application.command
+        hand_offs = [*HandOffScanner(command[0]).scan_argv(command)] if command else []
+        for unit in (*self.units, *self.pulled_in):
+            file = self._unit_file(unit)
+            reader = HandOffScanner(unit, file.folder, file.variables)
+            if file.last("PAMName"):
+                hand_offs.append(HandOff(unit, "PAMName", remedy="the unit without PAMName="))
+            for argv in file.commands("ExecStartPre", "ExecStart", "ExecStartPost"):
+                hand_offs += reader.scan_argv(argv)
+        return tuple(dict.fromkeys(hand_offs))
+
+    def _uncovered(self, holdings: Callable[[], Iterable[Holding]]) -> list[HandOff]:
+        """Return the hand-offs that no declaration covers; `holdings` returns all that the service has."""
+        found = self.hand_offs
+        node_units = (Holding(HoldingKind.UNIT, unit) for unit in self._declared.node_units)
+        known = set(map(identity_of, (*self.holdings, *holdings(), *node_units))) if found else set()
+
+        def is_covered(hand_off: HandOff) -> bool:
+            # If the command does not show the container's name, trust the keyword `containers`.
+            is_hidden = hand_off.holding is None or hand_off.holding.name.startswith("?")
+            trusted = is_hidden and hand_off.remedy.startswith("containers") and self._declared.containers
+            return bool(trusted) or (hand_off.holding is not None and identity_of(hand_off.holding) in known)
+
+        return [hand_off for hand_off in found if not is_covered(hand_off)]
+
+    def unseen(self, service_holdings: Callable[[], Iterable[Holding]]) -> tuple[Holding, ...]:
+        """Return a holding for each manager that may run something that the guardian cannot see."""
+        programs = (*self._declared.untracked, *(each.program for each in self._uncovered(service_holdings)))
+        return tuple(Holding(HoldingKind.UNSEEN, program) for program in dict.fromkeys(programs))
+
+    def _undeclared(self, holdings: Callable[[], Iterable[Holding]]) -> Iterator[str]:
+        """Yield a message with the line to write for each hand-off that is neither declared nor accepted."""
+        has_section = self._application.has_section
+        found = [item for item in self._uncovered(holdings) if item.program not in self._declared.untracked]
+        # Of two lines with one keyword only the last counts, so each message has the whole line.
+        missing = (item.remedy.partition("= ")[2] for item in found if item.remedy.startswith("containers"))
+        containers = " ".join(dict.fromkeys((*map(_keyword_value, self._declared.containers), *missing)))
+        untracked = " ".join(dict.fromkeys(self._declared.untracked))
+        stop = "the unit's ExecStop=" if self.units else "the application's stop"
+        for item in found:
+            prefix = "" if has_section else "# opensvc-hb: "
+            where = "this section" if has_section else (self.units or self._application.command)[0]
+            remedy = item.remedy if has_section or not item.remedy.startswith("a section") else ""
+            if remedy.startswith("containers"):
+                remedy = f"{prefix}containers = {containers}  into {where}"
+            accepted = f"{untracked} {item.program}".strip()
+            yield (
+                f"{item.source} starts {item.holding or 'work'} through {item.program}, {UNDECLARED}: "
+                f"{f'write  {remedy}; or, ' if remedy else ''}"
+                f"if {stop} ends it, write  {prefix}untracked = {accepted}  into {where}"
+            )
+
+    def dangers(self, service_holdings: Callable[[], Iterable[Holding]]) -> tuple[str, ...]:
+        """Return the undeclared hand-offs, and the containers that their engine would start by itself."""
+        messages: list[str] = []
+        with contextlib.suppress(ActionError):  # the status reports a manager that does not answer
+            messages += self._undeclared(service_holdings)
+            for container in self._all_containers().existing():
+                messages += restart_warnings(container)
+        return tuple(messages)
+
+    # -- while the application runs --------------------------------------------------------------
+
+    def prepare(self, svcname: str, properties: Mapping[str, str], is_guarded: bool) -> None:
+        """Permit a start of the unit that `properties` describes; with `is_guarded`, write missing drop-ins."""
+        if is_guarded:
+            drop_ins = DropIns(self._runtime, self._run)
+            if properties.get("NeedDaemonReload") == "yes":  # the unit may pull in others now
+                drop_ins.reload()
+                self.graph = UnitGraph(self._run)
+                for cached in ("pulled_in", "holdings", "lasting_containers"):
+                    vars(self).pop(cached, None)
+            drop_ins.ensure(self.holdings, svcname, properties)
+        for unit in (*self.units, *self.pulled_in):
+            unit_groups.permit(self._runtime, unit, svcname)
+
+    def adopt(self, svcname: str) -> None:
+        """If the application's unit runs here, permit all its units: a restart would otherwise stop them."""
+        with contextlib.suppress(OSError, ActionError):  # the next status tries again
+            pulled_in = self.pulled_in  # first, because systemd may take seconds to answer
+            is_permitted = any(map(self._is_permitted, self.units))
+
+            def runs() -> bool:
+                return any(map(self._is_permitted if is_permitted else unit_groups.processes_of, self.units))
+
+            wanted = pulled_in if is_permitted else (*self.units, *pulled_in)
+            new = [unit for unit in wanted if not self._is_permitted(unit)] if runs() else []
+            for unit in new:
+                unit_groups.permit(self._runtime, unit, svcname)
+            if new and not runs():  # a stop or the guardian came between: `Restart=` must find no permit
+                unit_groups.withdraw(self._runtime, new)
+
+    def protect(self, svcname: str) -> None:
+        """Permit the units that were pulled in after the start, and remove the restart policies."""
+        self.adopt(svcname)
+        pulled = [Holding(HoldingKind.PULLED_UNIT, unit) for unit in self.pulled_in]
+        for unit in filter(self._is_permitted, (*self.units, *self.pulled_in)):
+            extra = pulled if unit in self.units else ()
+            former_holdings.record(self._runtime, unit, (*self.containers_of([unit]), *extra))
+        self._all_containers().clear_restart_policies()
+
+    def crash_report(self, svcname: str, must_run: bool) -> tuple[str, bool]:
+        """Return which container has failed since the service's start, and whether it was a clean stop.
+
+        With `must_run` it is also a failure if none runs.
+        """
+        since = math.inf  # without a start, a container that has failed may be from any time
+        with contextlib.suppress(OSError):
+            since = Path(f"{self._runtime}/{svcname}.started").stat().st_mtime
+        containers = Containers(self.lasting_containers, self._run)
+        answer = containers.query(since)
+        if answer.state is ReportedState.UNKNOWN:
+            raise ActionError(answer.reason)
+        is_missing = answer.state is ReportedState.DOWN and (must_run or containers.has_failed)
+        reason = answer.reason or f"nothing of {containers.name} runs"
+        return reason if is_missing and self.lasting_containers else "", containers.was_stopped
+
+    # -- stop ------------------------------------------------------------------------------------
+
+    def _is_permitted(self, unit: str) -> bool:
+        return unit_groups.is_permitted(self._runtime, unit)
+
+    def _exclusive_units(self) -> list[str]:
+        """Return the units that are pulled in, except those that another service needs now."""
+        graph = UnitGraph(self._run)
+        return [unit for unit in self.pulled_in if not graph.is_needed(unit, self.units, self._is_permitted)]
+
+    def withdraw(self) -> list[str]:
+        """Forbid any further start of the units; return those of them that were pulled in."""
+        unit_groups.withdraw(self._runtime, self.units)
+        units = self._exclusive_units()
+        unit_groups.withdraw(self._runtime, units)
+        return units
+
+    def held(self) -> tuple[str, ...]:
+        """Return the containers and the pulled-in units that still run."""
+        units = self._exclusive_units()
+        containers = (*self.own_containers, *self.containers_of(units))
+        return (
+            *(f"unit {unit}" for unit in units if unit_groups.processes_of(unit)),
+            *(str(each) for each in containers if Containers([each], self._run).processes()),
+        )
+
+    def stop(self, deadline: float, log: LogLine) -> None:
+        """After the application's own stop, stop all that belongs to it; kill what remains at `deadline`."""
+        units = self.withdraw()
+        try:
+            self._stop_containers(self.own_containers, deadline, log)
+            for unit in units:
+                if unit_groups.processes_of(unit):
+                    log(f"stop {unit}, which {self.units[0]} pulls in")
+                managed = Unit(unit, self._run)
+                with contextlib.suppress(HbError):  # cancels a queued start; the stop below retries
+                    managed.order_stop()
+                external_manager.stop(managed, deadline, log)
+                self._stop_containers(self.containers_of([unit]), deadline, log)
+        except external_manager.ManagerError as error:
+            raise ActionError(str(error)) from error
+        former_holdings.forget(self._runtime, (*self.units, *units))
+
+    def check_stop(self, unit: Unit, at_once: bool, holdings: Callable[[], Iterable[Holding]]) -> None:
+        """Raise ActionError if the unit has untracked work, and its own stop has failed or was killed."""
+        unseen = self.unseen(holdings)
+        props = unit.properties() if unseen else {}
+        # Many programs answer SIGTERM with an exit status; with `at_once` the guardian may have caused it.
+        is_normal = props.get("Result") == "exit-code" and props.get("ExecMainStatus") != "0" and not at_once
+        if props.get("ActiveState") == "failed" and not is_normal:
+            problem = f"the {unseen[0]} may still run; end it, then stop the service again"
+            raise ActionError(f"the stop of {unit.name} has failed ({props.get('Result')}), so {problem}")
+
+    def _stop_containers(self, declared: Sequence[Holding], deadline: float, log: LogLine) -> None:
+        containers = Containers(declared, self._run)
+        containers.clear_restart_policies()
+        alive = [each for each in containers.existing() if each.is_alive]
+        if alive or containers.processes():
+            log(f"stop {containers.name}, which the application's own stop has left")
+            grace_s = max([DEFAULT_GRACE_S, *(each.stop_grace_s or 0 for each in alive)])
+            external_manager.stop(containers, min(deadline, boottime() + grace_s), log)

@@ -1,0 +1,77 @@
+"""What would keep a service's file systems and volume groups busy during a stop? Changes nothing.
+
+A stop itself releases processes, NFS exports and nested mounts, so they are no obstacles.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from pathlib import Path
+from typing import Iterable, Iterator, Sequence
+
+from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.process.table import with_ancestors
+from opensvc_hb.linux.process.terminate import ended_within
+from opensvc_hb.linux.storage import mounts
+from opensvc_hb.linux.storage.mounts import Mount, hidden_by, mounts_at, read_mounts, unmount_order
+from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.node.ownership import Holding, HoldingKind
+
+THAW_WAIT_S = 20.0  # how long a stop waits for a backup to thaw a file system
+
+
+def stop_obstacles(holdings: Sequence[Holding], wait_s: float, top: Path = Path("/")) -> Iterator[str]:
+    """Yield each obstacle with its remedy; wait up to `wait_s` for a frozen file system."""
+    going = _mounts_of(holdings, table := read_mounts(top / "proc"))
+    groups = [it.name.replace("-", "--") for it in holdings if it.kind is HoldingKind.VOLUME_GROUP]
+    devices = {mount.device for mount in going}
+
+    def is_ours(path: str) -> bool:
+        name = text_of(top / "sys/block" / Path(path).name / "dm/name") or path.removeprefix("/dev/mapper/")
+        is_volume = any(re.match(f"{re.escape(group)}-[^-]", name) for group in groups)
+        return is_volume or is_below(path, (mount.mount_point for mount in going))
+
+    for path in (mounts.unescaped(line.split()[0]) for line in text_of(top / "proc/swaps").splitlines()[1:]):
+        if is_ours(path):
+            yield f"{path} is in use as swap space: swapoff {path}"
+    for loop in sorted(top.glob("sys/block/loop*")):
+        path = text_of(loop / "loop/backing_file")
+        ends_by_itself = text_of(loop / "dev") in devices and text_of(loop / "loop/autoclear") == "1"
+        if path and is_ours(path) and not ends_by_itself:
+            yield f"/dev/{loop.name} is bound to {path}: unmount it, or losetup -d /dev/{loop.name}"
+    for mount in table:
+        if mount.device not in devices and mount.source.startswith("/dev/") and is_ours(mount.source):
+            yield f"{mount.source} is mounted outside the service: umount {mount.mount_point}"
+    for mount in going:
+        if (over := hidden_by(table, mount)) and over not in going:
+            yield f"{over.source} is mounted over {mount.mount_point}: umount {over.mount_point}"
+        elif why := frozen(mount, wait_s):
+            yield why
+            return  # each further one would take as long
+
+
+def frozen(mount: Mount, wait_s: float) -> str:
+    """Return a message if a local file system is still frozen after `wait_s`; else ""."""
+    if not mount.source.startswith("/dev/"):
+        return ""
+    # The kernel shows a freeze nowhere. rmdir waits for the thaw, and only then rejects this overlong name.
+    argv, null = ["rmdir", f"{mount.mount_point}/{'-' * 300}"], subprocess.DEVNULL
+    probe = subprocess.Popen(argv, stdin=null, stdout=null, stderr=null, cwd="/", start_new_session=True)
+    if ended_within(probe.pid, wait_s):
+        probe.wait()
+        return ""
+    return f"{mount.mount_point} is frozen: wait for the backup, or fsfreeze -u {mount.mount_point}"
+
+
+def shell_in(holdings: Iterable[Holding]) -> str:
+    """Return the mount point in which a parent process, such as the operator's shell, stands; else ""."""
+    folders = [mounts.real_path(f"/proc/{pid}/cwd", frozenset()) for pid in with_ancestors(os.getppid())]
+    points = (mount.mount_point for mount in _mounts_of(holdings, read_mounts()))
+    return next((point for point in points if any(is_below(it, [point]) for it in folders)), "")
+
+
+def _mounts_of(holdings: Iterable[Holding], table: Sequence[Mount]) -> Sequence[Mount]:
+    points = (it.name for it in holdings if it.kind is HoldingKind.MOUNT_POINT)
+    return unmount_order(table, [mount for point in points for mount in mounts_at(table, point)])

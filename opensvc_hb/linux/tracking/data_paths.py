@@ -1,0 +1,139 @@
+"""Where on this node's own disks do an application's processes and containers keep data?
+
+The kernel tells the files that a process has open for writing, and the writable mounts of a container. Logs,
+temporary files, and file systems in memory or on a server are no such data. Which directory holds a file is a
+guess, so the result may only warn, or be proposed to an operator. Changes nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+from pathlib import Path, PurePosixPath
+from typing import Iterable, Iterator, NamedTuple, Sequence
+
+from opensvc_hb.linux.kernel_files import open_files, text_of
+from opensvc_hb.linux.storage.mounts import Mount, locate_path, parse_mountinfo
+
+_DISK_FS_TYPES = re.compile(
+    r"ext[234]|xfs|btrfs|zfs|f2fs|jfs|bcachefs|reiserfs|vfat|exfat|ntfs3?|fuseblk|overlay"
+)
+_NO_DATA = re.compile(
+    r"/(var/)?(run|tmp|log|lock|cache)(/|$)|/(dev|proc|sys|lib/modules)(/|$)|/usr/(share|lib)/|/$"
+    r"|/etc/(localtime|timezone|hosts|hostname|resolv\.conf)$|/var/lib/libvirt/(qemu|swtpm)/"
+    r"|.*(/logs?(/|$)|[._]log(\.\d+)?$|\.(pid|lock|sock|out)$| \(deleted\)$)"
+)
+_VOLUME = re.compile(r".*/volumes/([^/]+)/_data")  # of docker and podman
+_ANONYMOUS_VOLUME = re.compile(r"[0-9a-f]{64}")
+# These directories serve the whole node, or several applications.
+_NODE_FOLDERS = re.compile(
+    r"/[^/]*|/home/[^/]+|/(usr|var)/[^/]+|/usr/local/[^/]+|/var/lib/(docker|containers|libvirt|systemd|opensvc)"
+)
+
+
+class DataPlace(NamedTuple):
+    """A directory or file with data."""
+
+    path: str  # the path on the node; if there is none, the path in the container
+    usage: str  # how the application uses the path, for people
+    obstacle: str = ""  # why a shared disk cannot be mounted there
+    is_empty: bool = False  # set only together with an obstacle
+
+    def __str__(self) -> str:
+        return f"{self.path} ({self.usage})"
+
+
+def is_below(path: str, folders: Iterable[str]) -> bool:
+    """Tell whether a path is one of the folders, or lies in one."""
+    return any(f"{path}/".startswith(f"{folder.rstrip('/')}/") for folder in folders)
+
+
+def is_node_folder(folder: str) -> bool:
+    return _NODE_FOLDERS.fullmatch(folder) is not None
+
+
+def volume_of(path: str) -> str:
+    """Return the name of the container volume that has its files in a directory; "" for none."""
+    match = _VOLUME.fullmatch(path)
+    return match[1] if match else ""
+
+
+def data_folder(path: str) -> str:
+    """Return the outermost directory around a file that is not the node's; else the file's own directory."""
+    folders = [str(folder) for folder in reversed(PurePosixPath(path).parents)]
+    return next((folder for folder in folders if not is_node_folder(folder)), folders[-1])
+
+
+def written_files(pid: int) -> Iterator[tuple[str, str]]:
+    """Yield the path and the mount's id of each file that a process has open for writing."""
+    for link, target in open_files(pid):
+        lines = text_of(link.replace("/fd/", "/fdinfo/")).splitlines() if target.startswith("/") else ()
+        fdinfo = {key: value.strip() for key, _, value in (line.partition(":") for line in lines)}
+        if int(fdinfo.get("flags", "0"), 8) & os.O_ACCMODE:
+            yield target, fdinfo.get("mnt_id", "")
+
+
+class DataFinder:
+    """Finds the places with data outside the directories in `covered`, which are never accessed."""
+
+    def __init__(self, table: Sequence[Mount], covered: Sequence[str]) -> None:
+        self._table = table
+        self._covered = covered
+
+    def of_process(self, pid: int) -> Iterator[DataPlace]:
+        """Yield the places of a process; one with another root directory runs in a container."""
+        name, table = text_of(f"/proc/{pid}/comm"), parse_mountinfo(text_of(f"/proc/{pid}/mountinfo"))
+        files = [(path, mount) for path, mount in written_files(pid) if not _NO_DATA.match(path)]
+        if locate_path(table, "/") in (None, locate_path(self._table, "/")):
+            for path in (path for path, _ in files if self._is_local(path) and Path(path).is_file()):
+                yield from self.of_folder(data_folder(path), f"{name} writes there")
+            with contextlib.suppress(OSError):  # some programs open their data only now and then
+                cwd = str(Path(f"/proc/{pid}/cwd").readlink())
+                if cwd.startswith("/var/lib/") and self._is_local(cwd):
+                    yield from self.of_folder(data_folder(f"{cwd}/file"), f"{name} works there")
+            return
+        for mount in (each for each in table if "ro" not in each.options):
+            if mount.mount_point == "/":
+                inner = {data_folder(path) for path, mount_id in files if mount_id == str(mount.mount_id)}
+                yield from (
+                    DataPlace(path, f"inside the container of {name}", "it is no volume") for path in inner
+                )
+            elif _DISK_FS_TYPES.fullmatch(mount.fs_type):
+                yield from self.of_mount(list(self._paths_of(mount)), mount.mount_point)
+
+    def of_mount(self, sources: Sequence[str], inner: str) -> Iterator[DataPlace]:
+        """Yield the place of a container's writable mount; `sources` are all its paths on the node."""
+        if not sources or _NO_DATA.match(inner) or any(is_below(path, self._covered) for path in sources):
+            return
+        # If a directory is mounted over an engine's volume directory, the engine uses the later path.
+        path = next((path for path in reversed(sources) if volume_of(path)), sources[0])
+        volume = volume_of(path)
+        if _ANONYMOUS_VOLUME.fullmatch(volume):
+            is_empty = not any(files for _, _, files in os.walk(path))
+            yield DataPlace(inner, "a volume without a name", "give the volume a name", is_empty)
+        elif volume and self._is_local(path):
+            yield DataPlace(path, f"volume {volume}")
+        else:
+            yield from self.of_folder(path, f"a container's {inner}")
+
+    def of_folder(self, path: str, usage: str) -> Iterator[DataPlace]:
+        if self._is_local(path) and not _NO_DATA.match(path):
+            if Path(path).is_dir():
+                yield DataPlace(path, usage, "others use it, too" if is_node_folder(path) else "")
+            elif Path(path).is_file():
+                yield DataPlace(path, usage, "it is no directory")
+
+    def _is_local(self, path: str) -> bool:
+        """Tell whether a path lies on a disk, and not in a covered directory."""
+        device, _ = locate_path(self._table, path) or ("", "")
+        is_on_a_disk = any(
+            each.device == device and _DISK_FS_TYPES.fullmatch(each.fs_type) for each in self._table
+        )
+        return is_on_a_disk and not is_below(path, self._covered)
+
+    def _paths_of(self, mount: Mount) -> Iterator[str]:
+        """Yield the paths under which the node sees a mount of another namespace."""
+        for each in self._table:
+            if each.device == mount.device and is_below(mount.root, [each.root]):
+                yield str(PurePosixPath(each.mount_point, os.path.relpath(mount.root, each.root)))

@@ -1,0 +1,193 @@
+"""Does a script or a command hand work to another manager? Only patterns can tell, so the result only warns.
+
+Nothing is stopped or changed because of a pattern. Source: sh(1), as far as simple commands go.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import re
+from pathlib import Path
+from typing import Iterator, NamedTuple, Optional, Sequence
+
+from opensvc_hb.linux.containers.commands import container_command, parse_variables
+from opensvc_hb.linux.managers.unit_graph import has_node_unit_name
+from opensvc_hb.node.ownership import UNIT_SUFFIXES, Holding, HoldingKind
+
+_START = r"(?:(?:reload-or-|try-)?(?:re)?start|\$\{?[1@*]\}?)"  # or a script's own argument
+_OPTIONS = r"(?:-\S+ )*"
+_UNIT = "a section [app#N] with  unit = {0}  and  start = 0  (for a unit of the node's own: node_units = {0})"
+# By program: the pattern of the arguments that start something, capturing its name; the kind of holding; the
+# remedy.
+_MANAGERS: dict[str, tuple[str, Optional[HoldingKind], str]] = {
+    "systemctl": (rf"{_OPTIONS}(?:{_START}|enable(?=.* --now)) {_OPTIONS}([^-].*)", HoldingKind.UNIT, _UNIT),
+    "service": (rf"(\S+) {_START}", HoldingKind.UNIT, _UNIT),
+    "virsh": (
+        rf"(?:.* )?(?:create|{_START}) {_OPTIONS}(\S+).*",
+        HoldingKind.MACHINE,
+        "a section [container#N] with  type = kvm  and  name = {}",
+    ),
+    "mount": (r".* (\S+)|([/$]\S+)", HoldingKind.MOUNT_POINT, "a section [fs#N] with  mnt = {}"),
+    "ip": (
+        rf"{_OPTIONS}a\w* (?:add|replace) (?:dev \S+ )?([^\s/]+).*",
+        HoldingKind.ADDRESS,
+        "a section [ip#N] with  ipname = {}",
+    ),
+    "ifconfig": (
+        r"\S+ (?:inet )?([\d$][^\s/]*).*",
+        HoldingKind.ADDRESS,
+        "a section [ip#N] with  ipname = {}",
+    ),
+    "tmux": (r"(?:.* )?new(?:-session|-window|w)?(?: .*)?", None, ""),
+    **dict.fromkeys(("systemd-run", "lxc-start", "at", "batch"), (".*", None, "")),
+    **dict.fromkeys(
+        ("supervisorctl", "machinectl", "monit", "pm2", "sv", "lxc", "incus", "nerdctl", "podman-compose"),
+        (rf"(?:.* )?(?:{_START}|run|up)(?: .*)?", None, ""),
+    ),
+}
+_ENGINES = ("docker", "docker.io", "docker-compose", "podman")
+# A login session takes a process out of its unit's control group. The tag of a start script survives that.
+_LOGIN = re.compile(r"su( .*)?|runuser( .*)? (-|-l|--login)( .*)?|sudo( .*)? (-i|--login)( .*)?")
+_SHELL = r"(?:ba|da|k|z)?sh"
+_WRAPPER = re.compile(
+    rf"{_SHELL}|su|sudo|runuser|setpriv|env|exec|eval|nohup|setsid|timeout|nice|ionice|chrt|flock|source|\."
+)
+_SKIPPED = re.compile(r"if|then|else|elif|do|while|until|[!{]|\w+=.*", re.DOTALL)
+_TOKEN = re.compile(r"""#.*|[;&|()`\n]|(?:[^\s;&|()`'"]|'[^']*'|"(?:[^"\\]|\\.)*")+""")
+_QUOTED = re.compile(r"""'([^']*)'|"((?:[^"\\]|\\.)*)\"""")
+_CALL = re.compile(r"""\b(?:run|call|check_call|check_output|Popen|system)\(\s*\[?\s*f?(["'][^\])\n]*)""")
+_VARIABLE = re.compile(r"\$(?:\{(\w+)\}|(\w+))")
+# Scripts of packages detect that systemd runs them, so their other branches would be misleading.
+_PACKAGE_PATH = re.compile(r"/(usr/(?!local/)|s?bin/|lib|etc/init\.d/)")
+_SCRIPT_BYTES_MAX = 1 << 18
+_DEPTH_MAX = 5
+
+
+class HandOff(NamedTuple):
+    """Work that a command gives to another manager."""
+
+    source: str  # the script or unit that has the command
+    program: str
+    holding: Optional[Holding] = None  # the started object, if the command names it literally
+    remedy: str = ""  # what to write so that the service owns it; "" if nothing can be declared
+
+
+class HandOffScanner:
+    """Follows the commands of one unit or start script, and the scripts that these call."""
+
+    def __init__(self, source: str, folder: str = "", variables: Optional[dict[str, str]] = None) -> None:
+        self._source = source
+        self._is_unit = source.endswith(UNIT_SUFFIXES)
+        self._folder = folder
+        self._variables = dict(variables or {})
+
+    def scan_argv(self, argv: Sequence[str], depth: int = 0) -> Iterator[HandOff]:
+        argv = [self._expanded(word) for word in argv]
+        if argv and " " in argv[0] and not argv[0].startswith("/"):  # such as $COMPOSE
+            argv[:1] = argv[0].split()
+        if not argv or depth > _DEPTH_MAX:
+            return
+        program, arguments = argv[0].rpartition("/")[2], " ".join(argv[1:])
+        if self._is_unit and _LOGIN.fullmatch(f"{program} {arguments}"):
+            yield HandOff(self._source, program, remedy="User=  in the unit, instead of the login")
+        if program == "cd" and arguments.startswith("/"):
+            self._folder = arguments
+        elif _WRAPPER.fullmatch(program):
+            i = next((i for i, word in enumerate(argv) if i and _is_command(word)), len(argv))
+            is_line = " " in "".join(argv[i : i + 1])
+            yield from self._scan_text(argv[i], depth) if is_line else self.scan_argv(argv[i:], depth + 1)
+        elif program in _ENGINES:
+            yield from self._scan_engine(argv)
+        elif program in _MANAGERS:
+            yield from self._scan_manager(program, arguments)
+        elif (
+            argv[0].startswith("/etc/init.d/") and not self._is_unit and Path("/run/systemd/system").is_dir()
+        ):
+            yield from self._scan_manager("service", f"{program} {arguments}")
+        elif argv[0].startswith("/") and not (_PACKAGE_PATH.match(argv[0]) and (depth or self._is_unit)):
+            previous, self._source = self._source, argv[0]
+            yield from self._scan_text(_as_shell(script_text(argv[0])), depth)
+            self._source = previous
+
+    def _scan_text(self, text: str, depth: int) -> Iterator[HandOff]:
+        self._variables.update((name, self._expanded(value)) for name, value in parse_variables(text).items())
+        for argv in _split_commands(text):
+            yield from self.scan_argv(argv, depth + 1)
+
+    def _expanded(self, word: str) -> str:
+        return _VARIABLE.sub(lambda match: self._variables.get(match[1] or match[2], match[0]), word)
+
+    def _scan_engine(self, argv: Sequence[str]) -> Iterator[HandOff]:
+        args = [part for word in argv for part in (word.split() if word.startswith("-") else [word])]
+        cmd = container_command(args, self._folder, self._variables)
+        if cmd is None:
+            if re.search(r" exec( -\S+)* (-[a-z]*d[a-z]*|--detach) ", " ".join(args)):
+                yield HandOff(self._source, argv[0].rpartition("/")[2])
+            return
+        for item in cmd.started:
+            word = f"compose:{item.name.split()[0]}" if item.kind is HoldingKind.PROJECT else item.name
+            yield HandOff(self._source, cmd.engine, item, f"containers = {word.replace('?', 'PROJECT')}")
+        if cmd.is_nameless:
+            extra = "" if self._source.endswith(UNIT_SUFFIXES) else f"  and  containers = {cmd.engine}:NAME"
+            yield HandOff(self._source, cmd.engine, remedy=f"--name NAME  after '{cmd.engine} run'{extra}")
+        elif not cmd.started:
+            word = "compose:PROJECT" if "compose" in " ".join(argv[:2]) else f"{cmd.engine}:NAME"
+            yield HandOff(self._source, cmd.engine, remedy=f"containers = {word}")
+
+    def _scan_manager(self, program: str, arguments: str) -> Iterator[HandOff]:
+        pattern, kind, remedy = _MANAGERS[program]
+        match = re.fullmatch(pattern, arguments)
+        if match is None or "remount" in arguments:
+            return
+        if kind is None or "--user" in arguments:
+            yield HandOff(self._source, program)
+            return
+        for name in (word for word in match[match.lastindex or 0].split() if not word.startswith("-")):
+            is_short = kind is HoldingKind.UNIT and not name.endswith((*UNIT_SUFFIXES, ".target"))
+            holding = Holding(kind, f"{name}.service" if is_short else name.rstrip("/"))
+            if "$" in name:
+                yield HandOff(self._source, program)
+            elif kind is not HoldingKind.UNIT or not has_node_unit_name(holding.name):
+                suffix = "" if kind is HoldingKind.UNIT else "  in place of that command"
+                yield HandOff(self._source, program, holding, remedy.format(name) + suffix)
+
+
+def _is_command(word: str) -> bool:
+    """Tell whether an argument of a wrapper such as `sudo` begins the wrapped command."""
+    return word.startswith("/") or " " in word or word in _MANAGERS or word in _ENGINES
+
+
+@functools.lru_cache(maxsize=64)
+def _split_commands(text: str) -> tuple[tuple[str, ...], ...]:
+    """Split a shell script into simple commands, without keywords, assignments and redirections."""
+    commands: list[list[str]] = [[]]
+    substituted: list[tuple[str, ...]] = []
+    is_redirected = False
+    for token in _TOKEN.findall(re.sub(r"\\\r?\n|\d?>&[\d-]", " ", text)):
+        if token[0] in "#;&|()`\n":
+            commands.append([])
+            continue
+        word = _QUOTED.sub(lambda match: match[1] or match[2] or "", token)
+        substituted += _split_commands(word.partition("$(")[2]) if "$(" in word else ()
+        was_redirected, is_redirected = is_redirected, re.fullmatch(r"\d?[<>]+", token) is not None
+        is_argument = not was_redirected and not re.match(r"\d?[<>]", token)
+        if is_argument and (commands[-1] or not _SKIPPED.fullmatch(word)):
+            commands[-1].append(word)
+    return (*(tuple(argv) for argv in commands if argv), *substituted)
+
+
+def script_text(path: str) -> str:
+    """Return the text of a script; "" for any other file."""
+    with contextlib.suppress(OSError):
+        if Path(path).is_file():  # opening a pipe would block
+            with Path(path).open(encoding="utf-8", errors="replace") as file:
+                return file.read(_SCRIPT_BYTES_MAX) if file.read(2) == "#!" else ""
+    return ""
+
+
+def _as_shell(text: str) -> str:
+    """Return a shell script as it is; of another language, return the literal commands that it runs."""
+    if re.match(rf".*\b{_SHELL}\b", text):
+        return text
+    return "\n".join(call.replace(",", " ") for call in _CALL.findall(text))

@@ -1,0 +1,171 @@
+"""Does this node still hold something of a service, other than processes?
+
+Answers come from /proc, /sys, udev's names and the kernel's list of addresses, never from a file system or a
+device that could hang, and no program is run. If a source cannot be read, the object counts as held: a
+needless reset is the safer error.
+Runs in: the guardian process, which asks after the deadline only; a worker of the runner, after a stop.
+"""
+
+from __future__ import annotations
+
+import functools
+import ipaddress
+import os
+import re
+from pathlib import Path
+from typing import Callable, Iterable, Optional
+
+from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.managers.unit_groups import units_of, units_with_processes
+from opensvc_hb.linux.network.addresses import NetState, all_records, read_network
+from opensvc_hb.linux.storage.mounts import unescaped
+from opensvc_hb.node.ownership import UNIT_HOLDINGS, Holding, HoldingKind
+
+# The node's holdings of one kind, as comparable texts; None if they cannot be read.
+Names = Optional[frozenset[str]]
+
+_NETLINK_LIMIT_S = 0.1
+SHOWN_MAX = 6  # further holdings are only counted
+
+_MD_UUID_PREFIX = "md-uuid-"
+
+
+class NodeHoldings:
+    """What is held on this node now; each source is read when it is asked about."""
+
+    def __init__(
+        self,
+        # proc, sys, dev: the mount points of these file systems
+        proc: str = "/proc",
+        sys: str = "/sys",
+        runtime: str = "",  # the folder of the agent's address records; "" for none
+        # returns the node's addresses; raises OSError
+        network: Callable[[], NetState] = lambda: read_network(_NETLINK_LIMIT_S),
+        dev: str = "/dev",
+    ) -> None:
+        self._proc = Path(proc)
+        self._sys = Path(sys)
+        self._dev = Path(dev)
+        self._runtime = runtime
+        self._network = network
+
+    def still_held(self, wanted: Iterable[Holding]) -> tuple[Holding, ...]:
+        wanted = tuple(wanted)
+        readers: dict[HoldingKind, Callable[[], Names]] = {
+            HoldingKind.MOUNT_POINT: self._mount_points,
+            HoldingKind.ADDRESS: lambda: self._node_addresses(any(_is_host(holding) for holding in wanted)),
+            HoldingKind.VOLUME_GROUP: self._volume_groups,
+            HoldingKind.POOL: self._pools,
+            HoldingKind.REPLICATED_DISK: lambda: drbd_primaries(str(self._sys), str(self._dev)),
+            HoldingKind.ARRAY: self._arrays,
+            HoldingKind.LOOP_FILE: self._loop_files,
+            **dict.fromkeys(
+                UNIT_HOLDINGS, lambda: units_with_processes(units_of(wanted), f"{self._sys}/fs/cgroup")
+            ),
+        }
+        by_kind: dict[HoldingKind, Names] = {}
+        held: list[Holding] = []
+        for holding in wanted:
+            if holding.kind not in by_kind:
+                try:
+                    by_kind[holding.kind] = readers[holding.kind]()
+                except OSError:
+                    by_kind[holding.kind] = None
+            names = by_kind[holding.kind]
+            if names is None or _comparable(holding) in names:
+                held.append(holding)
+        return tuple(held)
+
+    def _mount_points(self) -> Names:
+        """Return all mount points, from the fifth field of mountinfo; see proc(5)."""
+        lines = (self._proc / "self/mountinfo").read_text(errors="surrogateescape").splitlines()
+        fields = (line.split(" ") for line in lines)
+        return frozenset(unescaped(each[4]) for each in fields if len(each) > 4)
+
+    def _node_addresses(self, with_names: bool) -> Names:
+        """Return each address with and without its interface; `with_names` adds recorded host names."""
+        network = self._network()
+        addresses = [(str(entry.address), entry.interface) for entry in network.addresses]
+        present = {f"{address} on {interface}" for address, interface in addresses}
+        records = all_records(self._runtime) if with_names else ()
+        named = {f"{rec.name} on {rec.interface}" for rec in records if rec.is_active and str(rec) in present}
+        return frozenset(present | named | {address for address, _ in addresses})
+
+    def _volume_groups(self) -> Names:
+        return frozenset(volume_group(device) for device in (self._sys / "block").iterdir())
+
+    def _pools(self) -> Names:
+        """Return the imported ZFS pools; each has a folder in /proc (OpenZFS, spa_stats.c)."""
+        try:
+            return frozenset(pool.name for pool in (self._proc / "spl/kstat/zfs").iterdir())
+        except FileNotFoundError:
+            return frozenset()  # ZFS is not loaded
+
+    def _arrays(self) -> Names:
+        """Return the UUIDs of the assembled md arrays; None if udev has no link for one of them."""
+        devices = [each for each in (self._sys / "block").iterdir() if each.name.startswith("md")]
+        assembled = {each.name for each in devices if text_of(each / "md/array_state") not in ("", "clear")}
+        links = self._dev / "disk/by-id"
+        names = {
+            os.path.basename(os.path.realpath(links / name)): name[len(_MD_UUID_PREFIX) :]  # noqa: PTH119
+            for name in (names_in(str(links)) if assembled else ())
+            if name.startswith(_MD_UUID_PREFIX)
+        }
+        return frozenset(names[device] for device in assembled) if assembled <= names.keys() else None
+
+    def _loop_files(self) -> Names:
+        devices = [d for d in (self._sys / "block").iterdir() if d.name.startswith("loop")]
+        return frozenset(text_of(device / "loop/backing_file") for device in devices)
+
+
+@functools.lru_cache(maxsize=4096)
+def _comparable(holding: Holding) -> str:
+    """Return a holding's name in the form that `NodeHoldings` reads, with IP addresses normalised."""
+    address, on, interface = holding.name.partition(" on ")
+    is_address = holding.kind is HoldingKind.ADDRESS and not _is_host(holding)
+    return f"{ipaddress.ip_address(address)}{on}{interface}" if is_address else holding.name
+
+
+@functools.lru_cache(maxsize=4096)
+def _is_host(holding: Holding) -> bool:
+    """Tell whether a holding is an address that is given by name."""
+    try:
+        ipaddress.ip_address(holding.name.partition(" on ")[0])
+    except ValueError:
+        return holding.kind is HoldingKind.ADDRESS
+    return False
+
+
+def volume_group(device: Path) -> str:
+    """Return the volume group of a block device, given by its sysfs folder; "" if it is not LVM's."""
+    if not device.name.startswith("dm-") or not text_of(device / "dm/uuid").startswith("LVM-"):
+        return ""
+    group = re.match(r"(?:[^-]|--)+", text_of(device / "dm/name"))
+    return group.group().replace("--", "-") if group is not None else ""
+
+
+def drbd_primaries(sys: str, dev: str) -> Names:
+    """Return the DRBD resources that are primary here; None if that cannot be determined.
+
+    A device is read-only unless its resource is primary, and this flag can be read even if the disk hangs.
+    """
+    try:
+        devices = [each for each in (Path(sys) / "block").iterdir() if each.name.startswith("drbd")]
+    except OSError:
+        return None
+    writable = {device.name for device in devices if text_of(device / "ro") != "1"}
+    if not writable:
+        return frozenset()
+    by_name = Path(dev) / "drbd/by-res"
+    names: dict[str, str] = {}
+    for name in names_in(str(by_name)):
+        links = [f"{name}/{volume}" for volume in names_in(str(by_name / name))] or [name]
+        names.update((os.path.basename(os.path.realpath(by_name / link)), name) for link in links)  # noqa: PTH119
+    return frozenset(names[device] for device in writable) if writable <= names.keys() else None
+
+
+def describe(holdings: Iterable[object]) -> str:
+    """Return a list of holdings for a message; beyond the first few they are only counted."""
+    names = [str(holding) for holding in holdings]
+    shown = ", ".join(names[:SHOWN_MAX])
+    return shown if len(names) <= SHOWN_MAX else f"{shown} and {len(names) - SHOWN_MAX} more"

@@ -1,0 +1,60 @@
+"""How is a site's program started? In the directory /, inheriting only what it is explicitly given.
+
+It stays in our session, process group and control group, and has our limits and default signal handling. Runs
+in: any thread.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from typing import Mapping, Optional, Sequence
+
+from opensvc_hb.linux.libc import libc
+from opensvc_hb.linux.tracking.process_tags import tag_child
+
+_RESET_SIGNALS = (signal.SIGPIPE, signal.SIGXFSZ)  # Python ignores these; children get the default
+_CLOSE_RANGE_CLOEXEC = 4  # close_range(2): the descriptors stay open until a program is executed
+
+
+def own_environment(*added: Mapping[str, str]) -> dict[str, str]:
+    variables = dict(os.environ)
+    for extra in added:
+        variables.update(extra)
+    return variables
+
+
+def launch(argv: Sequence[str], output: Optional[int], environment: Mapping[str, str]) -> int:
+    """Start a program without input, with output to the descriptor `output` or none; return its pid."""
+    if (output is None or output > 2) and _is_ready_to_spawn():
+        # posix_spawn takes half the time, which matters if a thousand services start
+        actions = (
+            (os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDWR, 0),
+            (os.POSIX_SPAWN_DUP2, output or 0, 1),
+            (os.POSIX_SPAWN_DUP2, output or 0, 2),
+        )
+        pid = os.posix_spawn(argv[0], list(argv), environment, file_actions=actions, setsigdef=_RESET_SIGNALS)
+    else:
+        import subprocess  # imported late, because a status starts no program
+
+        stream = subprocess.DEVNULL if output is None else output
+        process = subprocess.Popen(
+            list(argv), stdin=subprocess.DEVNULL, stdout=stream, stderr=stream, cwd="/", env=environment
+        )
+        process.returncode = 0  # keeps Popen from reaping the child: `exit_code` does
+        pid = process.pid
+    tag_child(pid)
+    return pid
+
+
+def _is_ready_to_spawn() -> bool:
+    """If this process is in /, make its descriptors close on exec; tell whether both now hold."""
+    try:
+        return os.getcwd() == "/" and libc().close_range(3, -1, _CLOSE_RANGE_CLOEXEC) == 0  # noqa: PTH109
+    except (OSError, AttributeError):  # the directory is gone; the C library is older than 2.34
+        return False
+
+
+def exit_code(pid: int) -> int:
+    """Wait for a child; return its exit status, or the negative number of the signal that ended it."""
+    return os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])

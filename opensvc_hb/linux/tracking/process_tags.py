@@ -1,0 +1,338 @@
+"""Which service does a process belong to, given that anybody can start one that looks like a service's?
+
+An action tags the environment of the programs that it starts (`ownership`), with a random token for each
+start, so that another user cannot forge the tags.
+
+`su -`, `runuser -l` and `env -i` clear the environment. So an action sets one more tag, which every process
+inherits and almost none reads: its timer slack, by which the kernel may wake a process late, 50,000 ns or
+less. A folder that only root can read maps these numbers to resources. The numbers are few and could be
+guessed, so a process counts only if it has the same login session as the action, or like the action has none.
+The session is inherited and cannot be changed.
+
+A process has no such tag if another daemon (systemd, dockerd, libvirtd) started it, if it sets its own timer
+slack, or if it has real-time priority.
+
+Source: proc(5), /proc/PID/timerslack_ns, /proc/PID/sessionid; PR_SET_TIMERSLACK(2const).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import os
+import time
+from pathlib import Path
+from typing import Callable, Iterable, NamedTuple, Optional, Sequence
+
+from opensvc_hb.linux.kernel_files import all_pids, bytes_of, command_line, names_in, text_of, write_to
+from opensvc_hb.linux.process.table import (
+    Process,
+    Processes,
+    list_processes,
+    read_pid,
+    ticks_now,
+    with_ancestors,
+)
+from opensvc_hb.linux.process.terminate import is_our_cmd
+from opensvc_hb.node.ownership import (
+    ACTION_TAG,
+    RESOURCE_TAG,
+    ROOT_TAG,
+    SERVICE_TAG,
+    STOP_ACTION,
+    TOKEN_TAG,
+    action_tags,
+)
+
+# A folder in the runtime directory. It has a link to `SERVICE RESOURCE` for each allocated number, and a link
+# named `=SERVICE RESOURCE` to that resource's `_Allocation`.
+FOLDER = "marks"
+_OWNER_PREFIX = "="  # the link named only "=" holds the time since which tokens are required
+# In each pair, the even number tags the processes of a start, and the odd number those of a stop.
+_FIRST, _PAIRS = 10_000, 20_000
+_TRIES = 200
+REAPED_WITHIN_S = 0.5  # a working process 1 reaps a zombie well within this time
+_DEFAULT_SLACK_NS = 50_000
+_NODE_HELPERS = ("aardvark-dns", "tmux: server", "rpc.statd")  # shared by the whole node
+
+
+class ProcessTag(NamedTuple):
+    """The service, resource and action that a process is tagged with."""
+
+    svcname: str
+    rid: str
+    by_stop: bool
+
+
+class _Allocation(NamedTuple):
+    """A resource's random tag: the even number of a pair, a token, and the login sessions using it."""
+
+    number: int
+    token: str
+    sessions: frozenset[str]
+
+
+_current_tag = 0  # the tag number that this process's children get; 0 for none
+# The allocations that this action has created, by the path of their link. No earlier process has these tags.
+_new_blocks: dict[str, _Allocation] = {}
+
+
+def set_tag(runtime: str, svcname: str, verb: str, rid: str = "") -> str:
+    """Tag the processes that this thread starts from now on; return their secret token, or ""."""
+    global _current_tag  # noqa: PLW0603  # as the environment is: of the whole process
+    folder, owner = f"{runtime}/{FOLDER}", f"{svcname} {rid}"
+    path = f"{folder}/{_OWNER_PREFIX}{owner}"
+    allocation = _new_blocks.get(path)
+    if allocation is None:
+        existing = _read_block(path)
+        allocation = _allocate(folder, owner, existing)
+        if existing is None and allocation is not None:
+            _new_blocks[path] = allocation
+    number = allocation.number + (verb == STOP_ACTION) if allocation is not None else 0
+    if number != _current_tag:
+        _current_tag = number
+        _write_slack("self", _current_tag)
+    return allocation.token if allocation is not None else ""
+
+
+def tag_variables(runtime: str, svcname: str, rid: str) -> dict[str, str]:
+    """Return the environment variables that tag a program as started for a resource."""
+    return {**action_tags(_top_of(runtime), svcname, "start"), RESOURCE_TAG: rid}
+
+
+@functools.cache
+def _top_of(runtime: str) -> Path:
+    return Path(runtime).parents[1]
+
+
+def stop_tagging() -> None:
+    """Stop tagging the programs that this process starts."""
+    global _current_tag  # noqa: PLW0603  # said above
+    _current_tag = 0
+    _new_blocks.clear()
+    _write_slack("self", 0)
+
+
+def reset_timer_slack() -> None:
+    """Reset this process's timer slack to the default, which removes any inherited tag."""
+    _write_slack("self", _DEFAULT_SLACK_NS)
+
+
+def tag_child(pid: int) -> None:
+    """Tag a new child explicitly if this process is real-time, and so has no timer slack to inherit."""
+    if _current_tag and os.sched_getscheduler(0) not in (os.SCHED_OTHER, os.SCHED_BATCH, os.SCHED_IDLE):
+        _write_slack(str(pid), _current_tag)
+
+
+def forget(runtime: str, svcname: str, rids: Iterable[str], unless: Callable[[], bool] = bool) -> None:
+    """Forget a service's old tags, so that its next start gets new ones; not if `unless` returns True."""
+    folder = f"{runtime}/{FOLDER}"
+    paths = [f"{folder}/{_OWNER_PREFIX}{svcname} {rid}" for rid in ("", *rids)]
+    old = {path: block for path in paths if path not in _new_blocks and (block := _read_block(path))}
+    if old and not unless():
+        for path, block in old.items():
+            with contextlib.suppress(OSError):
+                os.unlink(f"{folder}/{block.number}")  # noqa: PTH108  # text, as everywhere here
+                os.unlink(path)  # noqa: PTH108
+
+
+def _allocate(folder: str, owner: str, entry: Optional[_Allocation]) -> Optional[_Allocation]:
+    """Return a resource's existing allocation `entry`, or a new one; None if that is impossible."""
+    path, session = f"{folder}/{_OWNER_PREFIX}{owner}", _own_session()
+    try:
+        if entry is None:
+            _create_folder(folder)
+            number = _claim_number(folder, owner)
+            entry = _Allocation(number, os.urandom(16).hex(), frozenset((session,))) if number else None
+            if entry is not None:
+                os.symlink(_encode(entry), path)  # noqa: PTH211
+        elif session not in entry.sessions:
+            entry = entry._replace(sessions=entry.sessions | {session})
+            os.symlink(_encode(entry), f"{path}.{os.getpid()}")  # noqa: PTH211
+            os.rename(f"{path}.{os.getpid()}", path)  # noqa: PTH104
+    except FileExistsError:  # another process has just allocated a tag
+        return _read_block(path)
+    except OSError:
+        return None
+    return entry
+
+
+def _encode(allocation: _Allocation) -> str:
+    return f"{allocation.number} {allocation.token} {','.join(sorted(allocation.sessions))}"
+
+
+def _create_folder(folder: str) -> None:
+    """Create the folder of tags for root only, and record from when on processes need a token."""
+    if _read_link(f"{folder}/{_OWNER_PREFIX}") is None:
+        is_new = not os.path.isdir(folder)  # noqa: PTH112
+        os.makedirs(folder, exist_ok=True)  # noqa: PTH103
+        os.chmod(folder, 0o700)  # noqa: PTH101
+        with contextlib.suppress(FileExistsError):
+            os.symlink("0" if is_new else str(ticks_now()), f"{folder}/{_OWNER_PREFIX}")  # noqa: PTH211
+
+
+def _claim_number(folder: str, owner: str) -> int:
+    for _ in range(_TRIES):
+        number = _FIRST + 2 * (int.from_bytes(os.urandom(4), "big") % _PAIRS)
+        with contextlib.suppress(FileExistsError):
+            os.symlink(owner, f"{folder}/{number}")  # noqa: PTH211
+            return number
+    return 0
+
+
+def _read_block(path: str) -> Optional[_Allocation]:
+    number, _, rest = (_read_link(path) or "").partition(" ")
+    token, _, sessions = rest.partition(" ")
+    return _Allocation(int(number), token, frozenset(sessions.split(","))) if number.isdigit() else None
+
+
+def _read_link(path: str) -> Optional[str]:
+    try:
+        return os.readlink(path)  # noqa: PTH115  # text: it leads nowhere
+    except OSError:
+        return None
+
+
+def _session_of(pid: str) -> str:
+    """Return the login session of a process, "" if the kernel does not report it."""
+    return text_of(f"/proc/{pid}/sessionid")
+
+
+@functools.cache
+def _own_session() -> str:
+    """Return this process's login session; cached, because it never changes, even in a fork."""
+    return _session_of("self")
+
+
+def _write_slack(pid: str, number: int) -> None:
+    with contextlib.suppress(OSError):  # no permission without root, or the process has exited
+        write_to(f"/proc/{pid}/timerslack_ns", b"%d" % number)
+
+
+class TagReader:
+    """Reads the tags of processes."""
+
+    def __init__(self, runtime: str) -> None:
+        self._folder = f"{runtime}/{FOLDER}" if runtime else ""
+        self._root = str(_top_of(runtime)) if runtime.count("/") > 1 else ""
+        self._tags: dict[int, ProcessTag] = {}
+        self._blocks: dict[str, _Allocation] = {}
+        self._since_ticks = 0
+
+    def reload(self) -> bool:
+        """Reload the tags from their folder; tell whether there are any."""
+        names = names_in(self._folder) if self._folder else []
+        self._blocks = {
+            name[1:]: block
+            for name in names
+            if name.startswith(_OWNER_PREFIX) and (block := _read_block(f"{self._folder}/{name}")) is not None
+        }
+        self._tags = {number: tag for number, tag in self._tags.items() if str(number & ~1) in names}
+        for name in names:
+            if name.isdigit() and int(name) not in self._tags:
+                svcname, _, rid = (_read_link(f"{self._folder}/{name}") or "").partition(" ")
+                self._tags[int(name)] = ProcessTag(svcname, rid, by_stop=False)
+                self._tags[int(name) + 1] = ProcessTag(svcname, rid, by_stop=True)
+        since = _read_link(f"{self._folder}/{_OWNER_PREFIX}") if self._folder else None
+        self._since_ticks = int(since or 0) if since is not None or not self._tags else ticks_now()
+        return bool(self._tags)
+
+    def from_timer_slack(self, pid: int) -> Optional[ProcessTag]:
+        """Return the tag in a process's timer slack, None if it has none; call `reload` first."""
+        try:
+            tag = self._tags.get(int(Path(f"/proc/{pid}/timerslack_ns").read_bytes()))
+        except (OSError, ValueError):
+            return None  # the process has exited, or access is denied
+        if tag is None:
+            return None
+        allocation = self._blocks.get(f"{tag.svcname} {tag.rid}")
+        same_session = allocation is None or _session_of(str(pid)) in allocation.sessions
+        return tag if same_session or self._is_trusted(pid) else None
+
+    def from_environment(self, pid: int, environment: Sequence[bytes], top: str = "") -> Optional[ProcessTag]:
+        """Return the tag in the environment of a process; call `reload` first."""
+        if f"{ROOT_TAG}={top or self._root}".encode() not in environment:
+            return None
+        values = dict(line.split(b"=", 1) for line in environment if b"=" in line)
+        names = (SERVICE_TAG, RESOURCE_TAG, ACTION_TAG, TOKEN_TAG)
+        svcname, rid, verb, token = (
+            values.get(name.encode(), b"").decode(errors="surrogateescape") for name in names
+        )
+        owners = (block for owner, block in self._blocks.items() if owner.startswith(f"{svcname} "))
+        is_known = bool(token) and any(block.token == token for block in owners)
+        if not svcname or not (is_known or self._is_trusted(pid)):
+            return None
+        return ProcessTag(svcname, rid, verb == STOP_ACTION)
+
+    def belongs_to(self, pid: int, svcname: str, rid: Optional[str]) -> bool:
+        """Tell whether either tag shows that the service's start created a process; `reload` first."""
+        if _is_from_start(self.from_timer_slack(pid), svcname, rid):
+            return True
+        environment = bytes_of(f"/proc/{pid}/environ")  # empty if the process has exited
+        is_named = f"{SERVICE_TAG}={svcname}\0".encode(errors="surrogateescape") in environment
+        return is_named and _is_from_start(self.from_environment(pid, environment.split(b"\0")), svcname, rid)
+
+    def _is_trusted(self, pid: int) -> bool:
+        """Tell whether a tag needs no proof: its process runs as root or as us, or predates tokens."""
+        process = read_pid(pid)
+        if process is None or process.started_ticks < self._since_ticks:
+            return True
+        status = bytes_of(f"/proc/{pid}/status")
+        return not status or any(b"\nUid:\t%d\t" % uid in status for uid in (0, os.getuid()))
+
+
+def started_by(runtime: str, svcname: str, rid: Optional[str] = None) -> tuple[Process, ...]:
+    """Return the living processes that a start created, even daemonised ones, sorted by pid.
+
+    Excluded are the node's helpers, our own programs, and our ancestors.
+    """
+    tags = TagReader(runtime)
+    tags.reload()
+    processes = list_processes()
+    found = [each for each in processes.values() if each.alive and tags.belongs_to(each.pid, svcname, rid)]
+    spared = with_ancestors(os.getpid()) | node_helpers(processes) if found else frozenset()
+    found = [each for each in found if each.pid not in spared and not _is_our_program(each.pid)]
+    return tuple(sorted(found, key=lambda each: each.pid))
+
+
+def node_helpers(processes: Processes) -> frozenset[int]:
+    """Return the helpers that serve the whole node, with their descendants; they inherit any tag."""
+    found = [pid for pid, each in processes.items() if each.name in _NODE_HELPERS]
+    for parent in found:  # the list grows during the loop
+        found += [pid for pid, each in processes.items() if each.parent == parent and pid not in found]
+    return frozenset(found)
+
+
+def is_unreaped(runtime: str, svcname: str, rid: str) -> bool:
+    """Tell whether a launcher's process stays a zombie because process 1 does not reap it."""
+
+    def zombies() -> set[int]:
+        tags = TagReader(runtime)
+        tags.reload()
+        orphans = [each.pid for each in list_processes().values() if each.parent == 1 and not each.alive]
+        return {pid for pid in orphans if _is_from_start(tags.from_timer_slack(pid), svcname, rid)}
+
+    found = zombies()
+    if found:
+        time.sleep(REAPED_WITHIN_S)
+    return bool(found & zombies())
+
+
+def _is_our_program(pid: int) -> bool:
+    argv = command_line(pid)
+    return not argv or is_our_cmd(argv)  # no command line: the process has exited
+
+
+def running_resources(runtime: str) -> dict[str, set[str]]:
+    """Return, for each service, the resources whose start has left a living process."""
+    tags = TagReader(runtime)
+    found: dict[str, set[str]] = {}
+    for pid in all_pids() if tags.reload() else ():
+        tag = tags.from_timer_slack(pid)
+        if tag is not None and not tag.by_stop:
+            found.setdefault(tag.svcname, set()).add(tag.rid)
+    return found
+
+
+def _is_from_start(tag: Optional[ProcessTag], svcname: str, rid: Optional[str]) -> bool:
+    return tag is not None and not tag.by_stop and tag.svcname == svcname and rid in (None, tag.rid)

@@ -1,0 +1,78 @@
+"""Was this service started here, during this boot of the node, and not stopped since?
+
+Some services cannot tell whether they are up: their launchers have no check. For those, and only for those,
+the last complete start or stop decides. The flag is a file in `run/opensvc` that names the boot in which it
+was made. The guardian replaces the flag with one that says that it has killed the service.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+from pathlib import Path
+
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.kernel_files import bytes_of
+from opensvc_hb.node.paths import Root
+
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+FIRST_PROCESS = Path("/proc/1/stat")
+_ENDED, _STOPPED = "ended ", "stopped "
+
+
+@functools.cache
+def boot_identity() -> str:
+    """Identify this boot by the boot id and the start time of process 1, which may be a container's."""
+    boot = BOOT_ID.read_text(encoding="ascii").strip()
+    started = FIRST_PROCESS.read_text(encoding="utf-8", errors="replace").rpartition(")")[2].split()[19]
+    return f"{boot} {started}"
+
+
+def flag_path(root: Root, svcname: str) -> Path:
+    return Path(_path(root, svcname))
+
+
+def _path(root: Root, svcname: str) -> str:
+    return f"{root.run}/{svcname}.started"
+
+
+def set_started(root: Root, svcname: str) -> None:
+    """Record until the next boot that the whole service was started; a failure to write is ignored."""
+    path, content = _path(root, svcname), f"{boot_identity()}\n".encode("ascii")
+    with contextlib.suppress(OSError):
+        try:
+            run_file.add(path, content)
+        except FileExistsError:
+            if not is_started(root, svcname):
+                run_file.put(path, content)
+
+
+def clear_started(root: Root, svcname: str) -> None:
+    run_file.remove(_path(root, svcname))
+
+
+def set_terminated(root: Root, svcname: str, was_stopped: bool = False) -> None:
+    """Record that the guardian has shown the service gone, and whether a stop has succeeded."""
+    prefix = _STOPPED if was_stopped else _ENDED
+    clear_started(root, svcname)
+    with contextlib.suppress(OSError):  # then the service's own checks decide
+        run_file.add(_path(root, svcname), f"{prefix}{boot_identity()}\n".encode("ascii"))
+
+
+def was_killed_by_guardian(root: Root, svcname: str) -> bool:
+    """Tell whether the guardian has ended the service; its checks may then read stale lock files."""
+    return _has_flag(root, svcname, _ENDED)
+
+
+def was_proven_stopped(root: Root, svcname: str) -> bool:
+    """Tell whether a guardian has shown the service gone, and nobody has started it since."""
+    return was_killed_by_guardian(root, svcname) or _has_flag(root, svcname, _STOPPED)
+
+
+def is_started(root: Root, svcname: str) -> bool:
+    return _has_flag(root, svcname, "")
+
+
+def _has_flag(root: Root, svcname: str, prefix: str) -> bool:
+    content = bytes_of(_path(root, svcname)).strip()
+    return bool(content) and content == f"{prefix}{boot_identity()}".encode("ascii")

@@ -1,0 +1,58 @@
+"""What does a unit's file tell systemd to run? Source: systemd.service(5), systemd.exec(5)."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+from typing import Sequence
+
+from opensvc_hb.linux.containers.commands import parse_variables
+from opensvc_hb.linux.kernel_files import text_of
+
+_SETTING = re.compile(r"^\s*(\w+)\s*=[ \t]*(.*?)\s*$", re.MULTILINE)
+_COMMENT = re.compile(r"^\s*[#;].*\n", re.MULTILINE)
+
+
+class UnitFile:
+    """The settings in a unit's file and its drop-ins, with the unit's name filled in."""
+
+    def __init__(self, unit: str, paths: Sequence[str]) -> None:
+        self.text = "".join(f"{text_of(path)}\n" for path in paths)
+        stem = unit.rpartition(".")[0]
+        prefix, _, instance = stem.partition("@")
+        specifiers = {"%n": unit, "%N": stem, "%p": prefix, "%i": instance, "%H": os.uname().nodename}
+        specifiers["%I"] = instance.replace("-", "/").replace("\\x2d", "-")
+        self._values: dict[str, list[str]] = {}
+        for key, value in _SETTING.findall(re.sub(r"\\\r?\n", " ", _COMMENT.sub("", self.text))):
+            expanded = re.sub("%.", lambda match: specifiers.get(match[0], match[0]), value)
+            self._values[key] = [*self._values.get(key, ()), expanded] if value else []
+
+    def values(self, key: str) -> list[str]:
+        return self._values.get(key, [])
+
+    def last(self, key: str) -> str:
+        return "".join(self.values(key)[-1:])
+
+    def commands(self, *keys: str) -> list[list[str]]:
+        """Return the command lines of these settings, without systemd's prefixes."""
+        return [_split_line(line.lstrip("-+!:@")) for key in keys for line in self._values.get(key, ())]
+
+    @property
+    def folder(self) -> str:
+        """The working directory; "" if the file sets none."""
+        folder = self.last("WorkingDirectory").lstrip("-")
+        return os.path.realpath(folder) if folder.startswith("/") else ""
+
+    @property
+    def variables(self) -> dict[str, str]:
+        pairs = (word.partition("=") for line in self.commands("Environment") for word in line)
+        files = (text_of(path.lstrip("-")) for path in self._values.get("EnvironmentFile", ()))
+        return {**{name: value for name, _, value in pairs}, **parse_variables("\n".join(files))}
+
+
+def _split_line(line: str) -> list[str]:
+    try:
+        return shlex.split(line)
+    except ValueError:  # systemd refuses such a file anyway
+        return line.split()

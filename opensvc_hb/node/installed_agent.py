@@ -1,0 +1,236 @@
+"""Which OpenSVC agent is installed on this node, and who drives its services?
+
+A node may have an agent of its own: 1.5 to 1.8, which OpenHA used to drive, or 2.1. Then that one starts and
+stops the services, and the agent of this package, the *embedded* one, touches nothing. `agent` in hb.conf can
+say otherwise.
+
+Looks at files by name and runs nothing, so that every command can ask. Agents are told apart by what lies in
+their tree: the file with the version is made by their packages, and missing in a checkout.
+"""
+
+from __future__ import annotations
+
+import enum
+import re
+from pathlib import Path
+from typing import NamedTuple, Optional
+
+from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
+from opensvc_hb.node.atomic_file import replace_file
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.ini import read
+from opensvc_hb.parsing.values import Kind, parse_value
+
+# The directories where an agent may be installed; the first is that of the distributions' packages.
+AGENT_DIRS = ("usr/share/opensvc", "opt/opensvc")
+# The suffix of a file next to the node's flag. Our hook creates it if agent 2.1, not a person, froze the
+# node.
+AUTO_FROZEN = ".by-itself"
+# The wording for an agent that did not answer in time, and may still start services.
+TOO_SLOW_TEXT = "needs more than"
+AUTO_S = 5.0  # agent 2.1 sets its flag this soon after our hook's; a later flag is an operator's
+# In `var/lib`: the installed agent that drove the services last. Its removal does not permit another
+# agent to act on services that it may have left running.
+LAST_AGENT_FILE = "hb.agent"
+_VERSION = re.compile(r"^version\s*=\s*[\"']([\w.+~-]+)", re.MULTILINE)
+
+
+class Family(enum.Enum):
+    """Agents that are driven alike."""
+
+    V1 = "1.5 to 1.8"
+    V2 = "2.1"
+    OTHER = "other"  # an unknown agent: it and its services are left alone
+
+
+class Driver(enum.Enum):
+    """Who starts and stops the services of this node: the keyword `agent` of hb.conf, but for AUTO."""
+
+    INSTALLED = "installed"
+    EMBEDDED = "embedded"
+    NONE = "none"  # no agent: only script-driven services exist
+
+
+AUTO = "auto"  # in hb.conf: the installed agent if there is one, else the embedded one
+
+
+class InstalledAgent(NamedTuple):
+    """An agent that is installed here."""
+
+    family: Family
+    name: str  # for people: `OpenSVC agent 1.8`
+    tree: Path  # its installation directory
+    # the directories of its services' files, and of its own state
+    etc: Path
+    var: Path
+    library: Path  # the directory of its modules, where it looks for drivers
+    command: Path  # its command for services
+
+    @property
+    def actions_max(self) -> int:
+        """The limit on parallel actions; with more, the agent wrongly reported addresses as in use."""
+        return 2 if self.family is Family.V2 else 4
+
+    @property
+    def shows_cached_status(self) -> bool:
+        """Tell whether the agent's own daemon shows a cached status of a service."""
+        return self.family is Family.V2
+
+    @property
+    def node_flag(self) -> Path:
+        """The flag file that exists while the whole node is frozen."""
+        return self.var / ("node/frozen" if self.family is Family.V2 else "FROZEN")
+
+    @property
+    def is_node_frozen(self) -> bool:
+        """Tell whether an operator froze the node; a freeze by agent 2.1 itself does not count."""
+        flag = self.node_flag
+        try:
+            made_at = flag.stat().st_mtime
+            return not 0 <= made_at - flag.with_name(f"{flag.name}{AUTO_FROZEN}").stat().st_mtime < AUTO_S
+        except FileNotFoundError:
+            return flag.exists()
+
+    def service_flag(self, svcname: str) -> Path:
+        """Return the flag file that exists while a service is frozen."""
+        if self.family is Family.V2:
+            return self._var_of(svcname) / "frozen"
+        return self.var / f"FROZEN.{svcname}"
+
+    def _var_of(self, svcname: str) -> Path:
+        name, _, namespace = svcname.partition("@")
+        return (self.var / "namespaces" / namespace if namespace else self.var) / "svc" / name
+
+    def is_frozen(self, svcname: str) -> bool:
+        """Tell whether an operator froze the service or the node, so that the agent refuses to act."""
+        return self.service_flag(svcname).exists() or self.is_node_frozen
+
+    def action_lock(self, svcname: str) -> Path:
+        """Return the lock file that the agent holds during an action on a service."""
+        if self.family is Family.V2:
+            return self._var_of(svcname) / "lock.generic"
+        return self.var / "lock" / svcname
+
+
+class AgentChoice(NamedTuple):
+    """Who drives the services of this node."""
+
+    driver: Driver
+    # the installed agent, even if it does not drive the services; None if there is none
+    agent: Optional[InstalledAgent]
+    reason: str  # the reason for the choice, one sentence for people
+    is_gone: bool = False  # the agent that drove the services was removed
+
+    @property
+    def active(self) -> Optional[InstalledAgent]:
+        """The installed agent if it starts and stops the services; otherwise None."""
+        return self.agent if self.driver is Driver.INSTALLED else None
+
+
+def object_path(svcname: str, kind: str = "svc") -> str:
+    """Return the name of an object for agent 2.1: `web@test` is `test/svc/web`."""
+    name, _, namespace = svcname.partition("@")
+    return f"{namespace}/{kind}/{name}" if namespace else name if kind == "svc" else f"{kind}/{name}"
+
+
+def find_agent(top: Path) -> Optional[InstalledAgent]:
+    """Return the agent that is installed below a root directory, None for none."""
+    for folder in AGENT_DIRS:
+        tree = top / folder
+        detected = _family_of(tree)
+        if detected is None:
+            continue
+        family, library, version = detected
+        is_shared = folder == AGENT_DIRS[0]
+        name = "om" if family is Family.V2 else "svcmgr"
+        in_tree = tree / "bin" / name
+        return InstalledAgent(
+            family,
+            f"OpenSVC agent {version}",
+            tree,
+            top / "etc/opensvc" if is_shared else tree / "etc",
+            top / "var/lib/opensvc" if is_shared else tree / "var",
+            library,
+            in_tree if in_tree.exists() else top / "usr/bin" / name,
+        )
+    return _find_agent_3(top)
+
+
+def _family_of(tree: Path) -> Optional[tuple[Family, Path, str]]:
+    """Return the family, library directory and version of the agent installed in `tree`; else None."""
+    library, package = tree / "lib", tree / "opensvc"
+    if (package / "core/objects/svc.py").exists():
+        version = _version_in(package / "utilities/version/version.py") or "2.1"
+        is_supported = version.partition("-")[0] == "2.1"
+        return (Family.V2 if is_supported else Family.OTHER), package, version
+    if (library / "osvcd.py").exists():
+        return Family.OTHER, library, _version_in(library / "version.py") or "1.9 or 2.0"
+    if (library / "resHb.py").exists():
+        guess = "1.8" if (library / "svcmgr.py").exists() else "1.5 to 1.7"
+        return Family.V1, library, _version_in(library / "version.py") or guess
+    return None
+
+
+def _find_agent_3(top: Path) -> Optional[InstalledAgent]:
+    """Return agent 3 if its programs `om` and `ox` are installed; it has no directory of its own."""
+    om, ox = (top / "usr/bin" / name for name in ("om", "ox"))
+    if not om.exists() or not ox.exists():
+        return None
+    etc, var = top / "etc/opensvc", top / "var/lib/opensvc"
+    return InstalledAgent(Family.OTHER, "OpenSVC agent 3", top / "usr", etc, var, top / "usr/lib", om)
+
+
+def _version_in(path: Path) -> str:
+    try:
+        match = _VERSION.search(path.read_text(encoding="utf-8", errors="replace"))
+    except OSError:
+        return ""
+    return match.group(1) if match else ""
+
+
+def choose_agent(root: Root) -> AgentChoice:
+    """Return which agent drives the services of this node."""
+    # Errors in hb.conf are reported elsewhere; here an invalid file counts as empty.
+    agent = find_agent(root.top)
+    mode = _configured_mode(root)
+    if mode in (Driver.EMBEDDED.value, Driver.NONE.value):
+        return AgentChoice(Driver(mode), agent, f"hb.conf says agent = {mode}")
+    if agent is None:
+        last = last_driver(root)
+        if last:
+            reason = f"the {last} drove its services and is gone: install it again, or set `agent` in hb.conf"
+            return AgentChoice(Driver.NONE, None, reason, is_gone=True)
+        if mode == Driver.INSTALLED.value:
+            return AgentChoice(Driver.NONE, None, "hb.conf says agent = installed, and there is none")
+        return AgentChoice(Driver.EMBEDDED, None, "no OpenSVC agent is installed")
+    if agent.family is Family.OTHER:
+        reason = f"{agent.name} cannot be driven from here: services of scripts alone can call it"
+        return AgentChoice(Driver.NONE, agent, reason)
+    return AgentChoice(Driver.INSTALLED, agent, f"{agent.name} is installed in {agent.tree}")
+
+
+def record_choice(root: Root, choice: AgentChoice) -> None:
+    """Record which installed agent drives the services, to detect its removal; raises WriteError."""
+    name = choice.active.name if choice.active is not None else ""
+    if name != last_driver(root) and not choice.is_gone:
+        replace_file(root.var / LAST_AGENT_FILE, f"{name}\n".encode(), 0o644)
+
+
+def last_driver(root: Root) -> str:
+    """Return the name of the installed agent that drove the services last, "" for none."""
+    try:
+        return (root.var / LAST_AGENT_FILE).read_text(encoding="utf-8").strip()
+    except (OSError, UnicodeDecodeError):
+        return ""
+
+
+def _configured_mode(root: Root) -> str:
+    """Return the last value of `agent` in hb.conf and conf.d."""
+    mode = AUTO
+    for path in (root.hb / "hb.conf", *sorted((root.hb / "conf.d").glob("*.conf"))):
+        try:
+            entry = read(path).own("hb", "agent")
+        except (ConfigurationError, ConfigurationErrors):
+            continue
+        mode = parse_value(entry.value, Kind.WORD).text.lower() if entry is not None else mode
+    return mode

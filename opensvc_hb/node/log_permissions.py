@@ -1,0 +1,123 @@
+"""Permissions of logs and script output: only root and the file's group may read, as passwords may be there.
+
+Every log of a service, and every file with the output of what it runs, is opened by `open_output`. Files that
+an earlier release left open to everybody are closed by the first who writes to them, and all at once
+(`restrict_files`) as the daemon begins.
+
+`own_folder` is for a folder where everybody may make one, such as /var/tmp/opensvc: one that somebody else
+made, or may write to, is moved out of the way with all that is in it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import stat
+from pathlib import Path
+from typing import Callable, Iterable, Union
+
+from opensvc_hb.node.paths import Root
+
+MODE = 0o640
+_OTHERS_BITS = 0o007
+FREE_BYTES_MIN = 65536  # with less free space, a program's output is discarded
+_ATTEMPTS = 10  # how often another user may win the race to create a folder
+
+
+class NotOursError(OSError):
+    """Another user keeps creating a directory in the place of ours."""
+
+
+def open_output(path: Union[str, Path], flags: int) -> int:
+    """Open a file that other users must not read, and return its descriptor; raises OSError."""
+    # `flags`: as for `os.open`; O_CREAT is added. With O_TRUNC another user's file is removed first: a pipe
+    # would block us, and that user could keep reading.
+    if flags & os.O_TRUNC:
+        with contextlib.suppress(FileNotFoundError):
+            if os.lstat(path).st_uid not in (0, os.geteuid()):
+                Path(path).unlink()
+    descriptor = os.open(path, flags | os.O_CREAT | os.O_CLOEXEC, MODE)
+    mode = os.fstat(descriptor).st_mode
+    if stat.S_ISREG(mode) and mode & _OTHERS_BITS:
+        with contextlib.suppress(OSError):  # only the file's owner may change its mode
+            os.fchmod(descriptor, stat.S_IMODE(mode) & MODE)
+        restrict_files(Path(path).parent.glob(f"{Path(path).name}.*"))
+    return descriptor
+
+
+def open_program_output(path: Path, flags: int, say: Callable[[str], None], whose: str) -> tuple[int, Path]:
+    """Open the file for a program's output; on a full disk or an error, open /dev/null instead."""
+    # A program that cannot write would fail. A full disk shows only at the first write, not at the open.
+    try:
+        folder = path.parent
+        message = own_folder(folder)
+        if message:
+            say(message)
+        space = os.statvfs(folder)
+        if space.f_bfree * space.f_frsize >= FREE_BYTES_MIN:
+            if flags & os.O_EXCL:  # an earlier program may still write to the file that is there
+                path.unlink(missing_ok=True)
+            return open_output(path, flags), path
+        reason = os.strerror(errno.ENOSPC)
+    except OSError as error:
+        reason = error.strerror or str(error)
+    say(f"{whose} is lost: {path}: {reason}")
+    return os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC), Path(os.devnull)
+
+
+def restrict_files(paths: Iterable[Path]) -> None:
+    """Remove other users' permissions from those of the files that this user owns."""
+    for path in paths:
+        try:
+            info = path.lstat()
+            if stat.S_ISREG(info.st_mode) and info.st_mode & _OTHERS_BITS and info.st_uid == os.geteuid():
+                path.chmod(stat.S_IMODE(info.st_mode) & MODE)
+        except OSError:
+            continue  # the file is gone, or the disk is read-only
+
+
+def restrict_old_outputs(root: Root) -> None:
+    """Remove other users' permissions from the logs that an earlier release left world-readable."""
+    restrict_files(root.log.glob("*.log*"))
+    restrict_files(root.outputs.glob("svc_*.log*"))
+
+
+def _is_private_folder(path: Path) -> bool:
+    """Tell whether `path` is a real directory, ours or root's, that only its owner can write to."""
+    try:
+        info = os.lstat(path)
+    except OSError:
+        return False
+    is_ours = stat.S_ISDIR(info.st_mode) and info.st_uid in (0, os.geteuid())
+    return is_ours and not info.st_mode & (stat.S_IWOTH | stat.S_IWGRP)
+
+
+def own_folder(path: Path) -> str:
+    """Create a directory, moving an unsafe one aside; return a message about the move, or ""."""
+    # Raises OSError if the directory cannot be created.
+    message = ""
+    if _is_private_folder(path):
+        return message
+    for _ in range(_ATTEMPTS):
+        try:
+            path.mkdir(mode=0o755)
+            return message
+        except FileNotFoundError:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            continue
+        except FileExistsError:
+            owner = path.lstat().st_uid
+        if owner in (0, os.geteuid()):
+            info = path.stat()  # root may have put a link to a larger disk there
+            if not stat.S_ISDIR(info.st_mode):
+                raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
+            if not info.st_mode & (stat.S_IWOTH | (stat.S_IWGRP if info.st_gid else 0)):
+                return message
+        import tempfile
+
+        # Nobody else can enter a mkdtemp folder; the moved directory is kept there for inspection.
+        moved = Path(tempfile.mkdtemp(prefix=f"{path.name}.moved-", dir=path.parent), path.name)
+        path.replace(moved)
+        message = f"{path} was not root's alone (uid {owner} made it): moved to {moved}"
+    raise NotOursError(f"{path}: somebody else makes it again and again: see who owns it")

@@ -1,0 +1,119 @@
+"""What belongs to an instance on its node: the tags of its processes, and the objects that it may hold.
+
+Whatever an action starts inherits three variables of the environment, and keeps them however it daemonises:
+which service, of which root, started by which verb. Two roots on one machine never meet. Besides processes,
+an instance holds the objects that its resources declare (`Holding`).
+
+Names and records only. The agent sets the tags and queries the resources; the guardian looks for both when an
+instance must be gone.
+"""
+
+from __future__ import annotations
+
+import enum
+from pathlib import Path
+from typing import Iterable, Mapping, NamedTuple
+
+SERVICE_TAG = "OPENSVC_HB_SERVICE"  # its value is the service's name
+ROOT_TAG = "OPENSVC_HB_ROOT"  # its value is the root directory of the node
+# `start` or `stop`. The processes of a stop action are no part of the instance.
+ACTION_TAG = "OPENSVC_HB_ACTION"
+STOP_ACTION = "stop"
+RESOURCE_TAG = "OPENSVC_HB_RESOURCE"  # the resource that the action was working on, for people
+
+# A random token for each start, known only to its processes and to root (`linux/tracking/process_tags`).
+TOKEN_TAG = "OPENSVC_HB_START"
+
+LAUNCHER_VARIABLE = "OPENSVC_HB_LAUNCHER"  # the link by which hbmgr was called, if an agent has resolved it
+
+# The suffixes of the systemd units that a service can have.
+UNIT_SUFFIXES = (".service", ".socket", ".timer", ".path")
+
+# Set for the guardian's stop action: programs get a few seconds to exit, instead of their `stop_timeout`.
+AT_ONCE_VARIABLE = "OPENSVC_HB_AT_ONCE"
+
+TAGS = (SERVICE_TAG, ROOT_TAG, ACTION_TAG, RESOURCE_TAG, TOKEN_TAG)
+
+
+class HoldingKind(enum.Enum):
+    """The kinds of object, other than processes, that a resource can hold; the value is used in messages."""
+
+    MOUNT_POINT = "mount point"
+    ADDRESS = "address"
+    VOLUME_GROUP = "volume group"
+    POOL = "pool"  # a ZFS pool
+    REPLICATED_DISK = "replicated disk"
+    # REPLICATED_DISK: a DRBD resource, by its name, while this node may write to it.
+    ARRAY = "array"  # an md array, by its UUID: a node that has assembled it writes to its disks
+    LOOP_FILE = "loop device of"
+    GROUP = "control group"  # processes with the service's tag, such as those of its docker daemon
+    UNIT = "unit"  # a systemd unit of this service alone: held while one of its processes lives
+    PULLED_UNIT = "required unit"  # a unit that a UNIT pulls in; services may share it
+    CONTAINER = "container"  # NAME, docker:NAME or podman:NAME
+    PROJECT = "compose project"  # NAME, or `NAME from PLACE` for only the containers of one file or folder
+    MACHINE = "virtual machine"  # by its name in libvirt
+    LAUNCHER = "launcher"  # a start script, whose processes have the service's tag
+    UNSEEN = "work of"  # a program or resource whose work the guardian cannot see
+
+    @property
+    def endangers(self) -> bool:
+        """Tell whether the kernel lists such an object, and it forbids a start on another node."""
+        # A loop device alone writes nothing: its file system does. The other kinds are found by their
+        # processes.
+        others = (HoldingKind.GROUP, *CONTAINER_KINDS, HoldingKind.MACHINE, HoldingKind.LAUNCHER)
+        return self not in (HoldingKind.LOOP_FILE, HoldingKind.UNSEEN, *others)
+
+
+CONTAINER_KINDS = (HoldingKind.CONTAINER, HoldingKind.PROJECT)
+UNIT_HOLDINGS = (HoldingKind.UNIT, HoldingKind.PULLED_UNIT)
+
+
+class Holding(NamedTuple):
+    """One thing that an instance may hold."""
+
+    kind: HoldingKind
+    name: str  # the mount point; the address as text; the name of the volume group or pool; the backing file
+
+    def __str__(self) -> str:
+        return f"{self.kind.value} {self.name.removeprefix('? ')}"  # a project's name may be unknown
+
+
+WHOLE_SCRIPT = Holding(HoldingKind.LAUNCHER, "")  # for a service that no driver of ours starts
+NOT_LOOKED_UP = Holding(HoldingKind.UNSEEN, "a manager that has not answered")
+
+
+def identity_of(holding: Holding) -> Holding:
+    """Return a holding without the details in which two declarations of one object may differ."""
+    if holding.kind is HoldingKind.CONTAINER:
+        return holding._replace(name=holding.name.rpartition(":")[2])
+    if holding.kind in (HoldingKind.PROJECT, HoldingKind.ADDRESS) and not holding.name.startswith("?"):
+        return holding._replace(name=holding.name.partition(" ")[0])
+    return holding._replace(kind=HoldingKind.UNIT) if holding.kind is HoldingKind.PULLED_UNIT else holding
+
+
+def comparable_names(holdings: Iterable[Holding]) -> list[str]:
+    """Return the holdings by which the daemon notices that the guardian's list is outdated."""
+    return sorted({str(holding) for holding in holdings if holding.kind is not HoldingKind.ADDRESS})
+
+
+def action_tags(top: Path, svcname: str, verb: str) -> dict[str, str]:
+    """Return the environment variables that tag the processes of an action."""
+    return {SERVICE_TAG: svcname, ROOT_TAG: str(top), ACTION_TAG: verb}
+
+
+def container_notes(runtime: str, svcname: str) -> Path:
+    """Return the directory in which each container of a service has an empty file, named by its id."""
+    # A container's processes have their own environment and, once their shim was killed, no parent of ours.
+    # Their control group still has the container's id in its path. `runtime`: the directory for files that do
+    # not survive a reboot (`Root.run`), as text.
+    return Path(f"{runtime}/{svcname}.containers")
+
+
+def scope_part(svcname: str) -> str:
+    """Return a service's name as it appears in its systemd scopes: `opensvc-NAME-PID.scope`."""
+    return "".join(c if c.isalnum() or c in ".-_" else "_" for c in svcname)
+
+
+def without_tags(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the environment for a process of ours, without the tags of a service."""
+    return {name: value for name, value in environment.items() if name not in TAGS}

@@ -1,0 +1,89 @@
+"""Which services have run in this cluster, and from which files? This decides conflicts between services.
+
+A service must still start if its file is copied, or if another file is edited to use the same address. So the
+daemon keeps in `var/lib/opensvc/hb.ran` which services have run, on whichever node, with a digest of each
+file as it was last free to start. The checks of the files read this record. If the record is lost or old,
+neither of two such services is chosen. A disk that cannot be written has its own alarm.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from typing import AbstractSet, Callable, Mapping, NamedTuple
+
+from opensvc_hb.node.atomic_file import WriteError, replace_file
+from opensvc_hb.node.paths import Root
+
+FILE_NAME = "hb.ran"
+STANDALONE = "/"  # the prefix for a service without a heartbeat; no hb name can contain it
+
+
+# Of two conflicting services the one with the higher rank may start; equal ranks block each other.
+Standing = tuple[int, bool]
+NEVER_RAN: Standing = (0, False)
+
+
+class RunRecord(NamedTuple):
+    """A service that has run."""
+
+    svcname: str = ""  # the service's name; "" if unknown
+    digest: str = ""  # the file's digest when the service was last free of conflicts; "" if unknown
+    suffix: str = ""  # the suffix of the file's name; "" if unknown, or if it has none
+    # the last generation in which the service was free of conflicts; a new one begins when a service gets
+    # blocked
+    generation: int = 1
+
+    def standing(self, svcname: str, digest: str) -> Standing:
+        """Return the rank of a service in a conflict with another service; the higher rank wins."""
+        if self.svcname not in ("", svcname):
+            return NEVER_RAN  # another file with the same hb name is the one that has run
+        return self.generation, bool(self.digest) and self.digest == digest
+
+
+def read(root: Root) -> dict[str, RunRecord]:
+    """Return the services that have run, by hb name; empty if the record cannot be read."""
+    try:
+        data = json.loads((root.var / FILE_NAME).read_bytes())
+        return {
+            str(name): RunRecord(str(svcname), str(digest), str(suffix), int(generation))
+            for name, (svcname, digest, suffix, generation) in data.items()
+        }
+    except (OSError, ValueError, TypeError, AttributeError):
+        return {}
+
+
+def record_standalone(root: Root, svcname: str, digest: str) -> None:
+    """Record a service that was started by hand or at boot, outside the heartbeat."""
+    known = read(root)
+    _write(root, known, {**known, f"{STANDALONE}{svcname}": RunRecord(svcname, digest)})
+
+
+def record_runs(root: Root, names: AbstractSet[str]) -> None:
+    """Record that the services with these hb names have run; existing entries stay."""
+    known = read(root)
+    _write(root, known, {**dict.fromkeys(names, RunRecord()), **known})
+
+
+def update(
+    root: Root, free: Mapping[str, RunRecord], held: AbstractSet[str], has_run: Callable[[str], bool]
+) -> None:
+    """Update the record from the current services, and drop those that no longer exist."""
+    # `free`: the services that may be started from their files, by hb name. `blocked`: the others, whose
+    # files are invalid, or claim what another service has.
+    known = read(root)
+    newest = max((run.generation for run in known.values()), default=1)
+    blocked_at = [known[name].generation for name in held if name in known]
+    new = {name: run for name, run in known.items() if name in free or name in held or name[:1] == STANDALONE}
+    for name, run in free.items():
+        # the claims of an invalid file are unknown, so a service that ranked below it stays below it
+        if has_run(name) and not (blocked_at and name in known and known[name].generation < newest):
+            suffix = run.suffix or known.get(name, run).suffix
+            new[name] = run._replace(suffix=suffix, generation=newest + (newest in blocked_at))
+    _write(root, known, new)
+
+
+def _write(root: Root, known: Mapping[str, RunRecord], updated: Mapping[str, RunRecord]) -> None:
+    if updated != known:
+        with contextlib.suppress(WriteError):
+            replace_file(root.var / FILE_NAME, json.dumps(updated).encode())

@@ -1,0 +1,260 @@
+"""The `services` file: services driven by scripts alone, in OpenHA's grammar.
+
+Answers: which services does `etc/opensvc/hb/services` name, which scripts run them, on which
+two nodes? Reads text only; whether a script exists is the machine's matter. Every mistake of
+the file is found in one reading.
+
+    service script primary secondary check_script
+
+Columns are separated by blanks. Comments and blank lines are allowed, which OpenHA takes for services. A
+wrong line takes no other service's away. A line whose script is a link `SVC.cluster` to svcmgr, or whose
+name the agent knows, names a service of the agent; any other is *foreign*: its scripts are all there is of
+it.
+
+Called by the daemon at its start and reload, by the agent before each action, by commands.
+The limits are OpenHA's, which checks them only when a service is added by command.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import re
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Callable, NamedTuple, Optional
+
+from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
+from opensvc_hb.node.paths import Root, join_cached
+from opensvc_hb.parsing.text_file import character_error, read, split_columns
+
+COLUMNS = ("service", "script", "primary", "secondary", "check_script")
+SERVICE_NAME_MAX_BYTES = 63
+NODE_NAME_MAX_BYTES = 127
+CLUSTER_SUFFIX, STONITH_SUFFIX = ".cluster", ".stonith"
+SVCMGR = "svcmgr"
+_LINKS_MAX = 40
+_SETTLED_NS = 2_000_000_000  # the coarsest resolution of a file system's timestamps
+NO_OP_CHECKS = ("/bin/true", "/usr/bin/true")  # check scripts that always succeed
+
+_NODE_NAME = re.compile(r"[a-z0-9]([a-z0-9._-]*[a-z0-9])?")
+
+
+@dataclass(frozen=True)
+class ServiceLine:
+    """One service of the file."""
+
+    name: str  # the service's name in the heartbeat
+    script: str  # absolute path, called with `start` or `stop`
+    # the two nodes that may run the service, lower case
+    primary: str
+    secondary: str
+    check_script: str  # absolute path, called with `start` before each start
+    line: int = 0  # 1-based line in the file
+
+    @property
+    def nodes(self) -> tuple[str, str]:
+        """The nodes that may run it, the primary first."""
+        return (self.primary, self.secondary)
+
+
+def services_path(root: Root) -> Path:
+    """Return the path of the `services` file, which need not exist."""
+    return join_cached(root.hb, "services")
+
+
+class ServicesFile(NamedTuple):
+    """The file, as far as it can be read."""
+
+    lines: tuple[ServiceLine, ...] = ()  # the valid lines, in file order; empty if there is no file
+    errors: tuple[ConfigurationError, ...] = ()  # the errors of the other lines, or of the whole file
+    # the first columns of the invalid lines; None if the whole file cannot be read
+    invalid_names: Optional[frozenset[str]] = frozenset()
+
+    def may_name(self, name: str) -> bool:
+        """Tell whether an invalid line may be about this service."""
+        return self.invalid_names is None or name in self.invalid_names
+
+
+NO_SERVICES = ServicesFile()
+
+
+def read_services(path: Path) -> tuple[ServiceLine, ...]:
+    """Return the services of the file, in file order; none when there is no file."""
+    # Raises ConfigurationErrors if the file cannot be read, or has invalid lines.
+    services = read_checked(path)
+    if services.errors:
+        raise ConfigurationErrors(services.errors)
+    return services.lines
+
+
+def read_checked(path: Path) -> ServicesFile:
+    """Return the services of the valid lines, and the errors of the others."""
+    errors: list[ConfigurationError] = []
+    by_name: dict[str, ServiceLine] = {}
+    invalid: set[str] = set()
+    try:
+        text = read(path).text
+    except FileNotFoundError:
+        return NO_SERVICES
+    except ConfigurationError as error:
+        return ServicesFile((), (error,), None)
+    for number, columns in split_columns(text):
+        line = _parse(str(path), number, columns, errors)
+        if line is None:
+            invalid.add(columns[0])
+            continue
+        if line.name in by_name:
+            problem = f"{line.name} is already on line {by_name[line.name].line}: remove one of them"
+            errors.append(ConfigurationError(str(path), number, "service", problem))
+        else:
+            by_name[line.name] = line
+    return ServicesFile(tuple(by_name.values()), tuple(errors), frozenset(invalid))
+
+
+class _LineIndex(NamedTuple):
+    """The valid lines, indexed; of duplicates the first counts."""
+
+    by_name: dict[str, ServiceLine]  # by the service's name
+    by_link: dict[str, ServiceLine]  # by SVC, for scripts named SVC.cluster
+    has_checks: bool  # whether any line has a real check script
+
+
+def find_service(path: Path, name: str) -> Optional[ServiceLine]:
+    """Return the first valid line for the service `name`, ignoring errors in other lines."""
+    return _line_index(path).by_name.get(name)
+
+
+def find_agent_service(path: Path, svcname: str, get_hb_name: Callable[[], str]) -> Optional[ServiceLine]:
+    """Return the line for a service of the agent; None if there is none, or no line has a check script."""
+    # `get_hb_name`: returns the service's name in the heartbeat; called only if a line may use that name.
+    lines = _line_index(path)
+    if not lines.has_checks:
+        return None
+    linked = lines.by_link.get(svcname)
+    if linked is not None and linked_service(linked.script) is not None:
+        return linked
+
+    def unlinked(name: str) -> Optional[ServiceLine]:
+        line = lines.by_name.get(name)
+        return line if line is not None and linked_service(line.script) is None else None
+
+    return unlinked(svcname) or unlinked(get_hb_name())
+
+
+def _line_index(path: Path) -> _LineIndex:
+    """Return the valid lines, cached while the file is unchanged, because every start reads them."""
+    try:
+        info = os.stat(path)  # noqa: PTH116  # some of every start
+    except OSError:
+        return _LineIndex({}, {}, has_checks=False)
+    stamp = info.st_dev, info.st_ino, info.st_size, info.st_mtime_ns, info.st_ctime_ns
+    # A file that changed a moment ago may change again and keep the same timestamps.
+    is_settled = time.time_ns() - info.st_ctime_ns >= _SETTLED_NS
+    return _cached_index(path, stamp) if is_settled else _read_index(path)
+
+
+@functools.lru_cache(maxsize=1)
+def _cached_index(path: Path, _stamp: tuple[int, ...]) -> _LineIndex:
+    return _read_index(path)
+
+
+def _read_index(path: Path) -> _LineIndex:
+    by_name: dict[str, ServiceLine] = {}
+    by_link: dict[str, ServiceLine] = {}
+    try:
+        text = read(path).text
+    except (FileNotFoundError, ConfigurationError):
+        text = ""
+    for number, columns in split_columns(text):
+        line = _parse(str(path), number, columns, [])
+        if line is not None:
+            by_name.setdefault(line.name, line)
+            stem, suffix, rest = Path(line.script).name.rpartition(CLUSTER_SUFFIX)
+            if suffix and not rest:
+                by_link.setdefault(stem, line)
+    has_checks = any(line.check_script not in NO_OP_CHECKS for line in by_name.values())
+    return _LineIndex(by_name, by_link, has_checks)
+
+
+def name_problem(name: str) -> str:
+    """Return why a service name is invalid; "" if it is valid."""
+    # The name becomes part of file names (log, lock, state), so it must be valid as one.
+    if not name or not name.isprintable() or any(c.isspace() for c in name):
+        return f"{name!r} is not a service name: printable characters without blanks are allowed"
+    if set("/,") & set(name) or name.startswith((".", "#", "-")):
+        return f"{name!r} is not a service name: no '/' or ',' in it, and no '.', '-' or '#' at its beginning"
+    length = len(name.encode("utf-8", "surrogatepass"))
+    if length > SERVICE_NAME_MAX_BYTES:
+        return f"{name!r} has {length} bytes: at most {SERVICE_NAME_MAX_BYTES} are allowed"
+    return ""
+
+
+def may_list(path: Path, svcname: str) -> bool:
+    """Tell whether the `services` file gives a service to the heartbeat; True if a line is invalid."""
+    lines, errors, _ = read_checked(path)
+    return bool(errors) or any(svcname in (line.name, linked_service(line.script)) for line in lines)
+
+
+def linked_service(script: str) -> Optional[str]:
+    """Return SVC if the script is a link `SVC.cluster` to svcmgr; otherwise None."""
+    return _link_name(script, CLUSTER_SUFFIX)
+
+
+def is_stonith_link(script: str) -> bool:
+    """Tell whether a script is a link `SVC.stonith` to svcmgr."""
+    return _link_name(script, STONITH_SUFFIX) is not None
+
+
+def _link_name(script: str, suffix: str) -> Optional[str]:
+    """Return SVC if the script is a link to svcmgr named SVC plus `suffix`; otherwise None."""
+    # The link may lead to svcmgr through other links. Reads links only.
+    path = Path(script)
+    svcname = path.name[: -len(suffix)]
+    if not path.name.endswith(suffix) or not svcname:
+        return None
+    for _ in range(_LINKS_MAX):
+        try:
+            target = path.readlink()
+        except OSError:
+            return None  # the end of the links, and it is not svcmgr
+        if target.name in (SVCMGR, f"{SVCMGR}.py"):
+            return svcname
+        path = path.parent / target
+    return None
+
+
+def _parse(
+    path: str, number: int, columns: tuple[str, ...], errors: list[ConfigurationError]
+) -> Optional[ServiceLine]:
+    """Parse one line; if it is invalid, append its errors to `errors` and return None."""
+    errors_before = len(errors)
+
+    def add_error(where: str, message: str) -> None:
+        errors.append(ConfigurationError(path, number, where, message))
+
+    reason = character_error(" ".join(columns))
+    if reason:
+        add_error("", reason)
+        return None
+    if len(columns) != len(COLUMNS):
+        count = f"{len(columns)} column{'s' * (len(columns) != 1)}"
+        add_error("columns", f"{count}, a service has {len(COLUMNS)}: {' '.join(COLUMNS)}")
+        return None
+    name, script, primary, secondary, check_script = columns
+    primary, secondary = primary.lower(), secondary.lower()
+    problem = name_problem(name)
+    if problem:
+        add_error("service", problem)
+    for where, text in (("script", script), ("check_script", check_script)):
+        if not text.startswith("/"):
+            add_error(where, f"{text!r} is not an absolute path: it is executed as it stands here")
+    for where, node in (("primary", primary), ("secondary", secondary)):
+        if not _NODE_NAME.fullmatch(node) or len(node) > NODE_NAME_MAX_BYTES:
+            add_error(where, f"{node!r} is not a node name, as `uname -n` prints it")
+    if primary == secondary:
+        add_error("secondary", f"{secondary} is the primary, too: the two must differ")
+    if len(errors) > errors_before:
+        return None
+    return ServiceLine(name, script, primary, secondary, check_script, number)

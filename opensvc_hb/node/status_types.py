@@ -1,0 +1,124 @@
+"""The status document: what `daemon/control/documents.py` builds, and `hbmgr status --format json` prints.
+
+Keys are only ever added. An older daemon omits the newer keys, so read those with `get`.
+"""
+
+from typing import Optional, Sequence, TypedDict
+
+UP = ("STARTED", "FROZEN_START")  # the states of a service that runs
+
+RuleStatus = TypedDict("RuleStatus", {"id": str, "sentence": str})
+FenceAnswer = TypedDict("FenceAnswer", {"text": str, "asked_s_ago": Optional[float], "ok": bool})
+MonitorStatus = TypedDict("MonitorStatus", {"rid": str, "answer": str, "detail": str, "rule": RuleStatus})
+Origin = TypedDict("Origin", {"since": str, "source": str, "is_lost": bool, "rule": str, "why": str})
+# A service's target; a freeze has no `word` and no `node`.
+Order = TypedDict("Order", {"word": str, "who": str, "why": str, "when": str, "node": str}, total=False)
+ActionStatus = TypedDict(
+    "ActionStatus", {"verb": str, "running_for_s": float, "awaits": str, "awaits_for_s": Optional[float]}
+)
+AlarmStatus = TypedDict(  # the text ends with the command; an older daemon sends no id, subject and severity
+    "AlarmStatus", {"id": str, "service": str, "subject": str, "severity": str, "text": str, "command": str}
+)
+NotifyStatus = TypedDict(
+    "NotifyStatus", {"command": str, "told": int, "failed": int, "dropped": int, "problem": str}
+)
+
+
+class LeaseStatus(TypedDict):
+    left_s: Optional[float]  # the rest of `lasts_s`, until the services here are stopped; None if unknown
+    lasts_s: float
+    renewed_by: str
+    renewed_s_ago: Optional[float]
+    needed: bool  # whether a service that runs here needs the lease
+    broken: bool
+
+
+class PeerStatus(TypedDict):
+    liveness: str
+    incarnation: int
+    last_beat_age_s: Optional[float]
+    hears_us: bool
+    same_configuration: bool
+    runs_openha: bool
+    restarting_for_s: Optional[float]
+    waiting_for_s: Optional[float]
+    confirmed_dead: bool
+    ails: bool
+    opens_key_ids: Optional[Sequence[int]]
+
+
+class LinkStatus(TypedDict):
+    id: str
+    type: str
+    role: str
+    node: str
+    device: str
+    address: str
+    port: Optional[int]
+    timeout_s: float
+    line: int
+    pid: Optional[int]
+    status: str
+    age_s: Optional[float]
+    not_heard_by: list[str]
+    sent: int
+    received: int
+    rejected: dict[str, int]
+    errors: int
+    last_error: str
+    note: str
+    key_id: Optional[int]
+    speaks_openha: bool
+
+
+class InstanceStatus(TypedDict, total=False):
+    state: str
+    epoch: int
+    confirmed: bool
+    resources: str
+    last_heard_state: Optional[str]  # only for a peer; the keys below are only for this node
+    since_s: float
+    frozen: Optional[Order]
+    action: Optional[ActionStatus]
+    detail: str
+    origin: Optional[Origin]  # added by `hbmgr status`, from the journal
+
+
+class ServiceStatus(TypedDict, total=False):
+    service: str
+    nodes: list[str]
+    wish: Optional[Order]
+    instances: dict[str, InstanceStatus]
+    rule: RuleStatus
+    monitored: list[MonitorStatus]
+    cannot_start: dict[str, str]  # for each node, why it could not start the service; "" if it could
+
+
+class NodeStatus(TypedDict, total=False):  # the whole document; empty if no daemon answered
+    schema: str
+    node: str
+    phase: str
+    ails: str
+    incarnation: int
+    running_for_s: float
+    realtime: str
+    key_ids: list[int]
+    lease: Optional[LeaseStatus]
+    fences: dict[str, FenceAnswer]
+    peers: dict[str, PeerStatus]
+    links: list[LinkStatus]
+    services: dict[str, ServiceStatus]
+    alarms: list[AlarmStatus]
+    notes: list[str]
+    takeovers: int
+    notify: Optional[NotifyStatus]
+    other_alarms: int  # added by `hbmgr status SVC`: the number of alarms that it leaves out
+
+
+def states_of(service: ServiceStatus) -> dict[str, str]:
+    """Return a service's state on each node."""
+    return {node: instance["state"] for node, instance in service.get("instances", {}).items()}
+
+
+def runs_on(service: ServiceStatus) -> list[str]:
+    return [node for node, state in states_of(service).items() if state in UP]

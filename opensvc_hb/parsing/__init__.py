@@ -1,0 +1,1 @@
+"""Parsers for the text that people write: files, values and arguments."""

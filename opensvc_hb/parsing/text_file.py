@@ -1,0 +1,214 @@
+"""What does a text file say, however it was saved?
+
+The one reader of bytes for every file that an operator writes: the cluster's files, its key, hb.conf,
+node.conf and services' files. Byte-order marks, UTF-16 and the line ends of every system are read. What
+cannot be read as it stands is refused with its line, and with what to do: `character_error` finds the bytes
+of another code page and the characters that nobody sees, in whatever counts. Comments may hold both, so that
+the readers of columns and of sections ask it about the rest of a line only.
+
+Pure but for `read` and `read_bytes`. A file that is long is refused: none of these is.
+"""
+
+from __future__ import annotations
+
+import codecs
+import os
+import re
+import stat
+from pathlib import Path
+from typing import Match, NamedTuple, Union
+
+from opensvc_hb.errors import ConfigurationError
+
+MAX_BYTES = 1 << 20
+_PART_BYTES = 1 << 16
+
+_BOMS = (
+    (codecs.BOM_UTF8, "utf-8"),
+    (codecs.BOM_UTF32_LE, "utf-32-le"),  # before UTF-16, whose BOM is a prefix of this one
+    (codecs.BOM_UTF32_BE, "utf-32-be"),
+    (codecs.BOM_UTF16_LE, "utf-16-le"),
+    (codecs.BOM_UTF16_BE, "utf-16-be"),
+)
+_BOM = "\ufeff"
+_DOS_END = "\x1a"  # the end-of-file character of old DOS editors
+_INVISIBLE_CATEGORIES = frozenset({"Cc", "Cf", "Zl", "Zp", "Zs"})
+# Characters that Unicode classes as letters or symbols, but that are displayed as blanks.
+_BLANK_LETTERS = frozenset("\u115f\u1160\u2800\u3164\uffa0")
+_ASCII_NAMES = {0: "NUL", 8: "backspace", 27: "escape", 127: "delete"}
+_PLAIN = re.compile(r"[\t\n -~]*\Z")
+_LONE_RETURN = re.compile("\r(?!\n)")
+_NOT_UTF_8 = re.compile("[\udc80-\udcff]+")
+
+
+class TextFile(NamedTuple):
+    """A file's text, with the encoding and line ends needed to save it in the same format."""
+
+    # lines end with a line feed, perhaps after a carriage return; undecodable bytes are kept as lone
+    # surrogates
+    text: str
+    encoding: str = "utf-8"  # the file's encoding
+    bom: bytes = b""  # the file's byte-order mark
+    has_returns: bool = False  # the file's lines end with a carriage return alone
+
+    def to_bytes(self, text: str) -> bytes:
+        """Encode `text` with this file's encoding, byte-order mark and line ends."""
+        if self.has_returns:
+            text = text.replace("\n", "\r")
+        errors = "surrogateescape" if self.encoding == "utf-8" else "strict"
+        return self.bom + text.encode(self.encoding, errors)
+
+
+def decode(content: bytes, path: str) -> TextFile:
+    # Raises ConfigurationError if the content is not text.
+    encoding, bom = _encoding_of(content)
+    body = content[len(bom) :]
+    try:
+        text = body.decode(encoding, "surrogateescape" if encoding == "utf-8" else "strict")
+    except UnicodeDecodeError:
+        problem = f"looks like {encoding[:6].upper()} and is damaged: save it as UTF-8"
+        raise ConfigurationError(path, 0, "", problem) from None
+    while text.startswith(_BOM):  # repeated in files that were joined, or saved twice
+        text, bom = text[1:], bom + _BOM.encode(encoding)
+    if "\0" in text:
+        problem = "holds zero bytes: it is no text, or was damaged when the node lost power; copy it again"
+        raise ConfigurationError(path, text.count("\n", 0, text.index("\0")) + 1, "", problem)
+    has_returns = "\r" in text and "\n" not in text
+    return TextFile(_LONE_RETURN.sub("\n", text).rstrip(_DOS_END), encoding, bom, has_returns)
+
+
+def _encoding_of(content: bytes) -> tuple[str, bytes]:
+    for bom, encoding in _BOMS:
+        if content.startswith(bom):
+            return encoding, bom
+    # UTF-16 without a BOM: every other byte of its ASCII letters is zero
+    head = content[:200]
+    if len(head) >= 4 and not any(head[1::2]) and all(head[0::2]):
+        return "utf-16-le", b""
+    if len(head) >= 4 and not any(head[0::2]) and all(head[1::2]):
+        return "utf-16-be", b""
+    return "utf-8", b""
+
+
+def read_bytes(path: Union[str, Path], display_name: str = "") -> bytes:
+    """Return the content of a regular file; a pipe or a device is refused without blocking."""
+    # `display_name`: replaces the path in messages. Raises FileNotFoundError if the file is missing, and
+    # ConfigurationError if it is unreadable, not a regular file, or too long.
+    name = display_name or str(path)
+    try:
+        descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        try:
+            if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+                raise ConfigurationError(name, 0, "", "is not a regular file")
+            return check_size(_read_chunks(descriptor), name)
+        finally:
+            os.close(descriptor)
+    except FileNotFoundError:
+        raise
+    except OSError as error:
+        raise ConfigurationError(name, 0, "", f"cannot be read: {error.strerror}") from error
+
+
+def _read_chunks(descriptor: int) -> bytes:
+    """Read a file in chunks; one buffer of the maximum size would be ten times slower for short files."""
+    content = part = os.read(descriptor, _PART_BYTES)
+    while part and len(content) <= MAX_BYTES:
+        part = os.read(descriptor, _PART_BYTES)
+        content += part
+    return content
+
+
+def check_size(content: bytes, path: str) -> bytes:
+    # Raises ConfigurationError if the content is longer than any file of ours.
+    if len(content) > MAX_BYTES:
+        raise ConfigurationError(path, 0, "", f"is longer than {MAX_BYTES >> 20} MiB: this is another file")
+    return content
+
+
+def read(path: Path, display_name: str = "") -> TextFile:
+    """Read and decode a file; raises FileNotFoundError or ConfigurationError."""
+    return decode(read_bytes(path, display_name), display_name or str(path))
+
+
+def character_error(text: str, allowed: tuple[str, ...] = ()) -> str:
+    """Return an error message if a text has invisible characters or is not UTF-8; otherwise ""."""
+    # `allowed`: the Unicode categories to accept: `Zs` for blanks other than the space, `Cf` for joiners.
+    if _PLAIN.match(text):
+        return ""
+    import unicodedata
+
+    for letter in text:
+        code = ord(letter)
+        if 0xD800 <= code < 0xE000:
+            return (
+                "is not UTF-8 text: save the file as UTF-8, "
+                "or convert it: iconv -f ISO-8859-1 -t UTF-8 FILE > NEW"
+            )
+        category = unicodedata.category(letter)
+        if letter in "\t\n " or category in allowed:
+            continue
+        if category in _INVISIBLE_CATEGORIES or letter in _BLANK_LETTERS:
+            name = unicodedata.name(letter, _ASCII_NAMES.get(code, "control character")).lower()
+            return f"holds an invisible character, U+{code:04X} ({name}): type this again"
+    return ""
+
+
+def decode_legacy_text(text: str) -> str:
+    """Return free text with any bytes that are not UTF-8 decoded as Windows-1252.
+
+    Nothing depends on it, so no service is refused for the accent in its description.
+    """
+    return text if text.isascii() else _NOT_UTF_8.sub(_decode_cp1252, text)
+
+
+def _decode_cp1252(match: Match[str]) -> str:
+    return match[0].encode("utf-8", "surrogateescape").decode("cp1252", "replace")
+
+
+def lookalike(text: str) -> str:
+    """Return the code and name of the first character that imitates an ASCII letter; "" for none."""
+    # That is a full-width character, or a Cyrillic or Greek letter in a word of Latin letters.
+    if text.isascii():
+        return ""
+    import unicodedata
+
+    for word in re.findall(r"[^\W\d_]+", text):
+        has_latin = any(letter.isascii() for letter in word)
+        for letter in word:
+            name = unicodedata.name(letter, "")
+            if name.startswith("FULLWIDTH ") or (has_latin and name.startswith(("CYRILLIC ", "GREEK "))):
+                return f"U+{ord(letter):04X} ({name.lower()})"
+    return ""
+
+
+def non_ascii_hint(text: str) -> str:
+    """Return a suffix for an error message that names the first non-ASCII character; "" for none."""
+    letter = next((letter for letter in text if not letter.isascii()), "")
+    if not letter:
+        return ""
+    import unicodedata
+
+    return f": U+{ord(letter):04X} ({unicodedata.name(letter, 'no letter').lower()}) is in it"
+
+
+def split_columns(text: str) -> list[tuple[int, tuple[str, ...]]]:
+    """Return the line number and the columns of each line that is not blank or a comment."""
+    # Columns are separated by blanks; quotes around a column, and a comma after it, are dropped. A column
+    # that begins with `#` or `;` opens a comment.
+    lines: list[tuple[int, tuple[str, ...]]] = []
+    for number, line in enumerate(text.split("\n"), start=1):
+        columns = line.split()
+        if not columns:
+            continue
+        end = next((index for index, column in enumerate(columns) if column[0] in "#;"), len(columns))
+        if end:
+            lines.append((number, tuple(map(_strip_column, columns[:end]))))
+    return lines
+
+
+def _strip_column(column: str) -> str:
+    """Return a column without a trailing comma and quotes."""
+    if column[-1] not in ",\"'":
+        return column
+    text = column.rstrip(",")
+    return text[1:-1] if len(text) > 2 and text[0] == text[-1] and text[0] in "\"'" else text or column

@@ -1,0 +1,297 @@
+"""What does the value of a keyword mean, as people type it?
+
+A value comes from the reader of its file as it is written. People put quotes around it, as in a file of
+the shell, and a comment behind it; they write lists with commas. Which of these is part of the value
+depends on the kind of the keyword, and that is all that is decided here: what a path or a number may be,
+the keyword itself judges.
+
+Pure. Asked for the keywords of services' files, of node.conf and of hb.conf.
+"""
+
+from __future__ import annotations
+
+import enum
+import functools
+import re
+from typing import NamedTuple, Optional
+
+from opensvc_hb.parsing.text_file import character_error, lookalike
+
+
+class Kind(enum.Enum):
+    """What a keyword holds; the text is for the manual."""
+
+    NODES = "nodes"
+    WORDS = "words"
+    PATHS = "paths"
+    OPTIONS = "options"
+    ITEMS = "a list"
+    PATH = "a path"
+    DEVICE = "a device"
+    ADDRESS = "an address or a name"
+    NUMBER = "a number"
+    WORD = "one word"
+    COMMAND = "a command"
+    CALL = "a number or a command"
+    TEXT = "free text"
+
+
+# Kinds in which `#` and `;` are ordinary characters, and begin no comment.
+_COMMENTLESS_KINDS = (Kind.COMMAND, Kind.TEXT)
+_LIST_KINDS = (Kind.NODES, Kind.WORDS, Kind.PATHS)
+# Opening quotes, each with its closing quote; word processors insert the curved ones.
+_QUOTES: dict[str, str] = {'"': '"', "'": "'", "\u201c": "\u201d", "\u201e": "\u201c", "\u2018": "\u2019"}
+_ANY_QUOTE = "\"'\u201c\u201d\u201e\u2018\u2019"
+_COMMENT = re.compile(r"(?:\A|\s)[#;]")
+_CUT_BY_THE_AGENTS = re.compile(r"\s;")
+SIMPLE = re.compile(r"[\w./:=@%+-]*\Z", re.ASCII)  # one word without special characters, as most values are
+_SEPARATORS = {
+    Kind.NODES: re.compile(r"[,;\s]+"),
+    Kind.WORDS: re.compile(r"[,;\s]+"),
+    # a comma may be in the name of a file
+    Kind.PATHS: re.compile(r"[,;](?=\s|/|\Z)\s*|\s+"),
+}
+_BRACKETS = {"[": "]", "(": ")"}  # the brackets that other languages put around a list
+# A device given by its label or UUID, as in blkid and fstab.
+_TAGGED = re.compile(r"(LABEL|UUID|PARTLABEL|PARTUUID)\s*=\s*(.*)", re.IGNORECASE)
+# Placeholders of a shell, a template or a manual, which mean nothing in these files.
+_TEMPLATE = re.compile(r"\$[A-Za-z_{(]\w*|%\(\w*\)?|<[A-Za-z_]\w*>|[{}]")
+_THOUSANDS = re.compile(r"[1-9][0-9]{0,2}(\.000)+")
+_REFERENCE_HINT = "write {svcname}, {nodename}, or {env.WORD} for a word of your own from [env]"
+# The size of the caches: many services of a node have the same values, and each reads its nodes several
+# times.
+_CACHE_SIZE = 512
+NAME_BYTES = 255
+PATH_BYTES = 4096  # the kernel's limit: path_resolution(7)
+_OCTAL = re.compile(r"\\0(?:40|11)")
+# Eleven days. The kernel waits for 24 at the most, and a larger value is meant as "no limit".
+LONGEST_S = 1e6
+_UNITS_S = {"s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
+_WITH_UNIT = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([smhd])(?:ec|ecs|econds?|in|ins|inutes?|ours?|ays?)?")
+_SECOND_PATH = re.compile(r"[\s,;]/")
+
+
+class Parsed(NamedTuple):
+    """A value after its quotes, comment and list separators were interpreted."""
+
+    text: str  # for a list, its words separated by one space
+    notice: str = ""  # a warning if the reading may surprise the author; usually ""
+    is_quoted: bool = False  # the value was in quotes, so all of it is literal
+
+
+@functools.lru_cache(_CACHE_SIZE)
+def parse_value(written: str, kind: Optional[Kind]) -> Parsed:
+    """Interpret quotes, comments and list separators in a value; with `kind` None, keep it as written."""
+    if kind is None or SIMPLE.match(written):
+        return Parsed(written)
+    kind = _call_kind(written) if kind is Kind.CALL else kind
+    if kind in _COMMENTLESS_KINDS:
+        inside = _inside_quotes(written)
+        if inside is not None:
+            return Parsed(inside)
+        if kind is Kind.COMMAND and not _quotes_are_closed(written):
+            return Parsed(written, "a quote is not closed: the words are taken as they stand")
+        if _CUT_BY_THE_AGENTS.search(written):
+            return Parsed(written, "the agent of 2014 ends this value before ' ;', here all of it counts")
+        return Parsed(written)
+    notice = ""
+    parts: list[str] = []
+    is_quoted = False
+    for line in written.split("\n"):
+        part = _without_comment(line)
+        comment_text = line[len(part) :].strip()
+        if _may_be_value(comment_text, kind):
+            notice = f"'{comment_text}' is taken for a comment: {_COMMENT_HINTS[kind in _LIST_KINDS]}"
+        inside = _inside_quotes(part)
+        is_quoted = inside is not None
+        parts.append(part if inside is None else inside)
+    text = "\n".join(part for part in parts if part)
+    if kind in _LIST_KINDS:
+        if text and _BRACKETS.get(text[0]) == text[-1]:
+            text = text[1:-1].strip()
+        return Parsed(" ".join(_unquoted(word) for word in _SEPARATORS[kind].split(text) if word), notice)
+    if kind is Kind.OPTIONS:
+        return Parsed(re.sub(r"\s*,\s*", ",", text).replace("\n", " "), notice)
+    if kind is Kind.ITEMS:
+        text = re.sub(f"[{_ANY_QUOTE}]", '"', text)
+        return Parsed(re.sub(r"\s*,\s*", ",", text).replace("\n", " "), notice)
+    if kind in _PATH_KINDS and not is_quoted:
+        text = text.replace("\\ ", " ")  # an escaped blank, as in a shell
+        tagged = _TAGGED.fullmatch(text)
+        if tagged is not None:
+            text = f"{tagged[1]}={_unquoted(tagged[2])}"
+        elif " " in text:
+            notice = notice or f"all of '{text}' is the path: put it in quotes if that is meant"
+    confusable = lookalike(text)
+    if confusable:
+        notice = notice or f"{confusable} is in '{text}', and looks like another letter: type this again"
+    return Parsed(text, notice, is_quoted)
+
+
+_PATH_KINDS = (Kind.PATH, Kind.DEVICE)
+_COMMENT_HINTS = (
+    "put the whole value in quotes if it is none",
+    "a blank or a comma separates the words of a list",
+)
+
+
+def _may_be_value(comment_text: str, kind: Optional[Kind]) -> bool:
+    """Tell whether a comment may have been intended as a part of the value."""
+    if kind in _LIST_KINDS and comment_text.startswith(";"):
+        return True
+    return comment_text[1:2].strip(" #;") != "" and kind in (*_PATH_KINDS, Kind.PATHS)
+
+
+@functools.lru_cache(_CACHE_SIZE)
+def value_error(text: str, kind: Optional[Kind], is_quoted: bool = False) -> str:
+    """Return why a value from `parse_value` is invalid for its kind; "" if it is valid."""
+    # `is_quoted`: the field of `ParsedValue`.
+    kind = _call_kind(text) if kind is Kind.CALL else kind
+    if kind in (None, Kind.TEXT):
+        return ""
+    if kind is Kind.COMMAND:
+        return character_error(text)
+    if kind in _LIST_KINDS:
+        words = (word for word in text.split(" ") if word)
+        return next((reason for reason in (_word_error(word, kind) for word in words) if reason), "")
+    if "\n" in text:
+        first, _, second = text.partition("\n")
+        return f"'{first}' goes on in the next line with '{second}': is that line indented by mistake?"
+    reason = character_error(text)
+    if reason or kind in (Kind.OPTIONS, Kind.ITEMS):
+        return reason
+    return _word_error(text, kind) or ("" if is_quoted else _path_error(text, kind))
+
+
+def _word_error(text: str, kind: Optional[Kind]) -> str:
+    if text and (text[0] in _ANY_QUOTE or text[-1] in _ANY_QUOTE):
+        if kind in _LIST_KINDS:
+            return (
+                f"'{text}': a quote is missing, or a blank stands between quotes: no word of a list has one"
+            )
+        return f"'{text}': a quote is missing at one end, or one too many"
+    if kind in (*_PATH_KINDS, Kind.PATHS) and _is_too_long(text):
+        return f"'{text}' is longer than a path can be"
+    unfilled = _TEMPLATE.search(text) if kind in (*_PATH_KINDS, Kind.PATHS, Kind.WORD, Kind.ADDRESS) else None
+    if unfilled is not None:
+        return f"'{text}': {unfilled[0]} stands for nothing here: {_REFERENCE_HINT}"
+    return ""
+
+
+def _is_too_long(path: str) -> bool:
+    if len(path) <= NAME_BYTES // 4:
+        return False
+    longest = max(len(name.encode("utf-8", "replace")) for name in path.split("/"))
+    return longest > NAME_BYTES or len(path.encode("utf-8", "replace")) >= PATH_BYTES
+
+
+def _path_error(text: str, kind: Optional[Kind]) -> str:
+    """Return why an unquoted path is invalid; "" if it is valid."""
+    if kind not in _PATH_KINDS:
+        return ""
+    if _SECOND_PATH.search(text):
+        return f"'{text}' is more than one path: one is allowed, in quotes if it has such a name"
+    if text.endswith((",", ";")):
+        return f"'{text}' ends with {text[-1]}: remove that, or put the path in quotes if it has such a name"
+    if _OCTAL.search(text):
+        return f"'{text}' is written as in fstab: put the path in quotes, with the blank itself"
+    if "*" in text:
+        return f"'{text}': * stands for nothing here: write the whole path, in quotes if it has such a name"
+    return ""
+
+
+def one_word(written: str) -> str:
+    """Return a value as a single word, without quotes or comment."""
+    # Raises ValueError if the value is invalid.
+    text = parse_value(written, Kind.WORD).text
+    reason = value_error(text, Kind.WORD)
+    if reason:
+        raise ValueError(reason)
+    return text
+
+
+def parse_number(text: str, unit: str) -> float:
+    """Parse an integer or decimal number; `unit` is used in the error message."""
+    # Raises ValueError if the text is not a number, or is ambiguous, such as `1.000`.
+    if _THOUSANDS.fullmatch(text.strip()):
+        as_decimal, as_thousands = text.strip().partition(".")[0], text.strip().replace(".", "")
+        raise ValueError(f"'{text}' is {as_decimal} to some and {as_thousands} to others: write one of these")
+    try:
+        if "_" not in text:  # float() would accept 1_000
+            return float(text)
+    except ValueError:
+        pass
+    raise ValueError(f"'{text}' is not a number of {unit}{_unit_hint(text, unit)}")
+
+
+def _unit_hint(text: str, unit: str) -> str:
+    """Return a hint with the plain number to write instead of `10s` or `1m`; "" for other texts."""
+    match = _WITH_UNIT.fullmatch(text.strip().lower())
+    unit_s = _UNITS_S.get(unit[:1])
+    if match is None or unit_s is None:
+        return ""
+    return f": write {float(match[1]) * _UNITS_S[match[2]] / unit_s:g}"
+
+
+def seconds(text: str) -> float:
+    """Parse a time limit: a positive number of seconds, capped at `LONGEST_S`."""
+    # Raises ValueError if the text is not a positive number.
+    value = parse_number(text, "seconds")
+    if not value > 0:
+        raise ValueError(f"'{text}' is not a positive number of seconds")
+    return min(value, LONGEST_S)
+
+
+def quote_for_file(text: str, kind: Optional[Kind]) -> str:
+    """Return a value that a command sets as it must be written to the file; a trailing comment stays.
+
+    The value is quoted if a part such as `#1` would otherwise be mistaken for a comment.
+    """
+    kind = _call_kind(text) if kind is Kind.CALL else kind
+    if kind is None or kind in (*_COMMENTLESS_KINDS, *_LIST_KINDS) or "\n" in text or '"' in text:
+        return text
+    comment_text = text[len(_without_comment(text)) :].strip()
+    return f'"{text}"' if comment_text[1:2].strip(" #;") else text
+
+
+def _without_comment(line: str) -> str:
+    """Return a line without its comment; `#` or `;` between quotes does not begin a comment."""
+    offset, single, double = 0, 0, 0
+    for comment in _COMMENT.finditer(line):
+        single += line.count("'", offset, comment.start())
+        double += line.count('"', offset, comment.start())
+        offset = comment.start()
+        if single % 2 == double % 2 == 0:
+            return line[:offset].rstrip()
+    return line
+
+
+def _call_kind(text: str) -> Kind:
+    """Return `Kind.COMMAND` if the value contains a slash, otherwise `Kind.NUMBER`."""
+    return Kind.COMMAND if "/" in _without_comment(text) else Kind.NUMBER
+
+
+def _quotes_are_closed(command: str) -> bool:
+    """Tell whether all quotes in a command line are closed, by the shell's rules."""
+    if '"' not in command and "'" not in command:
+        return True
+    import shlex
+
+    try:
+        shlex.split(command)
+    except ValueError:
+        return False
+    return True
+
+
+def _inside_quotes(text: str) -> Optional[str]:
+    """Return the text inside the quotes if the whole text is quoted; otherwise None."""
+    closing = _QUOTES.get(text[:1])
+    if closing is None or len(text) < 2 or text.find(closing, 1) != len(text) - 1:
+        return None
+    return text[1:-1]
+
+
+def _unquoted(word: str) -> str:
+    inside = _inside_quotes(word)
+    return word if inside is None else inside

@@ -1,0 +1,212 @@
+"""The action runner, as the daemon sees it: `RunAction` goes in, `ActionFinished` comes out.
+
+The calls only put a command into a queue and wake the runner thread (`runner/client/supervisor`); they never
+wait. Callbacks are called on that thread and must be as quick.
+
+Runs in: whichever thread calls.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+import threading
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Callable, Mapping, Optional, Protocol, Sequence, Union
+
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.effects import CancelAction, RunAction
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, StartWaits
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.core.peers.start_permit import StartPermit
+from opensvc_hb.linux.json_records import read_record
+from opensvc_hb.linux.process.child import Launch, start_program
+from opensvc_hb.linux.process.table import SYSTEM_PATH, boottime
+from opensvc_hb.node.ownership import Holding, without_tags
+from opensvc_hb.runner.client.commands import Close, Commands, Submit
+from opensvc_hb.runner.client.supervisor import Supervisor
+from opensvc_hb.runner.protocol.messages import Awaits, Evaluated, Finished, Request, Void
+from opensvc_hb.runner.protocol.start_permit import PermitPage
+
+DECLARE_LIMIT_S = 60.0
+PREFETCH_LIMIT_S = 5.0
+PREFETCH_WORKERS = 4  # as many as are busy at once on a small machine; a large one needs no more
+# A resource has 30 s to report its status, and start scripts come last: long enough to name a hung one.
+STATUS_LIMIT_S = 75.0
+_CLOSE_WITHIN_S = 1.0  # how long a stopping daemon waits for its last requests to reach the runner
+_SYSTEMD_VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID", "LISTEN_FDS", "LISTEN_PID")
+
+
+@dataclass(frozen=True)
+class Declared:
+    """The services with an hb resource of type OpenHA, and one error line per unreadable service."""
+
+    services: tuple[Service, ...]
+    errors: tuple[str, ...]
+    # by svcname: the resources that a service may hold on this node while it runs
+    held: Mapping[str, tuple[Holding, ...]] = field(default_factory=dict)
+    disabled: frozenset[str] = frozenset()  # services whose files say that the heartbeat does not drive them
+
+
+@dataclass(frozen=True)
+class StatusEvaluated:
+    """A service's status document, as `svcmgr print status --format json` prints it."""
+
+    svcname: str
+    text: str  # the document, encoded by `status_codec.status_text`
+    age_s: float = 0.0  # seconds since the evaluation; 0 if it was made for this query
+
+
+@dataclass(frozen=True)
+class NotEvaluated:
+    """A query that failed for `reason`; with `among_others`, another service may be the cause."""
+
+    svcname: str
+    reason: str
+    among_others: bool = False
+
+
+DeclareAnswer = Union[Declared, NotEvaluated]
+StatusAnswer = Union[StatusEvaluated, NotEvaluated]
+
+
+class EventSink(Protocol):
+    """Where events go: the event loop's queue."""
+
+    def put(self, event: Union[ActionFinished, StartWaits], /) -> None: ...
+
+
+class Runner:
+    """The action runner, as the daemon sees it."""
+
+    def __init__(
+        self,
+        inbox: EventSink,  # takes events; its `put` must not block
+        # for the runner's own messages; the output of actions goes to `service.SVCNAME`
+        log: logging.Logger,
+        environment: Mapping[str, str],
+        # command of the runner process without `--fd`; a test gives its own adapter here
+        argv: Optional[Sequence[str]] = None,
+        max_parallel: Optional[int] = None,
+        clock: Callable[[], float] = boottime,
+        start: Launch = start_program,
+    ) -> None:
+        command = [sys.executable, "-m", "opensvc_hb.runner.process"] if argv is None else list(argv)
+        if max_parallel is not None:
+            command += ["--max", str(max_parallel)]
+        self._inbox = inbox
+        self._permit_page = PermitPage()
+        self._revoked_up_to = 0
+        self._commands = Commands()
+        variables = environment_for_actions(environment)
+        supervisor = Supervisor(self._commands, log, command, variables, clock, self._permit_page, start)
+        self._thread = threading.Thread(target=supervisor.run, name="runner", daemon=True)
+
+    def start(self) -> None:
+        self._thread.start()
+
+    def run(self, action: RunAction) -> None:
+        """Queue an action; the inbox gets `ActionFinished`, for a start maybe after `StartWaits`."""
+        awaits = partial(self._on_pending, action)
+        self._commands.put(Submit(Request(**vars(action)), partial(self._on_done, action), on_pending=awaits))
+
+    def prefetch(self, svcnames: Sequence[str]) -> None:
+        """Deal out services that may start soon to a few workers, which read them and wait for the starts."""
+        for index, first in enumerate(svcnames[:PREFETCH_WORKERS]):
+            others = tuple(svcnames[index + PREFETCH_WORKERS :: PREFETCH_WORKERS])
+            request = Request("", first, 0, ActionVerb.AHEAD, PREFETCH_LIMIT_S, others=others)
+            self._commands.put(Submit(request, lambda _finished: None))
+
+    def update_permit(self, permit: StartPermit) -> None:
+        self._permit_page.write(permit)
+        if permit.revoked_up_to > self._revoked_up_to:
+            self._revoked_up_to = permit.revoked_up_to
+            self._commands.put(Void(permit.revoked_up_to))
+
+    def _on_done(self, action: RunAction, finished: Finished) -> None:
+        details = (finished.outcome, finished.avail, finished.exit_status, finished.detail)
+        self._inbox.put(ActionFinished(action.service, action.action_id, action.verb, *details))
+
+    def _on_pending(self, action: RunAction, pending: Awaits) -> None:
+        self._inbox.put(StartWaits(action.service, action.action_id, pending.what, pending.until))
+
+    def cancel(self, action: CancelAction) -> None:
+        """Cancel an action, if it still runs."""
+        self._commands.put(action)
+
+    def declare(
+        self,
+        callback: Callable[[DeclareAnswer], None],
+        limit_s: float = DECLARE_LIMIT_S,
+        at_once: bool = False,
+    ) -> None:
+        request = Request("", "", 0, ActionVerb.DECLARE, limit_s, at_once=at_once)
+        self._commands.put(Submit(request, lambda finished: callback(_read_declared(finished))))
+
+    def status(
+        self,
+        svcnames: Sequence[str],
+        callback: Callable[[StatusAnswer], None],
+        limit_s: float = STATUS_LIMIT_S,
+    ) -> None:
+        """Request these services' statuses within `limit_s`; `callback` gets each on the runner thread."""
+        waiting = dict.fromkeys(svcnames)  # changed only on the runner thread
+
+        def on_evaluated(answer: Evaluated) -> None:
+            if answer.svcname not in waiting:
+                return
+            del waiting[answer.svcname]
+            if answer.status is None:
+                callback(NotEvaluated(answer.svcname, answer.reason))
+            else:
+                callback(StatusEvaluated(answer.svcname, answer.status, answer.age_s))
+
+        def on_finished(finished: Finished) -> None:
+            for svcname in list(waiting):
+                callback(NotEvaluated(svcname, finished.detail, among_others=len(svcnames) > 1))
+
+        first, *others = svcnames
+        request = Request("", first, 0, ActionVerb.STATUS, limit_s, others=tuple(others))
+        self._commands.put(Submit(request, on_finished, on_evaluated=on_evaluated))
+
+    def compare(self, callback: Callable[[object], None]) -> None:
+        """Request a round of the comparison; `callback` gets its document, or None."""
+        request = Request("", "", 0, ActionVerb.COMPARE, STATUS_LIMIT_S)
+        self._commands.put(Submit(request, lambda finished: callback(finished.document)))
+
+    def notify(self, notice: Request, answer: Callable[[Finished], None]) -> None:
+        """Queue the site's notification command; `answer` is called on the runner thread."""
+        self._commands.put(Submit(notice, answer))
+
+    def close(self, wait_s: float = 0.0) -> None:
+        """Accept no new requests, and wait up to `wait_s` for running actions, which are not ended."""
+        close = Close()
+        self._commands.put(close)
+        if self._thread.is_alive():
+            close.is_done.wait(_CLOSE_WITHIN_S)
+            self._thread.join(wait_s)
+
+
+def environment_for_actions(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the daemon's environment without systemd's variables and service marks, and with a PATH.
+
+    OpenSVC agent 1.5 needs the PATH.
+    """
+    untagged = without_tags(environment)
+    variables = {name: value for name, value in untagged.items() if name not in _SYSTEMD_VARIABLES}
+    variables.setdefault("PATH", SYSTEM_PATH)
+    return variables
+
+
+def _read_declared(finished: Finished) -> DeclareAnswer:
+    if finished.outcome is not ActionResult.DONE or finished.document is None:
+        return NotEvaluated("", finished.detail)
+    services = finished.document["services"]
+    held = {svc["svcname"]: tuple(read_record(Holding, item) for item in svc["holds"]) for svc in services}
+    return Declared(
+        tuple(read_record(Service, svc) for svc in services),
+        tuple(finished.document["errors"]),
+        {svcname: holds for svcname, holds in held.items() if holds},
+        frozenset(finished.document["disabled"]),
+    )

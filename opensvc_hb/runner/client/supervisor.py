@@ -1,0 +1,342 @@
+"""The runner thread: keeps a runner process alive, and tracks the requests that await a reply.
+
+Every request is answered exactly once. A runner process that dies, or answers no ping, is replaced after a
+growing pause. Requests that it had not begun go to the next runner, a few times. Requests in flight
+(`runner/protocol/inflight_log`) are terminated and reported as failed, since nobody knows how far they came.
+
+Runs in: runner thread.
+"""
+
+from __future__ import annotations
+
+import logging
+import selectors
+from collections import deque
+from dataclasses import dataclass, replace
+from types import MappingProxyType
+from typing import Any, Callable, Mapping, NamedTuple, Optional, Sequence
+
+from opensvc_hb.core.model.effects import CancelAction
+from opensvc_hb.core.model.events import ActionResult
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.linux.process.child import Launch
+from opensvc_hb.linux.process.table import Processes, list_processes
+from opensvc_hb.runner.client.commands import Command, Commands, Submit
+from opensvc_hb.runner.client.runner_process import RunnerProcess
+from opensvc_hb.runner.protocol import messages
+from opensvc_hb.runner.protocol.sessions import Session, SessionTerminator, TerminationState
+from opensvc_hb.runner.protocol.start_permit import PermitPage
+from opensvc_hb.runner.protocol.status_codec import status_text
+
+_ATTEMPTS_MAX = 5  # a request fails after this many runners have died before beginning it
+_PAUSE_FIRST_S = 0.1
+_PAUSE_LONGEST_S = 5.0
+_STEADY_AFTER_S = 10.0  # if a runner has lived this long, the pause before the next one is reset
+# For this long, the status document that came with a start's result answers status queries.
+_DOCUMENT_VALID_S = 10.0
+_CANCELLED = "cancelled before it began"
+_DROPPED_MAX = 1000
+_EXIT_WITHIN_S = 2.0  # time for a runner to exit by itself after its socket has closed
+_FLUSH_WITHIN_S = 1.0  # how long the last requests wait for room in the runner's socket
+
+
+@dataclass(frozen=True)
+class _Cached:
+    """The status document that a start brought along, and when it came."""
+
+    document: Mapping[str, Any]
+    at: float
+
+
+class _PendingRequest:
+    """A request that has not been answered yet. Owned by the supervisor."""
+
+    def __init__(self, command: Submit) -> None:
+        self.command = command
+        self.request = command.request
+        self.cancelled = False
+        self.runner_deaths = 0
+
+    def reduce_to_check(self) -> None:
+        """Reduce the request to the check of its result, because the start itself has succeeded."""
+        self.request = replace(self.request, verb=ActionVerb.EXAMINE, begin_by=None, was_started=True)
+
+
+class _Orphan(NamedTuple):
+    """A request that a runner had begun when it died: its processes are ended, then it is answered."""
+
+    pending: _PendingRequest
+    terminator: SessionTerminator
+    reason: str
+
+
+@dataclass(eq=False)
+class Supervisor:
+    """The thread's work; `run` is its target."""
+
+    commands: Commands
+    log: logging.Logger
+    argv: Sequence[str]
+    environment: Mapping[str, str]
+    clock: Callable[[], float]
+    permit: PermitPage
+    start: Launch
+
+    def __post_init__(self) -> None:
+        self._selector = selectors.DefaultSelector()
+        self._pending: dict[int, _PendingRequest] = {}
+        # Subsets of `_pending`: requests not sent yet, and requests that a dead runner had begun. A thousand
+        # takeovers may come at once, so no step may scan all of `_pending` for each of them.
+        self._unsent: dict[int, _PendingRequest] = {}
+        self._orphans: dict[int, _Orphan] = {}
+        # IDs of cancelled actions that were not found: they have finished, or their request is on its way.
+        self._early_cancels: deque[int] = deque(maxlen=_DROPPED_MAX)
+        self._cache: dict[str, _Cached] = {}
+        self._next_id = 1
+        self._child: Optional[RunnerProcess] = None
+        self._event_mask = 0
+        self._spawn_at = self.clock()
+        self._pause_s = _PAUSE_FIRST_S
+        self._closing = False
+
+    def run(self) -> None:
+        self._selector.register(self.commands, selectors.EVENT_READ, self._on_wakeup)
+        while not (self._closing and self._child is None and not self._pending):
+            try:
+                self._turn()
+            except Exception:  # the top of the thread
+                self.log.exception("the runner thread failed; it starts a new runner process")
+                self._on_runner_lost("the runner thread failed")
+        self._selector.close()
+        self.commands.close()
+
+    def _turn(self) -> None:
+        now = self.clock()
+        if self._child is None and not self._closing and now >= self._spawn_at:
+            self._spawn(now)
+        if self._child is not None:
+            self._child.channel.flush()
+            self._watch(self._child)
+        for key, _mask in self._selector.select(self._wait_s()):
+            key.data()
+        if self._child is not None:
+            reason = self._child.check(self.clock(), bool(self._pending))
+            if reason:
+                self._on_runner_lost(reason)
+        self._terminate_orphans()
+
+    def _wait_s(self) -> Optional[float]:
+        now = self.clock()
+        due_times = [orphan.terminator.poll_at for orphan in self._orphans.values()]
+        if self._child is not None:
+            check_at = self._child.check_at(bool(self._pending))
+            due_times.extend(at for at in (check_at,) if at is not None)
+        elif not self._closing:
+            due_times.append(self._spawn_at)
+        return max(0.0, min(due_times) - now) if due_times else None
+
+    # --- commands --------------------------------------------------------------------------
+
+    def _on_wakeup(self) -> None:
+        for command in self.commands.take():
+            if not isinstance(command, Submit):
+                self._send_unsent()
+            self._handle_command(command)
+        self._send_unsent()
+
+    def _handle_command(self, command: Command) -> None:
+        if isinstance(command, Submit):
+            if command.request.action_id in self._early_cancels:
+                self._early_cancels.remove(command.request.action_id)
+                command.on_finished(messages.Finished(0, ActionResult.TIMED_OUT, detail=_CANCELLED))
+                return
+            uncached = self._answer_from_cache(command)
+            if not uncached:
+                command.on_finished(messages.Finished(0, ActionResult.DONE))
+                return
+            if len(uncached) <= len(command.request.others):
+                request = replace(command.request, svcname=uncached[0], others=uncached[1:])
+                command = replace(command, request=request)
+            pending = _PendingRequest(command)
+            self._pending[self._next_id] = self._unsent[self._next_id] = pending
+            self._next_id += 1
+            if self._closing:
+                self._reject(self._next_id - 1, ActionResult.FAILED, "the daemon stops")
+        elif isinstance(command, messages.Void):
+            self._send(command)
+        elif isinstance(command, CancelAction):
+            self._cancel(command.action_id)
+        else:
+            self._closing = True
+            for request_id in list(self._unsent):
+                self._reject(request_id, ActionResult.FAILED, "the daemon stops")
+            if self._child is not None:
+                self._child.channel.flush(_FLUSH_WITHIN_S)
+                self._child.channel.close_write()
+            command.is_done.set()
+
+    def _answer_from_cache(self, command: Submit) -> tuple[str, ...]:
+        """Answer a status query from what recent starts reported; return the remaining services."""
+        uncached: list[str] = []
+        for svcname in (command.request.svcname, *command.request.others):
+            cached = self._cache.pop(svcname, None)
+            age_s = self.clock() - cached.at if cached else 0.0
+            if cached and command.request.verb is ActionVerb.STATUS and age_s <= _DOCUMENT_VALID_S:
+                command.on_evaluated(messages.Evaluated(0, svcname, status_text(cached.document), "", age_s))
+            else:
+                uncached.append(svcname)
+        return tuple(uncached)
+
+    def _cancel(self, action_id: int) -> None:
+        is_known = False
+        for request_id, pending in list(self._pending.items()):
+            if pending.request.action_id != action_id:
+                continue
+            is_known = pending.cancelled = True
+            if request_id in self._unsent:
+                self._reject(request_id, ActionResult.TIMED_OUT, _CANCELLED)
+            elif request_id not in self._orphans:
+                self._send(messages.Cancel(request_id))
+        if not is_known:
+            self._early_cancels.append(action_id)
+
+    def _send(self, message: messages.Message) -> None:
+        """Send a message to the runner; drop it if no runner is ready."""
+        if self._child is not None and self._child.is_ready:
+            self._child.channel.send(message)
+
+    # --- starting and losing the runner process --------------------------------------------
+
+    def _spawn(self, now: float) -> None:
+        try:
+            self._child = RunnerProcess(self.start, self.argv, self.environment, now, self.permit)
+        except OSError as error:
+            self._retry(now, f"cannot start the action runner: {error}")
+
+    def _watch(self, child: RunnerProcess) -> None:
+        events = selectors.EVENT_READ
+        if child.channel.queued_bytes:
+            events |= selectors.EVENT_WRITE
+        if events != self._event_mask:
+            change = self._selector.modify if self._event_mask else self._selector.register
+            change(child.channel, events, lambda: self._on_channel(child))
+            self._event_mask = events
+
+    def _on_channel(self, child: RunnerProcess) -> None:
+        try:
+            messages = child.channel.receive()
+        except ValueError as error:
+            self._on_runner_lost(str(error))
+            return
+        child.on_message(self.clock())
+        for message in messages:
+            self._handle_message(child, message)
+        if child.channel.at_end:
+            self._on_runner_lost(child.reason, _EXIT_WITHIN_S)
+        elif not self._pending:
+            child.inflight.truncate()
+
+    def _handle_message(self, child: RunnerProcess, message: messages.Message) -> None:
+        if isinstance(message, messages.Printed):
+            log = logging.getLogger(f"service.{message.svcname}")
+            for text in message.texts:
+                log.info("%s", text)
+        elif isinstance(message, messages.Finished):
+            pending = self._pending.pop(message.request_id, None)
+            if pending is not None:
+                if pending.cancelled and message.outcome is ActionResult.NOT_RUN:  # it must not be retried
+                    message = replace(message, outcome=ActionResult.TIMED_OUT, detail=_CANCELLED)
+                if message.document is not None and pending.request.is_action:
+                    self._cache[pending.request.svcname] = _Cached(message.document, self.clock())
+                pending.command.on_finished(message)
+        elif isinstance(message, messages.Evaluated):
+            pending = self._pending.get(message.request_id)
+            if pending is not None:
+                pending.command.on_evaluated(message)
+        elif isinstance(message, messages.Awaits):
+            pending = self._pending.get(message.request_id)
+            if pending is not None:
+                pending.command.on_pending(message)
+        elif isinstance(message, messages.Ready):
+            child.on_ready()
+            self._send_unsent()
+        elif isinstance(message, messages.Pong):
+            child.on_pong(message.number)
+        elif isinstance(message, messages.Warned):
+            self.log.warning("%s", message.text)
+        elif isinstance(message, messages.Unable):
+            child.reason = message.reason
+
+    def _send_unsent(self) -> None:
+        if self._child is None or not self._child.is_ready:
+            return
+        for request_id, pending in self._unsent.items():
+            self._send(replace(pending.request, request_id=request_id))
+        self._unsent.clear()
+
+    def _on_runner_lost(self, reason: str, exit_within_s: float = 0.0) -> None:
+        child, self._child = self._child, None
+        now = self.clock()
+        if child is None:
+            return
+        if self._event_mask:
+            self._selector.unregister(child.channel)
+            self._event_mask = 0
+        status = child.reap(exit_within_s)
+        if not (self._closing and not self._pending):
+            if now >= child.started_at + _STEADY_AFTER_S:
+                self._pause_s = _PAUSE_FIRST_S
+            self._retry(now, f"the action runner (pid {child.pid}) {reason or status}", child.inflight.read())
+        child.inflight.close()
+
+    def _retry(
+        self, now: float, reason: str, in_flight: Mapping[int, Optional[Session]] = MappingProxyType({})
+    ) -> None:
+        """Schedule a new runner after a pause; requeue unbegun requests, and end the begun ones."""
+        self._spawn_at = now + self._pause_s
+        self._pause_s = min(self._pause_s * 2, _PAUSE_LONGEST_S)
+        self.log.error("%s", reason)
+        self._unsent.clear()  # refilled below, in the original order
+        for request_id, pending in list(self._pending.items()):
+            if request_id in self._orphans:
+                continue
+            session = in_flight.get(request_id)
+            if session is not None:
+                self._orphans[request_id] = _Orphan(pending, SessionTerminator(session, now), reason)
+                continue
+            if request_id in in_flight:
+                pending.reduce_to_check()
+            self._unsent[request_id] = pending
+            pending.runner_deaths += 1
+            if pending.cancelled:
+                self._reject(request_id, ActionResult.TIMED_OUT, _CANCELLED)
+            elif self._closing or pending.runner_deaths >= _ATTEMPTS_MAX:
+                prefix = "not looked at" if pending.request.verb is ActionVerb.EXAMINE else "not begun"
+                self._reject(request_id, ActionResult.FAILED, f"{prefix}: {reason}")
+
+    def _reject(self, request_id: int, outcome: ActionResult, detail: str) -> None:
+        self._unsent.pop(request_id, None)
+        self._pending.pop(request_id).command.on_finished(
+            messages.Finished(request_id, outcome, detail=detail)
+        )
+
+    def _terminate_orphans(self) -> None:
+        """End the actions of a dead runner, and report each as failed once its processes are gone."""
+        now = self.clock()
+        processes: Optional[Processes] = None
+        for request_id, orphan in list(self._orphans.items()):
+            if now < orphan.terminator.poll_at:
+                continue
+            if processes is None:
+                processes = list_processes()
+            progress = orphan.terminator.step(now, processes)
+            if progress is TerminationState.IN_PROGRESS:
+                continue
+            detail = f"ended unfinished: {orphan.reason}"
+            if progress is TerminationState.LEFT_BEHIND:
+                pids = " ".join(str(process.pid) for process in orphan.terminator.remaining)
+                detail += f"; these processes of it survive SIGKILL: {pids}"
+            del self._pending[request_id], self._orphans[request_id]
+            orphan.pending.command.on_finished(
+                messages.Finished(request_id, ActionResult.FAILED, detail=detail)
+            )

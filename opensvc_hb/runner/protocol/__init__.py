@@ -1,0 +1,1 @@
+"""The messages and files that the daemon, the runner process and its workers share."""

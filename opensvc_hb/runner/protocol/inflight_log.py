@@ -1,0 +1,57 @@
+"""Which worker has begun which request? A log that outlives its writers.
+
+A worker logs a request before it acts on it, and logs a successful start. If the runner dies, the log tells
+the daemon which processes to end before the next action on the service, and which starts the next runner only
+has to check. A request that is not in the log has not begun.
+It is an unnamed file in memory: the daemon creates it, the runner and its workers inherit it. Runs in: the
+daemon's runner thread (`InflightLog`), workers of the runner process.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import struct
+from typing import Optional
+
+from opensvc_hb.runner.protocol.sessions import Session
+
+# Request ID, then pid, start time and action start of its session; three zeros mean a successful start.
+_ENTRY = struct.Struct("=4q")
+_TRUNCATE_BYTES = 1 << 20
+
+
+class InflightLog:
+    """The daemon's handle on the log; raises OSError if the log cannot be created."""
+
+    def __init__(self) -> None:
+        self.descriptor = os.memfd_create("begun")
+        fcntl.fcntl(self.descriptor, fcntl.F_SETFL, os.O_APPEND)
+
+    def read(self) -> dict[int, Optional[Session]]:
+        """Map each begun request to its worker's session, or to None for a successful start."""
+        sessions: dict[int, Optional[Session]] = {}
+        size = os.fstat(self.descriptor).st_size
+        data = os.pread(self.descriptor, size, 0)
+        for request_id, pid, started, since in _ENTRY.iter_unpack(
+            data[: len(data) // _ENTRY.size * _ENTRY.size]
+        ):
+            sessions[request_id] = Session(pid, started, since) if pid else None
+        return sessions
+
+    def truncate(self) -> None:
+        """Empty the log if it has grown large; call this only while no request is pending."""
+        if os.fstat(self.descriptor).st_size > _TRUNCATE_BYTES:
+            os.ftruncate(self.descriptor, 0)
+
+    def close(self) -> None:
+        os.close(self.descriptor)
+
+
+def log_begin(descriptor: int, request_id: int, session: Session) -> None:
+    os.write(descriptor, _ENTRY.pack(request_id, session.pid, session.started_ticks, session.since_ticks))
+
+
+def log_started(descriptor: int, request_id: int) -> None:
+    """Log that a start has succeeded, so that its processes are not ended if the runner dies."""
+    os.write(descriptor, _ENTRY.pack(request_id, 0, 0, 0))

@@ -1,0 +1,97 @@
+"""Which processes are left of an action, and how they are ended.
+
+Whatever an action starts stays in its session unless it daemonises. A session is named by its leader's
+number *and* start time: after the leader is gone, the number belongs to it only as long as a process of it
+lives.
+
+Ending is a ladder: SIGTERM to all, a grace, SIGKILL to all until none lives. What SIGKILL does not end hangs
+in the kernel: after a bound it is left behind, and named; the leader alone is waited for without a bound,
+since an action whose own process lives has not ended.
+
+Called by the runner process, and by the daemon's runner thread for what a dead runner left.
+"""
+
+from __future__ import annotations
+
+import enum
+import signal
+from dataclasses import dataclass
+from typing import Callable
+
+from opensvc_hb.linux.process.table import Process, Processes, signal_process
+
+GRACE_S = 5.0  # from SIGTERM to SIGKILL
+KILL_WAIT_S = 10.0  # from the first SIGKILL until surviving processes are given up
+_POLL_S = 0.05
+_SLOW_POLL_S = 1.0
+
+
+@dataclass(frozen=True)
+class Session:
+    """The session whose leader has, or had, this number and start time."""
+
+    pid: int
+    started_ticks: int
+    # When the leader's current action began. A leader takes a new action only if nothing is left of the
+    # previous one; should that ever be wrong, processes older than the action still do not count.
+    since_ticks: int = 0
+
+
+def session_members(session: Session, processes: Processes) -> tuple[Process, ...]:
+    """Return the living processes of a session's current action, including the session leader."""
+    leader = processes.get(session.pid)
+    if leader is not None and leader.started_ticks != session.started_ticks:
+        return ()  # the pid was reused, so the session must have been empty
+    return tuple(
+        p
+        for p in processes.values()
+        if p.alive
+        and (p.pid == session.pid or (p.session == session.pid and p.started_ticks >= session.since_ticks))
+    )
+
+
+class TerminationState(enum.Enum):
+    """How far the termination of a session has come."""
+
+    IN_PROGRESS = "going"
+    GONE = "gone"
+    LEFT_BEHIND = "left behind"  # the leader is gone; others survive SIGKILL
+
+
+class SessionTerminator:
+    """Terminates one session in steps: call `step` no later than `poll_at`."""
+
+    def __init__(
+        self,
+        session: Session,
+        now: float,
+        grace_s: float = GRACE_S,
+        kill_wait_s: float = KILL_WAIT_S,
+        send: Callable[[Process, int], None] = signal_process,
+    ) -> None:
+        self.session = session
+        self._kill_at = now + grace_s
+        self._give_up_at = self._kill_at + kill_wait_s
+        self._send = send
+        self._signalled: set[tuple[int, int]] = set()
+        self.poll_at = now
+        self.remaining: tuple[Process, ...] = ()
+
+    def is_overdue(self, now: float) -> bool:
+        return now >= self._give_up_at
+
+    def step(self, now: float, processes: Processes) -> TerminationState:
+        self.remaining = session_members(self.session, processes)
+        if not self.remaining:
+            return TerminationState.GONE
+        if self.is_overdue(now) and all(p.pid != self.session.pid for p in self.remaining):
+            return TerminationState.LEFT_BEHIND
+        for process in self.remaining:
+            if now >= self._kill_at:
+                self._send(process, signal.SIGKILL)
+            elif (process.pid, process.started_ticks) not in self._signalled:
+                self._signalled.add((process.pid, process.started_ticks))
+                self._send(process, signal.SIGTERM)
+                self._send(process, signal.SIGCONT)  # a stopped process handles SIGTERM only after this
+        self.poll_at = now + (_POLL_S if now < self._give_up_at else _SLOW_POLL_S)
+        return TerminationState.IN_PROGRESS

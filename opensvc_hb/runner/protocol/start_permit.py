@@ -1,0 +1,40 @@
+"""Until when may starts begin? The daemon writes that to a shared page after each turn; workers read it.
+
+An order cannot carry this permit: on a busy machine it may wait longer than a permit lasts.
+`core.permission` defines what the page means.
+Runs in: the daemon's monitor thread (`PermitPage`), workers of the runner process (`may_still_begin`).
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.core.peers.start_permit import StartPermit, may_begin
+from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.runner.protocol.messages import Request
+
+_PAGE = struct.Struct("=dq")
+
+
+class PermitPage:
+    """The daemon's handle on the page: an unnamed file in memory that each runner process inherits."""
+
+    def __init__(self) -> None:
+        self.descriptor = os.memfd_create("leave")
+        self.write(StartPermit())
+
+    def write(self, permit: StartPermit) -> None:
+        os.pwrite(self.descriptor, _PAGE.pack(permit.until, permit.revoked_up_to), 0)
+
+    def __del__(self) -> None:
+        """Close the descriptor only at destruction, because the threads that use it end in any order."""
+        os.close(self.descriptor)
+
+
+def may_still_begin(descriptor: int, order: Request) -> bool:
+    """Tell whether an action may still begin: neither its permit nor its deadline has expired."""
+    is_start = order.verb is ActionVerb.START
+    permit = StartPermit(*_PAGE.unpack(os.pread(descriptor, _PAGE.size, 0))) if is_start else StartPermit()
+    return may_begin(permit, order.action_id, order.begin_by, boottime())

@@ -1,0 +1,69 @@
+"""Encodes a status document for the runner's socket, and turns it into reports for the core.
+
+A warning is neither up nor down: to move a service because of it, its check must report down. Nor is a
+resource down if it was probed during an action, or while the service was frozen. Pure. Called by the runner's
+worker, the runner thread and the statuses thread.
+"""
+
+from __future__ import annotations
+
+import json
+from typing import Any, Mapping
+
+from opensvc_hb.core.model.events import ResourceReport, ResourcesReported
+from opensvc_hb.core.model.states import ProbeStatus
+from opensvc_hb.core.queries.health import down_status, first_message, health_of, probes_of
+
+_PROBE_STATUSES: Mapping[str, ProbeStatus] = {
+    "up": ProbeStatus.UP,
+    "stdby up": ProbeStatus.UP,
+    "down": ProbeStatus.DOWN,
+    "stdby down": ProbeStatus.DOWN,
+}
+_TIMESTAMP_KEYS = ("mtime", "updated")
+FROZEN_HERE = "the agent is frozen on this service (svcmgr thaw)"
+ACTION_RUNNING = "another action of the service was under way"
+
+
+def status_text(document: Mapping[str, Any]) -> str:
+    """Encode a status document as two JSON lines: its content, then its time stamps."""
+    timestamps = {name: document[name] for name in _TIMESTAMP_KEYS if name in document}
+    content = {name: value for name, value in document.items() if name not in timestamps}
+    return f"{json.dumps(content)}\n{json.dumps(timestamps)}"
+
+
+def read_status(text: str) -> dict[str, Any]:
+    content, _, timestamps = text.partition("\n")
+    return {**json.loads(content), **json.loads(timestamps)}
+
+
+def service_report(service: str, document: Mapping[str, Any]) -> ResourcesReported:
+    health = health_of(probes_of(document))
+    failed = None if document.get("in_hand") else health.failed
+    return ResourcesReported(
+        service,
+        health.avail,
+        resource_reports(document),
+        failed=failed,
+        all_up=health.all_up,
+        missing=None if document.get("in_hand") else str(document.get("lacks", "")),
+    )
+
+
+def resource_reports(document: Mapping[str, Any]) -> tuple[ResourceReport, ...]:
+    """Return the status of each monitored resource; `unknown` where the document is inconclusive."""
+    doubt = FROZEN_HERE if document.get("frozen") else ACTION_RUNNING if document.get("in_hand") else ""
+    unknown = document.get("unknown", ())
+    reports = []
+    for rid, resource in document.get("resources", {}).items():
+        if not (resource.get("monitor") or rid in document.get("restarted", ())) or resource.get("disable"):
+            continue
+        status = _PROBE_STATUSES.get(str(resource.get("status")), ProbeStatus.UNKNOWN)
+        detail = first_message(str(resource.get("log", "")))
+        status = down_status(detail) if status is ProbeStatus.DOWN else status
+        if rid in unknown:
+            status = ProbeStatus.UNKNOWN
+        elif doubt and status is not ProbeStatus.UP:
+            status, detail = ProbeStatus.UNKNOWN, doubt
+        reports.append(ResourceReport(rid, status, detail))
+    return tuple(reports)

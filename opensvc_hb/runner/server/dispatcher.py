@@ -1,0 +1,374 @@
+"""The runner's dispatcher: hands requests to workers, and collects the results.
+
+A slow action delays no other: each has its own process (`runner/server/pool`), and as many run at once as are
+useful (`runner/server/throttle`).
+
+A service has one start or stop at a time; a second is refused. A verify waits for that action on the
+service's lock; announcements and queries run alongside.
+
+A start has two halves with one time limit. The second half, the check of the result, yields to waiting starts
+for a while (`runner/server/queue`), and is repeated until all resources are ready or their time is over.
+
+`Finished` is sent once, when the worker is free or has exited. If the worker was terminated or died of a
+signal, its whole session must be gone first (within a bound). The worker stays a zombie until then, so that
+its pid names no other session.
+
+An action's output is read before its end is reported. The pipe is closed when the worker exits, because a
+daemon that the action started may hold it open for ever.
+
+A job that exceeds its time limit is terminated in steps (`runner/protocol/sessions`). A worker that has
+finished, but has a thread hung in the kernel, is reaped when possible.
+"""
+
+from __future__ import annotations
+
+import errno
+import selectors
+import signal
+from typing import Callable, Optional, Sequence
+
+from opensvc_hb.core.model.events import ActionResult
+from opensvc_hb.core.model.states import CHANGING, ActionVerb
+from opensvc_hb.linux.process.table import Processes, list_processes, ticks_now
+from opensvc_hb.runner.protocol.messages import Channel, Evaluated, Request, encode
+from opensvc_hb.runner.protocol.sessions import Session, SessionTerminator
+from opensvc_hb.runner.protocol.worker_messages import Report, read_report
+from opensvc_hb.runner.server.job import PERMIT_EXPIRED, Job, continue_termination
+from opensvc_hb.runner.server.listener import WorkerListener
+from opensvc_hb.runner.server.output import Output
+from opensvc_hb.runner.server.pool import ORDER_BYTES_MAX, Worker, WorkerExit, WorkerPool, max_workers
+from opensvc_hb.runner.server.queue import RequestQueue
+from opensvc_hb.runner.server.throttle import Throttle
+from opensvc_hb.runner.worker.action import AgentAdapter
+from opensvc_hb.runner.worker.settings import WorkerSettings
+
+_BEGINS_PER_TURN = 8
+# Free workers that are kept briefly on top of the busy ones: some of them wait for an expected start.
+_SPARE = 4
+_HANGING_EXIT_S = 1.0  # how long to wait for the exit of a worker that reports a hung thread
+_NEVER = float("inf")
+
+
+class Dispatcher:
+    """All pending requests, and the workers that handle them."""
+
+    def __init__(
+        self,
+        channel: Channel,
+        selector: selectors.BaseSelector,
+        adapter: AgentAdapter,
+        settings: WorkerSettings,
+        max_parallel: Optional[int],
+        clock: Callable[[], float],
+    ) -> None:
+        self._channel = channel
+        self._max_parallel = max_parallel
+        self._action_ids: set[int] = set()  # request IDs of the unfinished actions
+        self._changing: set[str] = set()  # services with a queued or running change
+        self._clock = clock
+        self._jobs: dict[int, Job] = {}
+        self._job_by_pid: dict[int, Job] = {}  # each worker's current job
+        self._queue = RequestQueue(clock)
+        self._output = Output(channel, self._jobs, clock)
+        self._due_at = _NEVER  # when `_check_deadlines` next has work
+        self._size = max_workers()
+        self._throttle = Throttle(clock)
+        callbacks = (self._output.feed, self._on_reports, self._on_exit)
+        self._listener = WorkerListener(selector, *callbacks, clock)
+        self._workers = WorkerPool(
+            adapter, settings, self._size, self._throttle.max_busy + _SPARE, clock, self._listener.listen_to
+        )
+        self._cannot_fork = False
+        self._draining = False
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._jobs and not self._queue.notices
+
+    def turn(self) -> None:
+        self._listener.stream_due()
+        self._check_deadlines()
+        self._queue.queue_due_rechecks()
+        self._begin_queued()
+        if not self._draining and self._queue.is_empty(self._may_begin_action()):
+            self._workers.retire()
+        self._output.flush_if_due(is_quiet=not (self._queue.action_count or self._throttle.is_busy))
+
+    def wait_s(self) -> Optional[float]:
+        due_times = [self._due_at, self._output.flush_at()]
+        stream_at = self._listener.next_stream_at()
+        retry_at = self._queue.next_due_at()
+        due_times.extend(at for at in (stream_at, retry_at) if at is not None)
+        if not self._queue.is_empty(self._may_begin_action()):
+            if self._has_worker():  # otherwise a finishing worker wakes the loop
+                due_times.append(0.0 if self._throttle.has_room() else self._throttle.changes_at())
+        elif not self._draining:
+            due_times.append(self._workers.retires_at())
+        earliest = min(due_times)
+        return None if earliest == _NEVER else max(0.0, earliest - self._clock())
+
+    def drain(self) -> None:
+        """Fail queued requests and end running queries, as the daemon ends; notifications still go out."""
+        self._draining = True
+        self._queue.notices.drain()
+        for request in self._queue.remove_requests():
+            self._reject(request, ActionResult.FAILED, "the daemon ended before the action began")
+        for job in list(self._jobs.values()):
+            is_query = not (job.request.is_action or job.request.verb is ActionVerb.NOTIFY)
+            if is_query and job.termination is None:
+                # nobody is left to read the answer
+                self._end(job, ActionResult.TIMED_OUT, "the daemon ended")
+
+    def abandon(self) -> None:
+        """Drop the checks of finished starts, whose result only the daemon wanted."""
+        for job in list(self._jobs.values()):
+            if job.worker is None and job.order.verb is ActionVerb.EXAMINE:
+                self._queue.remove_start_check(job)
+                self._finish(job)
+
+    def close(self) -> None:
+        self._workers.retire_all()
+
+    # --- from a request to an order --------------------------------------------------------
+
+    def submit(self, request: Request) -> None:
+        refusal = self._refusal(request)
+        if refusal:
+            self._output.send_rejection(request, ActionResult.FAILED, refusal)
+        else:
+            if request.is_action:
+                self._action_ids.add(request.request_id)
+            if request.verb in CHANGING:
+                self._changing.add(request.svcname)
+            self._queue.add(request)
+
+    def _refusal(self, request: Request) -> str:
+        if not request.is_action and len(self._job_by_pid) >= self._size:
+            return "too many actions run for a question to be asked"
+        if request.others and len(encode(request)) > ORDER_BYTES_MAX:
+            return "too many services are asked for at once"
+        if request.verb in CHANGING and request.svcname in self._changing:
+            return f"refused: another action of {request.svcname} has not ended"
+        return ""
+
+    def revoke_starts(self, up_to: int) -> None:
+        """Drop queued starts up to action id `up_to`, whose permit is void; report them as not begun."""
+
+        def is_revoked(request: Request) -> bool:
+            needs_permit = request.verb is ActionVerb.START and request.begin_by is not None
+            return needs_permit and request.action_id <= up_to
+
+        for request in self._queue.remove_actions(is_revoked):
+            self._reject(request, ActionResult.NOT_RUN, PERMIT_EXPIRED)
+
+    def _may_begin_action(self) -> bool:
+        running = len(self._action_ids) - self._queue.action_count
+        return self._max_parallel is None or running < self._max_parallel
+
+    def _has_worker(self) -> bool:
+        return self._workers.has_free or (self._workers.has_capacity and not self._cannot_fork)
+
+    def _begin_queued(self) -> None:
+        """Hand a few queued requests to workers, as far as there is capacity."""
+        for _ in range(_BEGINS_PER_TURN):
+            if not (self._has_worker() and self._throttle.has_room()):
+                return
+            prefetched = self._workers.next_prefetched if self._max_parallel is None else ()
+            work = self._queue.next(self._may_begin_action(), prefetched)
+            if work is None:
+                return
+            self._begin(self._create_job(work) if isinstance(work, Request) else work)
+
+    def _create_job(self, request: Request) -> Job:
+        job = self._jobs[request.request_id] = Job(request, self._clock() + request.limit_s)
+        return job
+
+    def _begin(self, job: Job) -> None:
+        try:
+            worker = self._workers.take(job.request.is_action)
+        except OSError as error:
+            self._on_fork_error(job, error)
+            return
+        is_batched = job.request.verb is ActionVerb.STATUS and bool(job.request.others)
+        self._listener.expect(worker, is_batched)
+        job.worker = worker
+        job.session = Session(worker.pid, worker.started_ticks, ticks_now())
+        self._job_by_pid[worker.pid] = job
+        self._throttle.on_begin(job.request.request_id)
+        self._check_by(job.deadline)
+        worker.orders.send(job.order)
+
+    def _on_fork_error(self, job: Job, error: OSError) -> None:
+        """Handle a failed fork: requeue an action until a busy worker is free, else fail the request."""
+        is_exhausted = error.errno in (errno.ENFILE, errno.EAGAIN, errno.ENOMEM)
+        should_wait = is_exhausted and bool(self._job_by_pid) and job.request.is_action
+        self._cannot_fork = self._cannot_fork or should_wait
+        if job.order.verb is ActionVerb.EXAMINE:
+            if should_wait:
+                self._queue.put_back(job)
+            else:
+                self._end(job, ActionResult.FAILED, f"what became of the start cannot be looked at: {error}")
+            return
+        del self._jobs[job.request.request_id]
+        if should_wait:
+            self._queue.put_back(job.request)
+        else:
+            self._reject(job.request, ActionResult.FAILED, f"cannot begin: {error}")
+
+    # --- reports of workers ----------------------------------------------------------------
+
+    def _on_reports(self, worker: Worker, lines: Sequence[bytes]) -> None:
+        for line in lines:
+            job = self._job_by_pid.get(worker.pid)
+            if job is None:
+                return
+            try:
+                report = read_report(line)
+            except (ValueError, TypeError) as error:
+                job.unreadable = f"unreadable report: {error}"  # the job will fail with this text
+                continue
+            if report.svcname is None:
+                self._on_report(worker, job, report)
+            else:
+                reason, request_id = report.failure or "", job.request.request_id
+                self._channel.send(Evaluated(request_id, report.svcname, report.status, reason))
+
+    def _on_report(self, worker: Worker, job: Job, report: Report) -> None:
+        was_complete = job.is_complete
+        job.merge_report(report)
+        if was_complete or not job.is_complete:
+            return
+        if report.free and job.termination is None and worker.exit is None:
+            self._on_job_done(job)
+        elif job.hangs:
+            job.deadline = min(job.limit_at, self._clock() + _HANGING_EXIT_S)
+            self._check_by(job.deadline)
+
+    def _on_exit(self, worker: Worker, worker_exit: WorkerExit) -> None:
+        untaken = worker.orders.take_back()
+        job = self._job_by_pid.get(worker.pid)
+        if job is None:
+            self._reap(worker)
+        elif job.termination is not None:
+            job.termination.poll_at = self._clock()  # other processes may remain in the session
+            self._check_by(job.termination.poll_at)
+        elif worker_exit.signal_number and job.request.request_id in untaken:
+            self._requeue(job, worker)
+        elif worker_exit.signal_number:
+            name = signal.Signals(worker_exit.signal_number).name
+            if self._draining:
+                self._queue.notices.drain(0.0)  # the node is shutting down: do not delay that
+            self._end(job, ActionResult.FAILED, f"the action's process was killed by {name}")
+        else:
+            self._on_job_done(job)
+
+    def _requeue(self, job: Job, worker: Worker) -> None:
+        """Requeue a job whose worker was killed before it took the order."""
+        self._throttle.on_finish(job.request.request_id)
+        self._release_worker(worker)
+        if job.order.verb is ActionVerb.EXAMINE:
+            job.worker = job.session = None
+            self._queue.put_back(job)
+        else:
+            del self._jobs[job.request.request_id]
+            self._queue.put_back(job.request)
+
+    # --- limits, cancellation, and the end -------------------------------------------------
+
+    def _check_by(self, due_at: float) -> None:
+        self._due_at = min(self._due_at, due_at)
+
+    def _check_deadlines(self) -> None:
+        now = self._clock()
+        if now < self._due_at:
+            return
+        processes: Optional[Processes] = None
+        for job in list(self._jobs.values()):
+            if job.termination is None and now >= job.deadline and job.hangs:
+                self._on_job_done(job)
+                continue
+            if job.termination is None and now >= job.deadline:
+                self._end(job, ActionResult.TIMED_OUT, f"its time limit of {job.request.limit_s:g} s passed")
+            if job.termination is None or now < job.termination.poll_at:
+                continue
+            if processes is None:
+                processes = list_processes()
+            if continue_termination(job, now, processes, self._output.warn):
+                self._on_job_done(job)
+        times = (job.termination.poll_at if job.termination else job.deadline for job in self._jobs.values())
+        self._due_at = min(times, default=_NEVER)
+
+    def cancel(self, request_id: int) -> None:
+        request = self._queue.remove(request_id)
+        if request is not None:
+            self._reject(request, ActionResult.TIMED_OUT, "cancelled before it began")
+            return
+        job = self._jobs.get(request_id)
+        if job is not None and job.termination is None:
+            self._end(job, ActionResult.TIMED_OUT, "cancelled")
+
+    def _end(self, job: Job, outcome: ActionResult, detail: str) -> None:
+        job.outcome, job.detail = outcome, detail
+        if job.session is None:
+            self._queue.remove_start_check(job)
+            self._finish(job)
+            return
+        job.termination = SessionTerminator(job.session, self._clock())
+        self._check_by(job.termination.poll_at)
+
+    def _on_job_done(self, job: Job) -> None:
+        """Release a job's worker; then finish the job, or queue the check of a start's result."""
+        worker = job.worker
+        assert worker is not None, "only a worker can be done"
+        self._throttle.on_finish(job.request.request_id)
+        self._cannot_fork = False
+        job.exit = worker.exit
+        self._release_worker(worker)
+        self._output.end_job(job)
+        now = self._clock()
+        if job.begin_start_check(now):
+            self._queue.add_start_check(job)
+            return
+        awaits = None if self._draining else job.schedule_recheck(now)
+        if awaits is None:
+            self._finish(job)
+            return
+        self._channel.send(awaits)
+        self._queue.add_recheck(job)
+
+    def _release_worker(self, worker: Worker) -> None:
+        job = self._job_by_pid[worker.pid]
+        self._listener.drain(worker)
+        del self._job_by_pid[worker.pid]
+        if worker.exit is not None:
+            self._reap(worker)
+        elif job.hangs:
+            self._listener.close(worker)
+            worker.orders.end()  # the worker's pidfd reports its exit
+        elif job.request.verb is ActionVerb.AHEAD:
+            self._workers.set_free(worker, prefetched=(job.request.svcname, *job.request.others))
+        else:
+            # Status queries come now and then, all day long, so their worker is not kept for the next one.
+            self._workers.set_free(worker, job.request.verb is not ActionVerb.STATUS)
+
+    def _finish(self, job: Job) -> None:
+        request = job.request
+        del self._jobs[request.request_id]
+        self._forget(request)
+        self._output.send_result(job)
+
+    def _reap(self, worker: Worker) -> None:
+        """Reap a worker that has ended."""
+        self._listener.close(worker)
+        self._output.forget(worker)
+        self._workers.reap(worker)
+
+    def _reject(self, request: Request, outcome: ActionResult, detail: str) -> None:
+        self._forget(request)
+        self._output.send_rejection(request, outcome, detail)
+
+    def _forget(self, request: Request) -> None:
+        self._action_ids.discard(request.request_id)
+        self._queue.notices.on_finished(request.request_id)
+        if request.verb in CHANGING:
+            self._changing.discard(request.svcname)

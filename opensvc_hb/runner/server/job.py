@@ -1,0 +1,180 @@
+"""How did an action end? Judged from how its worker ended, and what that reported."""
+
+from __future__ import annotations
+
+import re
+from typing import Callable, Optional
+
+from opensvc_hb.core.model.events import ActionResult
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import ActionVerb, Avail
+from opensvc_hb.linux.process.table import Processes
+from opensvc_hb.runner.protocol.messages import Awaits, Finished, Request
+from opensvc_hb.runner.protocol.sessions import Session, SessionTerminator, TerminationState
+from opensvc_hb.runner.protocol.worker_messages import Report
+from opensvc_hb.runner.server.pool import Worker, WorkerExit
+
+# A line of an agent's log. Its subject is a service, or a resource (`SHOP.APP#1`).
+_LOG_LINE = re.compile(r"\d\d:\d\d:\d\d (?P<level>[A-Z]+) +(?P<said>(?P<whose>\S+).*)")
+_ERROR_TEXT_MAX = 400
+# The pause between two probes of a service that is not ready yet.
+PAUSE_FIRST_S, PAUSE_GROWTH, PAUSE_LONGEST_S = 0.2, 1.5, 2.0
+PROBE_LIMIT_S = 60.0  # the time limit of one such probe
+PERMIT_EXPIRED = "not begun: the leave to start had run out while it waited"
+
+
+class Job:
+    """One request that was begun, until its `Finished`. Owned by the loop.
+
+    `worker` and `session` handle it now; both are None while the second half of a start waits. `report` is
+    all that the worker has reported so far, `unreadable` why a report could not be read. `exit` is how the
+    worker ended, None if it is free again or cannot end. `limit_at` is the time limit; `deadline` is earlier
+    if the worker has finished but hangs. `started_at` is when the start action ended, or, if another runner
+    ran the start, when this runner was asked to check it.
+    """
+
+    def __init__(self, request: Request, limit_at: float) -> None:
+        self.request = request
+        self.limit_at = self.deadline = limit_at
+        self.order = request
+        self.worker: Optional[Worker] = None
+        self.session: Optional[Session] = None
+        self.check_by = 0.0
+        self.report = Report()
+        self.unreadable = ""
+        self.exit: Optional[WorkerExit] = None
+        self.termination: Optional[SessionTerminator] = None
+        self.warned_overdue = False
+        self.started_at = limit_at - request.limit_s
+        self.recheck_at = 0.0
+        self.pause_s = PAUSE_FIRST_S
+        self.outcome = ActionResult.DONE
+        self.detail = ""
+        self.error_text = ""
+        self._error_source: Optional[str] = None
+
+    @property
+    def is_complete(self) -> bool:
+        return bool(self.report.complete)
+
+    @property
+    def hangs(self) -> bool:
+        """Whether the worker has finished the order, but has a hung thread and may never exit."""
+        return bool(self.report.complete and self.report.hangs)
+
+    def scan_output(self, text: str) -> None:
+        """Scan a line of the action's output for the cause of a failure, normally the first error.
+
+        If a start continues after an optional resource's error, the last error before the rollback counts.
+        """
+        line = _LOG_LINE.fullmatch(text)
+        if line is None and self.error_text.endswith(":"):  # the line continues the error's heading
+            self.error_text = " ".join([self.error_text, *text.split()])[:_ERROR_TEXT_MAX]
+        is_over = self._error_source == "" or (self.error_text and self.order.verb is not ActionVerb.START)
+        if line is None or is_over:
+            return
+        source = line["whose"] if "#" in line["whose"] else ""
+        if line["level"] != "ERROR":
+            self._error_source = None  # the action continues after the error
+        elif source != self._error_source:
+            if source or not self.error_text:
+                self.error_text = " ".join(line["said"].split())[:_ERROR_TEXT_MAX]
+            self._error_source = source
+
+    def merge_report(self, report: Report) -> None:
+        """Merge a worker's report into the job's report."""
+        known = {name: value for name, value in report._asdict().items() if value is not None and value != ()}
+        self.report = self.report._replace(**known)
+
+    def begin_start_check(self, now: float) -> bool:
+        """Turn a completed start into the check of its result; False if no check is needed."""
+        if self.order.verb is not ActionVerb.START:
+            return False
+        report = self._successful_report()
+        if report is None or report.late:
+            return False
+        self.started_at = now
+        was_started = report.exit_status == 0
+        self.order = replace(self.request, verb=ActionVerb.EXAMINE, was_started=was_started)
+        self._detach_worker(report)
+        return True
+
+    def schedule_recheck(self, now: float) -> Optional[Awaits]:
+        """If resources may still become ready, schedule another check and return them; else None."""
+        report = self._successful_report() if self.order.verb is ActionVerb.EXAMINE else None
+        if report is None or not report.awaits:
+            return None
+        until = self.started_at + min(limit_s for _rid, limit_s in report.awaits)
+        if now >= until:
+            return None
+        self.pause_s = min(self.pause_s * PAUSE_GROWTH, PAUSE_LONGEST_S)
+        self.recheck_at = min(now + self.pause_s, until)
+        self.limit_at = max(self.limit_at, self.recheck_at + PROBE_LIMIT_S)
+        self._detach_worker(report)
+        return Awaits(self.request.request_id, ", ".join(rid for rid, _limit_s in report.awaits), until)
+
+    def _successful_report(self) -> Optional[Report]:
+        is_known = self.is_complete and not self.unreadable
+        return self.report if is_known and self.outcome is ActionResult.DONE else None
+
+    def _detach_worker(self, report: Report) -> None:
+        """Detach the job from its worker, keeping only the start's exit status and warning."""
+        self.report = Report(exit_status=report.exit_status, warning=report.warning)
+        self.worker = self.session = self.exit = None
+        self.deadline = self.limit_at
+
+
+def job_result(job: Job) -> Finished:
+    outcome, detail = job.outcome, job.detail
+    if job.unreadable:
+        return Finished(job.request.request_id, ActionResult.FAILED, detail=job.unreadable)
+    report = job.report
+    if outcome is ActionResult.DONE:
+        if report.failure:
+            outcome, detail = ActionResult.FAILED, report.failure
+        elif not report.complete and not _is_abandoned(job):
+            outcome = ActionResult.FAILED
+            status = job.exit.status if job.exit else 0
+            detail = f"the action's process ended with status {status} before it had reported"
+        elif report.late:
+            outcome, detail = ActionResult.NOT_RUN, report.because or PERMIT_EXPIRED
+        elif report.exit_status:
+            outcome, detail = ActionResult.FAILED, f"exit status {report.exit_status}"
+            detail += "".join(f": {text}" for text in (job.error_text, report.because) if text)
+        else:
+            detail = report.because or job.error_text
+    elif report.exit_status is not None and report.avail is None:
+        detail += f"; {job.request.verb.value} had ended with status {report.exit_status}"
+    return Finished(
+        job.request.request_id,
+        outcome,
+        Avail(report.avail) if report.avail else Avail.UNKNOWN,
+        report.exit_status or 0,
+        detail,
+        report.document,
+    )
+
+
+def _is_abandoned(job: Job) -> bool:
+    """Tell whether the check after a start never began, because the daemon was gone."""
+    return job.order.verb is ActionVerb.EXAMINE and job.worker is None
+
+
+def continue_termination(job: Job, now: float, processes: Processes, warn: Callable[[str], None]) -> bool:
+    """Take the next step to end a job's processes, and tell whether that is over.
+
+    If the worker survives SIGKILL, `warn` is called once.
+    """
+    termination, worker, request = job.termination, job.worker, job.request
+    assert termination is not None, "it is being ended"
+    progress = termination.step(now, processes)
+    if progress is TerminationState.IN_PROGRESS and termination.is_overdue(now) and not job.warned_overdue:
+        job.warned_overdue = True
+        hung = f"{request.svcname}: {request.verb.value} hangs in the kernel, not even SIGKILL"
+        warn(f"{hung} ends process {termination.session.pid}: it has not ended until it does")
+    if worker is None or worker.exit is None or progress is TerminationState.IN_PROGRESS:
+        return False  # the worker's pidfd wakes the loop when it exits
+    if progress is TerminationState.LEFT_BEHIND:
+        pids = " ".join(str(process.pid) for process in termination.remaining)
+        job.detail += f"; these processes of it survive SIGKILL: {pids}"
+    return True

@@ -1,0 +1,124 @@
+"""Forwards the output of actions to the daemon, line by line, and one `Finished` for each request.
+
+A worker writes a separator where the output of its next order begins. A daemon that does not read delays no
+action: lines beyond a bound are dropped. When the daemon is gone, the lines go to our stderr.
+
+Runs in: the runner process.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import select
+from typing import Callable, Mapping, Sequence
+
+from opensvc_hb.core.model.events import ActionResult
+from opensvc_hb.runner.protocol.messages import Channel, Finished, Printed, Request, Warned
+from opensvc_hb.runner.protocol.worker_messages import SEPARATOR
+from opensvc_hb.runner.server.job import Job, job_result
+from opensvc_hb.runner.server.pool import Worker
+
+_BUFFER_MAX_S = 3.0  # the longest delay of output while services wait to be started
+_UNSENT_BYTES_MAX = 4 << 20  # beyond this backlog to the daemon, output is dropped and counted
+
+
+class Output:
+    """Forwards the output of the running jobs to the daemon."""
+
+    def __init__(self, channel: Channel, jobs: Mapping[int, Job], clock: Callable[[], float]) -> None:
+        self._channel = channel
+        self._clock = clock
+        self._jobs = jobs
+        self._job_by_pid: dict[int, Job] = {}  # the job that each worker's output belongs to
+        # Lines by label, so that the output of one service is sent in one message.
+        self._buffered: dict[str, list[str]] = {}
+        self._buffered_since = 0.0
+        self._dropped: dict[str, int] = {}
+        self._warned_of_scope = False
+
+    def feed(self, worker: Worker, lines: Sequence[bytes]) -> None:
+        texts: list[str] = []
+        for line in lines:
+            content, separator, request_id = line.partition(SEPARATOR)
+            if not request_id.isdigit():  # not our separator: a tool may write anything
+                content, separator = line, b""
+            if content or not separator:
+                texts.append(content.decode("utf-8", errors="replace").rstrip("\r"))
+            if separator:
+                self._buffer(worker, texts[:-1] if texts[-1:] == [""] else texts)
+                texts = []
+                if int(request_id) in self._jobs:
+                    self._job_by_pid[worker.pid] = self._jobs[int(request_id)]
+        self._buffer(worker, texts)
+
+    def flush_if_due(self, is_quiet: bool) -> None:
+        """Send the buffered output if the runner `is_quiet`, or the output has waited long enough."""
+        if self._buffered and (is_quiet or self._clock() >= self.flush_at()):
+            for label in list(self._buffered):
+                self.flush_label(label)
+
+    def flush_label(self, label: str) -> None:
+        """Send this label's buffered output now; write it to stderr if the daemon is gone."""
+        texts = self._buffered.pop(label, None)
+        if texts is None:
+            return
+        if self._channel.is_open():
+            self._channel.send(Printed(label, tuple(texts)))
+        else:
+            for text in texts:
+                _log(f"{label}: {text}")
+
+    def flush_at(self) -> float:
+        """Return when the buffered output must be sent at the latest."""
+        return self._buffered_since + _BUFFER_MAX_S if self._buffered else float("inf")
+
+    def forget(self, worker: Worker) -> None:
+        self._job_by_pid.pop(worker.pid, None)
+
+    def end_job(self, job: Job) -> None:
+        self.flush_if_due(is_quiet=False)
+        dropped = self._dropped.pop(job.request.label, 0)
+        if dropped:
+            text = f"({dropped} lines of output were dropped: the daemon did not take them in time)"
+            self._channel.send(Printed(job.request.label, (text,)))
+
+    def send_rejection(self, request: Request, outcome: ActionResult, detail: str = "") -> None:
+        self._channel.send(Finished(request.request_id, outcome, detail=detail))
+
+    def send_result(self, job: Job) -> None:
+        request = job.request
+        self.flush_label(request.label)
+        if job.report.warning and not self._warned_of_scope:
+            self._warned_of_scope = True
+            self.warn(job.report.warning)
+        finished = job_result(job)
+        self._channel.send(finished)
+        should_log = request.is_action and finished.outcome is not ActionResult.NOT_RUN
+        if should_log and not self._channel.is_open():
+            _log(f"{request.svcname}: {request.verb.value}: {finished.outcome.value} {finished.detail}")
+
+    def warn(self, text: str) -> None:
+        self._channel.send(Warned(text))
+
+    def _buffer(self, worker: Worker, texts: Sequence[str]) -> None:
+        job = self._job_by_pid.get(worker.pid)
+        if job is None or not texts:
+            return
+        for text in texts:
+            job.scan_output(text)
+        label = job.request.label
+        if self._channel.queued_bytes > _UNSENT_BYTES_MAX and self._channel.is_open():
+            self._dropped[label] = self._dropped.get(label, 0) + len(texts)
+        else:
+            self._buffered_since = self._buffered_since if self._buffered else self._clock()
+            self._buffered.setdefault(label, []).extend(texts)
+
+
+def _log(text: str) -> None:
+    """Write a line to stderr unless that would block: its reader may have ended with the daemon."""
+    poll = select.poll()
+    poll.register(2, select.POLLOUT)
+    with contextlib.suppress(OSError):
+        if poll.poll(0):
+            os.write(2, text.encode(errors="replace")[: select.PIPE_BUF - 1] + b"\n")

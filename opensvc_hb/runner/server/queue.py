@@ -1,0 +1,131 @@
+"""The runner's queues, and the order in which requests begin.
+
+Actions come first, in order of arrival; only a start that the next worker has prefetched overtakes other
+starts. The check of a start's result yields to waiting actions, but after `START_CHECK_WITHIN_S` they take
+turns. Queries run when nothing else can begin, and notifications last (`runner/worker/notifications`). A
+started service that is not ready yet is checked again after a pause.
+
+Called by the loop. Pure.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from itertools import islice
+from typing import Callable, Collection, Optional, Union
+
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.runner.protocol.messages import Request
+from opensvc_hb.runner.server.job import Job
+from opensvc_hb.runner.worker.notifications import NEVER, NotifyQueue
+
+START_CHECK_WITHIN_S = 5.0  # how long the check of a start's result may yield to other starts
+OVERTAKEN_MAX = 64  # a worker picks a start that it has prefetched from among the first so many
+
+
+class RequestQueue:
+    """The queues of requests that have not begun."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._actions: deque[Request] = deque()
+        self._start_checks: deque[Job] = deque()
+        self._queries: deque[Request] = deque()
+        # Checks of starts that are to be repeated, not before their `recheck_at`.
+        self._rechecks: list[Job] = []
+        self._check_was_last = False
+        self.notices = NotifyQueue(clock)
+
+    @property
+    def action_count(self) -> int:
+        return len(self._actions)
+
+    def add(self, request: Request) -> None:
+        if request.verb is ActionVerb.NOTIFY:
+            self.notices.add(request)
+        else:
+            (self._actions if request.is_action else self._queries).append(request)
+
+    def add_start_check(self, job: Job) -> None:
+        """Queue the check of a start; it yields to other starts for at most half of its time left."""
+        now = self._clock()
+        job.check_by = now + min(START_CHECK_WITHIN_S, max(0.0, job.deadline - now) / 2)
+        self._start_checks.append(job)
+
+    def add_recheck(self, job: Job) -> None:
+        self._rechecks.append(job)
+
+    def next_due_at(self) -> Optional[float]:
+        due_times = [job.recheck_at for job in self._rechecks]
+        if self._clock() < self.notices.next_at < NEVER:
+            due_times.append(self.notices.next_at)
+        return min(due_times, default=None)
+
+    def queue_due_rechecks(self) -> None:
+        at = self.next_due_at()
+        if at is None or self._clock() < at:
+            return
+        now = self._clock()
+        due = [job for job in self._rechecks if now >= job.recheck_at]
+        self._rechecks = [job for job in self._rechecks if now < job.recheck_at]
+        for job in due:
+            self.add_start_check(job)
+
+    def put_back(self, work: Union[Request, Job]) -> None:
+        """Put a request or job that could not begin back at the front of its queue."""
+        if isinstance(work, Job):
+            self._start_checks.appendleft(work)
+        else:
+            self._actions.appendleft(work)
+
+    def is_empty(self, may_act: bool) -> bool:
+        """Tell whether nothing is ready to begin; queued actions count only if `may_act` is true."""
+        has_work = self._start_checks or self._queries or (may_act and self._actions)
+        return not has_work and self._clock() < self.notices.next_at
+
+    def next(self, may_act: bool, prefetched: Collection[str] = ()) -> Union[Request, Job, None]:
+        """Remove and return the next work for a worker that has `prefetched` these services."""
+        has_action = may_act and bool(self._actions)
+        if self._start_checks and (not has_action or self._is_turn_of_checks()):
+            return self._start_checks.popleft()
+        if has_action:
+            return self._next_action(prefetched)
+        return self._queries.popleft() if self._queries else self.notices.take()
+
+    def _next_action(self, prefetched: Collection[str]) -> Request:
+        for index, request in enumerate(islice(self._actions, OVERTAKEN_MAX if prefetched else 0)):
+            if request.verb is not ActionVerb.START:
+                break
+            if request.svcname in prefetched:
+                del self._actions[index]
+                return request
+        return self._actions.popleft()
+
+    def remove(self, request_id: int) -> Optional[Request]:
+        for request in self._actions:
+            if request.request_id == request_id:
+                self._actions.remove(request)
+                return request
+        return None
+
+    def remove_actions(self, matches: Callable[[Request], bool]) -> list[Request]:
+        removed = [request for request in self._actions if matches(request)]
+        if removed:
+            self._actions = deque(request for request in self._actions if not matches(request))
+        return removed
+
+    def remove_start_check(self, job: Job) -> None:
+        for waiting in (self._start_checks, self._rechecks):
+            if job in waiting:
+                waiting.remove(job)
+
+    def remove_requests(self) -> list[Request]:
+        requests = [*self._actions, *self._queries]
+        self._actions.clear()
+        self._queries.clear()
+        return requests
+
+    def _is_turn_of_checks(self) -> bool:
+        overdue = self._clock() >= self._start_checks[0].check_by
+        self._check_was_last = overdue and not self._check_was_last
+        return self._check_was_last

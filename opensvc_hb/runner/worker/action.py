@@ -1,0 +1,222 @@
+"""What a worker does for an order: it calls the agent, and reports each result at once.
+
+A start has two halves, each an order of its own: the start itself, and the check of its result
+(`ActionVerb.EXAMINE`), which can wait until other services are started. A stop and its check stay together,
+because the peer waits for that answer.
+Runs in: a worker of the runner.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import time
+import traceback
+from pathlib import Path
+from typing import Any, Callable, NamedTuple, Protocol, Sequence
+
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.states import ActionVerb, Avail
+from opensvc_hb.core.queries.health import ProbeResult
+from opensvc_hb.errors import HbError
+from opensvc_hb.linux.locks import is_held_by_ours, open_existing, open_lock_in_new_folder, try_lock
+from opensvc_hb.linux.tracking.busy import THAW_WAIT_S
+from opensvc_hb.runner.protocol.messages import Request
+from opensvc_hb.runner.protocol.start_permit import may_still_begin
+from opensvc_hb.runner.protocol.status_codec import status_text
+from opensvc_hb.runner.protocol.worker_messages import Report
+from opensvc_hb.runner.worker.notifications import run_notify_command
+from opensvc_hb.runner.worker.settings import WorkerSettings
+
+Send = Callable[[Report], None]
+MayBegin = Callable[[], bool]
+
+
+class Declarations(Protocol):
+    """The services that register themselves, with what each `holds`, and errors of those not read."""
+
+    @property
+    def services(self) -> Sequence[Service]: ...  # see the docstring
+    @property
+    def errors(self) -> Sequence[str]: ...
+    @property
+    def disabled(self) -> Sequence[str]: ...  # services whose files disable the heartbeat
+
+
+class AgentAdapter(Protocol):
+    """What the runner needs of an agent; a worker calls one method after another, each for an order.
+
+    `start`, `stop`, `announce`, `restart` and `prepare` print what they do and return an exit status. A stop
+    `at_once` gives processes only moments to end, not their `stop_timeout`; a stop that `gives_notice` lets
+    another node prepare before anything is released.
+    `verify` tells whether the service runs here, and `held` whether anything is left after a stop. `examine`
+    checks the result of a start, usually another worker's, and is told whether that exited with 0.
+    `prefetch` reads the service and probes the network for a start, which may never follow.
+    `start` and `restart` call `may_begin` after all waiting, and do nothing if it returns False.
+    `declare` with `at_once` does not wait long for systemd: the daemon is starting.
+    `keep_units` ensures that only the declared services start their units, and returns any problems.
+    `gather` names the services whose `status` is asked next, one after the other. Each method rereads what
+    may have changed on disk: it must behave as in a new process.
+    `is_kept` is True if no driver that the last `start` called changes the process that it runs in.
+    """
+
+    @property
+    def is_kept(self) -> bool: ...  # see the docstring
+    def declare(self, at_once: bool = False) -> Declarations: ...  # see the docstring
+    def keep_units(self, declarations: Declarations) -> Sequence[str]: ...
+    def start(self, svcname: str, may_begin: MayBegin = lambda: True) -> int: ...
+    def prefetch(self, svcname: str) -> None: ...
+    def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int: ...
+    def stop_obstacles(self, svcname: str, wait_s: float) -> Sequence[str]: ...
+    def announce(self, svcname: str) -> int: ...
+    def restart(self, svcname: str, rid: str, attempt: str, may_begin: MayBegin = lambda: True) -> int: ...
+    def prepare(self, svcname: str) -> int: ...
+    def verify(self, svcname: str) -> ProbeResult: ...
+    def held(self, svcname: str) -> ProbeResult: ...
+    def examine(self, svcname: str, was_started: bool) -> ProbeResult: ...
+    def gather(self, svcnames: Sequence[str]) -> None: ...  # see the docstring
+    def status(self, svcname: str) -> dict[str, Any]: ...
+    def compare(self) -> dict[str, Any]: ...
+
+
+class RunResult(NamedTuple):
+    """How an order ended."""
+
+    report: Report
+    is_clean: bool = True  # nothing failed, nothing was unexpected, nothing is unknown
+    is_kept: bool = False  # no driver that was called changes this process
+
+
+def run_order(order: Request, adapter: AgentAdapter, send: Send, settings: WorkerSettings) -> RunResult:
+    verb, svcname, lock_directories = order.verb, order.svcname, settings.lock_directories
+    if verb is ActionVerb.STATUS:
+        svcnames = (svcname, *order.others)
+        adapter.gather(svcnames)
+        reported = [_report_status(name, adapter, send) for name in svcnames]
+        return RunResult(Report(), all(reported))
+    if verb is ActionVerb.DECLARE:
+        declarations = adapter.declare(order.at_once)
+        errors = (*declarations.errors, *adapter.keep_units(declarations))
+        document = {"services": declarations.services, "errors": errors, "disabled": declarations.disabled}
+        return RunResult(Report(document=document))
+    if verb is ActionVerb.COMPARE:
+        return RunResult(Report(document=adapter.compare()))
+    if verb is ActionVerb.NOTIFY:
+        return RunResult(Report(failure=run_notify_command(order) or None))
+    if verb is ActionVerb.VERIFY:
+        wait_for_action(lock_directories, svcname)
+        return _probe_result(Report(), adapter.verify(svcname))
+    if verb is ActionVerb.AHEAD:
+        for name in (svcname, *order.others):
+            adapter.prefetch(name)
+        return RunResult(Report())
+    if verb is ActionVerb.ANNOUNCE:
+        return _exit_result(adapter.announce(svcname))
+    if verb is ActionVerb.PREPARE:
+        return _run_gated(order, settings, lambda may_begin: adapter.prepare(svcname) if may_begin() else 1)
+    if verb is ActionVerb.EXAMINE:
+        return _probe_result(Report(), adapter.examine(svcname, order.was_started))
+    lock = lock_inflight(f"{lock_directories[0]}/.{svcname}.begun")
+    try:
+        warning = settings.groups.enter(svcname) if settings.groups is not None else ""
+        if warning:
+            send(Report(warning=warning))
+        result = _run_change(order, adapter, settings)
+        result = result._replace(is_kept=verb is ActionVerb.START and adapter.is_kept)
+    finally:
+        if lock >= 0:
+            os.close(lock)  # the action has finished; the probe below may hang
+    if verb in (ActionVerb.START, ActionVerb.RESTART) or result.report.late:
+        return result
+    send(result.report)
+    if not result.is_clean:
+        wait_for_action(lock_directories, svcname)  # the holder of the lock may be starting the service
+    probed = _probe_result(result.report, adapter.held(svcname))
+    return RunResult(probed.report, result.is_clean and probed.is_clean)
+
+
+def _run_change(order: Request, adapter: AgentAdapter, settings: WorkerSettings) -> RunResult:
+    wait_s = min(THAW_WAIT_S, 1 + order.limit_s / 20)  # the stop needs the rest of its time
+    if order.checks_first and (obstacles := adapter.stop_obstacles(order.svcname, wait_s)):
+        return RunResult(Report(late=True, because="; ".join(obstacles)))
+    if order.verb is ActionVerb.STOP:
+        time.sleep(order.pause_s)
+        return _exit_result(adapter.stop(order.svcname, order.at_once, order.gives_notice))
+    if order.verb is ActionVerb.RESTART:
+        arguments = (order.svcname, order.rid, order.attempt)
+        return _run_gated(order, settings, lambda may_begin: adapter.restart(*arguments, may_begin))
+    return _run_gated(order, settings, lambda may_begin: adapter.start(order.svcname, may_begin))
+
+
+def _run_gated(order: Request, settings: WorkerSettings, act: Callable[[MayBegin], int]) -> RunResult:
+    """Run `act`, and report it as late if its permit has expired by the time it is ready to begin."""
+    is_late = False
+
+    def may_begin() -> bool:
+        nonlocal is_late
+        is_late = not may_still_begin(settings.permit, order)
+        return not is_late
+
+    exit_status = act(may_begin)
+    return RunResult(Report(late=True)) if is_late else _exit_result(exit_status)
+
+
+def _exit_result(exit_status: int) -> RunResult:
+    return RunResult(Report(exit_status=exit_status), exit_status == 0)
+
+
+def _probe_result(previous: Report, probe: ProbeResult) -> RunResult:
+    document = None if probe.document is None else dict(probe.document)
+    report = previous._replace(
+        avail=probe.avail.value,
+        because=probe.because or None,
+        awaits=[list(pending) for pending in probe.awaits],
+        document=document,
+    )
+    return RunResult(report, probe.avail is not Avail.UNKNOWN)
+
+
+def error_text(error: BaseException) -> str:
+    """Return an HbError's full text; for other errors print the traceback and return one line."""
+    if isinstance(error, HbError):
+        return str(error)
+    traceback.print_exc()
+    reason = str(error).strip().splitlines()
+    return f"{type(error).__name__}: {reason[0]}" if reason else type(error).__name__
+
+
+def _report_status(svcname: str, adapter: AgentAdapter, send: Send) -> bool:
+    """Report one service's status or error; return False after an unexpected exception."""
+    try:
+        send(Report(svcname=svcname, status=status_text(adapter.status(svcname))))
+    except (Exception, SystemExit) as error:  # the driver boundary: arbitrary driver code runs here
+        send(Report(svcname=svcname, failure=error_text(error)))
+        return isinstance(error, HbError)
+    return True
+
+
+def lock_inflight(path: str) -> int:
+    """Take a shared lock that shows that an action has begun; return its descriptor, or -1.
+
+    Without it, a daemon restarted before the agent locks the service would see no sign of the action.
+    """
+    with contextlib.suppress(OSError):  # not fatal: the service's own lock follows soon
+        descriptor = open_lock_in_new_folder(path, os.O_RDONLY)
+        fcntl.flock(descriptor, fcntl.LOCK_SH)
+        return descriptor
+    return -1
+
+
+def wait_for_action(lock_directories: Sequence[Path], svcname: str) -> None:
+    """Wait until no action runs on the service; only the runner's time limit bounds this wait."""
+    for directory in lock_directories:
+        for name in (f".{svcname}.begun", svcname):
+            descriptor = open_existing(directory / name)
+            if descriptor is None:
+                continue
+            try:
+                if not try_lock(descriptor) and is_held_by_ours(descriptor):
+                    fcntl.flock(descriptor, fcntl.LOCK_EX)
+            finally:
+                os.close(descriptor)

@@ -1,0 +1,160 @@
+"""Is a worker in the same state after an action as before? Only then does it take another.
+
+A driver is any code, and may change whatever a process has. What can be put back is; a worker that cannot be
+made what it was ends: that costs the next action a fork.
+
+Put back: working directory, umask, environment, signal mask and handlers, timers, priority.
+
+Compared: threads, descriptors and what they lead to, streams, limits, user, rights, namespaces, modules (one
+may be changed on disk before the next action), and whether a process of the action may live on
+(`runner/worker/leftovers`).
+
+Runs in: a worker of the runner, in its main thread, between two actions.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+import signal
+import sys
+import threading
+import time
+from typing import Any
+
+from opensvc_hb.linux.process.priority import set_priority
+from opensvc_hb.runner.worker.leftovers import Leftovers
+
+# A thread that has finished its work needs a moment to exit. A thread that takes longer counts as hung.
+_THREAD_EXIT_S = 0.05
+_NAMESPACES = ("mnt", "net", "uts", "ipc", "user", "pid_for_children")
+_LIMITS = tuple(sorted({getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")}))
+_SIGNALS = tuple(sorted(int(number) for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}))
+_TIMERS = (signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF)
+_FD_DIRECTORY = "/proc/self/fd"
+
+
+class Baseline:
+    """The state of this worker when it is idle, recorded when this object is created."""
+
+    def __init__(self, leftovers: Leftovers) -> None:
+        self._leftovers = leftovers
+        self._nice = 0
+        self._environment = dict(os.environb)
+        self._handlers = tuple(signal.getsignal(number) for number in _SIGNALS)
+        self._has_no_handlers = all(handler in (signal.SIG_DFL, None) for handler in self._handlers)
+        self._signals_and_rights = _signals_and_rights()
+        self._streams = (sys.stdin, sys.stdout, sys.stderr)
+        self._fixed_attributes = _fixed_attributes()
+        self._descriptors = _descriptors()
+        self._module_count = len(sys.modules)
+
+    def begin_action(self, svcname: str, nice: int) -> None:
+        if nice != self._nice:
+            with contextlib.suppress(OSError):  # the kernel rate-limits this for unprivileged users
+                self._nice = nice
+                set_priority(nice)
+        self._leftovers.begin(svcname)
+
+    def restore(self, is_kept: bool = False) -> bool:
+        """Restore the worker's initial state as far as possible; tell whether that fully succeeded."""
+        if is_kept:
+            return threading.active_count() == 1 and _reaped_all() and not self._leftovers.may_exist()
+        try:
+            self._reset_process()
+            return (
+                self._restore_signals()
+                and _is_single_threaded()
+                and len(sys.modules) == self._module_count
+                and (sys.stdin, sys.stdout, sys.stderr) == self._streams
+                and _reaped_all()
+                and _fixed_attributes() == self._fixed_attributes
+                and _descriptors() == self._descriptors
+                and not self._leftovers.may_exist()
+            )
+        except OSError:
+            return False
+
+    def _reset_process(self) -> None:
+        os.umask(0o022)
+        os.chdir("/")
+        if dict(os.environb) != self._environment:
+            os.environb.clear()
+            os.environb.update(self._environment)
+        signal.pthread_sigmask(signal.SIG_SETMASK, ())
+        for timer in _TIMERS:
+            signal.setitimer(timer, 0)
+        if self._nice or os.getpriority(os.PRIO_PROCESS, 0):
+            self._nice = 0
+            set_priority(0)
+
+    def _restore_signals(self) -> bool:
+        """Restore the signal handlers; tell whether signals and capabilities are as before."""
+        if self._has_no_handlers and _signals_and_rights() == self._signals_and_rights:
+            return True
+        for number, handler in zip(_SIGNALS, self._handlers):
+            if signal.getsignal(number) is not handler:
+                if handler is None:  # installed by a C library, so Python cannot restore it
+                    return False
+                signal.signal(number, handler)
+        return _signals_and_rights() == self._signals_and_rights
+
+
+def _is_single_threaded() -> bool:
+    if threading.active_count() == 1 and len(os.listdir("/proc/self/task")) == 1:  # noqa: PTH208  # names only
+        return True
+    deadline = time.monotonic() + _THREAD_EXIT_S
+    for thread in threading.enumerate():
+        if thread is not threading.current_thread():
+            thread.join(max(0.0, deadline - time.monotonic()))
+    # Python forgets a thread slightly before the kernel does, and there is no event to wait for.
+    while len(os.listdir("/proc/self/task")) > 1 and time.monotonic() < deadline:  # noqa: PTH208
+        time.sleep(0.0002)
+    return threading.active_count() == 1 and len(os.listdir("/proc/self/task")) == 1  # noqa: PTH208
+
+
+def _reaped_all() -> bool:
+    """Reap ended children; tell whether this process has no children left."""
+    try:
+        while os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG) is not None:
+            pass
+    except ChildProcessError:
+        return True
+    return False
+
+
+def _descriptors() -> dict[str, str]:
+    """Return the target of each open descriptor, except the one used for this listing."""
+    targets: dict[str, str] = {}
+    for name in os.listdir(_FD_DIRECTORY):  # noqa: PTH208  # names only
+        with contextlib.suppress(FileNotFoundError):
+            targets[name] = os.readlink(f"{_FD_DIRECTORY}/{name}")  # noqa: PTH115  # the text, no path of ours
+    return targets
+
+
+def _signals_and_rights() -> bytes:
+    """Return the lines of /proc/self/status on signals, capabilities and processor affinity."""
+    text = _read("/proc/self/status")
+    return text[text.index(b"SigBlk:") : text.index(b"\nvoluntary_ctxt_switches:")]
+
+
+def _read(path: str) -> bytes:
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        return os.read(descriptor, 65536)
+    finally:
+        os.close(descriptor)
+
+
+def _fixed_attributes() -> tuple[Any, ...]:
+    return (
+        *(resource.getrlimit(limit) for limit in _LIMITS),
+        *(os.readlink(f"/proc/self/ns/{name}") for name in _NAMESPACES),  # noqa: PTH115  # the text
+        os.readlink("/proc/self/root"),  # noqa: PTH115
+        os.getresuid(),
+        os.getresgid(),
+        os.getgroups(),
+        os.sched_getscheduler(0),
+        _read("/proc/self/oom_score_adj"),
+    )

@@ -1,0 +1,131 @@
+"""Finds out whether an action has left a process behind.
+
+A worker takes another action only if no process of the previous one lives on, in any session: a daemon that a
+start script left must never count as part of a later action. The worker is no "child subreaper", because a
+script that kills its own daemon and waits for the pid to vanish would then wait for us to reap it.
+
+So the worker examines the pids that the kernel has allocated since the action began. Such a process is not
+ours if its session is older than the action and not the worker's, if it descends from an older process, or if
+it is tagged as another service's. In doubt, something may be left: that only costs a fork.
+
+Runs in: a worker of the runner.
+"""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass, field
+from typing import Callable, Optional
+
+from opensvc_hb.linux.kernel_files import bytes_of
+from opensvc_hb.linux.process.table import Process, boottime, read_pid
+from opensvc_hb.node.ownership import SERVICE_TAG
+
+_ACTION_MAX_S = 2.0  # after this long the pids may have wrapped around
+_PIDS_MAX = 500
+# The scan is repeated until no new pid appears, because a process that has just exited may have forked.
+_ROUNDS_MAX = 8
+_ANCESTORS_MAX = 20
+_LAST_PID_FILE = "/proc/sys/kernel/ns_last_pid"
+
+
+class LastPid:
+    """Returns the last pid allocated in this PID namespace, or None if the kernel does not report it.
+
+    The file stays open, because each action reads it three times.
+
+    Source: proc(5), /proc/sys/kernel/ns_last_pid.
+    """
+
+    def __init__(self) -> None:
+        try:
+            self._descriptor = os.open(_LAST_PID_FILE, os.O_RDONLY | os.O_CLOEXEC)
+        except OSError:
+            self._descriptor = -1
+
+    def __call__(self) -> Optional[int]:
+        try:
+            return int(os.pread(self._descriptor, 32, 0))
+        except (OSError, ValueError):
+            return None
+
+
+def session_of(pid: int) -> Optional[int]:
+    """Return a process's session id, even for a zombie; None if the process is gone."""
+    try:
+        return os.getsid(pid)
+    except ProcessLookupError:
+        return None
+
+
+@dataclass(eq=False)
+class Leftovers:
+    """The processes born since `begin`, as one process sees them."""
+
+    pid: int
+    ancestors: frozenset[int]
+    # Tests replace these four functions.
+    last_pid: Callable[[], Optional[int]] = field(default_factory=LastPid)
+    session: Callable[[int], Optional[int]] = session_of
+    process_of: Callable[[int], Optional[Process]] = read_pid
+    clock: Callable[[], float] = boottime
+
+    def __post_init__(self) -> None:
+        self._pid_at_begin: Optional[int] = None
+        self._began_at = 0.0
+        self._svcname = ""
+
+    def begin(self, svcname: str) -> None:
+        self._pid_at_begin = self.last_pid()
+        self._began_at = self.clock()
+        self._svcname = svcname
+
+    def may_exist(self) -> bool:
+        """Tell whether a process created since `begin`, and not by another service, may still run."""
+        if self._pid_at_begin is None or self.clock() - self._began_at > _ACTION_MAX_S:
+            return True
+        checked = self._pid_at_begin
+        for _ in range(_ROUNDS_MAX):
+            last = self.last_pid()
+            if last is None or last < checked or last - self._pid_at_begin > _PIDS_MAX:
+                return True
+            if last == checked:
+                return False
+            if any(self._may_be_ours(pid, self._pid_at_begin, last) for pid in range(checked + 1, last + 1)):
+                return True
+            checked = last
+        return True
+
+    def _may_be_ours(self, pid: int, since: int, last: int) -> bool:
+        # A process either inherits its session, which is the worker's, or begins a new one with its own pid.
+        session = self.session(pid)
+        if session is None or (session != self.pid and session <= since):
+            return False
+        process = self.process_of(pid)
+        if process is None or not process.alive:
+            return False
+        if self.pid in (process.session, process.parent):
+            return True
+        ancestor: Optional[Process] = process
+        for _ in range(_ANCESTORS_MAX):
+            if ancestor is None:  # exited during the scan, so its children have a new parent
+                ancestor = process = self.process_of(pid)
+                if process is None or not process.alive:
+                    return False
+            if ancestor is None or ancestor.parent == self.pid:
+                return True
+            if ancestor.parent in self.ancestors:
+                return self._may_be_our_orphan(pid)
+            if not since < ancestor.parent <= last:
+                return False
+            ancestor = self.process_of(ancestor.parent)
+        return True
+
+    def _may_be_our_orphan(self, pid: int) -> bool:
+        """Tell whether an orphan may have been started by this action."""
+        if b"\nTgid:\t%d\n" % pid not in bytes_of(f"/proc/{pid}/status"):
+            return False  # a thread: its process is checked under its own pid
+        environment = bytes_of(f"/proc/{pid}/environ")
+        prefix = f"{SERVICE_TAG}=".encode()
+        names = [entry[len(prefix) :] for entry in environment.split(b"\0") if entry.startswith(prefix)]
+        return not names or names[0] == self._svcname.encode()

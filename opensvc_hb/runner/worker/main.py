@@ -1,0 +1,200 @@
+"""One worker of the runner: how it becomes an ordinary process, takes orders, and ends.
+
+It is forked with everything imported, and must shed what it inherited: the runner's descriptors, session,
+signal handling, priority and protection from the kernel's out-of-memory killer. It writes what it knows to
+the result pipe as it learns it, so that an action ended at its limit has still said how far it came.
+
+It takes another order only if the last one ended in perfect order, and if it is as it was before
+(`runner/worker/baseline`). It ends after a declaration, since drivers may remember what they read, and after
+a number of orders.
+
+What a start brings up must outlive the daemon and its control group, so under systemd the worker is in the
+service's own while it acts (`linux/process/cgroups`).
+
+Runs in: a worker process. It never returns into the runner's code.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import resource
+import select
+import signal
+import sys
+import threading
+from dataclasses import dataclass
+from typing import Any, NoReturn, Optional, Sequence
+
+from opensvc_hb.core.model.states import CHANGING, ActionVerb
+from opensvc_hb.linux.libc import libc
+from opensvc_hb.linux.process.cgroups import Groups
+from opensvc_hb.linux.process.table import read_pid, ticks_now
+from opensvc_hb.runner.protocol.inflight_log import log_begin, log_started
+from opensvc_hb.runner.protocol.messages import Request, decode
+from opensvc_hb.runner.protocol.sessions import Session
+from opensvc_hb.runner.protocol.worker_messages import Report, separator_line, write_line
+from opensvc_hb.runner.worker.action import AgentAdapter, error_text, run_order
+from opensvc_hb.runner.worker.baseline import Baseline
+from opensvc_hb.runner.worker.leftovers import Leftovers
+from opensvc_hb.runner.worker.settings import OOM_ADJUSTMENT, WorkerSettings
+
+ORDERS_MAX = 600  # per worker, so that whatever a driver leaks is released in the end
+# A starting daemon waits for the declarations, so they come first. Checks and status queries yield to actions
+# (nice 0), and to the services that are coming up.
+_NICE = {ActionVerb.DECLARE: -10, ActionVerb.EXAMINE: 5, ActionVerb.STATUS: 10, ActionVerb.COMPARE: 10}
+_IDLE_NAME = "idle worker"
+_READ_BYTES = 65536
+_PR_SET_NAME = 15  # prctl(2)
+
+
+@dataclass(frozen=True)
+class Descriptors:
+    """A worker's ends of the pipes and the socket that connect it to the runner."""
+
+    output: int  # becomes stdout and stderr
+    result: int  # the pipe for `Report` lines
+    orders: int  # the socket for orders; the worker exits when it closes
+    highest: int  # an upper bound on the open descriptors of the process
+
+
+def run_worker(adapter: AgentAdapter, descriptors: Descriptors, settings: WorkerSettings) -> NoReturn:
+    """Run a worker's main loop right after the fork; exits the process instead of returning."""
+    status = 1
+    try:
+        _reset_inherited_state(descriptors, settings)
+        baseline = Baseline(Leftovers(os.getpid(), settings.ancestors))
+        process = read_pid(os.getpid())
+        assert process is not None, "it runs"
+        orders_left = ORDERS_MAX
+        packet = _next_order(descriptors.orders, settings.groups)
+        while packet:
+            order = decode(packet)
+            assert isinstance(order, Request), "it is given nothing else"
+            if order.verb is not ActionVerb.EXAMINE:
+                session = Session(process.pid, process.started_ticks, ticks_now())
+                log_begin(settings.inflight_log, order.request_id, session)
+            if _is_runner_gone(descriptors.orders):
+                break  # the daemon may have read the log before our entry, and will retry
+            orders_left -= 1
+            is_free = _handle_order(order, adapter, settings, descriptors, baseline, orders_left > 0)
+            packet = _next_order(descriptors.orders, settings.groups) if is_free else b""
+        status = 0
+    except (Exception, SystemExit) as error:  # the driver boundary: arbitrary driver code runs here
+        with contextlib.suppress(Exception):  # stdout or the pipe may be what failed
+            write_line(descriptors.result, Report(failure=error_text(error)).encode())
+    finally:
+        with contextlib.suppress(Exception):
+            sys.stdout.flush()
+            sys.stderr.flush()
+        os._exit(status)
+
+
+def _next_order(descriptor: int, groups: Optional[Groups]) -> bytes:
+    """Return the next order, waiting outside any service's control group; b"" if the worker must end."""
+    poll = select.poll()
+    poll.register(descriptor, select.POLLIN)
+    ready = poll.poll(0)
+    if not ready:
+        if groups is not None and not groups.leave():
+            return b""
+        _set_name(_IDLE_NAME)
+    ((_descriptor, events),) = ready or poll.poll()
+    return b"" if events & select.POLLHUP else os.read(descriptor, _READ_BYTES)
+
+
+def _is_runner_gone(orders: int) -> bool:
+    poll = select.poll()
+    poll.register(orders, 0)
+    return bool(poll.poll(0))
+
+
+def _handle_order(
+    order: Request,
+    adapter: AgentAdapter,
+    settings: WorkerSettings,
+    descriptors: Descriptors,
+    baseline: Baseline,
+    may_continue: bool,
+) -> bool:
+    _set_name(f"{order.verb.value}:{order.svcname}")
+    write_line(1, separator_line(order))
+    baseline.begin_action(order.svcname, _NICE.get(order.verb, 0))
+
+    def send(report: Report) -> None:
+        write_line(descriptors.result, report.encode())
+
+    groups = settings.groups
+    if groups is not None and order.verb not in CHANGING:
+        groups.leave()
+    result = run_order(order, adapter, send, settings)
+    if order.verb is ActionVerb.START and result.report.exit_status == 0:
+        log_started(settings.inflight_log, order.request_id)
+    sys.stdout.flush()
+    sys.stderr.flush()
+    can_leave_group = groups is None or groups.can_leave or groups.leave()
+    is_reusable = (
+        may_continue and can_leave_group and order.verb not in (ActionVerb.DECLARE, ActionVerb.COMPARE)
+    )
+    free = is_reusable and result.is_clean and baseline.restore(result.is_kept)
+    hangs = threading.active_count() > 1
+    send(result.report._replace(complete=True, free=free or None, hangs=hangs or None))
+    return free
+
+
+def _reset_inherited_state(descriptors: Descriptors, settings: WorkerSettings) -> None:
+    os.setsid()
+    os.dup2(descriptors.output, 1)
+    os.dup2(descriptors.output, 2)
+    own_fds = (descriptors.result, descriptors.orders, settings.inflight_log, settings.permit)
+    _close_others((0, 1, 2, *own_fds), descriptors.highest)
+    for number in settings.changed_signals:
+        with contextlib.suppress(OSError):  # real-time signals kept by the C library
+            signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    os.umask(0o022)
+    os.chdir("/")
+    # These calls fail for an unprivileged daemon, which has no raised priority to drop anyway.
+    with contextlib.suppress(OSError):
+        os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
+    with contextlib.suppress(OSError):
+        os.setpriority(os.PRIO_PROCESS, 0, 0)  # the new session has an autogroup of its own
+    with contextlib.suppress(OSError):
+        if settings.is_protected and int(OOM_ADJUSTMENT.read_text()) < 0:
+            OOM_ADJUSTMENT.write_text("0")
+    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (settings.files_max, hard))
+
+
+def _close_others(keep: Sequence[int], highest: int) -> None:
+    """Close all descriptors up to `highest`, except those in `keep`."""
+    low = 0
+    for descriptor in (*sorted(keep), highest + 1):
+        if low < descriptor:
+            os.closerange(low, descriptor)
+        low = descriptor + 1
+
+
+def _set_name(name: str) -> None:
+    libc().prctl(_PR_SET_NAME, name.encode())
+
+
+def rebind_streams() -> None:
+    """Rebind Python's standard streams to the descriptors 0, 1 and 2, which each worker redirects."""
+    sys.stdin = open(0, closefd=False)  # noqa: SIM115  # the process's own, open until it ends
+    sys.stdout = _text_writer(1)
+    sys.stderr = _text_writer(2)
+
+
+def make_first_thread() -> None:
+    """Run one empty thread before any fork, so that the C library installs its signal handler now."""
+    thread = threading.Thread(target=int)
+    thread.start()
+    thread.join()
+
+
+def _text_writer(descriptor: int) -> Any:
+    """Return a line-buffered text stream that escapes any character it cannot encode."""
+    return open(  # a standard stream, open until the process exits
+        descriptor, "w", buffering=1, encoding="utf-8", errors="backslashreplace", closefd=False
+    )

@@ -1,0 +1,109 @@
+"""Runs the site's notification command for events (`notify` in hb.conf).
+
+The commands run one after the other, so that events arrive in order; a slow command lets the next begin.
+Queued notifications still go out for `DRAIN_S` after the daemon has gone.
+
+Runs in: `NotifyQueue` in the runner process; `run_notify_command` in a worker, which is terminated at the
+time limit.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import pwd
+import subprocess
+from typing import Any, Callable, Optional
+
+from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.runner.protocol.messages import Request
+
+EXCLUSIVE_S = 3.0  # how long a running command keeps the next one waiting
+DRAIN_S = 60.0
+NEVER = float("inf")
+_VARIABLES = {
+    "OPENSVC_EVENT": "event",
+    "OPENSVC_NODE": "node",
+    "OPENSVC_TIME": "wall",
+    "OPENSVC_SVC": "service",
+    "OPENSVC_SVCNAME": "svcname",
+    "OPENSVC_TEXT": "text",
+    "OPENSVC_REASON": "reason",
+    "OPENSVC_RULE": "rule",
+    "OPENSVC_FROM": "from",
+    "OPENSVC_TO": "to",
+    "OPENSVC_PEER": "peer",
+    "OPENSVC_ALARM": "alarm",
+    "OPENSVC_SEVERITY": "severity",
+}
+
+
+class NotifyQueue:
+    """The queue of notifications; `next_at` is when the next command may begin."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._waiting: list[Request] = []
+        self._running: dict[int, float] = {}  # by request ID: until when no other command starts
+        self._drop_at = self.next_at = NEVER
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    def add(self, request: Request) -> None:
+        self._waiting.append(request)
+        self._update_next_at()
+
+    def take(self) -> Optional[Request]:
+        """Remove and return the first notification that is due; None if none may begin now."""
+        now = self._clock()
+        if now >= self._drop_at:
+            self._waiting.clear()
+            self._update_next_at()
+        if now < self.next_at:
+            return None
+        first = next(request for request in self._waiting if request.due_at <= now)
+        self._waiting.remove(first)
+        self._running[first.request_id] = now + EXCLUSIVE_S
+        self._update_next_at()
+        return first
+
+    def on_finished(self, request_id: int) -> None:
+        if self._running.pop(request_id, None) is not None:
+            self._update_next_at()
+
+    def drain(self, within_s: float = DRAIN_S) -> None:
+        """Set a deadline `within_s` from now, after which queued notifications are dropped."""
+        self._drop_at = self._clock() + within_s
+        self._waiting = [request for request in self._waiting if request.due_at < self._drop_at]
+        self._update_next_at()
+
+    def _update_next_at(self) -> None:
+        due_times = [request.due_at for request in self._waiting]
+        self.next_at = max(min(due_times), *self._running.values(), 0.0) if due_times else NEVER
+
+
+def run_notify_command(order: Request) -> str:
+    """Run the site's notification command; return why it failed, or "" on success."""
+    assert order.event is not None, "it is what the command is told"
+    variables = {name: str(order.event.get(key, "")).replace("\0", "") for name, key in _VARIABLES.items()}
+    options: dict[str, Any] = {"env": {**os.environ, **variables}, "stderr": subprocess.STDOUT}
+    try:
+        if order.user:
+            account = pwd.getpwnam(order.user)
+            groups = os.getgrouplist(order.user, account.pw_gid)
+            options.update(user=account.pw_uid, group=account.pw_gid, extra_groups=groups)
+            options["env"].update(HOME=account.pw_dir, USER=order.user, LOGNAME=order.user)
+        with os.fdopen(os.memfd_create("event"), "w+b") as stdin:  # not a pipe: unread, it would kill us
+            stdin.write(json.dumps(order.event).encode() + b"\n")
+            stdin.seek(0)
+            result = run_bounded([order.command], 2 * order.limit_s, stdin=stdin, **options)
+    except KeyError:
+        return f"cannot be run: there is no user {order.user}"
+    except OSError as error:
+        return f"cannot be run: {error.strerror or error}"
+    if result.returncode == 0:
+        return ""
+    status = result.returncode
+    problem = f"exit status {status}" if status > 0 else f"killed by signal {-status}"
+    return ": ".join([problem, *[line.strip() for line in result.stdout.split("\n") if line.strip()][-1:]])

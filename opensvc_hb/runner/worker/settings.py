@@ -1,0 +1,53 @@
+"""The settings that all workers of one runner share, determined once before the first fork.
+
+Runs in: the runner process, its workers.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Optional
+
+from opensvc_hb.linux.process.cgroups import Groups, setup_service_groups
+from opensvc_hb.linux.process.table import with_ancestors
+
+OOM_ADJUSTMENT = Path("/proc/self/oom_score_adj")
+
+
+@dataclass(frozen=True)
+class WorkerSettings:
+    """The settings that every worker gets when it is forked."""
+
+    # where the agent keeps one lock per service, and where an earlier release did
+    lock_directories: tuple[Path, ...]
+    files_max: int  # the soft limit of open files for actions; the runner raises its own
+    groups: Optional[Groups]  # the control groups of services; see `linux/process/cgroups`
+    ancestors: frozenset[int]
+    inflight_log: int
+    permit: int
+    changed_signals: tuple[int, ...] = ()  # signals whose handler in the runner is not the default
+    is_protected: bool = True  # the runner is shielded from the out-of-memory killer
+
+
+def settings_of_this_process(
+    lock_directories: tuple[Path, ...], files_max: int, inflight_log: int, permit: int
+) -> WorkerSettings:
+    changeable = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
+    changed = [int(number) for number in changeable if signal.getsignal(number) is not signal.SIG_DFL]
+    try:
+        is_protected = int(OOM_ADJUSTMENT.read_text()) < 0
+    except OSError:
+        is_protected = False
+    return WorkerSettings(
+        lock_directories,
+        files_max,
+        setup_service_groups(),
+        with_ancestors(os.getppid()) - {0},
+        inflight_log,
+        permit,
+        tuple(sorted(changed)),
+        is_protected,
+    )

@@ -1,0 +1,1 @@
+"""The simulated machines, links and disks."""

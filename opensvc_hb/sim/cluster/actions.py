@@ -1,0 +1,378 @@
+"""Simulated actions of the agent, and the true state of the services on a machine.
+
+Plays the runner and the agent of one machine: actions take time, fail, hang until their limit or a kill, and
+wait for each other's lock on a service. It outlives the daemon, as the real runner's children do: an action's
+effect stays, even if no daemon learns of it. It never decides anything.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Callable, Optional
+
+from opensvc_hb.core.model.effects import RunAction
+from opensvc_hb.core.model.events import ActionFinished, ActionResult
+from opensvc_hb.core.model.guardian_schedule import Observation
+from opensvc_hb.core.model.states import CHANGING, ActionVerb, Avail, ProbeStatus
+from opensvc_hb.sim.cluster.timeline import Timeline
+
+ACTION_S = 0.5
+PROBE_S = 0.01
+VERIFY_TAKES_S = 0.05
+LOCK_POLL_S = 0.02
+# Details of an action that was ended before its result could be probed, as at its time limit.
+KILLED = "killed by the guardian"
+CANCELLED = "cancelled"
+
+ActionKey = tuple[str, str, ActionVerb]  # node, service, verb
+
+
+_STARTING_VERBS = (ActionVerb.START, ActionVerb.RESTART)
+# Statuses with which an action counts as failed even though it ended well.
+_FAILING_STATUSES = {ActionVerb.START: (Avail.MIXED,), ActionVerb.STOP: (Avail.MIXED, Avail.UNKNOWN)}
+
+
+@dataclass
+class ActionFaults:
+    """How actions behave from now on, on all simulated nodes."""
+
+    action_s: dict[ActionKey, float] = field(default_factory=dict)  # how long an action takes, true seconds
+    failing: set[ActionKey] = field(default_factory=set)  # actions that fail
+    hanging: set[ActionKey] = field(default_factory=set)  # actions that end only when they are killed
+    # starts that leave something up when they fail or are killed
+    dirty: set[ActionKey] = field(default_factory=set)
+    # (node, service) whose status the agent cannot determine
+    blind: set[tuple[str, str]] = field(default_factory=set)
+    # (node, service) whose processes a kill does not end
+    unkillable: set[tuple[str, str]] = field(default_factory=set)
+    # by (node, service): how long after a start its resources are ready, true seconds
+    ready_delay_s: dict[tuple[str, str], float] = field(default_factory=dict)
+    # (node, service) whose stop, or dirty start, leaves something active that no status shows
+    leaking: set[tuple[str, str]] = field(default_factory=set)
+    # by node, how its fencing device behaves: works, fails, hangs, lies
+    power: dict[str, str] = field(default_factory=dict)
+    ready_s: float = 60.0  # the services' `ready_timeout`
+    default_s: float = ACTION_S  # the duration of a start or stop that is not in `action_s`
+
+    def duration_s(self, key: ActionKey) -> float:
+        return self.action_s.get(key, self.default_s if key[2] in CHANGING else PROBE_S)
+
+    def result(self, key: ActionKey) -> tuple[ActionResult, str]:
+        return (ActionResult.FAILED, "it fails here") if key in self.failing else (ActionResult.DONE, "")
+
+    def clear(self) -> None:
+        for kinds in (self.failing, self.hanging, self.dirty, self.blind, self.unkillable, self.leaking):
+            kinds.clear()
+        for table in (self.action_s, self.ready_delay_s, self.power):
+            table.clear()
+
+
+@dataclass
+class Action:
+    """One action on this machine; `daemon_run` is that of the daemon that ordered it, None for the guardian.
+
+    `awaits_ready`: the start has succeeded, but its resources are not ready yet.
+    """
+
+    request: RunAction
+    run_id: Optional[int]
+    is_running: bool = False
+    waits: bool = False
+    has_ended: bool = False
+
+
+@dataclass(eq=False)
+class Runner:
+    """The actions of one machine, and its services' resources.
+
+    Callbacks: `finished(action, event)` at the end of each action; `awaits(action, seconds)` when a start has
+    succeeded and its resources have that long to get ready; `occupied(service)` when a resource of a service
+    comes up here, or may; `freed(service)` when an action has left nothing of the service.
+    """
+
+    node: str
+    timeline: Timeline
+    faults: ActionFaults
+    finished: Callable[[Action, ActionFinished], None]
+    awaits: Callable[[Action, float], None]
+    occupied: Callable[[str], None]
+    freed: Callable[[str], None]
+    true_duration: Callable[[float], float]
+
+    def __post_init__(self) -> None:
+        # services whose resources are up here: the truth, whatever a core believes
+        self.running: set[str] = set()
+        self.mixed: set[str] = set()  # running services that are only partly up
+        self.broken: set[str] = set()  # running services whose monitored resource is down
+        self._broken_status: dict[str, ProbeStatus] = {}
+        self.hidden: set[str] = set()  # services that only hold something that no status shows
+        self.killed: set[str] = set()  # services whose processes are dead, but that still hold something
+        self._state_sets = (self.running, self.mixed, self.broken, self.hidden, self.killed)
+        # services whose last action was a successful stop by the guardian
+        self.stopped: set[str] = set()
+        self.unstopped: set[str] = set()  # services that were up, with no successful stop since
+        # other programs start the services' processes: the guardian neither sees nor kills them
+        self.starts_indirectly = False
+        # services whose last start or stop by a daemon failed by itself, without being cancelled or killed. A
+        # later stop by the guardian does not clear this.
+        self.failed: set[str] = set()
+        self.actions: list[Action] = []
+        self._start_counts: dict[str, int] = {}
+        self._asleep = False
+        self._deferred: list[Callable[[], None]] = []
+
+    # -- orders ----------------------------------------------------------------------------
+
+    def run(self, request: RunAction, daemon_run: Optional[int]) -> Action:
+        """Begin an action, or queue it while another action holds the service's lock."""
+        action = Action(request, daemon_run)
+        self.actions.append(action)
+        self.timeline.after(self.true_duration(request.limit_s), self._limit_passed, action)
+        self._begin(action)
+        return action
+
+    def cancel(self, daemon_run: int, action_id: int) -> None:
+        for action in self.actions:
+            if action.run_id == daemon_run and action.request.action_id == action_id:
+                self.timeline.after(0.0, self._end, action, ActionResult.TIMED_OUT, CANCELLED)
+
+    def kill_service(self, service: str, frees_all: bool) -> None:
+        """Kill all processes of a service, including its start, stop and restart actions."""
+        # `frees_all`: the service holds nothing once its processes are dead; else a stop must follow.
+        if (self.node, service) in self.faults.unkillable:
+            return
+        frees_all = frees_all and not self.starts_indirectly
+        if frees_all:
+            self._clear(service)
+        for action in list(self.actions):
+            if action.request.service == service and action.request.verb in CHANGING:
+                self._end(action, ActionResult.FAILED, KILLED)
+        if frees_all:
+            self._clear(service)  # again, for the remains of a killed start
+        elif service in self.running and not self.starts_indirectly:
+            self.mixed.add(service)
+            self.killed.add(service)
+
+    def set_resources(self, service: str, avail: Avail) -> None:
+        if avail is Avail.DOWN:
+            self._clear(service)
+            return
+        self._set_up(service)
+        self.hidden.discard(service)
+        if avail is Avail.MIXED:
+            self.mixed.add(service)
+        else:
+            self.mixed.discard(service)
+        self.broken.discard(service)
+        self.occupied(service)
+
+    def set_resource(self, service: str, status: ProbeStatus) -> None:
+        self._broken_status[service] = status
+        if status is ProbeStatus.UP or service not in self.running:
+            self.broken.discard(service)
+        else:
+            self.broken.add(service)
+
+    def power_off(self) -> None:
+        for action in self.actions:
+            action.has_ended = True
+        self.actions.clear()
+        for state_set in (*self._state_sets, self.stopped, self.unstopped):
+            state_set.clear()
+        self._start_counts.clear()
+        self._deferred.clear()
+        self._asleep = False
+
+    def sleep(self) -> None:
+        self._asleep = True
+
+    def wake(self) -> None:
+        """Resume the machine's processes; actions that were due to end during the pause end now."""
+        self._asleep = False
+        deferred, self._deferred = self._deferred, []
+        for finish in deferred:
+            finish()
+
+    # -- the true state --------------------------------------------------------------------
+
+    def occupies(self, service: str) -> bool:
+        """Tell whether a service has resources up on this machine, or a start or restart running."""
+        return service in self.running or any(
+            a.is_running and a.request.service == service and a.request.verb in _STARTING_VERBS
+            for a in self.actions
+        )
+
+    def observe(self, service: str) -> Observation:
+        """Return what the guardian sees of a service; it misses processes that other programs started."""
+        verbs = {a.request.verb for a in self.actions if a.is_running and a.request.service == service}
+        only_holds = service in self.killed or service in self.hidden
+        has_processes = service in self.running and not only_holds and not self.starts_indirectly
+        return Observation(
+            has_processes=has_processes or bool(verbs & set(_STARTING_VERBS)),
+            has_holdings=only_holds,
+            is_stopping=ActionVerb.STOP in verbs,
+            was_stopped=service in self.stopped,
+            is_tracked=not self.starts_indirectly,
+        )
+
+    def probe(self, service: str) -> Avail:
+        """Return the status after an action, which also detects resources that `avail` does not show."""
+        avail = self.avail(service)
+        return Avail.MIXED if avail is Avail.DOWN and service in self.hidden else avail
+
+    def avail(self, service: str) -> Avail:
+        """Return the aggregate status that the service's resources report on this machine."""
+        if (self.node, service) in self.faults.blind:
+            return Avail.UNKNOWN
+        if service in self.hidden:
+            return Avail.DOWN
+        if service in self.mixed or service in self.broken:
+            return Avail.MIXED
+        return Avail.UP if service in self.running else Avail.DOWN
+
+    def rid_status(self, service: str) -> ProbeStatus:
+        """Return the status of the service's monitored resource on this machine."""
+        if (self.node, service) in self.faults.blind:
+            return ProbeStatus.UNKNOWN
+        partly = self.mixed | self.broken | self.hidden
+        if service in self.running and service not in partly:
+            return ProbeStatus.UP
+        return (
+            self._broken_status.get(service, ProbeStatus.DOWN) if service in self.broken else ProbeStatus.DOWN
+        )
+
+    def is_acting(self, service: str) -> bool:
+        return any(
+            a.is_running and a.request.service == service and a.request.verb in CHANGING for a in self.actions
+        )
+
+    def is_stopping(self, service: str) -> bool:
+        """Tell whether a service that ran here is being stopped; its stop may touch shared resources."""
+        requests = (a.request for a in self.actions if a.is_running and service in self.unstopped)
+        return any(request.service == service and request.verb is ActionVerb.STOP for request in requests)
+
+    # -- inside ----------------------------------------------------------------------------
+
+    def _has_pending_change(self, service: str) -> bool:
+        """Tell whether a start, stop or restart of a service is running or waiting for the lock."""
+        return any(
+            a.request.service == service and a.request.verb in CHANGING and not a.waits for a in self.actions
+        )
+
+    def _begin(self, action: Action) -> None:
+        if action.has_ended:
+            return
+        verb, service = action.request.verb, action.request.service
+        key = (self.node, service, verb)
+        if verb not in CHANGING:
+            self.timeline.after(self.faults.duration_s(key), self._finish_probe, action)
+            return
+        if self.is_acting(service):
+            self.timeline.after(LOCK_POLL_S, self._begin, action)
+            return
+        action.is_running = True
+        if verb in _STARTING_VERBS:
+            self.occupied(service)
+        if key in self.faults.hanging:
+            return
+        lasts_s = action.request.pause_s + self.faults.duration_s(key)
+        self.timeline.after(lasts_s, self._end, action, *self.faults.result(key))
+
+    def _finish_probe(self, action: Action) -> None:
+        """Finish an action that changes nothing; a verify first waits for the service's lock."""
+        if action.request.verb is ActionVerb.VERIFY and self._has_pending_change(action.request.service):
+            if not action.has_ended:
+                self.timeline.after(VERIFY_TAKES_S, self._finish_probe, action)
+            return
+        key = (self.node, action.request.service, action.request.verb)
+        self._end(action, *self.faults.result(key))
+
+    def _limit_passed(self, action: Action) -> None:
+        if not action.waits:
+            self._end(action, ActionResult.TIMED_OUT, "its time limit passed")
+
+    def _end(self, action: Action, outcome: ActionResult, detail: str) -> None:
+        """Apply an action's result to the simulated machine, and report the resulting status."""
+        if action.has_ended:
+            return
+        if self._asleep:
+            self._deferred.append(lambda: self._end(action, outcome, detail))
+            return
+        service, verb = action.request.service, action.request.verb
+        ran = action.is_running
+        if ran:
+            self._take_effect(service, verb, outcome)
+            by_guardian = verb is ActionVerb.STOP and outcome is ActionResult.DONE and action.run_id is None
+            (self.stopped.add if by_guardian else self.stopped.discard)(service)
+            action.is_running = False
+            if verb is ActionVerb.START and outcome is ActionResult.DONE and self._schedule_readiness(action):
+                return
+        action.has_ended = True
+        self.actions.remove(action)
+        status = 0 if outcome is ActionResult.DONE else 1
+        is_unprobed = verb is ActionVerb.RESTART or outcome is ActionResult.TIMED_OUT or detail == KILLED
+        if ran and verb in CHANGING and not is_unprobed and service not in self.running:
+            self.freed(service)
+        avail = Avail.UNKNOWN if is_unprobed else self.probe(service)
+        if service in self.hidden and not is_unprobed:
+            detail = "fs#1 holds /elsewhere"
+        ran_to_end = (ran or action.waits) and detail not in (KILLED, CANCELLED)
+        if ran_to_end and verb in CHANGING and action.run_id is not None:
+            has_failed = outcome is not ActionResult.DONE or avail in _FAILING_STATUSES.get(verb, ())
+            (self.failed.add if has_failed else self.failed.discard)(service)
+        event = ActionFinished(service, action.request.action_id, verb, outcome, avail, status, detail)
+        self.finished(action, event)
+
+    def _schedule_readiness(self, action: Action) -> bool:
+        """If a start's resources get ready late, schedule that; tell whether the start waits for them."""
+        service = action.request.service
+        late_s = self.faults.ready_delay_s.get((self.node, service), 0.0)
+        if late_s <= 0.0:
+            return False
+        self.mixed.add(service)
+        number = self._start_counts[service] = self._start_counts.get(service, 0) + 1
+        self.timeline.after(late_s, self._become_ready, service, number)
+        if action.run_id is None:
+            return False  # no daemon waits for this start
+        action.waits = True
+        ready_s = self.faults.ready_s
+        self.awaits(action, ready_s)
+        self.timeline.after(min(late_s, ready_s), self._end, action, ActionResult.DONE, "")
+        return True
+
+    def _become_ready(self, service: str, number: int) -> None:
+        if self._start_counts.get(service) == number:
+            self.mixed.discard(service)
+
+    def _take_effect(self, service: str, verb: ActionVerb, outcome: ActionResult) -> None:
+        if verb is ActionVerb.START and outcome is ActionResult.DONE:
+            self._set_up(service)
+            for partly in (self.mixed, self.broken, self.hidden, self.killed):
+                partly.discard(service)
+            self.occupied(service)
+        elif verb is ActionVerb.RESTART and outcome is ActionResult.DONE:
+            if service not in self.running:  # only one of several resources is up
+                self._set_up(service)
+                self.mixed.add(service)
+            self.broken.discard(service)
+            self.occupied(service)
+        elif verb is ActionVerb.START and (self.node, service, verb) in self.faults.dirty:
+            self._set_up(service)
+            hides = (self.node, service) in self.faults.leaking
+            (self.hidden if hides else self.mixed).add(service)
+        elif verb is ActionVerb.STOP and outcome is ActionResult.DONE:
+            self.unstopped.discard(service)
+            leaks = service in self.running and (self.node, service) in self.faults.leaking
+            self._clear(service)
+            if leaks:
+                self._set_up(service)
+                self.hidden.add(service)
+
+    def _set_up(self, service: str) -> None:
+        self.running.add(service)
+        self.unstopped.add(service)
+
+    def _clear(self, service: str) -> None:
+        for state_set in self._state_sets:
+            state_set.discard(service)
+        self._start_counts.pop(service, None)

@@ -1,0 +1,61 @@
+"""The agents of a simulated cluster, which probe services periodically or on request.
+
+`actions` has the true effects of actions; this module reports them, and the probes' results, to the daemons.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.core.model.events import ActionFinished, ResourceReport, ResourcesReported
+from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus
+from opensvc_hb.sim.cluster.actions import Action
+from opensvc_hb.sim.cluster.hosts import Host
+from opensvc_hb.sim.cluster.shared_state import Shared
+
+PROBE_AFTER_S = 0.3  # the agent probes a service this long after the guardian acted on it
+PROBE_TAKES_S = 0.05  # from the order to probe a service to the report
+
+
+def action_ended(shared: Shared, node: str, action: Action, event: ActionFinished) -> None:
+    """Report the end of an action to the daemon that ordered it, unless that daemon has exited."""
+    host = shared.hosts[node]
+    owners = [n for n, h in shared.hosts.items() if event.service in h.running]
+    if len(owners) > 1:
+        shared.overlaps.append((shared.now, event.service))
+    if host.openha is not None:
+        host.openha.action_ended(event)
+    elif action.run_id == host.run_id:
+        shared.post(node, event)
+        if event.verb is ActionVerb.RESTART:
+            look_again(shared, node, event.service)
+
+
+def look_again(shared: Shared, node: str, service: str, after_s: float = PROBE_TAKES_S) -> None:
+    shared.timeline.after(after_s, _probe, shared, node, service)
+
+
+def evaluate(shared: Shared, node: str) -> None:
+    """Probe every service of a node, and schedule the next round."""
+    every_s = shared.settings.evaluate_every_s
+    assert every_s is not None, "asked by who makes the host"
+    for service in shared.hosts[node].config.services:
+        _probe(shared, node, service)
+    shared.timeline.after(every_s, evaluate, shared, node)
+
+
+def _probe(shared: Shared, node: str, service: str) -> None:
+    host = shared.hosts[node]
+    if host.core is not None and not host.asleep and not host.runner.is_acting(service):
+        shared.post(node, make_report(host, service))
+
+
+def make_report(host: Host, service: str) -> ResourcesReported:
+    configured = host.config.services.get(service)
+    resources = configured.monitoring.resources if configured is not None else ()
+    parts = tuple(ResourceReport(resource.rid, host.runner.rid_status(service)) for resource in resources[:1])
+    avail = host.runner.avail(service)
+    states = {Avail.MIXED: ProbeStatus.DOWN, Avail.DOWN: ProbeStatus.DOWN, Avail.UNKNOWN: ProbeStatus.UNKNOWN}
+    # A broken service reports its monitored resource, if it has one; a partly up service reports another
+    # resource.
+    rid = resources[0].rid if resources and service not in host.runner.mixed else "fs#1"
+    failed = (ResourceReport(rid, states[avail]),) if avail in states else ()
+    return ResourcesReported(service, avail, parts, failed=failed, all_up=avail is Avail.UP)

@@ -1,0 +1,63 @@
+"""A second machine with the name of a node: a clone, or a restored copy, powered on next to the original.
+
+It has the original's configuration and store as of the copy, reaches the same networks and disk, and is a
+host of its own: `deb1'` for deb1. It is in no list of nodes.
+
+During the duplicate name check, `poll_own_slot` is the thread that reads a daemon's own slot.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Callable, Iterator, Optional
+
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.core.model.events import DuplicateNodeDetected, OwnLinkListening
+from opensvc_hb.core.model.states import State
+from opensvc_hb.sim.cluster.disks import READ_PAUSE_MAX_S, READS_PER_TIMEOUT, Content, DaemonPort, Disk, Wait
+from opensvc_hb.sim.cluster.shared_state import Shared
+
+CLONE_SUFFIX = "'"  # appended to a node's name for its clone
+
+_EMPTY = Content(b"", None)
+
+
+def is_undetectable_clone(shared: Shared, service: str) -> bool:
+    """Tell whether a clone sends beats for a node whose daemon is silent and has the service FROZEN_START.
+
+    Such a service needs neither a daemon nor a lease, and the clone looks exactly like the node after a
+    reboot. A double start is accepted here, because otherwise a rebooted node could not rejoin.
+    """
+    for name, host in shared.hosts.items():
+        clone = shared.hosts.get(name + CLONE_SUFFIX)
+        record = host.stored.instances.get(service)
+        is_frozen = service in host.running and record is not None and record.state is State.FROZEN_START
+        is_silent = host.core is None or host.paused
+        if is_frozen and is_silent and clone is not None and clone.has_sent_beat:
+            return True
+    return False
+
+
+def poll_slot(link: Link, disk: Disk, port: DaemonPort, is_sending: Callable[[], bool]) -> Iterator[Wait]:
+    """Read the node's own slot now, and then periodically, until its daemon begins to write there."""
+    # `is_sending`: tells whether this daemon has begun to send beats.
+    poll_s = port.true_duration(min(link.timeout_s / READS_PER_TIMEOUT, READ_PAUSE_MAX_S))
+    works: Optional[bool] = None
+    last_content: Optional[Content] = None
+    while True:
+        yield port.when_running
+        if is_sending():
+            return
+        if port.path.hangs:
+            yield port.path.stuck.append
+            continue
+        content = port.open(disk).get(link.id, _EMPTY)
+        promise_s = content.beat.restarting_for_s if content.beat is not None else 0.0
+        if works is not (not port.path.fails):
+            works, last_content = not port.path.fails, None
+            port.put(OwnLinkListening(link.id, works, promise_s if works else 0.0))
+        if works:
+            if last_content is not None and content != last_content:
+                port.put(DuplicateNodeDetected(link.id, promise_s))
+            last_content = content
+        yield partial(port.timeline.after, poll_s)

@@ -1,0 +1,94 @@
+"""The simulated threads that write and read slots, and the disks that they use.
+
+Called by `world` as a daemon begins, by `reloads` where its links are new, by `transport` while it listens.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from operator import contains
+from typing import Callable, Optional
+
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.core.model.events import Event
+from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.sim.cluster.clones import poll_slot
+from opensvc_hb.sim.cluster.disks import DaemonPort, Disk, Reader, Writer, run_thread
+from opensvc_hb.sim.cluster.hosts import Host
+from opensvc_hb.sim.cluster.shared_state import Shared
+
+
+def connect(shared: Shared, host: Host) -> None:
+    """Start the disk threads of a new daemon, or of one whose links are new."""
+    port = _port(shared, host)
+    for link in host.config.links:
+        if not link.type.is_slot:
+            continue
+        disk = _disk_of(shared, host, link)
+        if link.node == host.config.node:
+            host.writers[link.id] = Writer(link, disk, port)
+            continue
+        record = host.stored.peers.get(link.node)
+        floor = record.incarnation if record is not None else 0
+        if host.core is not None and link.node in host.core.peers:
+            floor = host.core.peers[link.node].incarnation
+        is_cut = partial(contains, shared.cuts, (link.id, host.name))
+        host.readers[link.id] = Reader(link, disk, port, is_cut, floor)
+
+
+def look_at_own_slot(shared: Shared, host: Host, link: Link) -> None:
+    """Start reading a daemon's own slot for the duplicate name check."""
+    run_thread(poll_slot(link, _disk_of(shared, host, link), _port(shared, host), lambda: not host.reads_own))
+
+
+def has_promise_in_slot(shared: Shared, node: str) -> bool:
+    """Tell whether a node's slot holds a restart promise; always True for a node without a lease."""
+    beat = beat_in_slot(shared, node)
+    is_leased = node in shared.hosts[node].config.lease_links
+    return not is_leased or (beat is not None and beat.restarting_for_s > 0)
+
+
+def beat_in_slot(shared: Shared, node: str) -> Optional[Beat]:
+    """Return the beat in a node's slot; None if it has no lease, or the slot is torn."""
+    host = shared.hosts[node]
+    link = host.config.lease_links.get(node)
+    content = None if link is None else _disk_of(shared, host, link).slots.get(link.id)
+    return content.beat if content is not None else None
+
+
+def _disk_of(shared: Shared, host: Host, link: Link) -> Disk:
+    disk = shared.disks.get((host.name, link.device))
+    return shared.disks.setdefault(("", link.device), Disk()) if disk is None else disk
+
+
+def _port(shared: Shared, host: Host) -> DaemonPort:
+    """Return the `DaemonPort` through which the threads of a host's current links reach its daemon."""
+    daemon_run, opened = host.run_id, host.links_opened
+
+    def put(event: Event) -> None:
+        if host.run_id == daemon_run and host.links_opened == opened:
+            shared.post(host.name, event)
+
+    def unless_relinked(callback: Callable[[], None]) -> None:
+        if host.links_opened == opened:
+            when_running(host, callback, daemon_run)
+
+    return DaemonPort(
+        shared.timeline,
+        shared.random,
+        host.path,
+        put,
+        lambda: shared.local_time(host.name),
+        unless_relinked,
+        host.clock.true_duration,
+    )
+
+
+def when_running(host: Host, callback: Callable[[], None], daemon_run: Optional[int] = None) -> None:
+    """Call `callback` now, or when the paused daemon resumes; never if the daemon has exited."""
+    if host.core is None or (daemon_run is not None and host.run_id != daemon_run):
+        return
+    if host.paused:
+        host.deferred.append(callback)
+    else:
+        callback()

@@ -1,0 +1,338 @@
+"""Beats through a shared disk: slots, the thread that writes one, the threads that read it.
+
+A disk returns what was written last, slot by slot: a transfer takes effect at one moment between its
+beginning and its end. Faults are in a machine's path to the disk: errors, hangs, slowness, and writes that
+are torn, or confirmed but lost. A write that hangs outlives its daemon, and may arrive after a newer one.
+
+The writer has a mailbox for one beat, like a link's sender. It reads each write back, and only then reports
+`SlotWritten`. Before its first write, and after a failure, it reads its slot: it reports a newer beat of this
+node that it finds there (`SlotFound`), and writes nothing older. The reader polls, delivers new beats, and
+answers a drain request with a new read.
+
+The disk's name may lead a node to another, empty disk: after a boot, or because the open disk is gone. Both
+threads see that as a failure, and open the new disk.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Callable, Generator, Iterator, Optional
+
+from opensvc_hb.core.model import events as ev
+from opensvc_hb.core.model.config import Link
+from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.sim.cluster.seeded_random import SeededRandom
+from opensvc_hb.sim.cluster.timeline import Timeline
+
+TRANSFER_MIN_S, TRANSFER_MAX_S = 0.0005, 0.003
+READS_PER_TIMEOUT = 20
+READ_PAUSE_MAX_S = 0.25
+
+# A thread waits by yielding a function, which is called with the callback that resumes the thread.
+Wait = Callable[[Callable[[], None]], None]
+Work = Generator[Wait, None, str]  # a part of a thread's work; returns why it failed, "" if it did not
+
+
+@dataclass(frozen=True)
+class Content:
+    """What a slot holds. `beat` is None when it cannot be read: a torn write."""
+
+    digest: bytes
+    beat: Optional[Beat]
+
+
+class Disk:
+    """One shared disk: slots by link."""
+
+    def __init__(self) -> None:
+        self.slots: dict[str, Content] = {}
+        self.writes_count = 0
+
+    def content_of(self, beat: Beat) -> Content:
+        """Return the slot content for a write of `beat`, with a unique digest."""
+        self.writes_count += 1
+        return Content(self.writes_count.to_bytes(8, "big"), beat)
+
+
+@dataclass
+class DiskPath:
+    """One machine's I/O path to its disks, and its faults."""
+
+    fails: bool = False  # every transfer ends with an error
+    is_read_only: bool = False  # every write ends with an error
+    hangs: bool = False  # no transfer ends
+    slow_s: float = 0.0  # the extra time that each transfer takes
+    # loses, tears: how many of the next writes are lost, or torn
+    loses: int = 0
+    tears: int = 0
+    other: Optional[Disk] = None  # the disk to which the device name leads instead of the shared one
+    booted_with: Optional[Disk] = None  # the value of `other` when the machine booted
+    stuck: list[Callable[[], None]] = field(default_factory=list)
+
+    def clear(self) -> None:
+        """End the failure; transfers that were stuck continue."""
+        self.fails, self.is_read_only, self.slow_s, self.loses, self.tears = False, False, 0.0, 0, 0
+        self.release()
+
+    def release(self) -> None:
+        self.hangs = False
+        stuck, self.stuck = self.stuck, []
+        for resume in stuck:
+            resume()
+
+
+@dataclass
+class DaemonPort:
+    """What a disk thread needs of the daemon it belongs to."""
+
+    timeline: Timeline
+    chance: SeededRandom
+    path: DiskPath
+    put: Callable[[ev.Event], None]  # gives the daemon an event
+    clock: Callable[[], float]  # reads the node's clock
+    # calls a function now, or when the paused daemon resumes; never if that daemon has exited
+    when_running: Callable[[Callable[[], None]], None]
+    true_duration: Callable[[float], float]  # converts a duration on the node's clock to true seconds
+
+    def open(self, disk: Disk) -> dict[str, Content]:
+        """Return the slots of the disk that the device name currently points to."""
+        return (self.path.other or disk).slots
+
+    def transfer_s(self, stream: str) -> float:
+        return self.chance.uniform(stream, TRANSFER_MIN_S, TRANSFER_MAX_S) + self.path.slow_s
+
+    def transfer(self, stream: str) -> Iterator[Wait]:
+        """Wait for the end of a transfer, and then for as long as the path hangs."""
+        yield partial(self.timeline.after, self.transfer_s(stream))
+        while self.path.hangs:
+            yield self.path.stuck.append
+
+
+def run_thread(thread: Iterator[Wait]) -> None:
+    """Let a thread continue until it waits again, or ends."""
+    wait = next(thread, None)
+    if wait is not None:
+        wait(partial(run_thread, thread))
+
+
+class Writer:
+    """The sending thread of one disk link, in one run of a daemon.
+
+    `_found_id`: incarnation and sequence in the slot before our first write since the path works; None until
+    it is read. `_slots`: those of the disk that was opened then.
+    """
+
+    def __init__(self, link: Link, disk: Disk, port: DaemonPort) -> None:
+        self._link = link
+        self._disk = disk
+        self._port = port
+        self._mailbox: Optional[tuple[Beat, bool, float]] = None
+        self._busy = False
+        self._failed = False
+        self._found_id: Optional[tuple[int, int]] = None
+        self._last_content: Optional[Content] = None
+        self._slots = port.open(disk)
+        self._has_written = False
+
+    def enqueue(self, beat: Beat, with_table: bool) -> None:
+        """Queue a beat for writing; it replaces a queued beat, but keeps a pending table request."""
+        queued = self._mailbox
+        if queued is not None and queued[1] and queued[0].table_digest == beat.table_digest:
+            with_table = True
+        self._mailbox = (beat, with_table, self._port.clock())
+        if not self._busy:
+            run_thread(self._work())
+
+    def _work(self) -> Iterator[Wait]:
+        self._busy = True
+        while self._mailbox is not None:
+            queued, self._mailbox = self._mailbox, None
+            problem = (yield from self._read_own_slot()) or (yield from self._write_beat(*queued))
+            if problem:
+                self._fail(problem)
+        self._busy = False
+
+    def _read_own_slot(self) -> Work:
+        """Read our own slot, unless that was done since the path works."""
+        port = self._port
+        if self._found_id is not None:
+            return "" if self._slots is port.open(self._disk) else "the disk is gone"
+        self._slots = port.open(self._disk)
+        while port.path.hangs:
+            yield port.path.stuck.append
+        yield from port.transfer(f"look {self._link.id}")
+        failed, content = port.path.fails, self._slots.get(self._link.id)
+        yield port.when_running
+        if failed:
+            return "the slot cannot be read"
+        if content is None and self._has_written:
+            return "another disk than before"
+        in_slot = content.beat if content is not None else None
+        self._found_id = (in_slot.incarnation, in_slot.sequence) if in_slot is not None else (0, 0)
+        return ""
+
+    def _write_beat(self, beat: Beat, with_table: bool, began_at: float) -> Work:
+        """Write a beat, unless the slot holds a later one."""
+        assert self._found_id is not None, "looked at before"
+        if (beat.incarnation, beat.sequence) < self._found_id:
+            self._port.put(ev.SlotFound(self._link.id, *self._found_id))
+            return ""
+        if self._is_overwritten():
+            self._port.put(ev.DuplicateNodeDetected(self._link.id))
+        content = self._disk.content_of(beat if with_table else replace(beat, table=None))
+        problem = (yield from self._write(content)) or (yield from self._read_back(content))
+        if not problem:
+            self._failed = False
+            self._last_content, self._has_written = content, True
+            self._port.put(ev.SlotWritten(self._link.id, beat.incarnation, beat.sequence, began_at))
+        return problem
+
+    def _is_overwritten(self) -> bool:
+        """Tell whether another machine has overwritten our slot with a beat at least as new as ours."""
+        stored, own = self._slots.get(self._link.id), self._last_content
+        if self._port.path.fails or stored is None or own is None or stored == own:
+            return False
+        if stored.beat is None or own.beat is None:
+            return False
+        return (stored.beat.incarnation, stored.beat.sequence) >= (own.beat.incarnation, own.beat.sequence)
+
+    def _write(self, content: Content) -> Work:
+        """Complete a write, unless the path hangs, fails, or loses or tears the write."""
+        port, path = self._port, self._port.path
+        while path.hangs:
+            yield path.stuck.append
+            yield partial(port.timeline.after, port.transfer_s(f"late {self._link.id}"))
+        yield from port.transfer(f"write {self._link.id}")
+        failed = path.fails or path.is_read_only
+        if failed:
+            pass
+        elif path.loses > 0:
+            path.loses -= 1
+        elif path.tears > 0:
+            path.tears -= 1
+            self._slots[self._link.id] = replace(content, beat=None)
+        else:
+            self._slots[self._link.id] = content
+        yield port.when_running
+        return "the write failed" if failed else ""
+
+    def _read_back(self, content: Content) -> Work:
+        yield from self._port.transfer(f"read back {self._link.id}")
+        found = None if self._port.path.fails else self._slots.get(self._link.id)
+        yield self._port.when_running
+        return "" if found == content else "read back differs"
+
+    def _fail(self, reason: str) -> None:
+        self._found_id = self._last_content = None
+        if not self._failed:
+            self._failed = True
+            self._port.put(ev.LinkFailed(self._link.id, reason))
+
+
+@dataclass(eq=False)
+class Reader:
+    """The listening thread of one disk link, in one run of a daemon.
+
+    `_last_content`: the result of the newest successful read; None before it, and after a failure. `_slots`:
+    those of the open disk. `_is_provisional`: no beat newer than the first content was seen (see
+    `links.slot_watch`).
+    """
+
+    link: Link
+    disk: Disk
+    port: DaemonPort
+    is_cut: Callable[[], bool]  # whether this slot cannot be read from here now
+    floor: int  # the highest incarnation accepted from the slot's node so far
+
+    def __post_init__(self) -> None:
+        self._poll_s = self.port.true_duration(min(self.link.timeout_s / READS_PER_TIMEOUT, READ_PAUSE_MAX_S))
+        self._last_content: Optional[Content] = None
+        self._slots = self.port.open(self.disk)
+        self._unchanged_since = 0.0
+        self._is_baseline = True
+        self._accepted = (self.floor, 0, b"")
+        self._is_provisional = True
+        self._tokens: list[int] = []
+        self._read_count = 0
+        self._is_reading = False
+        self._failed = False
+
+    def drain(self, token: int) -> None:
+        """Answer with `LinkDrained` after a new read; a read already in progress does not count."""
+        self._tokens.append(token)
+        self.begin()
+
+    def _due(self, number: int) -> None:
+        if number == self._read_count and not self._is_reading:
+            self.port.when_running(self.begin)
+
+    def begin(self) -> None:
+        """Begin a read, unless one is in progress; from then on the slot is read at the usual pace."""
+        if not self._is_reading:
+            run_thread(self._work())
+
+    def _work(self) -> Iterator[Wait]:
+        port = self.port
+        self._is_reading = True
+        self._read_count += 1
+        tokens, self._tokens, began_at = self._tokens, [], port.clock()
+        while port.path.hangs:
+            yield port.path.stuck.append
+        stream = f"read {self.link.id}"
+        takes_s = port.transfer_s(stream)
+        early = port.chance.draw(stream) < 0.5  # the read sees the slot as of its beginning, else its end
+        at_start = self._slots.get(self.link.id)
+        yield partial(port.timeline.after, takes_s)
+        while port.path.hangs:
+            yield port.path.stuck.append
+        previous, self._slots = self._slots, port.open(self.disk)
+        failed = port.path.fails or self.is_cut() or self._slots is not previous
+        found = at_start if early else self._slots.get(self.link.id)
+        yield port.when_running
+        self._end_read(tokens, began_at, failed, found)
+
+    def _end_read(self, tokens: list[int], began_at: float, failed: bool, found: Optional[Content]) -> None:
+        self._is_reading = False
+        view: Optional[ev.SlotView] = None
+        if failed:
+            self._last_content = None
+            if not self._failed:
+                self._failed = True
+                self.port.put(ev.LinkFailed(self.link.id, "the read failed"))
+        else:
+            self._failed = False
+            view = self._evaluate(began_at, found)
+        for token in tokens:
+            self.port.put(ev.LinkDrained(self.link.id, token, view))
+        if self._tokens:
+            self.begin()
+        else:
+            self.port.timeline.after(self._poll_s, self._due, self._read_count)
+
+    def _evaluate(self, read_at: float, found: Optional[Content]) -> ev.SlotView:
+        """Evaluate a read of the slot: deliver a new beat, and return the view of the slot."""
+        now = self.port.clock()
+        beat = found.beat if found is not None else None
+        if found is None or beat is None:
+            self._last_content, self._is_baseline = None, False
+            digest = found.digest if found else b""
+            return ev.SlotView(read_at, now, digest, "cannot be read", is_blank=found is None)
+        position = (beat.incarnation, beat.sequence, found.digest)
+        if position < self._accepted and self._is_provisional and beat.incarnation >= self.floor:
+            self._is_baseline = True  # no beat newer than the first content was seen
+        elif position < self._accepted:
+            self._last_content, self._is_baseline = None, False
+            return ev.SlotView(read_at, now, found.digest, "older than what was read before")
+        if found != self._last_content:
+            baseline, self._is_baseline = self._is_baseline, False
+            self._last_content, self._unchanged_since = found, now
+            self._accepted, self._is_provisional = position, baseline
+            if not baseline:
+                self.port.put(ev.BeatReceived(self.link.id, beat, now))
+            elif beat.restarting_for_s > 0:
+                number = (beat.incarnation, beat.sequence)
+                self.port.put(ev.PromiseFound(self.link.id, *number, beat.restarting_for_s))
+        since = self._unchanged_since
+        lease_fields = (beat.longest_timeout_s, beat.incarnation, beat.sequence)
+        return ev.SlotView(read_at, since, found.digest, "", *lease_fields)

@@ -1,0 +1,263 @@
+"""Performs effects in a simulated world, in order, as the daemon's executor does.
+
+The guardian's confirmation may take time, and so may the store, for a moment: then the rest of the step
+waits, and so do all events that arrive. A machine or its daemon may die between any two effects. Effects that
+depend on a state that is not stored wait at the same write barrier as in the daemon.
+"""
+
+from __future__ import annotations
+
+from typing import Optional, Protocol
+
+from opensvc_hb.core.lifecycle.write_barrier import STORE_WAIT_S
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, LinkDrained, StatesStored
+from opensvc_hb.core.model.instance import Purpose
+from opensvc_hb.core.model.states import ActionVerb, Avail, State
+from opensvc_hb.core.model.stored_state import Stored
+from opensvc_hb.core.peers.start_permit import StartPermit, may_begin
+from opensvc_hb.sim.cluster import agents, fences, transport
+from opensvc_hb.sim.cluster.disk_threads import when_running
+from opensvc_hb.sim.cluster.hosts import CrashKind, Host
+from opensvc_hb.sim.cluster.shared_state import Shared
+
+UNSTORED = "not started, its state cannot be stored"
+CONFIRM_WITHIN_S = 0.25  # how long a daemon waits for its guardian to confirm an order that adds a service
+
+
+class EventLoops(Protocol):
+    """The methods of the event loops that the executor calls."""
+
+    def arm(self, node: str, at: float) -> None:
+        """Set the timer of a daemon."""
+
+    def resume(self, node: str, daemon_run: int) -> None:
+        """Unblock the event loop of a daemon."""
+
+    def deliver(self, node: str, daemon_run: int, link_id: str) -> None:
+        """Deliver the unread beats of a network link to the daemon."""
+
+
+class SimExecutor:
+    """Performs the effects of all nodes of a world."""
+
+    def __init__(self, shared: Shared, loops: EventLoops) -> None:
+        self._shared = shared
+        self._loops = loops
+
+    def resume(self, node: str, host: Host) -> None:
+        """Perform the remaining effects of a step, until one blocks or the daemon dies."""
+        daemon_run = host.run_id
+        effects = host.effects
+        self._release_deferred(node, host)
+        is_step_start = effects and len(effects) == len(host.step_effects)
+        if is_step_start and host.barrier.has_failed and not isinstance(effects[0], fx.Persist):
+            self._persist(node, host, host.requested)
+        while effects and not host.is_busy:
+            if host.crash is not None and self._crash_if_due(node, host):
+                return
+            wait_s = self._perform(node, host, effects.popleft())
+            if host.run_id != daemon_run:
+                return
+            if wait_s > 0:
+                host.busy = True
+                self._shared.timeline.after(wait_s, self._loops.resume, node, daemon_run)
+                return
+        if not effects and host.step_effects:
+            done, host.step_effects = host.step_effects, ()
+            self._shared.on_step(node, done, True)
+
+    def _crash_if_due(self, node: str, host: Host) -> bool:
+        """If a crash is scheduled before this effect, carry it out and return True."""
+        crash = host.crash
+        assert crash is not None, "asked by `go_on`"
+        matters = any(isinstance(e, (fx.Persist, fx.RunAction, fx.Exit)) for e in host.step_effects)
+        done = len(host.step_effects) - len(host.effects)
+        if not matters or done != crash.effects % len(host.step_effects):
+            return False
+        if crash.kind is CrashKind.PAUSE:
+            host.crash = None
+            self._shared.pause_daemon(node)
+        elif crash.kind is CrashKind.MACHINE:
+            self._shared.kill(node)
+        else:
+            self._shared.kill_daemon(node)
+            self._shared.log_line(node, "its daemon dies")
+        return True
+
+    def _perform(self, node: str, host: Host, effect: fx.Effect) -> float:
+        """Carry out one effect; return how long the event loop waits afterwards, true seconds."""
+        if isinstance(effect, fx.RunAction) and host.barrier.refuses(effect):
+            self._report_not_run(node, effect, ActionResult.UNSTORED, UNSTORED)
+            return 0.0
+        return 0.0 if host.barrier.defers(effect) else self._dispatch(node, host, effect)
+
+    def _dispatch(self, node: str, host: Host, effect: fx.Effect) -> float:
+        shared = self._shared
+        if isinstance(effect, fx.SendNow):
+            self._send(node, host, effect)
+        elif isinstance(effect, fx.SendNameQuery):
+            transport.send_name_query(shared, node)
+        elif isinstance(effect, fx.ArmTimer):
+            self._loops.arm(node, effect.at)
+        elif isinstance(effect, fx.Persist):
+            return self._persist(node, host, effect.stored)
+        elif isinstance(effect, fx.Journal):
+            rule = f" {effect.rule}" if effect.rule else ""
+            why = f"  {effect.reason}" if effect.reason else ""
+            shared.log_line(node, f"{effect.service or '-'} [{effect.kind}{rule}] {effect.text}{why}")
+        elif isinstance(effect, fx.ArmGuardian):
+            return self._arm_guardian(host, effect)
+        elif isinstance(effect, fx.DrainLinks):
+            self._drain_links(node, host, effect.token)
+        elif isinstance(effect, fx.RunAction):
+            self._run_action(node, host, effect)
+        elif isinstance(effect, fx.CancelAction):
+            deferred = host.barrier.cancel(effect.action_id)
+            if deferred is not None:
+                self._report_not_run(node, deferred, ActionResult.NOT_RUN, "not begun: it was cancelled")
+            else:
+                host.runner.cancel(host.run_id, effect.action_id)
+        elif isinstance(effect, fx.Reply):
+            shared.replies[effect.command_id] = effect
+            shared.log_line(node, f"answers: {effect.code.name} {effect.text}")
+        elif isinstance(effect, (fx.WatchServices, fx.KillProgram, fx.PrefetchServices)):
+            pass  # not modelled: all services are probed at one pace, and no stop waits for a program
+        elif isinstance(effect, fx.ProbeService):
+            agents.look_again(shared, node, effect.service)
+        elif isinstance(effect, fx.ResetNode):
+            shared.log_line(node, "is crashed" if effect.crashes else "is rebooted")
+            shared.reset(node)
+        elif isinstance(effect, (fx.FenceNode, fx.CancelFencing)):
+            fences.handle_order(shared, node, effect)
+        else:
+            if effect.reply is not None:
+                self._dispatch(node, host, effect.reply)
+            shared.log_line(node, "daemon exits")
+            shared.kill_daemon(node)
+        return 0.0
+
+    def _persist(self, node: str, host: Host, stored: Stored) -> float:
+        host.requested = stored
+        record = (host.barrier.next_record(), stored)
+        if host.writing is not None:
+            host.next_write = record
+            return 0.0
+        takes_s = host.store.takes_s
+        self._write(node, host, record)
+        self._release_deferred(node, host)
+        return min(takes_s, STORE_WAIT_S)
+
+    def _write(self, node: str, host: Host, record: tuple[int, Stored]) -> None:
+        host.writing = record
+        takes_s = host.store.takes_s
+        if takes_s > 0:
+            self._shared.timeline.after(takes_s, self._on_stored, node, host.run_id, takes_s > STORE_WAIT_S)
+        else:
+            self._on_stored(node, host.run_id, False)
+
+    def _on_stored(self, node: str, daemon_run: int, is_late: bool) -> None:
+        """Complete a write of the store, successfully or not; a slow write wakes the event loop."""
+        host = self._shared.hosts[node]
+        if host.run_id != daemon_run:
+            return
+        assert host.writing is not None, "it ends now"
+        number, stored = host.writing
+        host.writing = None
+        if host.store.fails:
+            host.store_progress = (host.store_progress[0], number)
+        else:
+            host.stored, host.store_progress = stored, (number, 0)
+        when_running(host, lambda: self._write_next(node, daemon_run, is_late))
+
+    def _write_next(self, node: str, daemon_run: int, is_late: bool) -> None:
+        host = self._shared.hosts[node]
+        if host.run_id != daemon_run:
+            return
+        if host.next_write is not None and host.writing is None:
+            record, host.next_write = host.next_write, None
+            self._write(node, host, record)
+        if is_late and not host.store_progress[1]:
+            self._shared.post_after(0.0, node, StatesStored())
+
+    def _release_deferred(self, node: str, host: Host) -> None:
+        """Perform the effects whose records are now stored, and fail the starts whose records are not."""
+        ready, refused = host.barrier.advance(*host.store_progress)
+        for action in refused:
+            self._report_not_run(node, action, ActionResult.UNSTORED, UNSTORED)
+        for effect in ready:
+            self._dispatch(node, host, effect)
+
+    def _send(self, node: str, host: Host, effect: fx.SendNow) -> None:
+        send = host.barrier.beat_to_send(effect)
+        if send is not None:
+            transport.deliver(self._shared, node, send.beat, send.with_table)
+
+    def _arm_guardian(self, host: Host, effect: fx.ArmGuardian) -> float:
+        if host.guardian.order(effect):
+            host.unguarded = frozenset()
+            return 0.0
+        guarded = frozenset(name for name, _ in effect.services if host.guardian.guards(name))
+        previous = host.unguarded
+        host.unguarded = frozenset(name for name, _ in effect.services) - guarded
+        return CONFIRM_WITHIN_S if host.unguarded - previous else 0.0
+
+    def _drain_links(self, node: str, host: Host, token: int) -> None:
+        """Have every listener deliver its unread beats, then answer with `LinkDrained`."""
+        shared = self._shared
+        for link in host.config.links:
+            if link.node == host.config.node:
+                continue
+            reader = host.readers.get(link.id)
+            if reader is not None:
+                shared.timeline.after(0.0, self._drain_reader, node, host.run_id, link.id, token)
+            else:
+                wait_s = max(0.0, host.listens_at.get(link.id, 0.0) - shared.now)
+                shared.timeline.after(wait_s, self._loops.deliver, node, host.run_id, link.id)
+                shared.post_after(wait_s, node, LinkDrained(link.id, token))
+
+    def _drain_reader(self, node: str, daemon_run: int, link_id: str, token: int) -> None:
+        host = self._shared.hosts[node]
+        reader = host.readers.get(link_id)
+        if host.run_id != daemon_run or reader is None:
+            return
+        if host.paused:
+            host.deferred.append(lambda: self._drain_reader(node, daemon_run, link_id, token))
+        else:
+            reader.drain(token)
+
+    def _run_action(self, node: str, host: Host, action: fx.RunAction) -> None:
+        if action.verb is ActionVerb.STOP:
+            _note_stop_cause(host, action)
+        refused = self._refusal(node, host, action)
+        if refused is not None:
+            self._report_not_run(node, action, *refused)
+        else:
+            host.runner.run(action, host.run_id)
+
+    def _report_not_run(self, node: str, action: fx.RunAction, outcome: ActionResult, detail: str) -> None:
+        finished = ActionFinished(
+            action.service, action.action_id, action.verb, outcome, Avail.UNKNOWN, 1, detail
+        )
+        self._shared.post_after(0.0, node, finished)
+
+    def _refusal(self, node: str, host: Host, action: fx.RunAction) -> Optional[tuple[ActionResult, str]]:
+        starts = action.verb is ActionVerb.START
+        permit = host.permit if starts else StartPermit()
+        if not may_begin(permit, action.action_id, action.begin_by, self._shared.local_time(node)):
+            return ActionResult.NOT_RUN, "not begun: what permitted it had run out"
+        if starts and action.service in host.unguarded:
+            return ActionResult.NOT_RUN, "not begun: the guardian does not answer"
+        return None
+
+
+def _note_stop_cause(host: Host, stop: fx.RunAction) -> None:
+    """Record whether a stop was requested, or forced by a lost lease, a leave or a failed start."""
+    action = host.core.instances[stop.service].action if host.core is not None else None
+    is_forced = action is not None and (
+        action.purpose in (Purpose.LEASE, Purpose.LEAVE) or action.success_state is State.START_FAILED
+    )
+    if is_forced:
+        host.forced_stops.add(stop.service)
+    else:
+        host.forced_stops.discard(stop.service)

@@ -1,0 +1,64 @@
+"""The fencing devices of a simulated cluster.
+
+A request reaches the device after half of the fencing time. It is dropped if its sender is off by then, or
+has cancelled it. Once it has reached the device it is carried out, whatever becomes of the sender. A device
+may lie: it powers nothing off, its order fails, and it reports "off".
+"""
+
+from __future__ import annotations
+
+from typing import Union
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import FenceResult
+from opensvc_hb.sim.cluster.shared_state import Shared
+
+HANG_FACTOR = 3.0  # a device that hangs is abandoned after this multiple of its usual time
+
+
+def is_proven(is_done: bool, reports_off: bool) -> bool:
+    """Tell whether a device has proven that a node is off, by the same rule as the real code."""
+    return is_done and reports_off
+
+
+def handle_order(shared: Shared, node: str, effect: Union[fx.FenceNode, fx.CancelFencing]) -> None:
+    """Handle a daemon's order to power off another node, or the cancellation of that order."""
+    if isinstance(effect, fx.CancelFencing):
+        shared.cancelled_fences.add((node, shared.hosts[node].run_id, effect.token))
+        return
+    half_s = shared.settings.fence_s / 2
+    shared.timeline.after(half_s, _on_order_arrived, shared, node, shared.hosts[node].run_id, effect)
+
+
+def _on_order_arrived(shared: Shared, node: str, run_id: int, effect: fx.FenceNode) -> None:
+    if not shared.hosts[node].is_on:
+        return
+    if (node, run_id, effect.token) in shared.cancelled_fences:
+        _report(shared, node, run_id, effect, False, "called off")
+        return
+    if shared.hosts[node].run_id == run_id and not effect.status_only:
+        shared.on_fence_order(node, effect.node)
+    half_s, mode = shared.settings.fence_s / 2, shared.faults.power.get(effect.node, "works")
+    if mode == "works":
+        shared.timeline.after(half_s, _carry_out, shared, node, run_id, effect)
+    elif mode == "lies":
+        is_off = is_proven(is_done=False, reports_off=True)
+        shared.timeline.after(half_s, _report, shared, node, run_id, effect, is_off, "its device lies")
+    else:
+        takes_s = half_s if mode == "fails" else HANG_FACTOR * 2 * half_s
+        shared.timeline.after(takes_s, _report, shared, node, run_id, effect, False, f"its device {mode}")
+
+
+def _carry_out(shared: Shared, node: str, run_id: int, effect: fx.FenceNode) -> None:
+    is_on = shared.hosts[effect.node].is_on
+    if is_on and not effect.status_only:
+        shared.log_line(effect.node, f"is switched off by {node}")
+        shared.on_switched_off(node, effect.node)
+        shared.switch_off(effect.node)
+        is_on = False
+    _report(shared, node, run_id, effect, not is_on, "its device says on" if is_on else "its device says off")
+
+
+def _report(shared: Shared, node: str, run_id: int, effect: fx.FenceNode, is_off: bool, detail: str) -> None:
+    if shared.hosts[node].run_id == run_id:
+        shared.post(node, FenceResult(effect.token, effect.node, is_off, detail))

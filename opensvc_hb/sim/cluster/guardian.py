@@ -1,0 +1,150 @@
+"""The guardian of one machine: the process that outlives the daemon, around the pure deadlines.
+
+Carries out `core.guardian.next_deeds`: runs stop actions, kills, resets the machine. It has the
+machine's clock, is paused only with the whole machine, and is new after a boot.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Callable, Optional
+
+from opensvc_hb.core.model.effects import ArmGuardian, RunAction
+from opensvc_hb.core.model.guardian_schedule import (
+    GuardianMemory,
+    GuardOrder,
+    KillInstance,
+    StopInstance,
+    apply_order,
+    next_actions,
+)
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.sim.cluster.actions import Runner
+from opensvc_hb.sim.cluster.timeline import Timeline
+
+GUARD_ACTION_ID = 0  # the id of its actions, which no daemon uses
+
+STOP_LIMIT_S = 15.0  # the limit of its stop actions; a kill usually comes first
+ROUNDING_S = 1e-9  # converting a reading to true time and back may give slightly less
+
+
+@dataclass(eq=False)
+class Guardian:
+    """Holds the daemon's last order."""
+
+    timeline: Timeline
+    runner: Runner
+    clock: Callable[[], float]  # reads the machine's clock
+    true_time: Callable[[float], float]  # converts a reading to true time
+    acted: Callable[[str, str], None]  # called with the service's name and a text about the action
+    reset: Callable[[], None]  # resets the machine
+    kill_s: float  # true seconds from a kill to the death of the processes
+    holds_more: bool  # a killed service still holds something that only a stop releases
+    watchdog_s: float  # a watchdog resets the machine if it is not fed for this long; 0: none
+
+    def __post_init__(self) -> None:
+        self.memory = GuardianMemory()
+        self.is_unreachable = False
+        self._check_count = 0
+        self._asleep = False
+        self._sleep_count = 0
+        self._is_off = False
+        self._missed_order: Optional[ArmGuardian] = None
+        self._deferred: list[Callable[[], None]] = []
+
+    def order(self, guard: ArmGuardian) -> bool:
+        """Accept the daemon's order; return False if the guardian is unreachable."""
+        if self.is_unreachable:
+            self._missed_order = guard
+            return False
+        self._missed_order = None
+        self.memory = apply_order(
+            self.memory, GuardOrder(guard.until, guard.timeout_s, guard.services, guard.ending)
+        )
+        self._check()
+        return True
+
+    def make_reachable(self) -> None:
+        """Make the guardian reachable again, and deliver the newest order that it missed."""
+        self.is_unreachable = False
+        if self._missed_order is not None:
+            self.order(self._missed_order)
+
+    def restart(self) -> None:
+        """Simulate a restart of the guardian, which then gets the last order again."""
+        self.memory = GuardianMemory(self.memory.order)
+        self._check()
+
+    def lease(self) -> tuple[Optional[float], float, tuple[tuple[str, str], ...]]:
+        """Return the deadline, T and services for a new daemon; no deadline if nothing is guarded."""
+        order = self.memory.order
+        return (order.until, order.timeout_s, order.services) if order and order.services else (None, 0.0, ())
+
+    def guards(self, service: str) -> bool:
+        """Tell whether the guardian has an unexpired order that includes a service."""
+        order = self.memory.order
+        if order is None or self.clock() >= order.until:
+            return False
+        return any(name == service for name, _ in order.services)
+
+    def power_off(self) -> None:
+        self._is_off = True
+
+    def sleep(self) -> None:
+        self._asleep = True
+        self._sleep_count += 1
+        if self.watchdog_s and self.memory.order is not None and self.memory.order.services:
+            self.timeline.after(self.watchdog_s, self._watchdog_fires, self._sleep_count)
+
+    def _watchdog_fires(self, sleep: int) -> None:
+        if self._asleep and not self._is_off and sleep == self._sleep_count:
+            self.acted("", "the watchdog resets the node")
+            self.reset()
+
+    def wake(self) -> None:
+        """Resume after a pause: run the delayed stops and kills, then check the deadlines."""
+        self._asleep = False
+        deferred, self._deferred = self._deferred, []
+        for callback in deferred:
+            callback()
+        self._check()
+
+    def _due(self, number: int) -> None:
+        if number == self._check_count:
+            self._check()
+
+    def _check(self) -> None:
+        if self._asleep or self._is_off or self.memory.order is None:
+            return
+        self._check_count += 1
+        observed = {name: self.runner.observe(name) for name, _ in self.memory.order.services}
+        self.memory, actions, next_at = next_actions(self.memory, observed, self.clock())
+        for action in actions:
+            if isinstance(action, StopInstance):
+                self.acted(action.service, f"the guardian stops {action.service}")
+                self.timeline.after(self.kill_s, self._stop, action.service, action.svcname)
+            elif isinstance(action, KillInstance):
+                self.acted(action.service, f"the guardian kills {action.service}")
+                self.timeline.after(self.kill_s, self._kill, action.service)
+                if action.then_stops:
+                    self.timeline.after(self.kill_s, self._stop, action.service, action.svcname)
+            else:
+                self.acted("", f"the guardian resets the node: {', '.join(action.services)} held")
+                self.reset()
+                if self._is_off:
+                    return
+        if next_at is not None:
+            at = max(self.true_time(next_at), self.timeline.now) + ROUNDING_S
+            self.timeline.timer(at, self._due, self._check_count)
+
+    def _stop(self, service: str, svcname: str) -> None:
+        if self._asleep:
+            self._deferred.append(lambda: self._stop(service, svcname))
+        elif not self._is_off:
+            self.runner.run(RunAction(service, svcname, GUARD_ACTION_ID, ActionVerb.STOP, STOP_LIMIT_S), None)
+
+    def _kill(self, service: str) -> None:
+        if self._asleep:
+            self._deferred.append(lambda: self._kill(service))
+        elif not self._is_off:
+            self.runner.kill_service(service, frees_all=not self.holds_more)

@@ -1,0 +1,173 @@
+"""One simulated machine: its daemon, its store, its paths, and which of them are paused.
+
+A record with hardly any behaviour; `world` changes it. A machine is off, asleep (all processes are
+paused) or running. It may have a daemon, which can also be paused on its own.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections import deque
+from dataclasses import dataclass, field
+from typing import Callable, Optional, Protocol
+
+from opensvc_hb.core.lifecycle.write_barrier import WriteBarrier
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.events import ActionFinished, Event
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.states import ProbeStatus, State, Verb
+from opensvc_hb.core.model.stored_state import Stored
+from opensvc_hb.core.peers.start_permit import StartPermit
+from opensvc_hb.sim.cluster.actions import Runner
+from opensvc_hb.sim.cluster.clocks import Clock
+from opensvc_hb.sim.cluster.disks import DiskPath, Reader, Writer
+from opensvc_hb.sim.cluster.guardian import Guardian
+
+
+class OtherProgram(Protocol):
+    """A heartbeat that runs in place of our daemon."""
+
+    states: dict[str, State]
+
+    def hear(self, link_id: str, states: dict[str, State]) -> None:
+        """Process a beat of the other node."""
+
+    def command(self, verb: Verb, name: str) -> bool:
+        """Carry out an operator's command; tell whether the state allowed it."""
+
+    def action_ended(self, event: ActionFinished) -> None:
+        """Process the end of an action."""
+
+    def end(self) -> None:
+        """Kill the daemon at once."""
+
+
+class CrashKind(enum.Enum):
+    """What happens in the middle of a step."""
+
+    DAEMON = "daemon"  # the daemon dies
+    MACHINE = "machine"  # the power fails
+    PAUSE = "pause"  # the daemon is paused until it is resumed
+
+
+@dataclass(frozen=True)
+class Crash:
+    """A crash in the middle of a step, after `effects` of its effects."""
+
+    effects: int
+    kind: CrashKind
+
+
+@dataclass
+class StoreFaults:
+    """How a machine's store behaves: writes may fail, or be slow (true seconds)."""
+
+    fails: bool = False
+    takes_s: float = 0.0
+
+
+@dataclass
+class Host:
+    """One node as the world sees it."""
+
+    config: Config
+    runner: Runner
+    guardian: Guardian
+    name: str = ""  # the node's name, or with a suffix for a clone (see `clones`)
+    clock: Clock = field(default_factory=Clock)
+    is_on: bool = False
+    core: Optional[NodeState] = None
+    permit: StartPermit = field(default_factory=StartPermit)  # the permit on which its queued starts depend
+    stored: Stored = field(default_factory=Stored)
+    timer: Optional[float] = None
+    run_id: int = 0  # counts the daemon's starts and exits; events for an earlier run are dropped
+    paused: bool = False  # the daemon is paused
+    asleep: bool = False  # the whole machine is paused
+    # the reading at which its clock stopped with the machine, and will resume
+    frozen_clock_s: Optional[float] = None
+    woke_at: float = 0.0  # when the daemon started or resumed
+    busy: bool = False  # the event loop waits for the store or the guardian
+    queued_events: list[Event] = field(default_factory=list)  # arrived while the daemon was paused or busy
+    # beats on networks that no listener has read yet
+    unread: dict[str, list[Event]] = field(default_factory=dict)
+    # the work of the daemon's threads that waits until it resumes
+    deferred: list[Callable[[], None]] = field(default_factory=list)
+    # by network link, when its listener resumes after a pause, later than the other threads
+    listens_at: dict[str, float] = field(default_factory=dict)
+    # (incarnation, sequence) of the newest beat read on each link by this daemon. As in a real listener, a
+    # beat that is not newer is a replay and never reaches the core.
+    newest_beats: dict[str, tuple[int, int]] = field(default_factory=dict)
+    effects: deque[fx.Effect] = field(default_factory=deque)  # the current step's remaining effects
+    step_effects: tuple[fx.Effect, ...] = ()
+    crash: Optional[Crash] = None  # happens in the next step that stores, runs an action or exits
+    store: StoreFaults = field(default_factory=StoreFaults)
+    barrier: WriteBarrier = field(default_factory=WriteBarrier)  # as in the daemon's executor
+    requested: Stored = field(default_factory=Stored)  # the newest record that was to be stored
+    writing: Optional[tuple[int, Stored]] = None  # the record that is being written, with its number
+    next_write: Optional[tuple[int, Stored]] = None  # the record that waits for that write
+    # the highest number that is stored, and that of the newest write if it failed
+    store_progress: tuple[int, int] = (0, 0)
+    # services whose order the guardian has not confirmed
+    unguarded: frozenset[str] = frozenset()
+    path: DiskPath = field(default_factory=DiskPath)
+    writers: dict[str, Writer] = field(default_factory=dict)
+    reads_late_s: float = 0.0  # network listeners deliver this much later, unless they are drained
+    is_deaf: bool = False  # another program has the ports of its networks' listeners
+    # "same" as the other node's; "other": neither node can read the other; "old": this node can read nothing,
+    # but the other can read it
+    key: str = "same"
+    readers: dict[str, Reader] = field(default_factory=dict)
+    openha: Optional[OtherProgram] = None  # the C program, if it runs instead of our daemon
+    # services whose last stop no operator ordered: they lost their permit, the node left, or a start timed
+    # out
+    forced_stops: set[str] = field(default_factory=set)
+    # by service, the last results for its monitored resource that this daemon got
+    probes: dict[str, tuple[ProbeStatus, ...]] = field(default_factory=dict)
+    agent_is_mute: bool = False  # the agent does not report the list of services
+    files_gone: bool = False  # the agent reports that there are no services
+    # the services whose files are invalid
+    wrong_files: frozenset[str] = frozenset()
+    frozen: frozenset[str] = frozenset()  # the services that an operator froze in its agent
+    pending_relinks: int = 0  # reloads that are closing and opening the links; no beat is sent meanwhile
+    links_opened: int = 0  # grows with each such reload, and with each start of the daemon
+    has_sent_beat: bool = False  # a beat was sent since the machine was powered on
+    reads_own: bool = False  # the daemon listens on its own links (duplicate name check)
+
+    @property
+    def running(self) -> set[str]:
+        """Services whose resources are up here: the truth, whatever core believes."""
+        return self.runner.running
+
+    @property
+    def is_busy(self) -> bool:
+        """Tell whether the daemon's event loop is paused or blocked."""
+        return self.paused or self.busy
+
+    def local_time(self, now: float) -> float:
+        """Return the reading of the machine's monotonic clock at the true time `now`."""
+        reading = self.clock.reading_at(now)
+        if self.core is not None and self.core.step_at > reading:
+            return self.core.step_at
+        return reading
+
+    def forget_daemon(self) -> None:
+        """Clear the daemon's in-memory state, because it has exited or a new daemon starts."""
+        self.run_id += 1
+        self.links_opened += 1
+        self.pending_relinks = 0
+        self.reads_own = False
+        self.timer = None
+        self.paused = self.asleep
+        self.busy = False
+        self.crash = None
+        self.barrier = WriteBarrier()
+        self.writing = self.next_write = None
+        self.store_progress = (0, 0)
+        self.unguarded = frozenset()
+        for queue in (self.queued_events, self.deferred):
+            queue.clear()
+        tables = (self.unread, self.newest_beats, self.listens_at, self.writers, self.readers, self.probes)
+        for table in tables:
+            table.clear()
+        self.effects.clear()

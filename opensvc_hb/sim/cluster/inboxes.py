@@ -1,0 +1,178 @@
+"""The simulated event loops: which events reach a daemon, when, and in which turns.
+
+Events go to the core one by one as they come. If the event loop was paused or waited for its store, all
+queued events go in one turn. When a daemon resumes, its listeners lag behind the event loop by a random time.
+Every turn gets the time of its node's own clock.
+"""
+
+from __future__ import annotations
+
+import struct
+from dataclasses import replace
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model import events as ev
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.peers.start_permit import renew_permit
+from opensvc_hb.core.step import steps
+from opensvc_hb.sim.cluster.executor import SimExecutor
+from opensvc_hb.sim.cluster.hosts import Host
+from opensvc_hb.sim.cluster.shared_state import Shared
+
+# This share of beats gets an arrival time an hour too early, and the same share an hour too late.
+BAD_STAMP_SHARE = 0.05
+
+ROUNDING_S = 1e-6  # error of converting a time from a node's clock to true time and back
+
+LAG_MAX_S = 0.2  # the longest lag of a thread when its daemon resumes
+
+
+class Inboxes:
+    """The inboxes of all daemons of a world."""
+
+    def __init__(self, shared: Shared) -> None:
+        self._shared = shared
+        self._executor = SimExecutor(shared, self)
+
+    def give(self, node: str, event: ev.Event) -> None:
+        host = self._shared.hosts[node]
+        if host.core is None:
+            return
+        if host.is_busy:
+            host.queued_events.append(event)
+        elif not isinstance(event, ev.BeatReceived) or self._is_newer(host, event):
+            self._step(node, host, (event,))
+
+    def later(self, delay_s: float, node: str, event: ev.Event) -> None:
+        """Deliver an event after `delay_s`, unless the daemon has exited or restarted by then."""
+        self._shared.timeline.after(delay_s, self._arrive, node, self._shared.hosts[node].run_id, event)
+
+    def _arrive(self, node: str, run_id: int, event: ev.Event) -> None:
+        host = self._shared.hosts[node]
+        if host.run_id != run_id or host.core is None:
+            return
+        if isinstance(event, ev.BeatReceived) and host.is_deaf:
+            return
+        if isinstance(event, ev.BeatReceived) and self._has_other_key(host, event):
+            event = ev.BeatRefused(event.link_id, "sealed with another key")
+        if isinstance(event, (ev.BeatReceived, ev.OpenHaBeatReceived)):
+            event = replace(event, at=host.local_time(self._shared.now) + self._stamp_error_s(node))
+        if isinstance(event, ev.BeatReceived) and self._shared.settings.seed is not None:
+            is_asleep = host.paused or self._shared.now < host.listens_at.get(event.link_id, 0.0)
+            if is_asleep or host.reads_late_s > 0:
+                host.unread.setdefault(event.link_id, []).append(event)
+                if host.reads_late_s > 0:
+                    self._shared.timeline.after(host.reads_late_s, self.deliver, node, run_id, event.link_id)
+                return
+        self.give(node, event)
+
+    def _stamp_error_s(self, node: str) -> float:
+        """Return a random error for an arrival time: usually 0, or an hour as if the clock had been set."""
+        drawn = self._shared.random.draw(f"stamp {node}")
+        return 0.0 if drawn < 1 - 2 * BAD_STAMP_SHARE else 3600.0 if drawn < 1 - BAD_STAMP_SHARE else -3600.0
+
+    def _has_other_key(self, host: Host, event: ev.BeatReceived) -> bool:
+        return host.key != "same" or self._shared.hosts[event.beat.sender].key == "other"
+
+    def deliver(self, node: str, daemon_run: int, link_id: str) -> None:
+        """Deliver the unread beats of a network link to the daemon."""
+        host = self._shared.hosts[node]
+        if host.run_id == daemon_run and not host.paused:
+            for event in host.unread.pop(link_id, []):
+                self.give(node, event)
+
+    def arm(self, node: str, at: float) -> None:
+        """Set the timer of a daemon, by its own clock."""
+        host = self._shared.hosts[node]
+        host.timer = at
+        due = max(host.clock.true_time(at), self._shared.now)
+        self._shared.timeline.timer(due, self._timer_due, node, host.run_id, at)
+
+    def _timer_due(self, node: str, daemon_run: int, at: float) -> None:
+        host = self._shared.hosts[node]
+        if host.local_time(self._shared.now) < at - ROUNDING_S:
+            return  # the clock was suspended with the machine, and the timer armed again
+        if host.run_id == daemon_run and host.timer == at and host.core is not None and not host.is_busy:
+            host.timer = None
+            self._step(node, host, (ev.Ticked(),), at)
+
+    def _step(self, node: str, host: Host, events: tuple[ev.Event, ...], at: float = 0.0) -> None:
+        core = host.core
+        assert core is not None, "a daemon takes it in"
+        now = max(host.local_time(self._shared.now), at)
+        for event in events:
+            if isinstance(event, ev.ResourcesReported):
+                for report in event.resources:
+                    results = host.probes.get(event.service, ())
+                    host.probes[event.service] = (*results[-1:], report.status)
+        host.core, effects = steps(core, events, now)
+        host.permit = renew_permit(host.permit, host.core, core.next_id)
+        self._shared.steps_count += len(events)
+        self._trace(node, host.core, events[0], effects)
+        self._shared.on_step(node, effects, False)
+        host.step_effects = effects
+        host.effects.extend(effects)
+        self._executor.resume(node, host)
+
+    def _trace(self, node: str, core: NodeState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+        label = f"{node}{type(event).__name__}".encode()
+        numbers = (self._shared.now, core.incarnation, core.sequence, core.next_id, len(effects))
+        self._shared.trace.update(label + struct.pack("<dqqqq", *numbers))
+
+    def resume(self, node: str, daemon_run: int) -> None:
+        """Unblock the event loop: finish its step, then process the queued events."""
+        host = self._shared.hosts[node]
+        if host.run_id != daemon_run or host.core is None:
+            return
+        host.busy = False
+        if not host.paused:
+            self._executor.resume(node, host)
+            self._process_queued(node, host)
+
+    def wake(self, node: str, host: Host) -> None:
+        """Resume a paused daemon; with a seed, its threads resume in random order."""
+        deferred, host.deferred = host.deferred, []
+        if self._shared.settings.seed is None:
+            queued, host.queued_events = [ev.Ticked(), *host.queued_events], []
+            for event in queued:
+                self.give(node, event)
+            for callback in deferred:
+                self._shared.timeline.after(0.0, callback)
+            return
+        for callback in deferred:
+            self._shared.timeline.after(self._shared.random.uniform(f"lag {node}", 0.0, LAG_MAX_S), callback)
+        for link in host.config.links:
+            if link.node == host.config.node or link.type.is_slot:
+                continue
+            events = host.unread.get(link.id, [])
+            # The listener may have read some beats before the event loop takes any.
+            read_count = int(self._shared.random.draw(f"lag {node}") ** 2 * (len(events) + 1))
+            host.queued_events.extend(events[:read_count])
+            host.unread[link.id] = events[read_count:]
+            lag_s = self._shared.random.uniform(f"lag {node}", 0.0, LAG_MAX_S)
+            host.listens_at[link.id] = self._shared.now + lag_s
+            self._shared.timeline.after(lag_s, self.deliver, node, host.run_id, link.id)
+        if not host.busy:
+            self._executor.resume(node, host)
+            self._process_queued(node, host)
+
+    def _process_queued(self, node: str, host: Host) -> None:
+        """Process all queued events in one turn, then schedule the timer again."""
+        if host.core is None or host.is_busy:
+            return
+        if host.queued_events:
+            events, host.queued_events = host.queued_events, []
+            fresh = [e for e in events if not isinstance(e, ev.BeatReceived) or self._is_newer(host, e)]
+            if fresh:
+                self._step(node, host, tuple(fresh))
+        if host.core is not None and host.timer is not None and not host.is_busy:
+            self.arm(node, host.timer)
+
+    @staticmethod
+    def _is_newer(host: Host, event: ev.BeatReceived) -> bool:
+        """Tell whether a beat is newer than the last one on its link, and if so record its number."""
+        beat_id = (event.beat.incarnation, event.beat.sequence)
+        if beat_id <= host.newest_beats.get(event.link_id, (0, 0)):
+            return False
+        host.newest_beats[event.link_id] = beat_id
+        return True

@@ -1,0 +1,75 @@
+"""What becomes of a beat on a network: lost, late, duplicated, reordered.
+
+Cuts are not here, but in the world. With `silence_max_s` the network is never silent between two nodes for
+longer than that, which a cluster without a lease relies on.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Callable, Optional
+
+from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.sim.cluster.seeded_random import SeededRandom
+
+DELAY_S = 0.001
+USUAL_DELAYS = frozenset({DELAY_S})
+LATE_SHARE = 0.5  # the share of beats that are late under faults; the others come at the usual time
+
+
+@dataclass(frozen=True)
+class Faults:
+    """How a network treats beats."""
+
+    # loss, duplicates: shares of the beats, 0 to 1
+    loss: float = 0.0
+    duplicates: float = 0.0
+    delay_s: float = DELAY_S  # the longest delay of a beat, seconds; differing delays reorder beats
+    table_loss: float = 0.0  # the share of beats that arrive without their table
+
+
+NO_FAULTS = Faults()
+
+
+class Network:
+    """The simulated network; a world calls it as its `on_deliver`."""
+
+    # `silence_max_s`: the longest silence between two nodes while both send; None for no limit.
+    def __init__(
+        self, random: SeededRandom, clock: Callable[[], float], silence_max_s: Optional[float] = None
+    ) -> None:
+        self.faults = NO_FAULTS
+        self.silence_max_s = silence_max_s
+        self._random = random
+        self._clock = clock
+        self._passed_at: dict[tuple[str, str], float] = {}
+
+    def __call__(self, link_id: str, listener: str, beat: Beat) -> frozenset[float]:
+        """Return the delay in seconds of each copy of a beat that arrives; empty if the beat is lost."""
+        faults = self.faults
+        if faults is NO_FAULTS:
+            return USUAL_DELAYS
+        stream = f"{link_id}>{listener}"
+        if self._random.draw(stream) < faults.loss and not self._must_pass(beat.sender, listener):
+            return frozenset()
+        self._passed_at[beat.sender, listener] = self._clock()
+        copies = {self._delay_s(stream)}
+        if self._random.draw(stream) < faults.duplicates:
+            copies.add(self._delay_s(stream))
+        return frozenset(copies)
+
+    def loses_table(self, link_id: str, listener: str) -> bool:
+        """Tell whether the next beat arrives without its table, because those datagrams are lost."""
+        share = self.faults.table_loss
+        return share > 0 and self._random.draw(f"bare {link_id}>{listener}") < share
+
+    def _delay_s(self, stream: str) -> float:
+        if self._random.draw(stream) < LATE_SHARE:
+            return DELAY_S
+        return self._random.uniform(stream, 0.0, self.faults.delay_s)
+
+    def _must_pass(self, sender: str, listener: str) -> bool:
+        if self.silence_max_s is None:
+            return False
+        passed_at = self._passed_at.get((sender, listener))
+        return passed_at is None or self._clock() - passed_at >= self.silence_max_s

@@ -1,0 +1,163 @@
+"""A model of a node that runs the C program (OpenHA), for the simulated world.
+
+It follows OpenHA's observed behaviour, and uses none of our rules: our core must get along with it. It sends
+a beat a second on each network link. Every two seconds its monitor offers to start each service that the
+other node has STOPPED, FROZEN_STOP or UNKNOWN; five seconds later it checks the other node again, and starts
+or rolls back. Commands only write a state.
+
+Disk links are left out: on them the C program is slower, not different. The real monitor also waits for the
+slowest start of a round; here each service waits only for its own, which changes the timing but no decision.
+"""
+
+from __future__ import annotations
+
+from typing import Callable
+
+from opensvc_hb.core.model.effects import RunAction
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, OpenHaBeatReceived
+from opensvc_hb.core.model.states import ActionVerb, Role, State, Verb
+from opensvc_hb.sim.cluster.shared_state import Shared
+from opensvc_hb.sim.cluster.transport import LINK_DELAY_S
+
+BEAT_S = 1.0
+POLL_S = 2.0
+OFFER_S = 5.0
+MONITOR_DELAY_S = 2.0  # from the start of its heartbeats to that of its monitor
+
+_MAY_START = frozenset({State.STOPPED, State.FROZEN_STOP, State.UNKNOWN})
+_WIRE_STATES = {State.FROZEN_START: State.START_READY}  # OpenHA has one number for both
+
+
+class OpenHaNode:
+    """The C program on one machine. Its scripts are the machine's runner's."""
+
+    # `shared`: the world's state. `node`: the machine's name.
+    def __init__(self, shared: Shared, node: str) -> None:
+        self._shared = shared
+        self._node = node
+        self._config = shared.hosts[node].config
+        self._is_dead = False
+        self._heard_at: dict[str, float] = {}
+        self._freezes: dict[str, bool] = {}
+        self._script_ids: set[int] = set()
+        # Services that the monitor is starting, from the offer to the end of the script.
+        self._starting: set[str] = set()
+        self.states: dict[str, State] = {}
+        self.peer_states: dict[str, State] = {}
+        for name in self._config.services:
+            runs = name in shared.hosts[node].running
+            self.states[name] = State.STARTED if runs else State.STOPPED
+            self.peer_states[name] = State.FROZEN_STOP
+        self._beat()
+        self._after(MONITOR_DELAY_S, self._monitor_round)
+
+    def end(self) -> None:
+        self._is_dead = True
+
+    def hear(self, link_id: str, states: dict[str, State]) -> None:
+        if self._is_dead:
+            return
+        self._heard_at[link_id] = self._shared.now
+        for name in self.states:
+            if name in states:
+                self.peer_states[name] = _WIRE_STATES.get(states[name], states[name])
+
+    def command(self, verb: Verb, name: str) -> bool:
+        """Do what `service -A` does; tell whether the state allowed it."""
+        state = self.states[name]
+        if verb is Verb.UNFREEZE and state is State.FROZEN_STOP:
+            self._set_state(name, State.STOPPED)
+        elif verb is Verb.UNFREEZE and state is State.START_READY:
+            self._set_state(name, State.STARTED)
+        elif verb is Verb.FREEZE_START and state is State.STARTED:
+            self._set_state(name, State.START_READY)
+        elif verb is Verb.FREEZE_STOP and state in (State.STOPPED, State.START_FAILED, State.STOP_FAILED):
+            self._set_state(name, State.FROZEN_STOP)
+        elif verb in (Verb.FREEZE_STOP, Verb.STOP) and state is State.STARTED:
+            self._freezes[name] = verb is Verb.FREEZE_STOP
+            self._set_state(name, State.STOPPING)
+            self._run(name, ActionVerb.STOP)
+        elif verb is Verb.FORCE_STOP:
+            self._set_state(name, State.STOPPED)
+        else:
+            return False
+        return True
+
+    def action_ended(self, event: ActionFinished) -> None:
+        """Process the end of a script; ignore scripts that another program started."""
+        if self._is_dead or event.action_id not in self._script_ids:
+            return
+        name, done = event.service, event.outcome is ActionResult.DONE
+        if event.verb is ActionVerb.START:
+            self._starting.discard(name)
+            self._set_state(name, State.STARTED if done else State.START_FAILED)
+        elif self._freezes.get(name, False) and done:
+            self._set_state(name, State.FROZEN_STOP)
+        else:
+            self._set_state(name, State.STOPPED if done else State.STOP_FAILED)
+
+    # -- inside --------------------------------------------------------------------------------
+
+    def _after(self, seconds: float, callback: Callable[..., None], *arguments: object) -> None:
+        def if_alive() -> None:
+            if not self._is_dead:
+                callback(*arguments)
+
+        self._shared.timeline.after(seconds, if_alive)
+
+    def _beat(self) -> None:
+        shared = self._shared
+        states: tuple[tuple[str, State], ...] = tuple(self.states.items())
+        for link in self._config.links_from(self._node):
+            if link.type.is_slot:
+                continue
+            event = OpenHaBeatReceived(link.id, self._node, states, int(shared.now), 4711)
+            for listener, other in shared.hosts.items():
+                if listener == self._node or (link.id, listener) in shared.cuts:
+                    continue
+                if other.core is not None:
+                    shared.post_after(LINK_DELAY_S, listener, event)
+                elif other.openha is not None:
+                    shared.timeline.after(LINK_DELAY_S, other.openha.hear, link.id, dict(states))
+        self._after(BEAT_S, self._beat)
+
+    def _monitor_round(self) -> None:
+        """Do one round of OpenHA's monitor: offer to start what the other node does not run."""
+        now = self._shared.now
+        links = [link for link in self._config.links if link.node != self._node and not link.type.is_slot]
+        silent = all(now - self._heard_at.get(link.id, -1e9) >= link.timeout_s for link in links)
+        for name, state in list(self.states.items()):
+            if silent:
+                self.peer_states[name] = State.UNKNOWN
+            is_free = name not in self._starting
+            if is_free and state in (State.STOPPED, State.UNKNOWN) and self.peer_states[name] in _MAY_START:
+                self._starting.add(name)
+                self._set_state(name, State.START_READY)
+                self._after(OFFER_S, self._decide, name, self.peer_states[name])
+        self._after(POLL_S, self._monitor_round)
+
+    def _decide(self, name: str, peer_state_before: State) -> None:
+        """Start the service five seconds after the offer, unless the other node's state forbids it."""
+        peer_state = self.peer_states[name]
+        if self._config.services[name].role(self._node) is Role.PRIMARY:
+            may_start = peer_state not in (State.STARTED, State.STARTING)
+        else:
+            may_start = peer_state is peer_state_before
+        if not may_start:
+            self._starting.discard(name)
+            self._set_state(name, State.STOPPED)
+            return
+        self._set_state(name, State.STARTING)
+        self._run(name, ActionVerb.START)
+
+    def _run(self, name: str, verb: ActionVerb) -> None:
+        service = self._config.services[name]
+        number = self._shared.timeline.next_id()
+        self._script_ids.add(number)
+        self._shared.hosts[self._node].runner.run(
+            RunAction(name, service.svcname, number, verb, service.start_limit_s, None), None
+        )
+
+    def _set_state(self, name: str, state: State) -> None:
+        self.states[name] = state
+        self._shared.log_line(self._node, f"{name} [C] {state.name}")

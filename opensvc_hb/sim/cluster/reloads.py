@@ -1,0 +1,104 @@
+"""A daemon reads its configuration, at its start and again while it runs, as the daemon's shell does it.
+
+A change of services only reaches the core at once. If the monitor file changed, the old links are closed,
+then new ones are opened, and only then the core gets the event: no beat leaves meanwhile. New listeners begin
+like those of a new daemon: with a baseline, and above the known incarnations.
+
+If the agent does not list the services, a starting daemon has none, and a running daemon keeps its own.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+
+from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.events import ConfigurationChanged
+from opensvc_hb.sim.cluster.disk_threads import connect, when_running
+from opensvc_hb.sim.cluster.hosts import Host
+from opensvc_hb.sim.cluster.shared_state import Shared
+
+CLOSE_S = 0.005  # until the threads of links that work have ended, true seconds
+# A thread whose disk hangs is waited for this long, or for this share of the shortest timeout.
+CLOSE_MAX_S, CLOSE_SHARE = 2.0, 0.2
+INVALID_FILE = "its file is wrong"  # the obstacle of a service with an invalid file
+
+
+def visible_config(host: Host) -> Config:
+    """Return the configuration as the daemon of a host reads it now."""
+    if host.files_gone:
+        return replace(host.config, services={})
+    if host.agent_is_mute:
+        return replace(host.config, services={} if host.core is None else host.core.config.services)
+    services = dict(host.config.services)
+    for name in host.wrong_files & set(services):
+        services[name] = replace(services[name], obstacle=INVALID_FILE)
+    return replace(host.config, services=services)
+
+
+def change_config(shared: Shared, node: str, config: Config) -> None:
+    """Give a node another configuration, which a running daemon reads at once."""
+    host = shared.hosts[node]
+    previous, host.config = host.config, config
+    if host.core is None:
+        return
+    if config.links == previous.links:
+        shared.post(node, ConfigurationChanged(visible_config(host)))
+    else:
+        when_running(host, lambda: _close_links(shared, host, previous))
+
+
+def restore_services(shared: Shared, node: str) -> None:
+    """Let the agent report its services again, and reload the configuration."""
+    host = shared.hosts[node]
+    if not host.agent_is_mute and not host.files_gone:
+        return
+    host.agent_is_mute = host.files_gone = False
+    _reload(shared, node)
+
+
+def set_file_validity(shared: Shared, node: str, service: str, is_valid: bool) -> None:
+    """Mark a service's file as valid or invalid, and reload the configuration if that is a change."""
+    host = shared.hosts[node]
+    invalid = host.wrong_files - {service} if is_valid else host.wrong_files | {service}
+    if invalid != host.wrong_files:
+        host.wrong_files = invalid
+        _reload(shared, node)
+
+
+def remove_service_files(shared: Shared, node: str) -> None:
+    """Remove a node's service files, and reload the configuration."""
+    shared.hosts[node].files_gone = True
+    _reload(shared, node)
+
+
+def _reload(shared: Shared, node: str) -> None:
+    host = shared.hosts[node]
+    if host.core is not None and not host.pending_relinks:
+        shared.post(node, ConfigurationChanged(visible_config(host)))
+
+
+def _close_links(shared: Shared, host: Host, previous: Config) -> None:
+    """Close the old links; messages that wait on them are lost."""
+    host.pending_relinks += 1
+    host.links_opened += 1
+    host.writers.clear()
+    host.readers.clear()
+    host.unread.clear()
+    shortest_s = min(link.timeout_s for link in previous.links)
+    is_stuck = host.path.hangs or host.path.slow_s > 0
+    wait_s = min(CLOSE_MAX_S, CLOSE_SHARE * shortest_s) if is_stuck else CLOSE_S
+    shared.timeline.after(wait_s, when_running, host, partial(_open_links, shared, host, host.run_id))
+
+
+def _open_links(shared: Shared, host: Host, daemon_run: int) -> None:
+    if host.run_id != daemon_run:
+        return
+    host.pending_relinks -= 1
+    if host.pending_relinks:
+        return  # another reload has begun meanwhile
+    host.newest_beats.clear()
+    connect(shared, host)
+    shared.post(host.name, ConfigurationChanged(visible_config(host), has_new_links=True))
+    for reader in list(host.readers.values()):
+        reader.begin()

@@ -1,0 +1,106 @@
+"""The reserved disks of the services in a simulated cluster, and each node's watch on them.
+
+A start takes the disks of its service from their holder. A stop, or a failed start that leaves nothing,
+releases them; the death of a machine does not. At its next poll a node learns that its disks were taken, if
+its daemon believes that it has them, or that they are free, if the service is frozen for their loss. A paused
+machine does not poll.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.core.model.events import DisksReleased, DisksTaken
+from opensvc_hb.core.model.states import HAS_DISKS
+from opensvc_hb.core.storage.reservations import lost_disks
+from opensvc_hb.sim.cluster.shared_state import Shared
+
+FOREIGN_HOST = "a stranger"
+
+
+class Reservations:
+    """Who has the disks of each service."""
+
+    def __init__(self, shared: Shared) -> None:
+        self._shared = shared
+        self._holders: dict[str, str] = {}
+        # by (node, service): when the node lost the disks, true seconds, and the epoch of its instance then
+        self.lost_at: dict[tuple[str, str], tuple[float, int]] = {}
+        self.taken_at: dict[str, tuple[float, ...]] = {}  # by service, when its disks changed hands
+        # by service, when the node that took the disks last had itself lost them; 0: never
+        self.previous_loss_at: dict[str, float] = {}
+        # by service, since when no node has its disks
+        self.free_since: dict[str, float] = {}
+        self._forgotten: set[str] = set()  # services whose disks are reserved by a node that has booted since
+        # by service, how long after each start a host outside of the cluster takes its disks
+        self.foreign_hosts: dict[str, float] = {}
+        # by (node, service), when a host outside of the cluster took the disks from that node
+        self.stolen_at: dict[tuple[str, str], tuple[float, ...]] = {}
+        self._is_polling = False
+
+    def remove_foreign_host(self, service: str) -> None:
+        """Remove the host outside the cluster, and release the disks that it took."""
+        self.foreign_hosts.pop(service, None)
+        self.release(FOREIGN_HOST, service)
+
+    def _steal(self, node: str, service: str) -> None:
+        host = self._shared.hosts[node]
+        if service not in self.foreign_hosts or self._holders.get(service) != node or host.core is None:
+            return
+        self._holders[service] = FOREIGN_HOST
+        self.stolen_at[node, service] = (*self.stolen_at.get((node, service), ()), self._shared.now)
+        self.lost_at[node, service] = (self._shared.now, host.core.instances[service].epoch)
+
+    def on_boot(self, node: str) -> None:
+        """Record that a booted node still holds its earlier reservations without knowing of them."""
+        self._forgotten.update(service for service, holder in self._holders.items() if holder == node)
+
+    def reserve(self, node: str, service: str) -> None:
+        """Reserve a service's disks for the node that starts it, preempting any other holder."""
+        shared = self._shared
+        if not shared.settings.watch_s or service in shared.hosts[node].running:
+            return
+        previous, self._holders[service] = self._holders.get(service), node
+        lost_at, _ = self.lost_at.pop((node, service), (0.0, 0))
+        self.free_since.pop(service, None)
+        if service in self.foreign_hosts:
+            shared.timeline.after(self.foreign_hosts[service], self._steal, node, service)
+        if previous not in (None, node, FOREIGN_HOST):
+            assert previous is not None, "just checked"
+            self.taken_at[service] = (*self.taken_at.get(service, ()), shared.now)
+            is_stolen = lost_at in self.stolen_at.get((node, service), ())
+            self.previous_loss_at[service] = 0.0 if is_stolen else lost_at
+            host = shared.hosts[previous]
+            instances = host.core.instances if host.core is not None else host.stored.instances
+            if service in instances and service not in self._forgotten:
+                self.lost_at[previous, service] = (shared.now, instances[service].epoch)
+        self._forgotten.discard(service)
+        if not self._is_polling:
+            self._is_polling = True
+            shared.timeline.after(shared.settings.watch_s, self._poll)
+
+    def release(self, node: str, service: str) -> None:
+        """Release the disks of a service that has ended on a node."""
+        if self._holders.get(service) == node:
+            del self._holders[service]
+            self.free_since[service] = self._shared.now
+
+    def _poll(self) -> None:
+        shared = self._shared
+        for node, host in shared.hosts.items():
+            if host.core is None or host.asleep:
+                continue
+            for name in tuple(self.free_since):
+                lost = host.core.instances.get(name)
+                if lost is not None and lost_disks(lost):
+                    shared.post(node, DisksReleased(name, lost.epoch))
+        for (node, service), (_, epoch) in tuple(self.lost_at.items()):
+            host = shared.hosts[node]
+            instance = host.core.instances.get(service) if host.core is not None else None
+            if instance is None or host.asleep or not instance.verified or instance.epoch != epoch:
+                continue
+            if instance.state in HAS_DISKS:
+                shared.post(node, DisksTaken(service, epoch, self._holder_text(service)))
+        shared.timeline.after(shared.settings.watch_s, self._poll)
+
+    def _holder_text(self, service: str) -> str:
+        holder = self._holders.get(service)
+        return "another node has had its disks" if holder is None else f"{holder} has its disks"

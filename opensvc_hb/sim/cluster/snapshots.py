@@ -1,0 +1,58 @@
+"""A virtual machine is reverted to a snapshot that includes its memory.
+
+Its daemon, guardian, services, clock and local disks continue from the moment of the snapshot. The shared
+disk, the networks and the other node stay in the present.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Optional
+
+from opensvc_hb.core.model.guardian_schedule import GuardianMemory
+from opensvc_hb.core.model.node_state import NodeState, Phase
+from opensvc_hb.core.model.stored_state import Stored
+from opensvc_hb.sim.cluster.hosts import Host
+
+
+@dataclass(frozen=True)
+class Snapshot:
+    """A machine at one moment, while no action runs there and nothing is on its way to its store."""
+
+    core: NodeState
+    stored: Stored
+    timer: Optional[float]
+    # newest_beats, forced_stops: as in `Host`
+    newest_beats: dict[str, tuple[int, int]]
+    # the runner's sets of services: running, mixed, broken, hidden
+    sets: tuple[frozenset[str], ...]
+    guardian: GuardianMemory
+    clock_reading: float  # the machine's clock at the snapshot
+    forced_stops: frozenset[str]
+
+
+def take_snapshot(host: Host, now: float) -> Optional[Snapshot]:
+    """Return a snapshot of a machine; None if it is in the middle of a step, or was just restored."""
+    core, runner = host.core, host.runner
+    is_busy = host.is_busy or host.effects or host.queued_events or host.writing is not None or runner.actions
+    if core is None or core.phase is not Phase.RUNNING or is_busy or host.store.fails:
+        return None
+    if core.dup_check is not None or core.duplicates.raised_by_peer_at is not None:
+        return None
+    sets = tuple(frozenset(names) for names in (runner.running, runner.mixed, runner.broken, runner.hidden))
+    memory, reading = host.guardian.memory, host.clock.reading_at(now)
+    forced = frozenset(host.forced_stops)
+    return Snapshot(core, host.stored, host.timer, dict(host.newest_beats), sets, memory, reading, forced)
+
+
+def restore_snapshot(host: Host, snapshot: Snapshot) -> None:
+    """Load a snapshot's memory and store into a machine, which stays paused."""
+    runner = host.runner
+    host.core, host.stored, host.timer = snapshot.core, snapshot.stored, snapshot.timer
+    host.config = snapshot.core.config  # its files are reverted too
+    host.newest_beats.update(snapshot.newest_beats)
+    for names, saved in zip((runner.running, runner.mixed, runner.broken, runner.hidden), snapshot.sets):
+        names.update(saved)
+    host.guardian.memory = snapshot.guardian
+    host.forced_stops = set(snapshot.forced_stops)
+    host.frozen_clock_s = snapshot.clock_reading

@@ -1,0 +1,248 @@
+"""A deterministic world: nodes with unchanged cores, links, disks, actions, operators, true time.
+
+The world plays the daemon's shell. This module has the operations on it: machines are booted, killed, paused
+and reverted, daemons die, paths are cut, operators give commands. Other modules do the rest: `executor`
+(effects), `inboxes` (events), `transport` and `disk_threads` (beats), `agents` (probes), `machines`
+(construction). Nothing is random unless `WorldSettings` has a seed: then delays vary, in the same way for the
+same seed. The caller decides what goes wrong.
+
+Every event carries the time of its node's own clock; `now` is the world's true time.
+"""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.model import events as ev
+from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.node_state import new_node
+from opensvc_hb.core.model.states import Avail, State, Verb
+from opensvc_hb.core.peers.start_permit import StartPermit
+from opensvc_hb.sim.cluster.agents import make_report
+from opensvc_hb.sim.cluster.clocks import Clock
+from opensvc_hb.sim.cluster.clones import CLONE_SUFFIX
+from opensvc_hb.sim.cluster.disk_threads import connect
+from opensvc_hb.sim.cluster.inboxes import Inboxes
+from opensvc_hb.sim.cluster.machines import new_clock, new_guardian, new_host
+from opensvc_hb.sim.cluster.openha_node import OpenHaNode
+from opensvc_hb.sim.cluster.reloads import visible_config
+from opensvc_hb.sim.cluster.replicas import Replicas
+from opensvc_hb.sim.cluster.reservations import Reservations
+from opensvc_hb.sim.cluster.shared_state import Shared, SimSettings
+from opensvc_hb.sim.cluster.snapshots import Snapshot, restore_snapshot
+
+
+class World(Shared):
+    """The cluster in one process. All methods act at the world's present `now`."""
+
+    def __init__(self, configs: tuple[Config, ...], settings: Optional[SimSettings] = None) -> None:
+        super().__init__(settings or SimSettings())
+        self.reservations = Reservations(self)
+        self.replicas = Replicas(self)
+        self.inboxes = Inboxes(self)
+        for config in configs:
+            self.hosts[config.node] = new_host(self, self.reservations, config, config.node)
+
+    def post(self, node: str, event: ev.Event) -> None:
+        self.inboxes.give(node, event)
+
+    def post_after(self, delay_s: float, node: str, event: ev.Event) -> None:
+        self.inboxes.later(delay_s, node, event)
+
+    # -- operations ----------------------------------------------------------------------
+
+    def boot(self, node: str, booted: bool = True) -> None:
+        """Start the daemon of a node; `booted` means that the machine was off before."""
+        host = self.hosts[node]
+        if booted:
+            self.switched_at = self.now
+            self.reservations.on_boot(node)
+            self.replicas.on_boot(node)
+            host.runner.power_off()
+            host.guardian.power_off()
+            host.guardian = new_guardian(self, node, host.runner)
+            host.clock = new_clock(self, node)
+            host.is_on, host.asleep = True, False
+            host.has_sent_beat = not self.settings.has_twins
+            host.path.booted_with = host.path.other
+        host.path.other = host.path.booted_with  # a restarted daemon finds the same disk as the previous one
+        host.forget_daemon()
+        host.woke_at = self.now
+        config = visible_config(host)
+        host.core, host.permit = new_node(config), StartPermit()
+        connect(self, host)
+        self.log_line(node, "boots" if booted else "daemon starts")
+        first_start = not host.has_sent_beat
+        inherited = host.guardian.lease()
+        started = ev.DaemonStarted(
+            config, host.stored, booted or first_start, *inherited, first_start=first_start
+        )
+        self.inboxes.give(node, started)
+        if host.is_deaf:
+            self.block_ports(node)
+        if host.frozen:
+            self.inboxes.give(node, ev.AgentFlagsSeen(host.frozen))
+        for reader in list(host.readers.values()):
+            reader.begin()
+
+    def boot_clone(self, node: str) -> None:
+        """Power on a clone of a node, with a copy of the node's current store."""
+        name = node + CLONE_SUFFIX
+        if name not in self.hosts:
+            self.hosts[name] = new_host(self, self.reservations, self.hosts[node].config, name)
+        self.hosts[name].stored = self.hosts[node].stored
+        self.boot(name)
+
+    def kill(self, node: str) -> None:
+        """Power a node off; writes that were in progress may still reach the disk."""
+        host = self.hosts[node]
+        self.kill_daemon(node)
+        host.runner.power_off()
+        host.guardian.power_off()
+        host.is_on, host.asleep = False, False
+        host.frozen_clock_s = None
+        self.switched_at = self.now
+        stream = f"stuck {node}"
+        host.path.stuck = [write for write in host.path.stuck if self.random.draw(stream) >= 0.5]
+        self.log_line(node, "is killed")
+
+    def boot_openha(self, node: str, booted: bool = True) -> None:
+        """Start the C program on a node; `booted` means that the machine was off before."""
+        host = self.hosts[node]
+        if booted:
+            host.runner.power_off()
+            host.is_on, host.asleep = True, False
+        host.openha = OpenHaNode(self, node)
+
+    def kill_daemon(self, node: str) -> None:
+        """Kill the daemon, ours or the C program; its services keep running."""
+        host = self.hosts[node]
+        if host.openha is not None:
+            host.openha.end()
+            host.openha = None
+        if host.writing is not None and not host.store.fails and self.random.draw(f"store {node}") < 0.5:
+            host.stored = host.writing[1]  # a write in progress may still reach the disk
+        host.core = None
+        host.forget_daemon()
+
+    def pause(self, node: str, with_clock: bool = False) -> None:
+        """Pause all processes of a node, and its clock if `with_clock`; its resources stay up."""
+        host = self.hosts[node]
+        if with_clock:
+            host.frozen_clock_s = host.clock.reading_at(self.now)
+        host.paused = host.asleep = True
+        host.runner.sleep()
+        host.guardian.sleep()
+        self.log_line(node, "is paused")
+
+    def revert(self, node: str, snapshot: Snapshot) -> None:
+        """Restore a machine from a snapshot; it is paused until it is resumed."""
+        host = self.hosts[node]
+        self.kill(node)
+        host.guardian = new_guardian(self, node, host.runner)
+        host.is_on = host.paused = host.asleep = host.has_sent_beat = True
+        host.forget_daemon()
+        restore_snapshot(host, snapshot)
+        host.runner.sleep()
+        host.guardian.sleep()
+        connect(self, host)
+        for reader in list(host.readers.values()):
+            reader.begin()
+        self.log_line(node, "is put back to its snapshot")
+
+    def pause_daemon(self, node: str) -> None:
+        """Pause only the daemon, not the guardian and the services."""
+        self.hosts[node].paused = True
+        self.log_line(node, "its daemon is paused")
+
+    def resume(self, node: str) -> None:
+        """Resume a paused node: its clock, its actions, its guardian and its daemon."""
+        host = self.hosts[node]
+        host.paused = False
+        host.woke_at = self.now
+        self.log_line(node, "goes on")
+        if host.frozen_clock_s is not None:
+            host.clock = Clock(self.now, host.frozen_clock_s, host.clock.rate)
+            host.frozen_clock_s = None
+            self.on_resumed(node)
+        if host.asleep:
+            host.asleep = False
+            host.runner.wake()
+            host.guardian.wake()
+        if host.core is not None and not host.paused:
+            self.inboxes.wake(node, host)
+
+    def resume_daemon(self, node: str) -> None:
+        """Let the daemon continue, unless the whole machine is paused."""
+        host = self.hosts[node]
+        if host.paused and not host.asleep:
+            self.resume(node)
+
+    def command(self, node: str, service: str, verb: Verb, force: bool = False, reason: str = "") -> int:
+        """Give an operator's command on a node; return its id, the key in `replies`."""
+        command_id, core, to = self.timeline.next_id(), self.hosts[node].core, ""
+        if core is not None:
+            self.orders[command_id] = (node, self.hosts[node].run_id, f"{verb.value} {service}")
+            is_idle = service in core.instances and core.instances[service].state is State.STOPPED
+            to = node if verb is Verb.SWITCH and is_idle else ""  # as a `switch` without `--to` advises
+        self.inboxes.give(node, ev.CommandGiven(command_id, service, verb, force, "operator", reason, to=to))
+        return command_id
+
+    def block_ports(self, node: str, is_deaf: bool = True) -> None:
+        """Let another program occupy the ports of a node's listeners; free them if not `is_deaf`."""
+        host = self.hosts[node]
+        host.is_deaf = is_deaf
+        for link in host.config.links:
+            if link.node != node and not link.type.is_slot:
+                failed = ev.LinkFailed(link.id, "Address already in use", is_deaf=True)
+                self.inboxes.give(node, failed if is_deaf else ev.LinkWorks(link.id))
+
+    def stop(self, node: str, kind: ev.StopKind) -> None:
+        """Stop a daemon cleanly."""
+        self.inboxes.give(node, ev.DaemonStopping(kind))
+
+    def resources(self, node: str, service: str, avail: Avail) -> None:
+        """Set the state of a service's resources, and report it to the daemon at once."""
+        host = self.hosts[node]
+        host.runner.set_resources(service, avail)
+        reports = make_report(host, service).resources
+        self.inboxes.give(node, ev.ResourcesReported(service, avail, reports))
+
+    def freeze_in_agent(self, node: str, service: str, frozen: bool) -> None:
+        """Have an operator freeze a service in the agent of a node, or thaw it there."""
+        host = self.hosts[node]
+        host.frozen = host.frozen | {service} if frozen else host.frozen - {service}
+        self.inboxes.give(node, ev.AgentFlagsSeen(host.frozen))
+
+    def run(self, seconds: float) -> None:
+        self.timeline.run_until(self.now + seconds)
+
+    # -- queries -------------------------------------------------------------------------
+
+    def state(self, node: str, service: str) -> str:
+        """Return the state of an instance as its node announces it; `-` without a daemon."""
+        host = self.hosts[node]
+        if host.openha is not None:
+            return host.openha.states[service].name
+        return "-" if host.core is None else host.core.instances[service].state.name
+
+    def nodes_running(self, service: str) -> list[str]:
+        """Return the nodes where part of a service is really up, or may be."""
+        return [node for node, host in self.hosts.items() if host.runner.occupies(service)]
+
+    # -- power ----------------------------------------------------------------------------
+
+    def reset(self, node: str) -> None:
+        """Reset a machine on the order of its daemon or its guardian."""
+        self.resets_count += 1
+        if self.settings.resets:
+            self.switch_off(node)
+
+    def switch_off(self, node: str) -> None:
+        self.kill(node)
+        if self.settings.reboot_s is not None:
+            self.timeline.after(self.settings.reboot_s, self._boot_again, node)
+
+    def _boot_again(self, node: str) -> None:
+        if not self.hosts[node].is_on:
+            self.boot(node)

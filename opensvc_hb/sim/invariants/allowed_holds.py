@@ -1,0 +1,111 @@
+"""Which rows may keep a service down once all faults are over? Only a few, and each asks for an operator.
+
+A service that no node runs although all is well either waits for an operator, or shows a bug in the core.
+These are the rows that may make it wait, each with the reason why no node decides by itself, and with the
+operator's command that the row asks for. `liveness` runs that command, and then the service must run.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Callable, Mapping, Optional
+
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.states import Avail, State
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.queries.summarise import resources_up
+from opensvc_hb.core.rules.situation import Rule
+from opensvc_hb.core.services.negotiation import matching_rule
+from opensvc_hb.sim.cluster.disk_threads import beat_in_slot
+from opensvc_hb.sim.cluster.hosts import Host
+from opensvc_hb.sim.cluster.world import World
+
+
+@dataclass(frozen=True)
+class Hold:
+    """A row that may keep a service down."""
+
+    why: str  # why no node decides that by itself
+    operator_command: str  # the command that the row asks for; "" if the other node's row asks for one
+    # checks the row's claim against the true state of the world
+    is_true: Callable[[World, Host, Instance], bool]
+
+
+def _always(_world: World, _host: Host, _instance: Instance) -> bool:
+    return True
+
+
+def _is_frozen(_world: World, _host: Host, instance: Instance) -> bool:
+    """Tell whether the instance has a freeze that names an author or a reason."""
+    return instance.freeze is not None and bool(instance.freeze.who or instance.freeze.reason)
+
+
+def _has_failed(_world: World, host: Host, instance: Instance) -> bool:
+    """Tell whether the start failed, and either left resources active or the target is held."""
+    is_held = instance.target is not None and instance.target.state is TargetState.HELD
+    is_clear = host.runner.probe(instance.service) in (Avail.UP, Avail.DOWN)
+    return instance.service in host.runner.failed and (is_held or not is_clear)
+
+
+def _is_active(_world: World, host: Host, instance: Instance) -> bool:
+    """Tell whether resources are still active on the host, or an operator ordered the stop."""
+    # A failed stop after a lost permit, or a leave, clears itself as soon as nothing is active.
+    return host.runner.probe(instance.service) is not Avail.DOWN or instance.service not in host.forced_stops
+
+
+def _is_active_elsewhere(world: World, host: Host, instance: Instance) -> bool:
+    """Tell whether another node may still have resources of the service active."""
+    cores = [other.core for other in world.hosts.values() if other is not host and other.core is not None]
+    others = [core.instances[instance.service] for core in cores if instance.service in core.instances]
+    return any(inst.state is State.STOP_FAILED or resources_up(inst) for inst in others)
+
+
+def _is_slot_stale(world: World, host: Host, _instance: Instance) -> bool:
+    """Tell whether a peer fell silent before it wrote its current incarnation to its slot."""
+    assert host.core is not None, "it shows a row"
+    slots = [(beat_in_slot(world, node), peer) for node, peer in host.core.peers.items()]
+    return any(beat is None or beat.incarnation < peer.incarnation for beat, peer in slots)
+
+
+def _may_not_retry(world: World, host: Host, instance: Instance) -> bool:
+    """Tell whether a retry is unsafe: a peer may have resources active, or would lose its disks."""
+    if _is_active_elsewhere(world, host, instance):
+        return True
+    assert host.core is not None, "it shows a row"
+    silent = [peer for peer in host.core.peers.values() if not peer.confirmed_dead]
+    return host.config.services[instance.service].reserves and bool(silent)
+
+
+# By row id, while both nodes are present.
+HOLDS: Mapping[str, Hold] = {
+    "O4": Hold("somebody froze it", "unfreeze {service} on {node}", _is_frozen),
+    "O5": Hold("somebody works on it", "unfreeze {service} on {node}", _is_frozen),
+    "D11": Hold("operators want it off, or as it is", "on {service} on {node}", _always),
+    "O6": Hold("its start left something here", "{retry} {service} on {node}", _has_failed),
+    "O7": Hold("what is left of it here may write to its data", "{retry} {service} on {node}", _is_active),
+    "S5": Hold("what is left of it there may write to its data", "", _is_active_elsewhere),
+    "O15": Hold("the same, where its start has failed here, too", "", _is_active_elsewhere),
+    "O9": Hold("nobody asked to have it watched", "retry {service} on {node}", _always),
+    "O17": Hold("somebody has it up there", "switch {service} on {node}", _always),
+    "S4": Hold("the same, on the other node", "", _always),
+}
+
+# By row id, when the other node is gone for good.
+HOLDS_WITHOUT_PEER: Mapping[str, Hold] = {
+    **{row: HOLDS[row] for row in ("O4", "O5", "D11", "O6", "O7", "O9")},
+    "O15": Hold("each try takes the disks of a silent node", "confirm-dead {peer} on {node}", _may_not_retry),
+    "U7": Hold("takeover = ask", "start {service} on {node}", _always),
+    "U6": Hold("it may run there without a daemon", "confirm-dead {peer} on {node}", _always),
+    "U5": Hold("it may run there without a daemon", "confirm-dead {peer} on {node}", _always),
+    "U13": Hold("its slot proves nothing", "confirm-dead {peer} on {node}", _is_slot_stale),
+    "U20": Hold("it may not know all nodes of the service", "confirm-dead {peer} on {node}", _always),
+    "K4": Hold("the other node has its disks", "confirm-dead {peer} on {node}", _always),
+}
+
+
+def current_rule(host: Host, service: str, now: float) -> Optional[Rule]:
+    """Return the row that `status` shows for a service on a node; None without a daemon that knows it."""
+    core = host.core
+    if core is None or service not in core.instances:
+        return None
+    return matching_rule(core, core.instances[service], host.local_time(now))

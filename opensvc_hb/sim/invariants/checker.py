@@ -1,0 +1,448 @@
+"""The invariants that must hold in every step of a simulated cluster, and their checker.
+
+Give `InvariantChecker` a world before its first boot. It checks every step's effects, every beat, and every
+instance that comes up; a broken invariant raises `Violation`. It believes the world, never a core: two
+instances at once are two machines on which resources of a service are really up.
+
+The invariants of steps, starts and stops are here; those of beats, takeovers and targets have their own
+files.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import dataclass
+from typing import Iterator, Optional
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.config import TakeoverPolicy
+from opensvc_hb.core.model.instance import Instance, Purpose
+from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer, Phase
+from opensvc_hb.core.model.states import CANCELLABLE, FROZEN, RUNNING, ActionVerb, Avail, ProbeStatus, State
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
+from opensvc_hb.sim.cluster.clones import is_undetectable_clone
+from opensvc_hb.sim.cluster.world import World
+from opensvc_hb.sim.invariants.failback import FailbackChecker
+from opensvc_hb.sim.invariants.heartbeats import BeatChecker
+from opensvc_hb.sim.invariants.replies import ReplyChecker
+from opensvc_hb.sim.invariants.reservations import ReservationChecker
+from opensvc_hb.sim.invariants.suspend import SuspendChecker
+from opensvc_hb.sim.invariants.takeover import TakeoverChecker
+from opensvc_hb.sim.invariants.targets import CONTENDING, check_targets, known_target, may_lift_freeze
+
+LOG_LINES = 60
+AWAKE_S = 1.0  # a daemon that has been awake this long has had time to act
+MOMENT_S, STEPS_MAX = 0.001, 2000  # more steps than this within one moment mean a livelock
+
+ONE_INSTANCE = "two instances"  # the name of the main invariant, which all others serve
+
+
+@dataclass(eq=False)
+class Violation(AssertionError):
+    """An invariant was violated."""
+
+    invariant: str  # its name, the same for the same kind of failure
+    sentence: str  # a description of the violation
+    at: float  # true seconds of the world
+    lines: tuple[str, ...] = ()  # the end of the world's log
+
+    def __str__(self) -> str:
+        return "\n".join([f"{self.invariant}: {self.sentence} (at {self.at:.3f})", *self.lines])
+
+
+def log_lines(world: World) -> tuple[str, ...]:
+    """Return the last `LOG_LINES` lines of a world's log."""
+    return tuple(f"{line.at:9.4f} {line.node} {line.text}" for line in world.log[-LOG_LINES:])
+
+
+class Checker:
+    """Checks each step."""
+
+    # `one_instance`: whether two instances at once are a violation, too: the lease's assumptions hold, or,
+    # without a lease, the network is never silent for the timeout.
+    def __init__(self, world: World, one_instance: bool) -> None:
+        self.world = world
+        self.one_instance = one_instance
+        self.failed = False  # an invariant was violated: the world stopped in the middle of a step
+        self.rules: dict[str, int] = {}  # how often each row was journaled, by id
+        # takeover_count, lease_ends: how often a node took over, and stopped a service that had lost its
+        # permit
+        self.takeover_count = 0
+        self.lease_ends = 0
+        self.in_liveness_phase = False  # the liveness phase has begun
+        # the true time of the last fault or command; None if the world's driver does not record it
+        self.calm_since: Optional[float] = None
+        self.late_s = 0.0  # the longest delay that a beat may have had
+        self._last: dict[str, tuple[int, Optional[NodeState]]] = {}
+        self._move_times: dict[str, list[tuple[str, float]]] = {}  # by node, the moves of its monitor
+        # restarts, monitor_moves: how often the resource monitor restarted something, and moved a service
+        self.restarts = 0
+        self.monitor_moves = 0
+        # By node: the node that last powered it off, and the victim's `daemon_run` then.
+        self._fenced_by: dict[str, tuple[str, int]] = {}
+        # By node, the services in its guardian's last order.
+        self._guarded: dict[str, frozenset[tuple[str, str]]] = {}
+        self._operator = False
+        self._moment = 0.0
+        self._steps_at_moment = 0
+        self._beats = BeatChecker(world, one_instance, self.must)
+        self._takeovers = TakeoverChecker(world, self._beats.announced_timeouts, self.must)
+        self._suspended = SuspendChecker(world, one_instance, self.must)
+        self._disks = ReservationChecker(world, self.must)
+        self._failbacks = FailbackChecker(world, self.must)
+        self.replies = ReplyChecker(world, self.must)  # checks the replies to operators
+        world.on_step = self._check_step
+        world.on_send = self._beats.on_send
+        world.on_occupied = self._on_occupied
+        world.on_guardian = self._check_guardian_action
+        world.on_fence_order = self._check_fence_order
+        world.on_switched_off = self._check_power_off
+
+    @contextlib.contextmanager
+    def operator(self) -> Iterator[None]:
+        """Attribute all changes inside the `with` block to an operator."""
+        self._operator = True
+        try:
+            yield
+        finally:
+            self._operator = False
+
+    def forget_numbers(self, node: str) -> None:
+        """Forget a node's beat numbers and moves, because its store was lost or replaced."""
+        self._move_times.pop(node, None)
+        self._beats.forget(node)
+
+    def on_revert(self, node: str) -> None:
+        """Reset the checks for a node that was restored from a snapshot."""
+        host = self.world.hosts[node]
+        self._last[node] = (host.run_id, host.core)
+        self._beats.allow_silence(node)
+        self._suspended.on_revert(node)
+
+    def must(self, holds: bool, sentence: str, invariant: str = "") -> None:
+        """Unless `holds`, raise a `Violation` with the sentence and the end of the log."""
+        if not holds:
+            self.failed = True
+            raise Violation(invariant or sentence, sentence, self.world.now, log_lines(self.world))
+
+    # -- callbacks from the world -------------------------------------------------------------
+
+    def _on_occupied(self, node: str, service: str) -> None:
+        host = self.world.hosts[node]
+        instance = host.core.instances.get(service) if host.core is not None else None
+        if instance is not None and instance.state is State.STARTING:
+            record = host.stored.instances.get(service)
+            is_stored = record is not None and instance.epoch in (record.epoch, record.highest_epoch)
+            self.must(is_stored, f"{node} starts {service} before its epoch is stored", "epoch not stored")
+        self._suspended.on_service_up(node, service)
+        if self.one_instance:
+            where = self.world.nodes_running(service)
+            if len(where) > 1 and not (
+                is_undetectable_clone(self.world, service) or self._suspended.excuses(service, where)
+            ):
+                self.must(False, f"{service} is up on {' and '.join(where)}", ONE_INSTANCE)
+            for other, other_host in self.world.hosts.items():
+                # A stop on a paused machine touches nothing, and is killed when the machine resumes.
+                is_late = other != node and other_host.runner.is_stopping(service) and not other_host.asleep
+                if is_late and not self._suspended.excuses(service, [node, other]):
+                    self.must(False, f"{other} still stops {service}, which {node} starts", "late stop")
+
+    def _check_fence_order(self, node: str, other: str) -> None:
+        """Check that a node does not order the fencing of a peer that it hears."""
+        host = self.world.hosts[node]
+        if host.core is None or host.is_busy or host.effects:
+            return
+        is_silent = host.core.peers[other].liveness in OVERDUE
+        self.must(is_silent, f"{node} hears {other}, and has it switched off", "switched off while heard")
+
+    def _check_power_off(self, node: str, other: str) -> None:
+        """Check that two nodes do not fence each other, and that the victim tried to defend its services."""
+        self._fenced_by[other] = (node, self.world.hosts[other].run_id)
+        mutual = self._fenced_by.get(node) == (other, self.world.hosts[node].run_id - 1)
+        self.must(not mutual, f"{node} and {other} switched each other off", "both off")
+        core = self.world.hosts[other].core
+        if core is None or core.phase is not Phase.RUNNING or core.config.lease_links:
+            return
+        peer, needs_consent = core.peers[node], core.config.policies.takeover is TakeoverPolicy.ASK
+        acts = peer.fence is not None or peer.confirmed_dead or needs_consent
+        may_act = peer.liveness is Liveness.UNKNOWN and peer.heard
+        gone = peer.left_until is not None or peer.promise.within_s > 0
+        running = (name for name, instance in core.instances.items() if instance.state in RUNNING)
+        runs = any(node in core.config.services[name].nodes for name in running)
+        text = f"{other} runs what {node} may, and does nothing against it, which switches it off"
+        self.must(acts or gone or not (runs and may_act), text, "defenceless")
+
+    def _check_guardian_action(self, node: str, service: str) -> None:
+        """Check that a responsive daemon stops services without a lease before its guardian has to."""
+        host = self.world.hosts[node]
+        instance = host.core.instances.get(service) if host.core is not None else None
+        if instance is None or host.is_busy or host.asleep or host.guardian.is_unreachable:
+            return
+        awake_s = self.world.now - host.woke_at
+        runs = instance.state in (State.STARTED, State.FROZEN_START) and instance.action is None
+        if runs and instance.verified and awake_s > AWAKE_S:
+            self.must(False, f"{node} leaves it to the guardian to end {service}", "left to the guardian")
+
+    def _check_step(self, node: str, effects: tuple[fx.Effect, ...], performed: bool) -> None:
+        if performed:
+            return
+        host = self.world.hosts[node]
+        daemon_run, last = self._last.get(node, (0, None))
+        core = host.core
+        assert core is not None, "it has just made a step"
+        last = last if daemon_run == host.run_id else None
+        if last is None:
+            self._guarded.pop(node, None)
+            self._failbacks.on_daemon_start(node)
+        if core.dup_check is not None:
+            self._beats.allow_silence(node)
+        self._check_time_advances()
+        commanded = self._check_effect_order(node, core, effects)
+        self.replies.check(node, effects)
+        for effect in effects:
+            if isinstance(effect, fx.RunAction) and effect.verb is ActionVerb.START:
+                assert last is not None, "a daemon's first step starts nothing"
+                self._check_start(node, core, last, effect, effect.service in commanded)
+                silent = any(peer.liveness is Liveness.UNKNOWN for peer in core.peers.values())
+                self.takeover_count += silent
+            elif isinstance(effect, fx.RunAction) and effect.verb is ActionVerb.STOP:
+                self._check_stop(node, core, effect.service)
+            elif isinstance(effect, fx.RunAction) and effect.verb is ActionVerb.RESTART:
+                self._check_restart(node, core, effect.service)
+            elif isinstance(effect, fx.FenceNode) and not effect.status_only:
+                knows = core.peers[effect.node].heard or bool(core.config.lease_links)
+                text = f"{node} has {effect.node} switched off, and does not know what that one runs"
+                self.must(knows, text, "shot back")
+            elif isinstance(effect, fx.ResetNode) and effect.service:
+                self._check_move(node, core, effect.service)
+        if last is not None and commanded:
+            self._check_stop_cancels(node, last, effects)
+            self._check_freeze_stop(node, core, effects)
+            self.replies.check_switch_has_taker(node, core, effects)
+            self.replies.check_offer_rate(core, effects)
+        if last is not None and core.instances is not last.instances:
+            for name, instance in core.instances.items():
+                previous = last.instances.get(name)
+                if previous is not None and previous.state is not instance.state and name not in commanded:
+                    self._check_freeze_kept(name, previous, instance)
+        self._last[node] = (host.run_id, core)
+        self._failbacks.check(node, core)
+        if core.phase in (Phase.RUNNING, Phase.RESTARTING, Phase.LEAVING):
+            check_targets(node, core, self.must)
+        for what in self.world.replicas.errors:
+            self.must(False, what, "copies")
+        if self.calm_since is not None:
+            self._takeovers.check(node, core, self.calm_since, self.late_s)
+            self._disks.check(node, core, self.calm_since)
+
+    def _check_time_advances(self) -> None:
+        """Check that the core does not set its timer to the present moment again and again."""
+        world = self.world
+        if world.now > self._moment + MOMENT_S:
+            self._moment, self._steps_at_moment = world.now, world.steps_count
+        too_many = world.steps_count - self._steps_at_moment > STEPS_MAX
+        self.must(not too_many, f"{STEPS_MAX} steps within {MOMENT_S} s", "no time passes")
+
+    def _check_effect_order(self, node: str, core: NodeState, effects: tuple[fx.Effect, ...]) -> list[str]:
+        """Check the order of a step's effects; return the services that operators gave commands for."""
+        commanded = []
+        sends = 0
+        changing = CANCELLABLE | {ActionVerb.STOP}
+        started = {e.action_id: e for e in effects if isinstance(e, fx.RunAction) and e.verb in changing}
+        for index, effect in enumerate(effects):
+            if isinstance(effect, fx.Journal):
+                if effect.kind == "operator":
+                    # A command given while services are being probed is handled by a later step.
+                    commanded.append(effect.service)
+                if effect.rule:
+                    self.rules[effect.rule] = self.rules.get(effect.rule, 0) + 1
+                    self._suspended.on_journal_entry(node, effect)
+            elif isinstance(effect, fx.Persist):
+                self.must(index == 0, "what must be stored is stored before anything else")
+            elif isinstance(effect, fx.SendNow):
+                sends += 1
+            elif isinstance(effect, fx.CancelAction) and effect.action_id in started:
+                action = started[effect.action_id]
+                text = f"{node} begins a {action.verb.value} of {action.service}, and cancels it at once"
+                self.must(False, text, "begun and cancelled")
+            elif isinstance(effect, fx.ArmGuardian):
+                acts = any(isinstance(e, (fx.SendNow, fx.RunAction)) for e in effects[:index])
+                adds_guard = not set(effect.services) <= self._guarded.get(node, frozenset())
+                self.must(not (acts and adds_guard), "the guardian is told before anything is sent or begun")
+                self._guarded[node] = frozenset(effect.services)
+        last = effects[-1]
+        self.must(isinstance(last, fx.ArmTimer), "one timer, at the end")
+        assert isinstance(last, fx.ArmTimer), "just checked"
+        self.must(last.at > core.step_at, "a timer in the past never lets time pass")
+        self.must(sends <= 1, "one beat a step at most")
+        return commanded
+
+    def _check_stop_cancels(self, node: str, last: NodeState, effects: tuple[fx.Effect, ...]) -> None:
+        """Check that an operator's stop at once cancels a start that only waits for readiness."""
+        cancelled = {effect.action_id for effect in effects if isinstance(effect, fx.CancelAction)}
+        for effect in effects:
+            if not isinstance(effect, fx.Journal) or effect.kind != "operator":
+                continue
+            previous = last.instances.get(effect.service)
+            action = previous.action if previous is not None else None
+            if (
+                action is None
+                or not action.unready
+                or not effect.text.startswith(("stop by", "freeze-stop by"))
+            ):
+                continue
+            aborted = action.action_id in cancelled
+            self.must(aborted, f"{node} has a stop of {effect.service} wait for its start", "stop that waits")
+
+    def _check_freeze_stop(self, node: str, core: NodeState, effects: tuple[fx.Effect, ...]) -> None:
+        """Check that `freeze-stop` leaves a service unable to start on that node, whatever its target."""
+        logged = [e for e in effects if isinstance(e, fx.Journal) and e.kind == "operator"]
+        verbs = [(entry.service, entry.text.partition(" by ")[0]) for entry in logged if " by " in entry.text]
+        for name, verb in verbs:
+            is_sole = [service for service, _ in verbs].count(name) == 1
+            if verb == "freeze-stop" and is_sole and core.phase is Phase.RUNNING and name in core.instances:
+                startable = core.instances[name].state in (State.STOPPED, State.START_READY)
+                self.must(
+                    not startable, f"{node} may start {name}, which was frozen", "freeze without effect"
+                )
+
+    def _check_start(
+        self, node: str, core: NodeState, last: NodeState, effect: fx.RunAction, forced: bool
+    ) -> None:
+        name = effect.service
+        instance, old = core.instances[name], last.instances[name]
+        obstacle = core.config.services[name].obstacle
+        self.must(not obstacle, f"{node} starts {name}, although {obstacle}", "started against its file")
+        if instance.action is not None and instance.action.purpose is Purpose.REPAIR:
+            self.must(
+                instance.state is State.STARTED, f"{node} restarts parts of what does not run there", "start"
+            )
+            is_twice = old.state is State.STOPPING and set(self.world.nodes_running(name)) - {node}
+            self.must(not is_twice, f"{node} starts {name} again, which is up elsewhere", "back too late")
+            return
+        self.must(
+            instance.state is State.STARTING, f"{node} starts what it does not announce as STARTING", "start"
+        )
+        target = known_target(core, name)
+        is_on = target is None or target.state is TargetState.ON
+        self.must(is_on, f"{node} starts {name}, and knows of {target}", "started against a wish")
+        self.must(
+            core.phase is Phase.RUNNING,
+            f"{node} starts something while {core.phase.value}",
+            "start while going",
+        )
+        may_unfreeze = self._operator or forced or _is_force_stop_probe(old) or may_lift_freeze(old, instance)
+        if not may_unfreeze:
+            self.must(old.state not in FROZEN, f"{node} starts {name}, which is frozen", "frozen start")
+        entries = [peer.table[name] for peer in core.peers.values() if name in peer.table]
+        highest = max([old.epoch, old.highest_epoch] + [max(e.epoch, e.highest_epoch) for e in entries])
+        self.must(instance.epoch > highest, f"{node} starts {name} without a new epoch", "epoch")
+        nodes = core.config.services[name].nodes
+        for peer in core.peers.values():
+            if peer.node in nodes and peer.liveness is Liveness.ALIVE:
+                self._check_offer_seen(node, old, peer)
+
+    def _check_offer_seen(self, node: str, previous: Instance, peer: Peer) -> None:
+        """Check that a live peer has really seen the offer before the node starts the service."""
+        offer = previous.next_start.offer
+        prefix = f"{node} starts {previous.service}"
+        self.must(offer is not None, f"{prefix} against {peer.node} without an offer", "offer")
+        assert offer is not None, "just checked"
+        peer_core = self.world.hosts[peer.node].core
+        if peer_core is None or node not in peer_core.peers or peer.incarnation != peer_core.incarnation:
+            return  # the daemon that acknowledged the offer is dead
+        if peer_core.dup_check is not None:
+            return  # a clone with that name acknowledged it
+        peer_view = peer_core.peers[node]
+        has_seen = (peer_view.incarnation, peer_view.sequence) >= (offer.incarnation, offer.sequence)
+        self.must(has_seen, f"{prefix}: {peer.node} has not seen its offer", "offer")
+        is_timed_out = peer_view.liveness in OVERDUE and not self._suspended.is_unaware(node)
+        self.must(not is_timed_out, f"{prefix}: {peer.node} takes it for dead", "offer")
+
+    def _check_stop(self, node: str, core: NodeState, name: str) -> None:
+        instance = core.instances[name]
+        action = instance.action
+        assert action is not None, "it was just asked for"
+        if action.purpose is Purpose.LEASE:
+            self.lease_ends += 1
+            self._failbacks.on_lease_stop(node, name)
+        elif action.purpose is Purpose.SPLIT_BRAIN:
+            self._check_yield(node, core, instance)
+        elif action.purpose is Purpose.MONITOR or self._is_monitor_move(instance):
+            self._check_move(node, core, name)
+
+    @staticmethod
+    def _is_monitor_move(instance: Instance) -> bool:
+        """Tell whether the resource monitor, rather than an operator, began the hand-over."""
+        return instance.action is not None and instance.monitored.moves[-1:] == (instance.action.started_at,)
+
+    def _check_restart(self, node: str, core: NodeState, name: str) -> None:
+        instance = core.instances[name]
+        self.restarts += 1
+        self.must(instance.state is State.STARTED, f"{node} restarts a resource of {name}", "restart")
+        results = self.world.hosts[node].probes.get(name, ())
+        is_down = results[-1:] in ((ProbeStatus.DOWN,), (ProbeStatus.STOPPED,))
+        self.must(is_down, f"{node} restarts what it was told is {results}", "restart")
+
+    def _check_move(self, node: str, core: NodeState, name: str) -> None:
+        """Check that the monitor moves only a service seen down twice, to a ready node, and not too often."""
+        self.monitor_moves += 1
+        results = self.world.hosts[node].probes.get(name, ())
+        prefix = f"{node} moves {name}"
+        twice = results[-2:] == (ProbeStatus.DOWN, ProbeStatus.DOWN)
+        self.must(twice, f"{prefix} and was told {[a.value for a in results]}", "moved without being down")
+        takers = [
+            peer
+            for peer in core.peers.values()
+            if peer.liveness is Liveness.ALIVE
+            and name in peer.table
+            and peer.table[name].state is State.STOPPED
+        ]
+        self.must(bool(takers), f"{prefix} and nobody can take it", "moved to nobody")
+        monitoring = core.config.services[name].monitoring
+        window_s = monitoring.move_window_s / RATE_RATIO_MAX
+        heard = [node, *(peer.node for peer in takers)]
+        times = [at for each in heard for service, at in self._move_times.get(each, ()) if service == name]
+        count = sum(self.world.now - at < window_s for at in times)
+        self.must(count < monitoring.moves_max, f"{prefix} for the {count + 1}. time", "moved too often")
+        host = self.world.hosts[node]
+        if not (host.store.fails or host.store.takes_s or host.writing or host.crash):  # it will be stored
+            self._move_times.setdefault(node, []).append((name, self.world.now))
+
+    def _check_yield(self, node: str, core: NodeState, instance: Instance) -> None:
+        """Check that the right node yields in a split brain: by resources, then epoch, then node order."""
+        # With more than two nodes the names decide last: the lists may differ for a while.
+        name = instance.service
+        is_pair = len(core.config.nodes) <= 2
+        nodes = core.config.services[name].nodes if is_pair else tuple(sorted(core.config.nodes))
+        own_rank = (instance.resources is not Avail.DOWN, instance.epoch, -nodes.index(node))
+        peer_ranks = {}
+        for peer in core.peers.values():
+            entry = peer.table.get(name)
+            if entry is not None and entry.state in CONTENDING:
+                if peer.config_digest != core.config.digest:
+                    return
+                peer_ranks[peer.node] = (entry.resources_up, entry.epoch, -nodes.index(peer.node))
+        is_lower = not peer_ranks or own_rank < max(peer_ranks.values())
+        self.must(is_lower, f"{node} yields {name} {own_rank} to {peer_ranks}", "wrong side yields")
+
+    def _check_freeze_kept(self, name: str, old: Instance, instance: Instance) -> None:
+        """Check that only an operator, a split brain, a leave or a lost lease ends a freeze."""
+        if not old.verified or old.state not in FROZEN or self._operator or _is_force_stop_probe(old):
+            return
+        if may_lift_freeze(old, instance):
+            return
+        ends = instance.action is not None and instance.action.purpose in _FREEZE_ENDING_PURPOSES
+        started = old.state is State.FROZEN_START and instance.state is State.STOPPING
+        self.must(
+            ends and started, f"{name} was {old.state.name} and is {instance.state.name}", "frozen moved"
+        )
+
+
+_FREEZE_ENDING_PURPOSES = frozenset({Purpose.SPLIT_BRAIN, Purpose.LEAVE, Purpose.LEASE})
+
+
+def _is_force_stop_probe(instance: Instance) -> bool:
+    """Tell whether the instance is being probed for an operator's `force-stop` or `freeze-stop`."""
+    return instance.action is not None and instance.action.purpose is Purpose.FORCE_STOP

@@ -1,0 +1,71 @@
+"""Invariant: if a service stopped for a takeover and fails to start on the other node, it comes back.
+
+Called by `invariants` after every step.
+"""
+
+from __future__ import annotations
+
+from typing import Callable
+
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Phase
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.sim.cluster.world import World
+from opensvc_hb.sim.invariants.targets import known_target
+
+_STOPPED = frozenset({State.STOPPING, State.STOPPED, State.FROZEN_STOP, State.START_READY})
+
+
+class FailbackChecker:
+    """Checks nodes that stopped a service because another node had started it, or could have."""
+
+    # `must`: see `InvariantChecker.must`.
+    def __init__(self, world: World, must: Callable[[bool, str, str], None]) -> None:
+        self._world = world
+        self._must = must
+        # By (node, service) that was stopped for a takeover, the run of the daemon that stopped it.
+        self._stopped: dict[tuple[str, str], int] = {}
+
+    def on_lease_stop(self, node: str, service: str) -> None:
+        """Record that a node stops a service because its permission to run has expired."""
+        self._stopped[node, service] = self._world.hosts[node].run_id
+
+    def on_daemon_start(self, node: str) -> None:
+        """At a daemon's start, track the services that the previous daemon was running."""
+        host = self._world.hosts[node]
+        for service, record in host.stored.instances.items():
+            if record.state in (State.STARTED, State.FROZEN_START):
+                self._stopped[node, service] = host.run_id
+
+    def check(self, node: str, core: NodeState) -> None:
+        """Check a node that has just made a step."""
+        host = self._world.hosts[node]
+        for (stopped_on, service), run_id in list(self._stopped.items()):
+            if stopped_on != node:
+                continue
+            instance = core.instances.get(service)
+            entries = [(p, p.table[service]) for p in core.peers.values() if service in p.table]
+            elsewhere = any(entry.state in (State.STARTED, State.FROZEN_START) for _, entry in entries)
+            if run_id != host.run_id or instance is None or instance.state not in _STOPPED or elsewhere:
+                del self._stopped[stopped_on, service]
+                continue
+            target = known_target(core, service)
+            may_start = (
+                core.phase is Phase.RUNNING
+                and instance.state is State.STOPPED
+                and instance.next_start.paused_until is None
+                and not core.lease.is_expired
+                and core.dup_check is None
+                and not core.config.services[service].obstacle
+                and (target is None or target.state is TargetState.ON)
+            )
+            failed = [
+                peer.node
+                for peer, entry in entries
+                if peer.liveness is Liveness.ALIVE
+                and entry.state is State.START_FAILED
+                and not entry.resources_up
+            ]
+            may_start = may_start and len(failed) == len(entries)  # else another node may start it first
+            text = f"{node} made room for {service}, which has failed to start on {', '.join(failed)}"
+            self._must(not (may_start and failed), text, "does not come back")

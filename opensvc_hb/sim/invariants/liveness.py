@@ -1,0 +1,293 @@
+"""The second half of a trial: once the faults are over, does every service run that is allowed to?
+
+Faults end, and all machines are powered on; in some trials one node first stays away for long. From then on
+no operator acts. Within a time limit every service that should run is up on exactly one node, or on each node
+an accepted row (`holds`) explains why it is not. Then operators do what these rows ask for, and nothing else:
+now everything must run.
+
+The world runs only until that is so, and a little longer, so a quick recovery costs few steps.
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Optional
+
+from opensvc_hb.core.model.instance import Instance, Purpose
+from opensvc_hb.core.model.node_state import Phase
+from opensvc_hb.core.model.states import FROZEN, UNDER_WAY, UP, State
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.queries.remedy import retry_verb
+from opensvc_hb.core.services.target_sync import frozen_by_target
+from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
+from opensvc_hb.sim.cluster.hosts import Host
+from opensvc_hb.sim.cluster.world import World
+from opensvc_hb.sim.invariants.allowed_holds import HOLDS, HOLDS_WITHOUT_PEER, Hold, current_rule
+from opensvc_hb.sim.invariants.checker import Checker
+from opensvc_hb.sim.scenarios.cluster_spec import Spec
+
+RETRY_WITHIN_S = 60.0  # a service that one node could run is retried there within this time, unattended
+
+NOT_UP = "not up once"
+NOT_AT_TARGET = "not as wished"
+
+POLL_SHARE = 0.25  # the interval of the checks, as a share of T
+
+# A daemon that is stalled for this share of T has lost its lease, but its node is not reset yet.
+STALL_SHARE = 0.66
+SILENT_SHARE = 1.3  # after this share of T a silent node counts as silent, whatever the clocks
+
+OPERATOR_ROUNDS = 3  # rounds of operator commands, after which nothing may wait for an operator
+
+_FAILED = frozenset({State.START_FAILED, State.STOP_FAILED, State.FORCE_STOP})
+
+
+class LivenessPhase:
+    """The end of one trial."""
+
+    # `do`: carries out a line of a schedule, and informs the checker.
+    def __init__(self, spec: Spec, world: World, checker: Checker, do: Callable[[str], None]) -> None:
+        self._spec = spec
+        self._world = world
+        self._checker = checker
+        self._do = do
+        self._absent_node = ""
+
+    def perform(self, timeouts_changed: bool) -> None:
+        """End the faults, and check that all services recover, if necessary with operators' help."""
+        # `timeouts_changed`: the schedule changed timeouts, which are made equal again.
+        self._do("calm")
+        for node in self._spec.node_names if self._spec.has_twins else ():
+            self._do(f"copy-off {node}")
+        for node in self._spec.node_names if timeouts_changed else ():
+            self._do(f"timeout {node} {self._spec.longest_timeout_s:.4f}")
+        for node in self._spec.node_names:
+            placed = {
+                name: service.nodes for name, service in self._world.hosts[node].config.services.items()
+            }
+            if placed != {name: self._spec.all_services()[name].nodes for name in self._services_of(node)}:
+                self._do(f"configure {node} services={self._spec.services}")
+        if self._spec.gone:
+            verb, _, self._absent_node = self._spec.gone.partition("@")
+            self._do(f"{verb} {self._absent_node}")
+            self._settle()
+            self._run_operator_commands()
+            self._stall_survivor()
+            self._settle()
+            self._do("calm")
+            self._absent_node = ""
+        self._settle()
+        self._check_targets()
+        self._run_operator_commands()
+        self._check_targets()
+        self._checker.replies.check_all_answered()
+
+    # -- the bound ---------------------------------------------------------------------------
+
+    def _bound_s(self) -> float:
+        """Return the time within which the cluster must have settled, in true seconds."""
+        # The sum of: a hung action and the stop after it, each at its limit; a leave or an expiring restart
+        # promise, and a boot; the duplicate name check and the wait for the peer; the peer's timeout, lease
+        # or fencing; a start.
+        spec, timeout_s = self._spec, self._spec.longest_timeout_s
+        actions_s = 2 * spec.limit_s + 2 * spec.start_s
+        absence_s = spec.leave_within_s + spec.restart_within_s + spec.reboot_s
+        waits_s = spec.wait_for_peer_s + spec.fence_delay_s + spec.fence_s + 2 * spec.evaluate_every_s
+        return RATE_RATIO_MAX * (actions_s + absence_s + waits_s + 5 * timeout_s + RETRY_WITHIN_S) + 2.0
+
+    def _settle(self, after_operators: bool = False) -> None:
+        """Run the world until the cluster is healthy and stable; fail after the time limit."""
+        step_s = POLL_SHARE * self._spec.longest_timeout_s
+        end = self._world.now + self._bound_s()
+        quiet_since = None
+        while True:
+            self._start_all()
+            problem = self._problem(after_operators)
+            if problem is None:
+                quiet_since = self._world.now if quiet_since is None else quiet_since
+                if self._world.now - quiet_since >= self._stable_s():
+                    return
+            else:
+                quiet_since = None
+                self._checker.must(self._world.now < end, problem, NOT_UP)
+            self._world.run(step_s)
+
+    def _stable_s(self) -> float:
+        """Return how long the cluster must stay healthy; after a failure, until the next probe."""
+        failed = any(
+            i.state in _FAILED
+            for host in self._nodes().values()
+            if host.core
+            for i in host.core.instances.values()
+        )
+        probe_s = self._spec.evaluate_every_s + self._spec.longest_timeout_s
+        return probe_s if failed else POLL_SHARE * self._spec.longest_timeout_s
+
+    def _services_of(self, node: str) -> list[str]:
+        """Return the services that may run on a node."""
+        return [name for name, service in self._spec.all_services().items() if node in service.nodes]
+
+    def _instances(self, name: str) -> dict[str, Instance]:
+        """Return a service's instances by node, for the nodes whose daemon is running."""
+        return {
+            node: host.core.instances[name]
+            for node, host in self._nodes().items()
+            if host.core is not None and name in host.core.instances
+        }
+
+    def _nodes(self) -> dict[str, Host]:
+        """Return the hosts by name, without clones and without the node that stays away."""
+        return {node: self._world.hosts[node] for node in self._spec.node_names if node != self._absent_node}
+
+    def _start_all(self) -> None:
+        """Start all machines and daemons, except on the node that stays away."""
+        gone = self._world.hosts.get(self._absent_node)
+        if gone is not None and gone.is_on and gone.core is None and self._spec.gone.startswith("leave"):
+            self._do(f"kill {self._absent_node}")
+        for node, host in self._nodes().items():
+            if not host.is_on:
+                if self._world.now >= self._world.switched_at + self._spec.reboot_s:
+                    self._do(f"boot {node}")
+            elif host.core is None or host.core.phase is Phase.EXITED:
+                self._do(f"daemon-start {node}")
+
+    def _stall_survivor(self) -> None:
+        """Confirm the absent node dead; if one node remains, stall its daemon until its lease expires."""
+        timeout_s = next(iter(self._nodes().values())).config.longest_timeout_s
+        self._do(f"kill {self._absent_node}")
+        self._world.run(SILENT_SHARE * timeout_s)
+        for node in self._nodes():
+            self._do(f"confirm-dead {self._absent_node} on {node}")
+        if len(self._nodes()) > 1:
+            return
+        for name in self._spec.service_names:
+            self._do(f"action {name} verify on {node} takes {SILENT_SHARE * timeout_s:.4f}s")
+        self._do(f"daemon-pause {node}")
+        self._world.run(STALL_SHARE * timeout_s)
+        self._do(f"daemon-resume {node}")
+
+    # -- the checks --------------------------------------------------------------------------
+
+    def _problem(self, after_operators: bool) -> Optional[str]:
+        """Return the first reason why the cluster is not healthy yet; None if it is."""
+        for node, host in self._nodes().items():
+            if host.core is None or host.core.phase is not Phase.RUNNING:
+                return f"the daemon of {node} does not run"
+            for name in self._services_of(node):
+                instance = host.core.instances.get(name)
+                if instance is None:
+                    return f"{node} does not know {name}"
+                action = instance.action
+                # probes repeat for as long as resources stay active
+                is_acting = action is not None and action.purpose is not Purpose.PROBE
+                if is_acting or instance.state in UNDER_WAY:
+                    return f"{name} is {instance.state.name} on {node}, for ever"
+        for name in self._spec.service_names:
+            problem = self._down_problem(name, after_operators)
+            if problem is not None:
+                return problem
+        return None
+
+    def _down_problem(self, name: str, after_operators: bool) -> Optional[str]:
+        """Return a problem unless the service is up on one node, or is down for an accepted reason."""
+        where = self._world.nodes_running(name)
+        states = {node: instance.state for node, instance in self._instances(name).items()}
+        summary = f"{name} is { {node: state.name for node, state in states.items()} }, up on {where}"
+        if not self._spec.judged:
+            # With only networks both nodes ran the service after a cut; a failure then needs an operator (O6,
+            # O7).
+            where = [node for node in where if states.get(node) not in _FAILED]
+        if len(where) > 1:
+            return f"{summary}: twice after the faults"
+        if where and where[0] not in states:
+            # Without a daemon only maintenance keeps running: the guardian stops all else, which is then
+            # taken over.
+            host = self._world.hosts[where[0]]  # a reset restarts its daemon, though
+            is_guarded = host.core is None and name in dict(host.guardian.lease()[2])
+            return f"{summary}: it has not ended there" if is_guarded else None
+        if where and states[where[0]] in UP:
+            return None
+        if after_operators:
+            return f"{summary}, after operators did what the rows ask for"
+        for node in states:
+            problem = self._hold_problem(node, name)
+            if problem is not None:
+                return f"{summary}: {problem}"
+        if not self._operator_commands(name):
+            return f"{summary}: each node waits for the other"
+        return None
+
+    def _hold_problem(self, node: str, name: str) -> Optional[str]:
+        """Return a problem unless an accepted row rightly keeps the service down on this node."""
+        host = self._world.hosts[node]
+        rule = current_rule(host, name, self._world.now)
+        assert host.core is not None, "asked by `_problem`"
+        assert rule is not None, "the same"
+        hold = self._holds(host).get(rule.id)
+        if hold is None:
+            return f"on {node} {rule.id} ({rule.sentence}) keeps it down, and may not"
+        if not hold.is_true(self._world, host, host.core.instances[name]):
+            return f"on {node} {rule.id} ({rule.sentence}) keeps it down, and that is not so"
+        prefix = f"{name} [alarm {rule.id}]"
+        if rule.alarm and not any(
+            line.node == node and line.text.startswith(prefix) for line in self._world.log
+        ):
+            return f"on {node} {rule.id} keeps it down, and the journal does not say so"
+        return None
+
+    def _holds(self, host: Host) -> dict[str, Hold]:
+        assert host.core is not None, "its daemon runs"
+        is_alone = any(self._world.hosts[peer].core is None for peer in host.core.peers)
+        if is_alone and self._spec.nodes > 2:
+            return {**HOLDS, **HOLDS_WITHOUT_PEER}  # for some services it is the only node left
+        return dict(HOLDS_WITHOUT_PEER if is_alone else HOLDS)
+
+    # -- what waits for operators --------------------------------------------------------------
+
+    def _run_operator_commands(self) -> None:
+        """Run the operator commands that the rows ask for, and check that all services then run."""
+        # One row may hide another: a frozen service may also be partly down.
+        for turn in range(1, OPERATOR_ROUNDS + 1):
+            lines = [line for name in self._spec.service_names for line in self._operator_commands(name)]
+            for line in lines:
+                if line.startswith("confirm-dead"):
+                    self._do(f"kill {self._absent_node}")  # operators confirm only a node that is off
+                self._do(line)
+            if lines:
+                self._settle(after_operators=turn == OPERATOR_ROUNDS)
+
+    def _operator_commands(self, name: str) -> list[str]:
+        """Return the commands that the rows ask for, beginning with the node that runs the service."""
+        lines = []
+        nodes = self._nodes()
+        for node in sorted(nodes, key=lambda node: name not in nodes[node].running):
+            host = nodes[node]
+            rule = current_rule(host, name, self._world.now)
+            assert host.core is not None, "it has settled"
+            hold = None if rule is None else self._holds(host).get(rule.id)
+            if rule is not None and rule.id == "O9" and host.core.instances[name].health.force_started:
+                lines.append(f"stop {name} on {node}")  # force-started: stop, then start it
+            elif hold is not None and hold.operator_command:
+                peer = self._absent_node or next(iter(host.core.peers))
+                retry = retry_verb(host.core.instances[name])
+                lines.append(hold.operator_command.format(service=name, node=node, peer=peer, retry=retry))
+        return lines
+
+    def _check_targets(self) -> None:
+        """Check that all nodes agree on a service's target, and that it is reached unless frozen."""
+        for name in self._spec.service_names:
+            instances = self._instances(name)
+            targets = {node: instance.target for node, instance in instances.items()}
+            self._checker.must(len(set(targets.values())) == 1, f"{name} is to be {targets}", "no agreement")
+            target = next(iter(targets.values()))
+            if target is None:
+                continue
+            for node, instance in instances.items():
+                text = f"{name} is to be {target.text}, and is {instance.state.name} on {node}"
+                is_tried = not instance.next_start.retry_requested
+                self._checker.must(is_tried, f"{text}: not tried again", NOT_AT_TARGET)
+                if target.state is TargetState.ON:
+                    self._checker.must(not frozen_by_target(instance), text, NOT_AT_TARGET)
+                elif instance.state not in FROZEN | _FAILED:
+                    self._checker.must(False, text, NOT_AT_TARGET)
+                elif target.state is TargetState.OFF and frozen_by_target(instance):
+                    self._checker.must(instance.state is State.FROZEN_STOP, text, NOT_AT_TARGET)

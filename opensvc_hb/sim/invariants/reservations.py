@@ -1,0 +1,82 @@
+"""Invariants of reserved disks: a node that loses them stops, and nodes do not preempt each other in turn.
+
+Nor does a service stay away from a node for longer than it must.
+
+Called by `invariants` after every step.
+"""
+
+from __future__ import annotations
+
+from typing import Callable
+
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Phase
+from opensvc_hb.core.model.states import HAS_DISKS
+from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.storage.reservations import PREEMPT_MAX, lost_disks
+from opensvc_hb.sim.cluster.world import World
+
+# The time that a running daemon has to learn that its disks were taken, on top of the poll interval.
+GRACE_S = 0.5
+
+
+class ReservationChecker:
+    """Checks the nodes whose disks were preempted."""
+
+    # `must`: see `InvariantChecker.must`.
+    def __init__(self, world: World, must: Callable[[bool, str, str], None]) -> None:
+        self._world = world
+        self._must = must
+        # By node and service, until when the daemon was still probing the service.
+        self._probing_until: dict[tuple[str, str], float] = {}
+        # By node and service, since when it is frozen for its disks, which may be since another freeze was
+        # lifted.
+        self._frozen_since: dict[tuple[str, str], float] = {}
+
+    def check(self, node: str, core: NodeState, calm_since: float) -> None:
+        """Check a node that has just made a step."""
+        # `calm_since`: the true time of the last fault or command.
+        world = self._world
+        reservations, host = world.reservations, world.hosts[node]
+        unverified = [(node, name) for name, instance in core.instances.items() if not instance.verified]
+        self._probing_until.update(dict.fromkeys(unverified, world.now))
+        if core.phase not in (Phase.VERIFYING, Phase.RUNNING) or host.is_busy:
+            return
+        for (loser, service), (lost_at, epoch) in reservations.lost_at.items():
+            instance = core.instances.get(service) if loser == node else None
+            if instance is None or instance.epoch != epoch or instance.state not in HAS_DISKS:
+                continue
+            from_s = max(lost_at, host.woke_at, self._probing_until.get((node, service), 0.0))
+            overdue_s = world.now - from_s - 2 * world.settings.watch_s - GRACE_S
+            is_stopping = instance.action is not None and instance.pending_stop.cancelled_for is not None
+            text = f"{node} goes on with {service}, whose disks another node has"
+            self._must(overdue_s < 0 or is_stopping, text, "runs without its disks")
+        if core.phase is Phase.VERIFYING:
+            return
+        for name, instance in core.instances.items():
+            if not lost_disks(instance) or instance.action is not None:
+                self._frozen_since.pop((node, name), None)
+                continue
+            frozen_since = max(
+                self._frozen_since.setdefault((node, name), world.now), host.clock.true_time(instance.since)
+            )
+            prefix = f"{name} stays away from {node}, which"
+            others = rivals(core, instance)
+            heard = bool(others) and all(peer.liveness is Liveness.ALIVE for peer in others)
+            is_sure = instance.disk_loss.unsure_until is None
+            self._must(not (heard and is_sure), f"{prefix} hears the other node", "stays away in vain")
+            free_at = reservations.free_since.get(name, world.now)
+            free_s = world.now - max(free_at, host.woke_at, frozen_since)
+            is_free = free_s > 2 * world.settings.watch_s + GRACE_S
+            self._must(not is_free, f"{prefix} nobody keeps from its disks", "stays away in vain")
+        handovers_max = len(core.config.nodes)  # one for each other node, and one for a node that boots
+        for service, times_at in reservations.taken_at.items():
+            handovers = sum(at > calm_since for at in times_at)
+            text = f"the disks of {service} have changed hands {handovers} times by themselves"
+            self._must(handovers <= handovers_max, text, "taken in turns")
+        for (loser, service), times_at in reservations.stolen_at.items():
+            times = sum(at > max(calm_since, world.switched_at) for at in times_at)
+            text = f"{loser} takes the disks of {service} back from a stranger, {times} times"
+            self._must(times <= PREEMPT_MAX, text, "fought without end")
+        for service, lost_at in reservations.previous_loss_at.items():
+            text = f"{service} was started by a node from which another one had taken its disks"
+            self._must(lost_at <= max(calm_since, world.switched_at), text, "taken in turns")

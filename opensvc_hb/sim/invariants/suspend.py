@@ -1,0 +1,145 @@
+"""Invariants of suspended machines: for how long may two instances run after a resume?
+
+While n1 is suspended, n2 takes over, as it must; the frozen services on n1 do no harm. Once n1 has resumed
+and both run a service, n1 has `STOP_WITHIN_S` to read n2's poison pill and to stop. After n1's next beat its
+lease is accurate again, and nothing is excused any more.
+
+A node must not obey a pill that is older than the start of its service.
+
+Called by `invariants`.
+"""
+
+from __future__ import annotations
+
+from typing import Callable
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.guardian_schedule import POLL_MAX_S
+from opensvc_hb.core.model.node_state import Phase
+from opensvc_hb.core.turn import FOLLOWER_SHARE
+from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
+from opensvc_hb.sim.cluster.disks import READ_PAUSE_MAX_S, TRANSFER_MAX_S
+from opensvc_hb.sim.cluster.hosts import Host
+from opensvc_hb.sim.cluster.inboxes import LAG_MAX_S
+from opensvc_hb.sim.cluster.world import World
+
+# A resumed daemon reads its peer's slot within this time.
+READ_S = LAG_MAX_S + RATE_RATIO_MAX * READ_PAUSE_MAX_S + 10 * TRANSFER_MAX_S
+# Services that are not dead by then are reset with their node; the time of a kill comes on top.
+STOP_WITHIN_S = READ_S + RATE_RATIO_MAX * POLL_MAX_S + 0.02
+
+
+class SuspendChecker:
+    """Tolerates two instances only until a resumed node can know of the takeover."""
+
+    # `one_instance`, `must`: as in `InvariantChecker`.
+    def __init__(self, world: World, one_instance: bool, must: Callable[[bool, str, str], None]) -> None:
+        self._world = world
+        self._one_instance = one_instance
+        self._must = must
+        # Resumed nodes that have not learned of the lost time from a peer yet, with the count of their
+        # resumes.
+        self._unaware: dict[str, int] = {}
+        self._check_counts: dict[str, int] = {}
+        self._lease_lost_at: dict[str, float] = {}  # by node, when a peer last acquired its lease
+        self._reverted_at: dict[str, float] = {}  # by node, when it was last reverted to a snapshot
+        # Nodes that were reverted to an older incarnation than their peers have heard.
+        self._behind_peers: set[str] = set()
+        self._began_at: dict[tuple[str, str], float] = {}
+        world.on_resumed = self._on_resumed
+
+    def excuses(self, service: str, where: list[str]) -> bool:
+        """Tell whether a suspend excuses two instances for now; if so, schedule another check."""
+        hosts = self._world.hosts
+        excused = any(hosts[node].frozen_clock_s is not None or node in self._unaware for node in where)
+        if excused:
+            self._schedule_check(service)
+        return excused
+
+    def is_unaware(self, node: str) -> bool:
+        """Tell whether a node has just resumed, and does not know yet how much time has passed."""
+        return node in self._unaware
+
+    def on_service_up(self, node: str, service: str) -> None:
+        """Record when a service comes up on a node."""
+        self._began_at[node, service] = self._world.now
+
+    def on_revert(self, node: str) -> None:
+        """Record that a node is reverted to a snapshot, and whether peers know a newer incarnation."""
+        self._reverted_at[node] = self._world.now
+        core = self._world.hosts[node].core
+        others = [host.core for name, host in self._world.hosts.items() if name != node]
+        incarnations = [
+            other.peers[node].incarnation for other in others if other is not None and node in other.peers
+        ]
+        self._behind_peers.discard(node)
+        if core is not None and max(incarnations, default=0) > core.incarnation:
+            self._behind_peers.add(node)
+
+    def on_journal_entry(self, node: str, entry: fx.Journal) -> None:
+        """Record acquired leases from the journal, and check that no node obeys an outdated poison pill."""
+        now, service = self._world.now, entry.service
+        if entry.rule == "U10" and entry.text.endswith("is ours"):
+            self._lease_lost_at[entry.text.split()[3]] = now
+        elif entry.rule == "P1" and service and len(self._world.hosts) <= 2:  # else a third may send it
+            is_older = self._lease_lost_at.get(node, 0.0) <= self._began_at.get((node, service), 0.0)
+            others = [other for other in self._world.nodes_running(service) if other != node]
+            is_aware = node not in self._unaware
+            text = f"{node} ends {service}, which it began after it was last taken over from"
+            self._must(not is_older or bool(others) or not is_aware, text, "old word obeyed")
+            since = max(self._lease_lost_at.get(node, 0.0), self._reverted_at.get(node, 0.0))
+            is_last = all(since >= at for other, at in self._lease_lost_at.items() if other != node)
+            self._must(
+                is_last, f"{node} ends {service}, and was the last one to take over", "old word obeyed"
+            )
+
+    def _on_resumed(self, node: str) -> None:
+        host = self._world.hosts[node]
+        self._unaware[node] = self._unaware.get(node, 0) + 1
+        self._schedule_grace_end(node)
+        for service in host.config.services:
+            if len(self._world.nodes_running(service)) > 1:
+                self._schedule_check(service)
+
+    def _schedule_grace_end(self, node: str) -> None:
+        """Schedule the end of a resumed node's grace period: one beat interval plus one slot read."""
+        host = self._world.hosts[node]
+        beat_s = RATE_RATIO_MAX * FOLLOWER_SHARE * host.config.beat_interval_s
+        self._world.timeline.after(beat_s + READ_S, self._end_grace, node, self._unaware[node], host.run_id)
+
+    def _end_grace(self, node: str, number: int, daemon_run: int) -> None:
+        host = self._world.hosts[node]
+        if number != self._unaware.get(node):
+            return  # the node was suspended again
+        if host.is_on and _is_starting_up(host, daemon_run):
+            self._schedule_grace_end(node)
+        else:
+            del self._unaware[node]
+
+    def _schedule_check(self, service: str) -> None:
+        """Schedule a check for two instances at the end of the grace period."""
+        number = self._check_counts[service] = self._check_counts.get(service, 0) + 1
+        daemon_runs = {node: host.run_id for node, host in self._world.hosts.items()}
+        after_s = STOP_WITHIN_S + self._world.settings.kill_s
+        if self._behind_peers & set(self._world.nodes_running(service)):
+            # Its first beat is too old for the peer: it raises its incarnation, and waits for the answer.
+            after_s += 2 * READ_S
+        self._world.timeline.after(after_s, self._check_overlap, service, number, daemon_runs)
+
+    def _check_overlap(self, service: str, number: int, daemon_runs: dict[str, int]) -> None:
+        where = self._world.nodes_running(service)
+        hosts = {node: self._world.hosts[node] for node in where}
+        if number != self._check_counts[service] or len(where) < 2 or not self._one_instance:
+            return
+        if any(host.asleep for host in hosts.values()):
+            return  # checked again when that machine resumes
+        if any(_is_starting_up(host, daemon_runs[node]) for node, host in hosts.items()):
+            self._schedule_check(service)  # a daemon that has just started has read nothing yet
+            return
+        text = f"{service} is up on {' and '.join(where)}, which are both awake for {STOP_WITHIN_S:.2f} s"
+        self._must(False, text, "two instances after waking")
+
+
+def _is_starting_up(host: Host, daemon_run: int) -> bool:
+    """Tell whether a host's daemon is down, has restarted since `daemon_run`, or is still probing."""
+    return host.core is None or host.run_id != daemon_run or host.core.phase is Phase.VERIFYING

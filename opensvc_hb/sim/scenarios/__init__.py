@@ -1,0 +1,1 @@
+"""The faults of a simulation: what goes wrong, and when."""

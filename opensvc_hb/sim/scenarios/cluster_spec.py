@@ -1,0 +1,197 @@
+"""The specification of one simulated cluster: links, timeouts, services, policies, clocks; also as a line of
+text.
+
+A spec has all that a world begins with. `faults` draws it from a seed. It is written into and read from
+conversations, so that a failure found by chance can be kept as a text.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, fields, replace
+from typing import Mapping
+
+from opensvc_hb.core.model.config import (
+    NO_MONITORING,
+    Config,
+    HealPolicy,
+    LeasePolicy,
+    Link,
+    LinkType,
+    MonitorAction,
+    Monitored,
+    Monitoring,
+    Policies,
+    Service,
+    TakeoverPolicy,
+)
+from opensvc_hb.sim.cluster.network import Network
+from opensvc_hb.sim.cluster.shared_state import SimSettings
+from opensvc_hb.sim.cluster.world import World
+
+NODES = ("deb1", "deb2")  # the nodes of most clusters
+
+
+@dataclass(frozen=True)
+class Spec:
+    """A cluster of two or more nodes. Durations are in seconds; texts use the syntax of conversations."""
+
+    seed: int = 1  # the seed of delays and losses
+    nodes: int = 2  # the number of nodes
+    links: str = "net:5"  # types with their timeouts, `net:2,dio:3`
+    uneven: float = 1.0  # deb2's monitor file has these timeouts multiplied by this factor
+    services: str = "svc1"  # names, each with its nodes in order: `svc1,svc2@deb2+deb1`
+    later: int = 0  # how many of the last services are not configured at first
+    rates: str = "1.0,1.0"  # each node's clock rate: its seconds in one true second
+    judged: bool = True  # two instances at once are a violation
+    silence_max_s: float = 0.0  # the networks' longest silence; 0 for no limit
+    start_s: float = 0.5  # the duration of a start or stop, unless the script changes it
+    limit_s: float = 600.0  # the time limit of starts and stops
+    ready_s: float = 60.0  # the services' `ready_timeout`
+    wait_for_peer_s: float = 0.0
+    takeover: str = "automatic"
+    takeover_frozen: bool = False
+    heal: str = "freeze"
+    lease: str = "auto"
+    restart_within_s: float = 20.0
+    leave_within_s: float = 30.0
+    evaluate_every_s: float = 5.0
+    reboot_s: float = 5.0
+    kill_s: float = 0.0
+    holds_more: bool = False
+    has_others_begin: bool = False
+    resets: bool = True
+    # the monitor action of all services, each of which then has a monitored resource; "" for no monitoring
+    monitor: str = ""
+    restarts: int = 0  # restarts of that resource before the monitor action
+    # max_moves, move_window_s: as in a service's file
+    max_moves: int = 2
+    move_window_s: float = 3600.0
+    has_twins: bool = False  # clones may boot, so booting nodes run the duplicate name check
+    watchdog: bool = False  # a node is reset when it reads a poison pill (`resets_at_once`)
+    # the time to power the other node off; 0 without fencing devices
+    fence_s: float = 0.0
+    # the poll interval of reserved disks, which all services then have; 0 for none
+    watch_s: float = 0.0
+    copies_s: float = 0.0  # the poll interval of replicated disks, which all services then have; 0 for none
+    fence_delay_s: float = 0.0  # as in `hb.conf`; 0 for `fence_s` plus one timeout
+    watchdog_s: float = 0.0  # the timeout of a hardware watchdog; 0 for none
+    # a command such as `kill@deb1` for when the faults end: that node then stays away for long; "" for none
+    gone: str = ""
+
+    @property
+    def timeout_s(self) -> float:
+        """The timeout T in the monitor file of node deb1."""
+        return max(float(item.partition(":")[2]) for item in self.links.split(","))
+
+    @property
+    def longest_timeout_s(self) -> float:
+        """The largest T of any node."""
+        return self.timeout_s * max(1.0, self.uneven)
+
+    @property
+    def node_names(self) -> tuple[str, ...]:
+        """The names of all nodes, in their configured order."""
+        return tuple(f"deb{number + 1}" for number in range(self.nodes))
+
+    @property
+    def is_leased(self) -> bool:
+        """Tell whether the nodes hold leases."""
+        return bool(self.config(self.node_names[0]).lease_links)
+
+    @property
+    def service_names(self) -> tuple[str, ...]:
+        """All services, those configured later included."""
+        return tuple(item.partition("@")[0] for item in self.services.split(","))
+
+    def all_services(self) -> Mapping[str, Service]:
+        services: dict[str, Service] = {}
+        for item in self.services.split(","):
+            name, _, order = item.partition("@")
+            nodes = tuple(order.split("+")) if order else self.node_names
+            limits = (self.limit_s, self.limit_s)
+            services[name] = Service(
+                name,
+                name,
+                nodes,
+                *limits,
+                self._monitoring(),
+                reserves=self.watch_s > 0,
+                replicates=("data",) if self.copies_s else (),
+            )
+        return services
+
+    def _monitoring(self) -> Monitoring:
+        if not self.monitor:
+            return NO_MONITORING
+        return Monitoring(
+            resources=(Monitored("app#1", self.restarts),),
+            action=MonitorAction(self.monitor),
+            restart_window_s=self.move_window_s / 2,
+            moves_max=self.max_moves,
+            move_window_s=self.move_window_s,
+            prepares=self.restarts == 1,
+        )
+
+    def config(self, node: str) -> Config:
+        links: list[Link] = []
+        for index, sender in enumerate(self.node_names):
+            for number, item in enumerate(self.links.split(",")):
+                kind_text, _, timeout_text = item.partition(":")
+                timeout_s = float(timeout_text) * (self.uneven if node == self.node_names[1] else 1.0)
+                kind = LinkType(kind_text)
+                disk = kind.is_slot
+                device = "/dev/shared" if disk else f"eth{number}"
+                address = str(10 * index + 100 * number) if disk else f"10.0.{number}.{index}"
+                links.append(
+                    Link(sender, kind, device, address, 0 if disk else 1234, timeout_s, len(links) + 1)
+                )
+        services = self.all_services()
+        names = list(services)[: len(services) - self.later]
+        policies = Policies(
+            self.wait_for_peer_s,
+            TakeoverPolicy(self.takeover),
+            self.takeover_frozen,
+            LeasePolicy(self.lease),
+            HealPolicy(self.heal),
+            self.restart_within_s,
+            self.leave_within_s,
+            fence_delay_s=self.fence_delay_s or self.fence_s + self.longest_timeout_s,
+            resets_at_once=self.watchdog,
+        )
+        digest = b"same    " if self.uneven == 1.0 else node.ljust(8).encode()
+        fenced = frozenset(self.node_names) - {node} if self.fence_s else frozenset()
+        own_services = {name: services[name] for name in names if node in services[name].nodes}
+        return Config(node, self.node_names, tuple(links), own_services, policies, digest, fenced=fenced)
+
+    def world(self) -> tuple[World, Network]:
+        """Return a world in which nothing has happened yet."""
+        rates = dict(zip(self.node_names, (float(rate) for rate in self.rates.split(","))))
+        common = {field.name: getattr(self, field.name) for field in fields(SimSettings)}
+        settings = replace(SimSettings(**common), rates=rates, evaluate_every_s=self.evaluate_every_s or None)
+        world = World(tuple(self.config(node) for node in self.node_names), settings)
+        world.faults.default_s = self.start_s
+        world.faults.ready_s = self.ready_s
+        network = Network(world.random, lambda: world.now, self.silence_max_s or None)
+        world.on_deliver = network
+        world.loses_table = network.loses_table
+        return world, network
+
+    def line(self) -> str:
+        """Return the spec as a conversation's `scene` line."""
+        defaults = Spec()
+        items = []
+        for field in fields(self):
+            value = getattr(self, field.name)
+            if value != getattr(defaults, field.name):
+                items.append(f"{field.name}={value}")
+        return " ".join(["scene", *items])
+
+
+def parse_spec(items: list[str]) -> Spec:
+    defaults = Spec()
+    values: dict[str, object] = {}
+    for item in items:
+        name, _, text = item.partition("=")
+        kind = type(getattr(defaults, name))
+        values[name] = text == "True" if kind is bool else kind(text)
+    return Spec(**values)  # type: ignore[arg-type]  # each value has the type of its field's default

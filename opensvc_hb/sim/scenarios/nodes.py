@@ -1,0 +1,286 @@
+"""Fault scenarios, each a few lines of a schedule.
+
+Many scenarios aim at one clause of the rules: a node that is paused just when it gets permission to start, an
+answer that arrives long after it was true, a final beat that is read when its sender is back. Scenarios only
+write lines; whether a line applies is known when it is due. `faults` chooses among them.
+
+This file has those about machines, daemons and their stores; other subjects have a file each.
+"""
+
+from __future__ import annotations
+
+from random import Random
+from typing import Mapping, Sequence
+
+from opensvc_hb.core.lifecycle.write_barrier import STORE_WAIT_S
+from opensvc_hb.sim.scenarios.cluster_spec import Spec
+
+# The longest pause of a whole machine, as a share of T; a longer one needs a watchdog device.
+MACHINE_PAUSE_SHARE = 0.15
+
+_COMMAND_WEIGHTS: Mapping[str, float] = {
+    "unfreeze": 5.0,
+    "stop": 1.0,
+    "start": 1.5,
+    "switch": 2.0,
+    "freeze-stop": 1.0,
+    "freeze-start": 1.0,
+    "force-start": 0.5,
+    "force-stop": 0.8,
+    "confirm": 0.7,
+    "stop force": 0.3,
+}
+
+
+class NodeScenarios:
+    """The scenarios of one run. Each returns lines; `+S line` is due S seconds later."""
+
+    def __init__(self, random: Random, spec: Spec) -> None:
+        self.random = random
+        self.spec = spec
+        self.t = spec.longest_timeout_s  # T, seconds
+        self.now = 0.0  # the time for which lines are being written, true seconds
+        # The range within which timeouts may change, as shares of the longest.
+        self.shortest_share, self.longest_share = 1.0, 1.0
+        self.offset = 1  # with more than two nodes: how far after a node its `other` is listed
+        self.cuts_all = False  # a node's networks are cut to all other nodes, not only to one
+        self._paused_at = float("-inf")
+
+    def other(self, node: str) -> str:
+        """Return another node; the choice is the same throughout a scenario."""
+        names = self.spec.node_names
+        return names[(names.index(node) + self.offset) % len(names)]
+
+    def _service(self) -> str:
+        return self.random.choice(self.spec.service_names)
+
+    def _time(self, low: float, high: float) -> float:
+        """Return a random duration between `low` and `high` times T."""
+        return self.random.uniform(low, high) * self.t
+
+    def _disk_fails(self, node: str, back_s: float) -> list[str]:
+        """Return lines that make a node's disk hang or fail until `back_s`; none if there is no disk."""
+        if "dio" not in self.spec.links:
+            return []
+        return [f"disk {node} {self.random.choice(['hangs', 'fails'])}", f"+{back_s:.4f} disk {node} works"]
+
+    def operator(self, node: str) -> list[str]:
+        command = self.random.choices(list(_COMMAND_WEIGHTS), list(_COMMAND_WEIGHTS.values()))[0]
+        name = self._service()
+        if command == "confirm":
+            return [f"confirm-dead {self.other(node)} on {node}"]
+        verb, _, force = command.partition(" ")
+        return [f"{verb} {name} on {node} {force}".strip()]
+
+    def _back_after(self, low: float = 0.0, high: float = 4.0) -> str:
+        """Return a random delay for the end of a fault: very short, about T, or `low` to `high` times T."""
+        back_s = self.random.choice([self._time(0.0, 0.1), self._time(0.3, 1.3), self._time(low, high)])
+        return f"+{back_s:.4f}"
+
+    def _link_kinds(self) -> Sequence[str]:
+        kinds = [command.partition(":")[0] for command in self.spec.links.split(",")]
+        return ["all", *kinds, *(["net1", "net2"] if kinds.count("net") > 1 else [])]
+
+    def _networks_cut(self, node: str, back_s: float, cut_s: float = 0.0) -> list[str]:
+        """Return lines that cut all networks both ways after `cut_s`, and restore them after `back_s`."""
+        kinds = [kind for kind in self._link_kinds()[1:] if kind != "dio"]
+        others = [name for name in self.spec.node_names if name != node]
+        others = others if self.cuts_all else [self.other(node)]
+        paths = [f"{kind} {node}<>{other}" for other in others for kind in kinds]
+        when = f"+{cut_s:.4f} " if cut_s else ""
+        return [*(f"{when}cut {path}" for path in paths), *(f"+{back_s:.4f} heal {path}" for path in paths)]
+
+    def one_path_cut(self, node: str) -> list[str]:
+        """One of two networks is cut, always the same one in a run; the other delivers every beat."""
+        number = 1 + self.spec.seed % 2
+        path, back_s = f"net{number} {node}<>{self.other(node)}", self._time(2.0, 12.0)
+        return [f"cut {path}", f"+{back_s:.4f} heal {path}"]
+
+    def restart(self, node: str) -> list[str]:
+        return [f"daemon-stop {node}", f"{self._back_after(0.0, 9.0)} daemon-start {node}"]
+
+    def halt(self, node: str) -> list[str]:
+        """A node is shut down cleanly, and boots again."""
+        off_s = self._time(0.2, 6.0)
+        up_s = off_s + self._time(0.1, 3.0)
+        return [f"leave {node}", f"+{off_s:.4f} kill {node}", f"+{up_s:.4f} boot {node}"]
+
+    def power_cut(self, node: str) -> list[str]:
+        return [f"kill {node}", f"{self._back_after(1.5, 6.0)} boot {node}"]
+
+    def daemon_killed(self, node: str) -> list[str]:
+        return [f"daemon-kill {node}", f"{self._back_after()} daemon-start {node}"]
+
+    def daemon_paused(self, node: str) -> list[str]:
+        """Only the daemon is paused, not its guardian and its services."""
+        return [f"daemon-pause {node}", f"{self._back_after(1.0, 3.0)} daemon-resume {node}"]
+
+    def machine_paused(self, node: str) -> list[str]:
+        """A whole node is paused; if double starts are checked, at most once in three timeouts."""
+        t = self.spec.timeout_s * min(1.0, self.spec.uneven)
+        share = self.random.uniform(0.0, MACHINE_PAUSE_SHARE if self.spec.judged else 4.0)
+        longest_s = self.longest_share * self.t
+        if self.spec.judged and self.now - self._paused_at < 3 * longest_s:
+            return []
+        t = min(t, self.shortest_share * self.t)
+        self._paused_at = self.now
+        return [f"pause {node}", f"+{share * t:.4f} resume {node}"]
+
+    def paused_while_cut_off(self, node: str) -> list[str]:
+        """A node loses its lease, and is paused while it must stop its services."""
+        pause = self.machine_paused(node)
+        if not pause or not self.spec.is_leased:
+            return pause
+        back_s, at_s = self._time(2.0, 4.0), self._time(0.5, 0.8)
+        cut = [*self._networks_cut(node, back_s), f"disk {node} readonly", f"+{back_s:.4f} disk {node} works"]
+        name = self._service()
+        takes_s = self.random.choice([0.1, 0.5]) * self.t
+        slow = f"action {name} stop on {node} takes {takes_s:.3f}s"
+        asleep_s = float(pause[1].split()[0])
+        return [*cut, slow, f"+{at_s:.4f} {pause[0]}", f"+{at_s + asleep_s:.4f} resume {node}"]
+
+    def crash(self, node: str) -> list[str]:
+        """A machine or a daemon crashes in the middle of a step."""
+        victim = self.random.choice(["daemon", "machine"])
+        back = self._back_after()
+        restart_verb = "daemon-start" if victim == "daemon" else "boot"
+        # A command, so that there is a step to crash in.
+        verb = self.random.choice(["switch", "unfreeze", "stop", "freeze-stop", "start"])
+        name = self._service()
+        lines = [
+            f"crash {node} {victim} {self.random.randrange(12)}",
+            f"{verb} {name} on {self.random.choice(self.spec.node_names)}",
+        ]
+        return [*lines, f"{back} {restart_verb} {node}", f"+{5 * self.t:.4f} {restart_verb} {node}"]
+
+    def reinstalled(self, node: str) -> list[str]:
+        """A machine is reinstalled, which empties its store."""
+        back = self._time(0.1, 3.0)
+        return [f"kill {node}", f"+0.001 lose-store {node}", f"+{back:.4f} boot {node}"]
+
+    def restored(self, node: str) -> list[str]:
+        """A machine is restored from a backup: its store is older."""
+        old_s = self._time(1.0, 12.0)
+        back_s = old_s + self._time(0.1, 3.0)
+        off = [f"+{old_s:.4f} kill {node}", f"+{old_s + 0.001:.4f} restore {node}"]
+        return [f"backup {node}", *off, f"+{back_s:.4f} boot {node}"]
+
+    def promise_forgotten(self, node: str) -> list[str]:
+        """A daemon restarts cleanly; its peer is restored from a backup, and so forgets the promise."""
+        if not self.spec.is_leased:
+            return []  # without a slot, nothing else records the promise
+        other = self.other(node)
+        off_s = self._time(0.01, 0.5)
+        on_s = off_s + self._time(0.1, 1.0)
+        back_s = self.random.uniform(0.5, 1.1) * self.spec.restart_within_s
+        lost = [f"+{off_s:.4f} kill {other}", f"+{off_s + 0.001:.4f} restore {other}"]
+        lines = [f"backup {other}", f"daemon-stop {node}", *lost, f"+{on_s:.4f} boot {other}"]
+        return [*lines, f"+{back_s:.4f} daemon-start {node}"]
+
+    def configured(self, node: str) -> list[str]:
+        """A node reloads its configuration with all services of the cluster."""
+        return [f"configure {node} services={self.spec.services}"]
+
+    def store(self, node: str) -> list[str]:
+        takes_s = self.random.choice([0.01, self._time(0.0, 1.5)])
+        fault = self.random.choice(["fails", f"takes {takes_s:.3f}"])
+        return [f"store {node} {fault}", f"{self._back_after()} store {node} works"]
+
+    def slow_store(self, node: str) -> list[str]:
+        """Storing a decision takes longer than the permission to act on it lasts."""
+        name = self._service()
+        other = self.other(node)
+        return [
+            f"switch {name} on {other}",
+            f"stop {name} on {other}",
+            f"+{self.spec.start_s * self.random.choice([0.0, 0.9, 1.0]):.4f} store {node} "
+            f"takes {self._time(0.5, 3.0):.3f}",
+            f"+{self._time(1.0, 4.0):.4f} store {node} works",
+        ]
+
+    def slow_stores(self, node: str) -> list[str]:
+        """All stores are slow, and the service is switched away: several nodes may offer to start it."""
+        name = self._service()
+        takes_s = 3 * STORE_WAIT_S + self._time(0.0, 0.2)  # too slow for beats to wait for it
+        works_s = takes_s + self._time(1.0, 4.0)
+        slow = [f"store {host} takes {takes_s:.4f}" for host in self.spec.node_names]
+        works = [f"+{works_s:.4f} store {host} works" for host in self.spec.node_names]
+        return [*slow, *(f"switch {name} on {host}" for host in self.spec.node_names), *works]
+
+    def guardian(self, node: str) -> list[str]:
+        if self.random.random() < 0.5:
+            return [f"guardian {node} dies"]
+        return [f"guardian {node} mute", f"{self._back_after()} guardian {node} answers"]
+
+    def asleep_while_asking(self, node: str) -> list[str]:
+        """A node is paused just when it asks for permission to start, or has received it."""
+        name = self._service()
+        other = self.other(node)
+        requests = self.random.choice(
+            [
+                [
+                    f"freeze-stop {name} on {node}",
+                    f"+{self.spec.start_s * 1.5:.4f} unfreeze {name} on {node}",
+                ],
+                [f"switch {name} on {other}"],
+                [f"switch {name} on {other}"],
+                [f"stop {name} on {node}", f"stop {name} on {other}"],
+            ]
+        )
+        request_s = self.random.choice([0.0, self.spec.start_s, self.spec.start_s * 1.5])
+        request_s += self.random.uniform(0.0, 0.01)
+        wakes_s = request_s + self._time(0.5, 3.0)
+        lines = [*requests, f"+{request_s:.4f} daemon-pause {node}"]
+        if self.random.random() < 0.6:
+            begins_s = self.random.choice([0.0, max(0.0, self.spec.start_s - 0.01)])
+            lines = [
+                *requests,
+                f"+{begins_s:.4f} crash {node} pause {self.random.choice([-1, self.random.randrange(8)])}",
+            ]
+        if self.spec.is_leased and self.random.random() < 0.6:
+            # So that no newer beat is queued when the node resumes.
+            cut_s = request_s + self._time(0.0, 0.5)
+            heals_s = wakes_s + self._time(0.0, 0.5)
+            lines += [f"+{cut_s:.4f} cut all {other}>{node}", f"+{heals_s:.4f} heal all {other}>{node}"]
+        return [*lines, f"+{wakes_s:.4f} daemon-resume {node}"]
+
+    def maintenance(self, node: str) -> list[str]:
+        """A running service is frozen, and the daemon ends; the other daemon may restart meanwhile."""
+        name = self._service()
+        stop_line = self.random.choice([f"daemon-kill {node}", f"daemon-stop {node}"])
+        back_s = self._time(1.0, 8.0)
+        lines = [f"freeze-start {name} on {node}", f"+{self._time(0.0, 0.5):.4f} {stop_line}"]
+        if self.random.random() < 0.5:
+            other, restart_s = self.other(node), self._time(0.5, 2.0)
+            lines += [
+                f"+{restart_s:.4f} daemon-kill {other}",
+                f"+{restart_s + 0.05 * self.t:.4f} daemon-start {other}",
+            ]
+        return [
+            *lines,
+            f"+{back_s:.4f} daemon-start {node}",
+            f"+{back_s + self.t:.4f} unfreeze {name} on {node}",
+        ]
+
+    def both_restart(self, node: str) -> list[str]:
+        """n1's daemon restarts cleanly; n2's daemon dies and is back before n1's promise has expired."""
+        other = self.other(node)
+        dies_s = self._time(0.05, 1.5)
+        back_s = self.random.uniform(0.5, 1.1) * self.spec.restart_within_s
+        restart_s = dies_s + self._time(0.0, 0.3)
+        lines = [f"daemon-stop {node}", f"+{dies_s:.4f} daemon-kill {other}"]
+        return [*lines, f"+{restart_s:.4f} daemon-start {other}", f"+{back_s:.4f} daemon-start {node}"]
+
+    def last_word_in_a_queue(self, node: str) -> list[str]:
+        """n1 leaves while n2 is paused, and boots again before n2 has read n1's last beat."""
+        other = self.other(node)
+        sleeps_s = self.spec.start_s * self.random.choice([0.0, 0.9, 0.9, 1.1])
+        off_s = 1.1 * self.spec.start_s + self._time(0.0, 0.3)
+        wakes_s = off_s + self._time(1.1, 3.0)
+        return [
+            f"leave {node}",
+            f"+{sleeps_s:.4f} daemon-pause {other}",
+            f"+{off_s:.4f} kill {node}",
+            f"+{off_s + 0.01:.4f} boot {node}",
+            f"+{wakes_s:.4f} daemon-resume {other}",
+        ]

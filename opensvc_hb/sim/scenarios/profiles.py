@@ -1,0 +1,348 @@
+"""What goes wrong, and when? Cluster specs and schedules of faults, drawn from one seeded generator.
+
+A schedule is complete before the run begins: bursts of faults with calm between them, so that faults meet in
+the middle of each other's consequences. Every profile stays within the lease's assumptions. Clusters without
+a lease are checked for double starts only if nothing silences a node with running services for the timeout.
+"""
+
+from __future__ import annotations
+
+import enum
+from dataclasses import replace
+from random import Random
+from typing import Callable, Mapping, Sequence
+
+from opensvc_hb.sim.scenarios.cluster_spec import Spec
+from opensvc_hb.sim.scenarios.near_timeout import NearTimeoutScenarios
+from opensvc_hb.sim.scenarios.reloads import LONGEST_SHARE, SHORTEST_SHARE, split_delay
+from opensvc_hb.sim.scenarios.script import ScriptLine
+
+RATE_MIN, RATE_MAX = 0.977, 1.024  # clock rates: their ratio stays below the 5 % that the lease assumes
+
+KILL_SHARE = 0.03  # a kill takes effect within this share of T
+
+FOCUSED_SHARE = 0.5  # the share of runs that repeat only one or two kinds of fault
+
+GONE_SHARE = 0.25  # the share of runs in which one node stays away for good
+
+HORIZON_SHARES = (12.0, 45.0)  # the shortest and the longest schedule, in multiples of T
+
+
+class Profile(enum.Enum):
+    """What may go wrong."""
+
+    # Operators, orderly stops, halts, power cuts, daemons killed and paused: links always work.
+    QUIET = "quiet"
+    LOSSY = "lossy"  # beats are lost, late, doubled and reordered; daemons and machines crash in mid-step
+    PARTITION = "partition"  # links are cut one way and both ways; nodes pause, crash, and come back
+    # The shared disk fails, hangs, is slow, loses and tears writes, or is not the same for both nodes,
+    # while links are cut.
+    DISK = "disk"
+    CHAOS = "chaos"  # all of the above
+    # Monitored resources die or cannot be probed, starts get ready late, stops leave something active; plus
+    # the faults of QUIET and PARTITION.
+    RESOURCES = "resources"
+    RELOAD = "reload"  # as CHAOS, while operators change the timeouts in the monitor files
+    TARGETS = "wishes"  # as PARTITION, while operators set targets on both nodes
+    # Nodes cannot listen, have different keys, or hear replayed beats or a cloned cluster; plus power cuts.
+    EARS = "ears"
+    # Clones of machines are powered on next to their originals; plus the faults of PARTITION.
+    CLONES = "twins"
+    # Virtual machines are suspended with their clocks, for long, while networks are cut.
+    SUSPENDED = "suspended"
+    # Only networks, and each node can power the other off: cuts, crashes, pauses, power cuts.
+    FENCES = "fences"
+    # Only networks, which are cut; the disks of all services are reserved by the node that runs them.
+    RESERVED = "reserved"
+    # The disks of all services are replicated: their link is cut, alone or with all others, and nodes die.
+    COPIES = "copies"
+    # Silences of about the timeout, with any other fault in their last moment.
+    SILENCES = "silences"
+
+
+# Returns a scenario's lines for a node; `+S line` is due S seconds later.
+Scenario = Callable[[str], list[str]]
+
+
+# For each profile, the share of clusters without a lease.
+_UNLEASED_SHARES: Mapping[Profile, float] = {
+    Profile.QUIET: 0.4,
+    Profile.LOSSY: 0.3,
+    Profile.PARTITION: 0.3,
+    Profile.DISK: 0.0,
+    Profile.CHAOS: 0.15,
+    Profile.RESOURCES: 0.3,
+    Profile.RELOAD: 0.05,
+    Profile.EARS: 0.8,
+    Profile.TARGETS: 0.2,
+    Profile.CLONES: 0.0,
+    Profile.SUSPENDED: 0.0,
+    Profile.FENCES: 0.9,
+    Profile.RESERVED: 0.9,
+    Profile.COPIES: 0.0,
+    Profile.SILENCES: 0.1,
+}
+
+
+# -- cluster specs ----------------------------------------------------------------------------
+
+
+def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
+    """Return a random scene with `nodes` nodes; the profile with replicated disks always has two."""
+    nodes = 2 if profile is Profile.COPIES else nodes
+    timeout_s = random.choice([0.5, 1.0, 1.0, 2.0, 5.0])
+    leased_kinds = [["net", "dio"], ["net", "net", "dio"], ["net", "unicast", "dio"], ["dio"]]
+    kinds = random.choice(leased_kinds)
+    unleased_share = _UNLEASED_SHARES[profile]
+    lease = "auto"
+    if random.random() < unleased_share:
+        kinds = random.choice([["net"], ["net", "net"], ["net", "unicast"], ["net", "dio"]])
+        lease = "no"
+    equal = random.random() < 0.6
+    links = ",".join(f"{k}:{timeout_s if equal else _varied_timeout(timeout_s, random)!r}" for k in kinds)
+    counts = [1, 2, 10] if profile is Profile.SILENCES else [1, 1, 2, 3]
+    names = [f"svc{number + 1}" for number in range(random.choice(counts))]
+    services = ",".join(name + random.choice(["", "", "@deb2+deb1"]) for name in names)
+    if nodes > 2:
+        all_nodes = [f"deb{number + 1}" for number in range(nodes)]
+        picked = [random.sample(all_nodes, random.choice([2, 2, nodes])) for _ in names]
+        services = ",".join(f"{name}@{'+'.join(subset)}" for name, subset in zip(names, picked))
+    longest_s = max(float(item.partition(":")[2]) for item in links.split(","))
+    leased = lease == "auto"
+    fences = profile is Profile.FENCES
+    judged = leased or fences or profile in (Profile.QUIET, Profile.LOSSY, Profile.EARS, Profile.CLONES)
+    rates = [round(random.uniform(RATE_MIN, RATE_MAX), 4) for _ in range(nodes)]
+    spec = Spec(
+        seed=(seed := random.getrandbits(32)),
+        nodes=nodes,
+        links=links,
+        uneven=random.choice([0.5, 1.5]) if leased and random.random() < 0.1 and nodes == 2 else 1.0,
+        services=services,
+        later=1 if len(names) > 1 and random.random() < 0.15 else 0,
+        rates=",".join(str(rate) for rate in rates),
+        judged=judged,
+        silence_max_s=0.2 * timeout_s / 2 if judged and not leased and not fences else 0.0,
+        start_s=round(longest_s * random.choice([0.02, 0.1, 0.3, 0.6]), 3),
+        limit_s=round(longest_s * random.choice([3.0, 10.0]), 3),
+        wait_for_peer_s=longest_s * random.choice([0.0, 0.0, 2.0, 6.0]),
+        takeover="ask" if random.random() < 0.08 else "automatic",
+        takeover_frozen=random.random() < 0.15,
+        heal=random.choice(["freeze", "stop"]),
+        lease=lease,
+        restart_within_s=longest_s * random.choice([2.0, 4.0, 8.0]),
+        leave_within_s=longest_s * 8.0,
+        evaluate_every_s=longest_s * random.choice([1.0, 3.0]),
+        reboot_s=round(longest_s * random.uniform(0.3, 4.0), 3),
+        kill_s=round(longest_s * random.uniform(0.0, KILL_SHARE), 4),
+        holds_more=random.random() < 0.5,
+        has_others_begin=seed % 4 == 0,
+        fence_s=round(longest_s * random.choice([0.1, 0.5, 2.0]), 3) if fences else 0.0,
+    )
+    if fences:
+        # Fencing must be quicker than a boot: else each order would hit a node that has just come back.
+        boot_s = spec.reboot_s + spec.fence_s + 1.2 * longest_s
+        return replace(spec, reboot_s=round(boot_s, 3))
+    if profile is Profile.CLONES:
+        return replace(spec, has_twins=True)
+    if profile is Profile.SUSPENDED:
+        return replace(spec, watchdog=random.random() < 0.5)
+    if profile is Profile.RESERVED:
+        return replace(spec, watch_s=round(longest_s * random.choice([0.05, 0.1]), 3))
+    if profile is Profile.COPIES:
+        return replace(spec, copies_s=round(longest_s * random.choice([0.02, 0.1]), 3))
+    return _with_monitoring(spec, random) if profile is Profile.RESOURCES else spec
+
+
+def _with_monitoring(spec: Spec, random: Random) -> Spec:
+    longest_s = spec.longest_timeout_s
+    actions = ["freezestop", "switch", "reboot", "crash"]
+    return replace(
+        spec,
+        monitor=random.choice(actions) if random.random() < 0.9 else "none",
+        restarts=random.choice([0, 0, 1, 2]),
+        max_moves=random.choice([1, 2, 3]),
+        move_window_s=round(longest_s * random.choice([5.0, 20.0, 60.0]), 3),
+        evaluate_every_s=longest_s * random.choice([0.2, 1.0]),
+        ready_s=round(longest_s * random.choice([0.5, 3.0]), 3),
+    )
+
+
+def _varied_timeout(timeout_s: float, random: Random) -> float:
+    return timeout_s * random.choice([0.5, 1.0, 1.0, 2.0])
+
+
+# -- schedules --------------------------------------------------------------------------------
+
+
+def draw_script(profile: Profile, spec: Spec, random: Random, only: Sequence[str] = ()) -> list[ScriptLine]:
+    """Return a random schedule, sorted by time; it begins by booting nodes and unfreezing services."""
+    # `only`: names of scenarios; if given, no others occur, except an operator's command now and then.
+    t = spec.longest_timeout_s
+    schedule = _opening_lines(spec, random)
+    now = schedule[-1].at + random.uniform(0.2, 2.0) * t
+    end = now + random.uniform(*HORIZON_SHARES) * t
+    cases = NearTimeoutScenarios(random, spec)
+    choices = _weighted_scenarios(profile, cases)
+    if only:
+        choices = [(cases.operator, 1.0), *((getattr(cases, name), 4.0 / len(only)) for name in only)]
+    weights = [weight for _, weight in choices]
+    while now < end:
+        for _ in range(random.choice([1, 1, 1, 2, 3])):
+            scenario = random.choices(choices, weights)[0][0]
+            cases.now = now
+            if spec.nodes > 2:
+                cases.offset, cases.cuts_all = random.randrange(1, spec.nodes), random.random() < 0.5
+            for delay_s, line in map(split_delay, scenario(random.choice(spec.node_names))):
+                schedule.append(ScriptLine(now + delay_s, line))
+            now += random.choice([0.0, random.uniform(0.0, 0.02), random.uniform(0.0, 0.5) * t])
+        now += random.uniform(0.1, 2.0) * t if random.random() < 0.8 else random.uniform(2.0, 5.0) * t
+    schedule.sort(key=lambda step: step.at)
+    return schedule
+
+
+def draw_gone(spec: Spec, random: Random) -> str:
+    """Return a random value for `Spec.gone`: which node stays away after the faults, and how; or ""."""
+    # Without a lease, only a machine that is off is sure to run nothing. With replicated disks the absent
+    # node may have the newest replica, and then no node can run the service.
+    if spec.copies_s or random.random() >= GONE_SHARE:
+        return ""
+    ways = ["kill", "kill", "leave", "daemon-stop", "daemon-kill"] if spec.is_leased else ["kill"]
+    return f"{random.choice(ways)}@{random.choice(spec.node_names)}"
+
+
+def _opening_lines(spec: Spec, random: Random) -> list[ScriptLine]:
+    timeout_s = spec.longest_timeout_s
+    both = random.random() < 0.85
+    first = random.choice(spec.node_names)
+    schedule = []
+    ready = 0.0
+    for node in spec.node_names:
+        at = 0.0 if both else 0.0 if node == first else random.uniform(0.5, 3.0) * timeout_s
+        schedule.append(ScriptLine(at, f"boot {node}"))
+        ready = max(ready, at)
+    at = ready + 0.5 * timeout_s
+    for name, service in spec.all_services().items():
+        for node in random.sample(sorted(service.nodes), len(service.nodes)):
+            schedule.append(ScriptLine(at, f"unfreeze {name} on {node}"))
+            at += random.choice([0.0, 0.3 * timeout_s])
+    schedule.sort(key=lambda step: step.at)
+    return schedule
+
+
+def _weighted_scenarios(profile: Profile, cases: NearTimeoutScenarios) -> list[tuple[Scenario, float]]:
+    """Return the plots that a run may use, with weights; most runs get only a subset."""
+    spec, random = cases.spec, cases.random
+    leased, judged = spec.is_leased, spec.judged
+    may_cut = leased or not judged or bool(spec.fence_s)
+    pool: list[tuple[Scenario, float]] = [
+        (cases.operator, 3.0),
+        (cases.restart, 1.0),
+        (cases.halt, 0.7),
+        (cases.action, 2.0),
+    ]
+    pool.append((cases.power_cut, 1.5 if profile is not Profile.QUIET else 0.8))
+    pool.append((cases.service_dies, 0.3))
+    if spec.later:
+        pool.append((cases.configured, 1.0))
+    if profile is Profile.EARS:
+        return [
+            *pool,
+            (cases.daemon_killed, 1.0),
+            (cases.deaf, 4.0),
+            (cases.other_key, 2.0),
+            (cases.recorded, 1.0),
+            (cases.copy_heard, 1.0),
+        ]
+    if profile is Profile.CLONES:
+        pool += [(cases.copied, 3.0), (cases.both_copied, 1.0), (cases.copied_while_busy, 3.0)]
+        pool += [(cases.daemon_killed, 1.0)]
+        if leased:
+            pool += [(cases.cut, 1.0), (cases.isolated, 1.5), (cases.crash, 1.0), (cases.disk, 1.0)]
+        return pool
+    if profile is Profile.SUSPENDED:
+        pool += [(cases.suspended, 3.0), (cases.suspended_unheard, 2.0), (cases.suspended_in_turn, 2.0)]
+        return [
+            *pool,
+            (cases.suspended_while_asking, 1.0),
+            (cases.both_networks_cut, 1.0),
+            (cases.reverted, 1.5),
+        ]
+    if profile is Profile.FENCES:
+        pool += [(cases.both_networks_cut, 4.0), (cases.no_power_device, 2.0)]
+    if profile is Profile.RESERVED:
+        pool += [(cases.both_networks_cut, 4.0), (cases.taken_over_in_vain, 2.0), (cases.suspended, 1.0)]
+        pool += [(cases.ended_as_it_is_taken_over, 2.0), (cases.disks_stolen, 1.0)]
+        pool += [(cases.takeover_during_probe, 1.0)]
+    if profile is Profile.COPIES:
+        pool += [(cases.copies_apart, 6.0), (cases.copy_left_behind, 2.0), (cases.isolated, 1.5)]
+        pool += [(cases.cut, 1.0), (cases.machine_paused, 1.5), (cases.daemon_killed, 1.0)]
+        pool += [(cases.daemon_paused, 1.0), (cases.crash, 1.0), (cases.disk, 1.0)]
+        return pool
+    if profile is Profile.SILENCES:
+        pool = [(cases.nothing, 6.0), (cases.operator, 0.5), (cases.restart, 0.3), (cases.action, 0.5)]
+        return [*pool, (cases.last_moment, 4.0), (cases.almost_silent, 1.0)] if may_cut else pool
+    if may_cut or profile is Profile.QUIET:
+        pool += [(cases.daemon_killed, 1.2), (cases.daemon_paused, 1.5), (cases.asleep_while_asking, 2.0)]
+        pool += [(cases.maintenance, 1.0), (cases.both_restart, 0.7), (cases.late_listeners, 1.0)]
+        pool += [(cases.slow_to_verify, 1.0)]
+    if profile is Profile.QUIET:
+        return [*pool, (cases.one_path_cut, 1.0)] if spec.links.count("net:") > 1 else pool
+    if profile is Profile.RESOURCES:
+        pool += [(cases.resource_dies, 5.0), (cases.probe_hangs, 1.5)]
+        pool += [(cases.restart_does_not_help, 2.0), (cases.resource_dies_on_both, 2.0)]
+        pool += [(cases.not_ready, 2.0), (cases.resource_dies_after_a_switch_in_vain, 0.7)]
+        if may_cut:
+            pool += [(cases.cut, 1.0), (cases.isolated, 1.0), (cases.daemon_killed, 0.7)]
+            pool += [(cases.daemon_paused, 1.0), (cases.crash, 1.0)]
+        if leased:
+            pool += [(cases.keeps_something, 1.0), (cases.half_started, 0.5)]
+        return pool
+    if profile is Profile.TARGETS:
+        pool += [(cases.targets_apart, 2.0), (cases.target_while_away, 2.0), (cases.switched_in_vain, 1.5)]
+        pool += [(cases.cut, 1.5), (cases.isolated, 1.5), (cases.crash, 1.5)] if may_cut else []
+        pool = [choice for choice in pool if may_cut or choice[0] != cases.targets_apart]
+        pool += [(cases.target_against_freeze, 1.0), (cases.target_while_unannounced, 1.0)]
+        pool += [(cases.given_back_without_a_lease, 1.0)] if leased else []
+        pool.append((cases.fails_everywhere, 1.0))
+        return [(cases.set_target, 4.0), *pool]
+    if may_cut:
+        pool += [(cases.crash, 1.5), (cases.reinstalled, 0.2), (cases.last_word_in_a_queue, 1.0)]
+        # The lease does not survive a paused machine together with a service that cannot be killed, so a run
+        # has only one of the two.
+        if random.random() < 0.5:
+            pool.append((cases.machine_paused, 1.5))
+            pool += [(cases.paused_while_cut_off, 1.0), (cases.restored, 0.4)] if leased else []
+        elif leased:
+            pool += [(cases.stuck, 1.0), (cases.stop_hangs, 1.0), (cases.leaves_with_a_failed_stop, 0.7)]
+        pool += [(cases.store, 0.7), (cases.slow_store, 1.0), (cases.guardian, 0.5)]
+        pool += [(cases.slow_stores, 1.0)] if spec.nodes > 2 else []
+        pool += [(cases.promise_forgotten, 0.4)] if leased else []
+    if profile in (Profile.LOSSY, Profile.CHAOS, Profile.RELOAD):
+        pool.append((cases.weather if may_cut else cases.mild_weather, 4.0))
+        if may_cut:
+            pool.append((cases.bare_return, 1.5))
+    if profile in (Profile.PARTITION, Profile.DISK, Profile.CHAOS, Profile.RELOAD):
+        pool += [(cases.cut, 3.0), (cases.isolated, 3.0), (cases.both_boot_apart, 1.0), (cases.healed, 1.0)]
+        pool += [(cases.taken_over_in_vain, 1.0)]
+    if profile in (Profile.DISK, Profile.CHAOS, Profile.RELOAD) and "dio" in spec.links:
+        pool += [(cases.disk, 2.0), (cases.disk_everywhere, 1.0), (cases.lost_writes, 2.0)]
+        pool += [(cases.other_disk, 1.5)] if profile is Profile.DISK else []
+        pool += [(cases.slow_answers, 2.0), (cases.slow_writes, 2.0), (cases.woken_late, 2.0)]
+    if profile is Profile.RELOAD:
+        cases.shortest_share, cases.longest_share = SHORTEST_SHARE, LONGEST_SHARE
+        pool += [
+            (cases.undeclared, 1.5),
+            (cases.files_gone, 1.5),
+            (cases.file_wrong, 1.5),
+            (cases.file_wrong_while_asking, 0.7),
+            (cases.cut_off, 2.0),
+            (cases.unstored, 1.5),
+        ]
+        pool += [(cases.longer_while_unstored, 1.0), (cases.asleep_with_a_longer_timeout, 1.0)]
+        pool.append((cases.other_nodes, 2.0))
+    # A run with few kinds of fault tests each of them more deeply.
+    faults = pool[1:]
+    always: list[tuple[Scenario, float]] = [(cases.timeouts, 5.0)] if profile is Profile.RELOAD else []
+    if random.random() < FOCUSED_SHARE:
+        return [(cases.operator, 1.0), *always, *random.sample(faults, random.choice([1, 2]))]
+    return [pool[0], *always, *(choice for choice in faults if random.random() < 0.6)]

@@ -1,0 +1,210 @@
+"""Fault scenarios around a configuration that changes while leases run.
+
+An operator makes timeouts longer or shorter, on one node before the other, or on only one; the agent does not
+list the services; their files are gone or invalid; or a store fails, so that a node cannot announce what it
+does. Each comes with a fault that shows whether a node used the wrong deadline.
+"""
+
+from __future__ import annotations
+
+from typing import Callable
+
+from opensvc_hb.sim.scenarios.links import LinkScenarios
+from opensvc_hb.sim.scenarios.services import ServiceScenarios
+
+SHORTEST_SHARE, LONGEST_SHARE = 0.5, 3.0
+# Changed timeouts, as multiples of the longest original timeout.
+TIMEOUT_SHARES = (SHORTEST_SHARE, 0.7, 1.0, 1.5, LONGEST_SHARE)
+
+
+def split_delay(line: str) -> tuple[float, str]:
+    """Split a line of a scenario, `+S line` or `line`, into its delay and the rest."""
+    word, _, rest = line.partition(" ")
+    return (float(word), rest) if line.startswith("+") else (0.0, line)
+
+
+def delay_lines(lines: list[str], seconds: float) -> list[str]:
+    """Return the lines of a scenario, delayed by `seconds`."""
+    return [f"+{delay_s + seconds:.4f} {rest}" for delay_s, rest in map(split_delay, lines)]
+
+
+class ReloadScenarios(ServiceScenarios, LinkScenarios):
+    """The scenarios about nodes, services and links, plus those about configuration changes."""
+
+    def timeouts(self, node: str) -> list[str]:
+        """The timeouts of the monitor files change; something else goes wrong before or after."""
+        other = self.other(node)
+        seconds = self.random.choice(TIMEOUT_SHARES) * self.t
+        lines = [f"timeout {node} {seconds:.4f}"]
+        variant = self.random.choice(["one", "both", "both", "back"])
+        next_s = self.random.choice([0.0, self._time(0.0, 0.1), self._time(0.1, 4.0)])
+        if variant == "both":
+            lines.append(f"+{next_s:.4f} timeout {other} {seconds:.4f}")
+        elif variant == "back":
+            lines.append(f"+{next_s:.4f} timeout {node} {self.random.choice(TIMEOUT_SHARES) * self.t:.4f}")
+        if self.random.random() < 0.2:
+            return lines
+        fault = self._extra_fault(self.random.choice([node, other]))
+        apart_s = self.random.choice([0.0, self._time(0.0, 0.05), self._time(0.0, 1.5)])
+        if self.random.random() < 0.4:
+            return [*fault, *delay_lines(lines, apart_s)]
+        return [*lines, *delay_lines(fault, apart_s)]
+
+    def _extra_fault(self, node: str) -> list[str]:
+        choices: list[Callable[[str], list[str]]] = [self.power_cut, self.daemon_killed, self.daemon_paused]
+        if self.spec.is_leased or not self.spec.judged:
+            choices += [self.cut, self.isolated, self.isolated, self.cut_off, self.cut_off, self.store]
+        return self.random.choice(choices)(node)
+
+    def cut_off(self, node: str) -> list[str]:
+        """A node reaches neither its peer nor the disk, and a service may be slow to stop there."""
+        back_s = self._time(1.0, 2.0 + LONGEST_SHARE)
+        name = self._service()
+        lines = [*self._networks_cut(node, back_s), *self._disk_fails(node, back_s)]
+        if self.random.random() < 0.6:
+            lines.append(f"action {name} stop on {node} takes {self._time(0.1, 2.0):.3f}s")
+        return lines
+
+    def unstored(self, node: str) -> list[str]:
+        """A store fails; then the daemon ends, T changes, or links are cut."""
+        name = self._service()
+        verb = self.random.choice(["freeze-start", "freeze-start", "freeze-stop", "switch"])
+        works_s = self._time(1.0, 6.0)
+        lines = [self._break_store(node), f"{verb} {name} on {node}", f"+{works_s:.4f} store {node} works"]
+        soon_s = self._time(0.05, 0.5)
+        kind = self.random.choice(["restart", "timeout", "cut off"])
+        if kind == "restart":
+            lines += delay_lines(self.restart(node), soon_s)
+        if kind == "timeout":
+            lines.append(f"+{soon_s:.4f} timeout {node} {self.random.choice(TIMEOUT_SHARES) * self.t:.4f}")
+        if kind != "restart":
+            lines += delay_lines(self.cut_off(node), soon_s + self._time(0.2, 1.0))
+        return [*lines, f"+{works_s + self.t:.4f} unfreeze {name} on {node}"]
+
+    def _break_store(self, node: str) -> str:
+        """Return a line that makes a node's store fail or be very slow."""
+        takes_s = self._time(0.3, 6.0)
+        return f"store {node} {self.random.choice(['fails', f'takes {takes_s:.3f}'])}"
+
+    def longer_while_unstored(self, node: str) -> list[str]:
+        """A node's store fails, its T is raised, and it is isolated while a service is slow to stop."""
+        name = self._service()
+        cut_s = self._time(0.3, 1.5)
+        works_s = cut_s + self._time(2.0, 5.0)
+        verb = self.random.choice(["freeze-stop", "unfreeze"])
+        return [
+            self._break_store(node),
+            f"{verb} {name} on {node}",
+            f"action {name} stop on {node} takes {0.5 * LONGEST_SHARE * self.t:.3f}s",
+            f"+{0.1 * self.t:.4f} timeout {node} {LONGEST_SHARE * self.t:.4f}",
+            *delay_lines(self.cut_off(node), cut_s),
+            f"+{works_s:.4f} store {node} works",
+            f"+{works_s:.4f} timeout {node} {self.t:.4f}",
+            f"+{works_s + self.t:.4f} unfreeze {name} on {node}",
+        ]
+
+    def asleep_with_a_longer_timeout(self, node: str) -> list[str]:
+        """A node is paused while it asks for permission to start, and its peer's T is shorter."""
+        soon_s = self._time(0.05, 0.5)
+        return [
+            f"timeout {node} {LONGEST_SHARE * self.t:.4f}",
+            f"timeout {self.other(node)} {self.random.choice([SHORTEST_SHARE, 1.0]) * self.t:.4f}",
+            *delay_lines(self.asleep_while_asking(node), soon_s),
+        ]
+
+    def other_nodes(self, node: str) -> list[str]:
+        """One node's file of a service lists other nodes for a while; another fault occurs in that time."""
+        # The list may name only that node, or omit it, so that the service is new there when the file is
+        # corrected.
+        items = self.spec.services.split(",")
+        index = self.random.randrange(len(items))
+        name = items[index].partition("@")[0]
+        count = self.random.choice([1, 2, self.spec.nodes])
+        listed = self.random.choice([[node], self.random.sample(self.spec.node_names, count)])
+        items[index] = f"{name}@{'+'.join(listed)}"
+        back_s = self.random.choice([self._time(0.1, 1.0), self._time(1.0, 8.0)])
+        victim = self.random.choice(self.spec.node_names)
+        fault = self.restart(node) if self.random.random() < 0.3 else self._extra_fault(victim)
+        return [
+            f"configure {node} services={','.join(items)}",
+            *delay_lines(fault, self.random.uniform(0.0, 0.5) * back_s),
+            f"+{back_s:.4f} configure {node} services={self.spec.services}",
+            f"+{back_s + self._time(0.0, 2.0):.4f} unfreeze {name} on {node}",
+        ]
+
+    def moved_by_hand(self, node: str) -> list[str]:
+        """A service runs on an isolated node only, and an operator configures it on another node."""
+        other = self.other(node)
+        first, *rest = self.spec.services.split(",")
+        name = first.partition("@")[0]
+        back_s = self._time(4.0, 8.0) + 2 * self.spec.start_s
+        cut_s = 2 * self.spec.start_s + self._time(0.5, 1.0)
+        old_list, new_list = (",".join([f"{name}@{owner}", *rest]) for owner in (node, other))
+        restart = [f"daemon-kill {other}", f"+0.1 daemon-start {other}"] if self.random.random() < 0.5 else []
+        return [
+            f"freeze-stop {name} on {other}",
+            f"unfreeze {name} on {node}",
+            *delay_lines([f"configure {n} services={old_list}" for n in (other, node)], cut_s),
+            *delay_lines([*self._networks_cut(node, back_s), f"disk {node} fails"], cut_s + 0.5 * self.t),
+            *delay_lines(restart, cut_s + 0.8 * self.t),
+            f"+{cut_s + self.t:.4f} configure {other} services={new_list}",
+            f"+{cut_s + 1.5 * self.t:.4f} unfreeze {name} on {other}",
+            f"+{cut_s + back_s:.4f} disk {node} works",
+            *delay_lines(
+                [f"configure {n} services={self.spec.services}" for n in (node, other)],
+                cut_s + back_s + self.t,
+            ),
+        ]
+
+    def undeclared(self, node: str) -> list[str]:
+        """A daemon starts while the agent does not report the list of services."""
+        next_s = self.random.choice([0.0, self._time(0.0, 0.5), self._time(0.5, 1.0)])
+        known_s = self.random.choice([self._time(0.0, 0.3), self._time(0.3, 4.0)])
+        known_s += next_s
+        lines = [f"services {node} unknown", f"{self.random.choice(['daemon-kill', 'daemon-stop'])} {node}"]
+        lines += [f"+{next_s:.4f} daemon-start {node}", f"+{known_s:.4f} services {node} known"]
+        if self.random.random() < 0.5 and (self.spec.is_leased or not self.spec.judged):
+            fault = self.random.choice([self.cut_off, self.isolated])
+            lines += delay_lines(fault(node), self.random.uniform(0.0, 1.0) * known_s)
+        return lines
+
+    def files_gone(self, node: str) -> list[str]:
+        """The service files disappear for a while; another fault may occur in that time."""
+        back_s = self.random.choice([self._time(0.0, 0.5), self._time(0.5, 4.0)])
+        lines = [f"services {node} gone", f"+{back_s:.4f} services {node} known"]
+        lines += [f"+{back_s + self.t:.4f} unfreeze {name} on {node}" for name in self.spec.service_names]
+        if self.spec.is_leased or not self.spec.judged:
+            fault = self.random.choice([self.cut_off, self.isolated])
+            lines += delay_lines(fault(node), self.random.uniform(0.0, 1.0) * back_s)
+        return lines
+
+    def file_wrong(self, node: str) -> list[str]:
+        """A service's file is wrong for a while, and its service is moved, stopped or started meanwhile."""
+        name = self._service()
+        back_s = self._time(0.3, 4.0) + 2 * self.spec.start_s
+        verb = self.random.choice(["stop", "stop", "switch", "start", "unfreeze"])
+        at = self.random.uniform(0.0, 0.5) * back_s
+        return [
+            f"file {name} on {node} wrong",
+            f"+{at:.4f} {verb} {name} on {self.other(node) if verb == 'switch' else node}",
+            f"+{back_s:.4f} file {name} on {node} right",
+        ]
+
+    def file_wrong_while_asking(self, node: str) -> list[str]:
+        """A node asks for permission to start and gets no answer; then the service's file turns invalid."""
+        other = self.other(node)
+        name = self._service()
+        offer_s = 2 * self.spec.start_s + 0.1 * self.t
+        wakes_s = offer_s + self._time(0.3, 1.5)
+        wrong_s = offer_s + self._time(0.01, 0.3)
+        right_s = wakes_s + self._time(0.1, 2.0)
+        return [
+            f"freeze-stop {name} on {other}",
+            f"freeze-stop {name} on {node}",
+            f"+{offer_s:.4f} daemon-pause {other}",
+            f"+{offer_s:.4f} unfreeze {name} on {node}",
+            f"+{wrong_s:.4f} file {name} on {node} wrong",
+            f"+{wakes_s:.4f} daemon-resume {other}",
+            f"+{right_s:.4f} file {name} on {node} right",
+            f"+{right_s:.4f} unfreeze {name} on {other}",
+        ]

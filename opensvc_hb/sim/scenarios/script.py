@@ -1,0 +1,455 @@
+"""The language of schedules and conversations: one line for each fault or command.
+
+A schedule is made before the run, so a line may meet a node that is in no state for it: then it
+does nothing, and says so. That keeps a schedule meaningful when lines are dropped from it.
+
+    boot NODE                    power on
+    kill NODE                    power off
+    copy-on NODE / copy-off NODE a machine with the name and the store of NODE is switched on beside it
+    boot-openha NODE             power on, with the C program in place of our daemon
+    daemon-start NODE            the node was not off
+    openha-start NODE            the same with the C program; `daemon-kill` ends it
+    daemon-stop NODE             cleanly: the services keep running
+    daemon-kill NODE             without a word
+    leave NODE                   a clean shutdown
+    crash NODE daemon|machine|pause K
+                                 in the middle of its next step that matters, behind K effects; -1: before
+                                 the last one
+    pause NODE / resume NODE     every process of it, guardian included
+    suspend NODE / resume NODE   the same, and its clock is stopped as well
+    snapshot NODE / revert NODE  its memory and its store are put back to that moment; `resume` lets it go on
+    daemon-pause NODE / daemon-resume NODE
+    cut LINK FROM>TO             LINK is a type, a type with its number (net2), or `all`; FROM<>TO
+                                 cuts both directions
+    heal [LINK FROM>TO]          everything, when nothing is named
+    weather loss=0.3 doubles=0.1 delay=0.5 bare=0.2
+    disk NODE|all hangs|fails|readonly|works|slow S|loses K|tears K
+    disk NODE other|same         its name leads this node to another disk, which is empty
+    store NODE fails|works|takes S
+    listeners NODE late S|prompt what arrives from networks is read so much later, unless asked for
+    listeners NODE deaf|hear     another program has the ports of its networks
+    echo NODE on OTHER           beats of NODE that OTHER's store knows are sent to it again
+    copy NODE on OTHER SECONDS   OTHER hears a copy of the cluster, with another key, speak as NODE
+    key NODE other|old|same      its cluster key is not that of the other node, or only lacks the newest
+    guardian NODE dies|mute|answers
+    power NODE works|fails|hangs|lies what switches this node off
+    VERB SVC on NODE [force]     freeze-stop, freeze-start, unfreeze, force-start, force-stop, start, stop,
+                                 switch
+    confirm-dead NODE on OTHER
+    action SVC start|stop|verify|restart on NODE takes 60s | fails | hangs | dirty | works
+                                 a start: late 9s (ready so much later); a stop: keeps (something held)
+    agent SVC on NODE blind | sees
+    agent-freeze SVC on NODE     an operator freezes it in the agent of the node; agent-thaw undoes it
+    processes SVC on NODE stuck | mortal
+    resources SVC up|down|mixed on NODE
+    resource SVC up|down|stopped|upgrading on NODE
+                                 its first monitored resource, where it runs
+    lose-store NODE
+    backup NODE / restore NODE   its store is copied, and later put back as it was then, while it is off
+    configure NODE services=svc1,svc2@NODE
+                                 a service with a node is that node's alone; svc1@deb2+deb1 lists
+                                 the nodes in this order
+    timeout NODE SECONDS         every line of the monitor file, as that node reads it, gets this timeout
+    services NODE unknown|known  its agent does not say which there are: a daemon that begins has none
+    services NODE gone  their files are gone, and the daemon reads that; known: they are back
+    stranger SVC takes S | goes  a host outside of the cluster takes its reserved disks S behind each start
+    copies apart|together        the link of all replicated disks
+    file SVC on NODE wrong|right its file there is not such that it can be started
+    calm                         every fault ends
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from dataclasses import dataclass, replace
+from typing import Callable, Iterator, Mapping, Optional
+
+from opensvc_hb.core.model.config import Service
+from opensvc_hb.core.model.events import PeerConfirmedDead, StopKind
+from opensvc_hb.core.model.node_state import is_stopping
+from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, Verb
+from opensvc_hb.core.model.stored_state import Stored
+from opensvc_hb.errors import HbError
+from opensvc_hb.sim.cluster import disk_threads, reloads, transport
+from opensvc_hb.sim.cluster.clones import CLONE_SUFFIX
+from opensvc_hb.sim.cluster.disks import Disk
+from opensvc_hb.sim.cluster.hosts import Crash, CrashKind, Host
+from opensvc_hb.sim.cluster.network import NO_FAULTS, Faults, Network
+from opensvc_hb.sim.cluster.snapshots import Snapshot, take_snapshot
+from opensvc_hb.sim.cluster.world import World
+
+VERBS: Mapping[str, Verb] = {verb.value: verb for verb in Verb}
+
+
+# Commands for a node: the condition that its machine must meet, and the action.
+_NODE_COMMANDS: Mapping[str, tuple[Callable[[Host], bool], Callable[[World, str], object]]] = {
+    "boot": (lambda host: not host.is_on, World.boot),
+    "boot-openha": (lambda host: not host.is_on, World.boot_openha),
+    "kill": (lambda host: host.is_on, World.kill),
+    "daemon-start": (
+        lambda host: host.is_on and not host.asleep and host.core is None,
+        lambda world, node: world.boot(node, booted=False),
+    ),
+    "openha-start": (
+        lambda host: host.is_on and host.core is None and host.openha is None,
+        lambda world, node: world.boot_openha(node, booted=False),
+    ),
+    "daemon-stop": (
+        lambda host: host.core is not None,
+        lambda world, node: world.stop(node, StopKind.RESTART),
+    ),
+    "daemon-kill": (lambda host: host.core is not None or host.openha is not None, World.kill_daemon),
+    "leave": (lambda host: host.core is not None, lambda world, node: world.stop(node, StopKind.LEAVE)),
+    "pause": (lambda host: host.is_on and not host.asleep, World.pause),
+    "suspend": (
+        lambda host: host.is_on and not host.asleep,
+        lambda world, node: world.pause(node, with_clock=True),
+    ),
+    "resume": (lambda host: host.asleep, World.resume),
+    "daemon-pause": (lambda host: host.core is not None, World.pause_daemon),
+    "daemon-resume": (lambda host: host.core is not None, World.resume_daemon),
+}
+
+
+class UnknownCommand(HbError):
+    """A line of a schedule or conversation names an unknown command."""
+
+
+class _DoesNotApply(Exception):
+    """A line of the schedule does not apply to the node's present state."""
+
+
+def _require(condition: object) -> None:
+    if not condition:
+        raise _DoesNotApply
+
+
+@dataclass(frozen=True)
+class ScriptLine:
+    """A line of a schedule, and when it is due, true seconds."""
+
+    at: float
+    line: str
+
+
+class ScriptRunner:
+    """Applies the lines of a schedule to a world."""
+
+    def __init__(
+        self,
+        world: World,
+        network: Optional[Network] = None,  # gets the faults of `weather` lines; None if there is no network
+        # the configured services, by name; others are made with the defaults
+        services: Optional[Mapping[str, Service]] = None,
+        # operators keep the lease's assumptions: they confirm a node dead only when it is off, and lose a
+        # store only by reinstalling a machine, and not while only that store knows a restart promise
+        is_honest: bool = False,
+    ) -> None:
+        self.world = world
+        self.network = network
+        self.is_honest = is_honest
+        self._services = services or {}
+        self.backups: dict[str, Stored] = {}
+        self.snapshots: dict[str, Snapshot] = {}
+        self._service_lists: dict[str, str] = {}
+        self._timeouts: dict[str, float] = {}
+        self._had_disk_trouble: set[str] = set()
+
+    def do(self, line: str) -> bool:
+        """Carry out a line of the schedule; tell whether it applied."""
+        keyword, *rest = line.split()
+        method: Optional[Callable[..., None]] = getattr(self, "_do_" + keyword.replace("-", "_"), None)
+        try:
+            if keyword in VERBS:
+                self._command(VERBS[keyword], rest)
+            elif keyword in _NODE_COMMANDS:
+                is_possible, perform = _NODE_COMMANDS[keyword]
+                _require(is_possible(self._host(rest[0])))
+                perform(self.world, rest[0])
+            elif method is not None:
+                method(*rest)
+            else:
+                raise UnknownCommand(f"'{line}': no such deed")
+        except _DoesNotApply:
+            return False
+        return True
+
+    def _host(self, node: str) -> Host:
+        return self.world.hosts[node]
+
+    # -- nodes and daemons ---------------------------------------------------------------------
+
+    def _do_copy_on(self, node: str) -> None:
+        copy = self.world.hosts.get(node + CLONE_SUFFIX)
+        _require(copy is None or not copy.is_on)
+        self.world.boot_clone(node)
+
+    def _do_copy_off(self, node: str) -> None:
+        copy = self.world.hosts.get(node + CLONE_SUFFIX)
+        _require(copy is not None and copy.is_on)
+        self.world.kill(node + CLONE_SUFFIX)
+
+    def _do_crash(self, node: str, kind: str, effects: str) -> None:
+        _require(self._host(node).core)
+        self._host(node).crash = Crash(int(effects), CrashKind(kind))
+
+    def _do_snapshot(self, node: str) -> None:
+        snapshot = take_snapshot(self._host(node), self.world.now)
+        if snapshot is None:
+            raise _DoesNotApply
+        self.snapshots[node] = snapshot
+
+    def _do_revert(self, node: str) -> None:
+        _require(node in self.snapshots)
+        self.world.revert(node, self.snapshots[node])
+
+    def _do_lose_store(self, node: str) -> None:
+        _require(self._may_replace_store(node))
+        assert self._host(node).core is None, f"the daemon of {node} runs"
+        self._host(node).stored = Stored()
+        self.world.log_line(node, "loses its store")
+
+    def _do_backup(self, node: str) -> None:
+        self.backups[node] = self._host(node).stored
+
+    def _do_restore(self, node: str) -> None:
+        _require(node in self.backups and self._may_replace_store(node))
+        self._host(node).stored = self.backups[node]
+        self.world.log_line(node, "gets its store of an earlier day")
+
+    def _may_replace_store(self, node: str) -> bool:
+        host = self._host(node)
+        return host.core is None and not (self.is_honest and self._is_store_needed(host))
+
+    def _is_store_needed(self, host: Host) -> bool:
+        """Tell whether a store must be kept: its machine is on, or only it holds a restart promise."""
+        promised = [node for node, record in host.stored.peers.items() if record.restarting_for_s > 0]
+        unwritten = [
+            node
+            for node in promised
+            if node in self._had_disk_trouble and not disk_threads.has_promise_in_slot(self.world, node)
+        ]
+        cores = [self._host(node).core for node in unwritten]
+        return host.is_on or any(core is None or is_stopping(core.phase) for core in cores)
+
+    # -- links and disks -----------------------------------------------------------------------
+
+    def paths(self, kind: str, direction: str) -> Iterator[tuple[str, str]]:
+        """Yield (link id, listener) for each path that a `cut` or `heal` line names."""
+        first, second = re.split("<?>", direction)
+        for sender, listener in (
+            [(first, second), (second, first)] if "<>" in direction else [(first, second)]
+        ):
+            numbers: dict[str, int] = {}
+            for link in self._host(sender).config.links_from(sender):
+                name = link.type.value
+                numbers[name] = numbers.get(name, 0) + 1
+                if kind in ("all", name, f"{name}{numbers[name]}"):
+                    yield link.id, listener
+
+    def _do_cut(self, kind: str, direction: str) -> None:
+        self.world.cuts.update(self.paths(kind, direction))
+
+    def _do_heal(self, kind: str = "", direction: str = "") -> None:
+        self.world.cuts -= set(self.paths(kind, direction) if kind else self.world.cuts)
+
+    def _do_weather(self, *words: str) -> None:
+        if self.network is None:
+            raise _DoesNotApply
+        args = {name: float(value) for name, _, value in (keyword.partition("=") for keyword in words)}
+        delay_s = args.get("delay", NO_FAULTS.delay_s)
+        weather = Faults(args.get("loss", 0.0), args.get("doubles", 0.0), delay_s, args.get("bare", 0.0))
+        self.network.faults = NO_FAULTS if weather == NO_FAULTS else weather
+
+    def _do_disk(self, node: str, how: str, number: str = "0") -> None:
+        hosts = list(self.world.hosts.values()) if node == "all" else [self._host(node)]
+        for host in hosts:
+            if how != "works":
+                self._had_disk_trouble.add(host.name)
+            path = host.path
+            if how in ("hangs", "fails"):
+                setattr(path, how, True)
+            elif how == "readonly":
+                path.is_read_only = True
+            elif how == "slow":
+                path.slow_s = float(number)
+            elif how in ("loses", "tears"):
+                setattr(path, how, int(number))
+            elif how == "other":
+                path.other = Disk()
+            elif how == "same":
+                path.other = path.booted_with = None
+            else:
+                path.clear()
+
+    def _do_store(self, node: str, how: str, seconds: str = "0") -> None:
+        store = self._host(node).store
+        store.fails = how == "fails"
+        store.takes_s = float(seconds) if how == "takes" else 0.0
+
+    def _do_listeners(self, node: str, how: str, seconds: str = "0") -> None:
+        if how in ("deaf", "hear"):
+            self.world.block_ports(node, how == "deaf")
+        else:
+            self._host(node).reads_late_s = float(seconds) if how == "late" else 0.0
+
+    def _do_echo(self, node: str, _on: str, other: str) -> None:
+        _require(self._host(other).core)
+        transport.replay_beats(self.world, node, other)
+
+    def _do_copy(self, node: str, _on: str, other: str, seconds: str) -> None:
+        _require(self._host(other).core)
+        transport.send_unreadable(self.world, node, other, float(seconds))
+
+    def _do_key(self, node: str, key_kind: str) -> None:
+        # only one node at a time has a different key: two such nodes would understand each other
+        _require(key_kind == "same" or all(host.key == "same" for host in self.world.hosts.values()))
+        self._host(node).key = key_kind
+
+    def _do_guardian(self, node: str, how: str) -> None:
+        host = self._host(node)
+        if how == "dies":
+            # a running daemon is needed to start a new guardian, and give it the last order
+            _require(host.core is not None and not host.paused and host.is_on)
+            host.guardian.restart()
+        elif how == "mute":
+            host.guardian.is_unreachable = True
+        else:
+            host.guardian.make_reachable()
+
+    def _do_power(self, node: str, how: str) -> None:
+        self.world.faults.power[node] = how
+
+    # -- operators and services ----------------------------------------------------------------
+
+    def _command(self, verb: Verb, words: list[str]) -> None:
+        name, _, node = words[:3]
+        force = words[-1] == "force"
+        openha = self._host(node).openha
+        if openha is not None:
+            _require(openha.command(verb, name))
+        else:
+            _require(self._host(node).core)
+            self.world.command(node, name, verb, force, "as told")
+
+    def _do_confirm_dead(self, dead: str, _on: str, node: str) -> None:
+        _require(not (self.is_honest and self._host(dead).is_on))
+        _require(self._host(node).core)
+        self.world.post(node, PeerConfirmedDead(self.world.timeline.next_id(), dead, "operator", "seen dead"))
+
+    def _do_action(self, name: str, verb: str, _on: str, node: str, how: str, seconds: str = "") -> None:
+        faults = self.world.faults
+        key = (node, name, ActionVerb(verb))
+        kinds = {"fails": faults.failing, "hangs": faults.hanging, "dirty": faults.dirty}
+        if how in kinds:
+            kinds[how].add(key)
+        elif how == "takes":
+            faults.action_s[key] = float(seconds.rstrip("s"))
+        elif how == "late":
+            faults.ready_delay_s[node, name] = float(seconds.rstrip("s"))
+        elif how == "keeps":
+            faults.leaking.add((node, name))
+        else:
+            faults.ready_delay_s.pop((node, name), None)
+            faults.leaking.discard((node, name))
+            for kind in kinds.values():
+                kind.discard(key)
+
+    def _do_agent(self, name: str, _on: str, node: str, how: str) -> None:
+        blind = self.world.faults.blind
+        (blind.add if how == "blind" else blind.discard)((node, name))
+
+    def _do_processes(self, name: str, _on: str, node: str, how: str) -> None:
+        stuck = self.world.faults.unkillable
+        (stuck.add if how == "stuck" else stuck.discard)((node, name))
+
+    def _do_resources(self, name: str, avail: str, _on: str, node: str) -> None:
+        _require(not self.is_honest or name in self._host(node).running)
+        self.world.resources(node, name, Avail(avail))
+
+    def _do_agent_freeze(self, name: str, _on: str, node: str) -> None:
+        self.world.freeze_in_agent(node, name, True)
+
+    def _do_agent_thaw(self, name: str, _on: str, node: str) -> None:
+        self.world.freeze_in_agent(node, name, False)
+
+    def _do_resource(self, name: str, how: str, _on: str, node: str) -> None:
+        _require(name in self._host(node).running)
+        self._host(node).runner.set_resource(name, ProbeStatus(how))
+
+    def _do_configure(self, node: str, services: str) -> None:
+        config = self._host(node).config
+        updated = {}
+        for keyword in services.partition("=")[2].split(","):
+            name, _, listed = keyword.partition("@")
+            nodes = tuple(listed.split("+")) if listed else config.nodes
+            service = self._services.get(name) or Service(name, name, nodes)
+            if listed and service.nodes != nodes:
+                service = replace(service, nodes=nodes, file=listed)  # its file differs from the other nodes'
+            updated[name] = service
+        updated = {name: service for name, service in updated.items() if node in service.nodes}
+        self._service_lists[node] = services
+        reloads.change_config(self.world, node, replace(config, services=updated, digest=self._digest(node)))
+
+    def _do_timeout(self, node: str, seconds: str) -> None:
+        self._timeouts[node] = float(seconds)
+        config = self._host(node).config
+        links = tuple(replace(link, timeout_s=float(seconds)) for link in config.links)
+        reloads.change_config(self.world, node, replace(config, links=links, digest=self._digest(node)))
+
+    def _digest(self, node: str) -> bytes:
+        """Return a digest of a node's changed configuration, equal for equal configurations."""
+        timeout_s = self._timeouts.get(node)
+        shared = self._service_lists.get(node, "") if len(self._host(node).config.nodes) <= 2 else ""
+        text = shared + ("" if timeout_s is None else f" timeout={timeout_s!r}")
+        return hashlib.blake2b(text.encode(), digest_size=8).digest()
+
+    def _do_services(self, node: str, how: str) -> None:
+        if how == "known":
+            reloads.restore_services(self.world, node)
+        elif how == "gone":
+            reloads.remove_service_files(self.world, node)
+        else:
+            self._host(node).agent_is_mute = True
+
+    def _do_file(self, name: str, _on: str, node: str, how: str) -> None:
+        reloads.set_file_validity(self.world, node, name, how == "right")
+
+    def _do_copies(self, how: str) -> None:
+        self.world.replicas.is_cut = how == "apart"
+
+    def _do_stranger(self, name: str, how: str, after_s: str = "0") -> None:
+        reservations = self.world.reservations
+        if how == "takes":
+            reservations.foreign_hosts[name] = float(after_s)
+        else:
+            reservations.remove_foreign_host(name)
+
+    def _do_calm(self) -> None:
+        world = self.world
+        for name in {name for host in world.hosts.values() for name in host.config.services}:
+            world.reservations.remove_foreign_host(name)
+        world.replicas.is_cut = False
+        world.cuts.clear()
+        world.faults.clear()
+        if self.network is not None:
+            self.network.faults = NO_FAULTS
+        for node, host in world.hosts.items():
+            host.path.clear()
+            host.path.other = host.path.booted_with = None
+            host.runner.broken.clear()
+            host.store.fails, host.store.takes_s = False, 0.0
+            host.guardian.make_reachable()
+            host.reads_late_s = 0.0
+            host.key = "same"
+            if host.is_deaf:
+                world.block_ports(node, is_deaf=False)
+            host.crash = None
+            reloads.restore_services(world, node)
+            for name in sorted(host.wrong_files):
+                reloads.set_file_validity(world, node, name, is_valid=True)
+            if host.asleep:
+                world.resume(node)
+            elif host.paused:
+                world.resume_daemon(node)

@@ -1,0 +1,184 @@
+"""Fault scenarios of the services themselves.
+
+Their starts and stops fail, hang, are slow or leave something active; running services die, or cannot be
+probed.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.sim.scenarios.nodes import NodeScenarios
+
+
+class ServiceScenarios(NodeScenarios):
+    """The scenarios about nodes, and those about services."""
+
+    def action(self, node: str) -> list[str]:
+        """Actions are slow, fail, hang, or leave a service half started."""
+        name = self._service()
+        verb = self.random.choice(["start", "stop", "verify"])
+        takes_s = self.random.choice([self._time(0.0, 0.1), self._time(0.0, 3.0)])
+        faults = [f"takes {takes_s:.3f}s"] * 4 + ["works"] * 2
+        if verb != "stop" or not self.spec.is_leased:
+            faults.append("fails")
+        if verb == "start":
+            faults += ["hangs", "dirty"]
+        fault = self.random.choice(faults)
+        lines = [f"action {name} {verb} on {node} {fault}"]
+        if fault in ("fails", "hangs", "dirty"):
+            lines.append(f"{self._back_after()} action {name} {verb} on {node} works")
+        if verb == "verify" and self.random.random() < 0.3:
+            lines += [f"agent {name} on {node} blind", f"{self._back_after()} agent {name} on {node} sees"]
+        return lines
+
+    def slow_to_verify(self, node: str) -> list[str]:
+        """A daemon restarts quickly, but its probe of a service is slow."""
+        name = self._service()
+        return [
+            f"action {name} verify on {node} takes {self._time(0.5, 4.0):.3f}s",
+            f"daemon-kill {node}",
+            f"+{self._time(0.0, 0.4):.4f} daemon-start {node}",
+            f"+{6 * self.t:.4f} action {name} verify on {node} takes 0.01s",
+        ]
+
+    def takeover_during_probe(self, node: str) -> list[str]:
+        """The disks of a service are taken while the agent is busy with a long check."""
+        start_s = self.spec.start_s
+        name, probed = (self._service() for _ in range(2))
+        takes_s = start_s + self._time(0.5, 2.0)
+        at = start_s + takes_s - self._time(0.1, 0.4)
+        commands = [f"+{at:.4f} force-stop {probed} on {node}"]
+        if self.random.random() < 0.5:
+            commands = [f"+{at:.4f} daemon-kill {node}", f"+{at + 0.05 * self.t:.4f} daemon-start {node}"]
+        end_delay = f"+{at + 6 * self.t:.4f}"
+        return [
+            f"stranger {name} takes {takes_s:.4f}",
+            *(f"stop {name} on {host}" for host in self.spec.node_names),
+            f"action {probed} verify on {node} takes {self._time(1.0, 4.0):.3f}s",
+            *commands,
+            f"{end_delay} action {probed} verify on {node} takes 0.01s",
+            f"{end_delay} stranger {name} goes",
+        ]
+
+    def service_dies(self, node: str) -> list[str]:
+        return [f"resources {self._service()} down on {node}"]
+
+    def stop_hangs(self, node: str) -> list[str]:
+        name = self._service()
+        fault = self.random.choice(["hangs", "fails"])
+        works = f"action {name} stop on {node} works"
+        return [f"action {name} stop on {node} {fault}", f"{self._back_after()} {works}"]
+
+    def stuck(self, node: str) -> list[str]:
+        """Some processes cannot be killed, and their stop hangs."""
+        name = self._service()
+        back = self._back_after()
+        return [
+            f"processes {name} on {node} stuck",
+            f"action {name} stop on {node} hangs",
+            f"{back} processes {name} on {node} mortal",
+            f"{back} action {name} stop on {node} works",
+        ]
+
+    def leaves_with_a_failed_stop(self, node: str) -> list[str]:
+        """A node leaves, but the stop of a service fails."""
+        name = self._service()
+        back_s = self._time(2.0, 6.0)
+        return [
+            f"action {name} stop on {node} fails",
+            f"leave {node}",
+            f"+{back_s:.4f} action {name} stop on {node} works",
+            f"+{back_s:.4f} daemon-start {node}",
+        ]
+
+    def not_ready(self, node: str) -> list[str]:
+        """A start succeeds, but its resources get ready late or too late; an operator may stop it first."""
+        name = self._service()
+        late_s = self.random.uniform(0.1, 2.5) * self.spec.ready_s
+        lines = [f"action {name} start on {node} late {late_s:.3f}s", f"switch {name} on {self.other(node)}"]
+        if self.random.random() < 0.5:
+            verb = self.random.choice(["stop", "freeze-stop"])
+            at = self.random.uniform(0.0, 2.0) * self.spec.ready_s
+            lines.append(f"+{at:.4f} {verb} {name} on {node}")
+        return [*lines, f"{self._back_after(1.0, 6.0)} action {name} start on {node} works"]
+
+    def keeps_something(self, node: str) -> list[str]:
+        """A stop leaves something active that no status shows, and then the node is silent."""
+        name = self._service()
+        at = self._time(1.0, 6.0)
+        lines = [f"action {name} stop on {node} keeps", f"switch {name} on {node}"]
+        return [*lines, *self._isolate(node, at), f"+{2 * at:.4f} action {name} stop on {node} works"]
+
+    def half_started(self, node: str) -> list[str]:
+        """A start hangs until its limit and leaves something active; then the node is silent."""
+        name = self._service()
+        at = self.spec.limit_s + self.spec.start_s + self._time(0.0, 2.0)
+        start, stop = f"action {name} start on {node}", f"action {name} stop on {node}"
+        lines = [f"{stop} keeps", f"{start} hangs", f"{start} dirty", f"switch {name} on {self.other(node)}"]
+        end = f"+{at + 5 * self.t:.4f}"
+        return [*lines, *self._isolate(node, at), f"{end} {start} works", f"{end} {stop} works"]
+
+    def taken_over_in_vain(self, node: str) -> list[str]:
+        """n1 is isolated and the takeover fails on n2; then n1 is heard again."""
+        name = self._service()
+        start = f"action {name} start on {self.other(node)}"
+        back_s = self._time(1.5, 5.0)
+        works_s = self._time(1.0, 8.0)
+        lines = [f"{start} fails", *self._networks_cut(node, back_s), f"+{works_s:.4f} {start} works"]
+        if self.spec.is_leased:
+            lines += [f"disk {node} readonly", f"+{back_s:.4f} disk {node} works"]
+        return lines
+
+    def _isolate(self, node: str, at: float) -> list[str]:
+        """Return lines that isolate a node and make its disk read-only for four timeouts from `at`."""
+        cut = [line for line in self._networks_cut(node, 0.0) if not line.startswith("+")]
+        back_s = at + 4 * self.t
+        lines = [f"+{at:.4f} {line}" for line in [*cut, f"disk {node} readonly"]]
+        return [*lines, f"+{back_s:.4f} heal", f"+{back_s:.4f} disk {node} works"]
+
+    def resource_dies(self, node: str) -> list[str]:
+        """A monitored resource dies; sometimes an operator repairs it, or acts meanwhile."""
+        name = self._service()
+        lines = [f"resource {name} down on {node}"]
+        if self.random.random() < 0.3:
+            lines.append(f"{self._back_after()} resource {name} up on {node}")
+        if self.random.random() < 0.3:
+            lines += [f"+{self._time(0.0, 0.3):.4f} {line}" for line in self.operator(node)]
+        return lines
+
+    def resource_dies_on_both(self, node: str) -> list[str]:
+        """A resource is broken for a while on every node that runs the service."""
+        name = self._service()
+        lines = [f"unfreeze {name} on {host}" for host in self.spec.node_names]
+        for number in range(self.random.choice([3, 6, 9])):
+            at = (number + self.random.random()) * 0.7 * self.t
+            lines += [f"+{at:.4f} resource {name} down on {host}" for host in self.spec.node_names]
+        return lines
+
+    def resource_dies_after_a_switch_in_vain(self, node: str) -> list[str]:
+        """A service fails to start on n2 and returns to n1, where its monitored resource then dies."""
+        name = self._service()
+        other = self.other(node)
+        back_s = 3 * self.spec.start_s + 0.2 * self.t
+        works_s = back_s + self._time(1.0, 4.0)
+        return [
+            f"action {name} start on {other} fails",
+            f"switch {name} on {node}",
+            f"+{back_s:.4f} resource {name} down on {node}",
+            f"+{works_s:.4f} action {name} start on {other} works",
+            f"+{works_s:.4f} force-stop {name} on {other}",
+        ]
+
+    def probe_hangs(self, node: str) -> list[str]:
+        """A check hangs, and the resource may have died."""
+        name = self._service()
+        lines = [f"agent {name} on {node} blind", f"{self._back_after()} agent {name} on {node} sees"]
+        if self.random.random() < 0.5:
+            lines.insert(self.random.choice([0, 1]), f"resource {name} down on {node}")
+        return lines
+
+    def restart_does_not_help(self, node: str) -> list[str]:
+        name = self._service()
+        takes_s = self._time(0.0, 2.0)
+        fault = self.random.choice(["fails", "fails", "hangs", f"takes {takes_s:.3f}s"])
+        lines = [f"action {name} restart on {node} {fault}", f"resource {name} down on {node}"]
+        return [*lines, f"{self._back_after()} action {name} restart on {node} works"]

@@ -1,0 +1,48 @@
+"""Fault scenarios of virtual machines that are suspended with their clocks.
+
+A suspend may last any time, and the machine cannot notice it. A resumed node learns of it from its peer.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.sim.scenarios.clones import CloneScenarios
+from opensvc_hb.sim.scenarios.reloads import delay_lines
+
+
+class SuspendScenarios(CloneScenarios):
+    """All scenarios so far, plus those about suspended machines."""
+
+    def suspended(self, node: str) -> list[str]:
+        """A node is suspended, and resumes before, during or long after the takeover."""
+        away_s = self.random.choice([self._time(0.0, 0.9), self._time(0.9, 1.4), self._time(1.5, 6.0)])
+        return [f"suspend {node}", f"+{away_s:.4f} resume {node}"]
+
+    def suspended_unheard(self, node: str) -> list[str]:
+        """A node is suspended while the networks are cut, so that the nodes have only their slots."""
+        return [*self._networks_cut(node, self._time(3.0, 8.0)), *self.suspended(node)]
+
+    def suspended_in_turn(self, node: str) -> list[str]:
+        """n1 is suspended, and so is n2 after its takeover, before or after n1 resumes."""
+        delay_s = self._time(1.2, 5.0)
+        return [*self.suspended(node), *delay_lines(self.suspended(self.other(node)), delay_s)]
+
+    def suspended_while_asking(self, node: str) -> list[str]:
+        """A node is suspended just when it asks for permission to start, or has received it."""
+        name = self._service()
+        requests = self.random.choice(
+            [
+                [f"switch {name} on {self.other(node)}"],
+                [f"stop {name} on {host}" for host in self.spec.node_names],
+            ]
+        )
+        request_s = self.spec.start_s * self.random.choice([0.0, 1.0, 1.5]) + self.random.uniform(0.0, 0.01)
+        return [*requests, *delay_lines(self.suspended(node), request_s)]
+
+    def reverted(self, node: str) -> list[str]:
+        """A node is reverted to a memory snapshot, at once or after it was off or suspended."""
+        old_s = self.random.choice([0.1 * self.t, self._time(0.5, 3.0), self._time(3.0, 12.0)])
+        away_s = self.random.choice([0.0, self._time(0.0, 3.0)])
+        off = self.random.choice([f"kill {node}", f"suspend {node}"])
+        back_s = old_s + away_s
+        back = [f"+{back_s:.4f} revert {node}", f"+{back_s + 0.01:.4f} resume {node}"]
+        return [f"snapshot {node}", f"+{old_s:.4f} {off}", *back]

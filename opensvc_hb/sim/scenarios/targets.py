@@ -1,0 +1,108 @@
+"""Scenarios about the targets that operators give to services.
+
+Targets are set on one node or on both, at once or while the nodes cannot hear each other, while a node is
+off, and while something fails.
+"""
+
+from __future__ import annotations
+
+from opensvc_hb.sim.scenarios.reloads import ReloadScenarios, delay_lines
+
+TARGET_COMMANDS = ("on", "on", "off", "off", "hold", "retry")
+
+
+class TargetScenarios(ReloadScenarios):
+    """All scenarios so far, plus those about targets."""
+
+    def _cmd(self, name: str, *nodes: str) -> str:
+        return f"{self.random.choice(TARGET_COMMANDS)} {name} on {self.random.choice(nodes)}"
+
+    def set_target(self, node: str) -> list[str]:
+        """An operator gives a service a target; now and then another operator does so soon after."""
+        name = self._service()
+        lines = [self._cmd(name, node)]
+        if self.random.random() < 0.5:
+            soon_s = self.random.choice([0.0, 0.001, self.random.uniform(0.0, 2.0) * self.spec.start_s])
+            lines.append(f"+{soon_s:.4f} {self._cmd(name, node, self.other(node))}")
+        return lines
+
+    def targets_apart(self, node: str) -> list[str]:
+        """Operators give targets while the nodes cannot hear each other; then the links recover."""
+        name = self._service()
+        back_s = self._time(0.1, 4.0)
+        path = f"all {node}<>{self.other(node)}"
+        nodes = self.random.choice([[node], [node, self.other(node)], [node, self.other(node)], [node] * 2])
+        lines = [f"+{self.random.uniform(0.0, back_s):.4f} {self._cmd(name, host)}" for host in nodes]
+        return [f"cut {path}", *lines, f"+{back_s:.4f} heal {path}"]
+
+    def target_while_away(self, node: str) -> list[str]:
+        """A node or its daemon is absent when a target is given, or dies right after it."""
+        other = self.other(node)
+        name = self._service()
+        stop, start = self.random.choice([("kill", "boot"), ("daemon-kill", "daemon-start")])
+        back_s = self._time(0.1, 5.0)
+        lines = [self._cmd(name, other), f"+{self.random.uniform(0.0, back_s):.4f} {self._cmd(name, other)}"]
+        if self.random.random() < 0.4:
+            dies = [self._cmd(name, other), f"{stop} {other}", f"+{self.t:.4f} {start} {other}"]
+            lines = delay_lines(dies, 0.5 * back_s)
+        return [f"{stop} {node}", *lines, f"+{back_s:.4f} {start} {node}"]
+
+    def switched_in_vain(self, node: str) -> list[str]:
+        """A service is switched to a node where its start fails, possibly leaving resources active."""
+        other = self.other(node)
+        name = self._service()
+        back_s = self._time(0.5, 4.0) + 2 * self.spec.start_s
+        dirty_lines = [f"action {name} start on {other} dirty"] if self.random.random() < 0.4 else []
+        return [
+            f"action {name} start on {other} fails",
+            *dirty_lines,
+            f"switch {name} on {node}",
+            f"+{back_s:.4f} action {name} start on {other} works",
+            f"+{back_s:.4f} {self.random.choice(['retry', 'force-stop', 'on'])} {name} on {other}",
+        ]
+
+    def fails_everywhere(self, node: str) -> list[str]:
+        """A service is stopped or switched while its start fails on both nodes; later one node recovers."""
+        other = self.other(node)
+        name = self._service()
+        back_s = self._time(0.5, 8.0) + 2 * self.spec.start_s
+        return [
+            *(f"action {name} start on {host} fails" for host in (node, other)),
+            f"{self.random.choice(['switch', 'stop'])} {name} on {node}",
+            f"+{back_s:.4f} action {name} start on {self.random.choice(self.spec.node_names)} works",
+        ]
+
+    def target_against_freeze(self, node: str) -> list[str]:
+        """An operator freezes a running service; then its target is off or held, and it is unfrozen later."""
+        name = self._service()
+        command_s = self._time(0.0, 0.5)
+        verb = self.random.choice(["off", "off", "hold"])
+        command = f"{verb} {name} on {self.random.choice(self.spec.node_names)}"
+        back_s = command_s + self._time(0.1, 3.0)
+        return [
+            f"freeze-start {name} on {node}",
+            f"+{command_s:.4f} {command}",
+            f"+{back_s:.4f} unfreeze {name} on {node}",
+        ]
+
+    def target_while_unannounced(self, node: str) -> list[str]:
+        """The agent cannot tell whether a service runs here when a target is given."""
+        name = self._service()
+        restart_lines = [f"daemon-kill {node}", f"+{0.1 * self.t:.4f} daemon-start {node}"]
+        return [
+            f"agent {name} on {node} blind",
+            *(restart_lines if self.random.random() < 0.5 else []),
+            f"+{self._time(0.0, 2.0):.4f} {self._cmd(name, *self.spec.node_names)}",
+            f"+{self._time(2.0, 6.0):.4f} agent {name} on {node} sees",
+        ]
+
+    def given_back_without_a_lease(self, node: str) -> list[str]:
+        """A held service gets the target `on` while its node reaches neither its peer nor the disk."""
+        name = self._service()
+        cut_s = self._time(0.1, 0.5) + self.spec.start_s
+        on_s = cut_s + self._time(0.6, 1.5)
+        return [
+            f"hold {name} on {node}",
+            *delay_lines(self.cut_off(node), cut_s),
+            f"+{on_s:.4f} on {name} on {node}",
+        ]
