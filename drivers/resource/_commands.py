@@ -6,7 +6,7 @@ import time
 from typing import Any, Callable, Mapping, Optional, Sequence, TypeVar
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, PersonNeededError, ResourceContext
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 
 REASON_CHARS_MAX = 2000
 RELEASE_S = 1.0  # how long udev, or a mount namespace that just ended, may take to release a device

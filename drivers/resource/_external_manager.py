@@ -20,6 +20,7 @@ from opensvc_hb.agent.resource import (
     command,
     scoped,
 )
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import external_manager
 from opensvc_hb.linux.managers.external_manager import (
     CannotStartError,
@@ -27,7 +28,6 @@ from opensvc_hb.linux.managers.external_manager import (
     ManagerError,
     ReportedState,
 )
-from opensvc_hb.linux.process.table import boottime
 
 CHECK_LIMIT_S = 10.0
 HUNG_STOP_S = 30.0  # how long a hung application may take to end before it is started again

@@ -31,8 +31,8 @@ from typing import Any, Callable, Mapping, Optional, Sequence
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.priority import drop_priority
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.node import paths
 
 KERNEL_LOG = "/dev/kmsg"

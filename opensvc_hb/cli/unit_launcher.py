@@ -16,11 +16,11 @@ from typing import NoReturn
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.cli.command_end import print_error
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import external_manager, unit_groups
 from opensvc_hb.linux.managers.external_manager import ReportedState
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import Unit, unit_name
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.linux.tracking.belongings import Application, Belongings
 from opensvc_hb.node import paths
 from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, SERVICE_TAG

@@ -19,7 +19,7 @@ from opensvc_hb.core.model.states import UP
 from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.links.wire.documents import Documents
 from opensvc_hb.linux import run_file
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.wakeup import TimedQueue, Wakeup
 
 INTERVAL_MIN_S, CPU_SHARE = 55.0, 0.0008  # the interval grows until the rounds take this share of a processor

@@ -33,8 +33,9 @@ from opensvc_hb.daemon.control.answers import RequestHandler, Sources, full_stat
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.daemon.executor import EffectExecutor
 from opensvc_hb.daemon.inbox import Inbox
+from opensvc_hb.daemon.journal.format import JOURNAL_NAME
 from opensvc_hb.daemon.journal.ran_elsewhere import ran_elsewhere
-from opensvc_hb.daemon.journal.writer import JOURNAL_NAME, JournalThread, JournalWriter
+from opensvc_hb.daemon.journal.writer import JournalThread, JournalWriter
 from opensvc_hb.daemon.notifications.dispatch import EventDispatcher
 from opensvc_hb.daemon.openha.beside import OpenHaDetector
 from opensvc_hb.daemon.openha.state_files import StateFiles
@@ -55,8 +56,8 @@ from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.links.etcd.identity import EtcdIdentities
 from opensvc_hb.links.host_check import objection
 from opensvc_hb.links.manager import CARRIERS, Links, disk_carriers, etcd_carriers
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.network.addresses import mac_addresses_of, read_network
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.linux.storage.disk_process import DiskProcess
 from opensvc_hb.node.agent_wording import reword
 from opensvc_hb.node.installed_agent import choose_agent

@@ -31,7 +31,7 @@ from opensvc_hb.daemon.store.thread import StoreThread
 from opensvc_hb.daemon.watchers.status_cache import Statuses
 from opensvc_hb.guardian.client import Guardian
 from opensvc_hb.links.manager import Links
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.runner.client.api import Runner
 
 log = logging.getLogger("monitor")

@@ -23,7 +23,7 @@ from opensvc_hb.daemon.configuration.reloading import declare_now
 from opensvc_hb.daemon.event_loop import EventLoop
 from opensvc_hb.daemon.inbox import Inbox
 from opensvc_hb.daemon.notifications.journald import Journald
-from opensvc_hb.daemon.process import boot_detection, logging_setup
+from opensvc_hb.daemon.process import daemon_lock, logging_setup
 from opensvc_hb.daemon.process.inherited_state import inherit
 from opensvc_hb.daemon.process.sd_notify import Notifier
 from opensvc_hb.daemon.process.signals import install_signals
@@ -34,8 +34,8 @@ from opensvc_hb.daemon.store.spare import STORE_NAME, read_newest
 from opensvc_hb.daemon.watchers.inotify import directory_state
 from opensvc_hb.daemon.watchers.node_agent import NodeAgent, record_agent_choice
 from opensvc_hb.errors import ConfigurationErrors
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process import priority as realtime
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.node import run_history
 from opensvc_hb.node.log_permissions import restrict_old_outputs
 from opensvc_hb.node.paths import Root
@@ -53,7 +53,7 @@ def run(root: Root, node: str, thread_grant: realtime.Grant) -> None:
     # runs, or the configuration is wrong.
     logging_setup.set_up_logging(journald=Journald())
     notifier = Notifier.from_environment()
-    lock = boot_detection.take_lock(root.lock, root.top)
+    lock = daemon_lock.take_lock(root.lock, root.top)
     root = separate_from_agent(root)
     files = read_cluster_files(root, node, may_be_late=lambda _link: True)
     for note in files.notes:

@@ -23,7 +23,7 @@ from opensvc_hb.core.model.config import Config, TakeoverPolicy
 from opensvc_hb.core.peers.fencing import DEAF_SHARE
 from opensvc_hb.fencing.device import Device, identity
 from opensvc_hb.fencing.power import PowerState
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.atomic_file import WriteError, replace_file
 
 log = logging.getLogger("fence")

@@ -43,13 +43,14 @@ from opensvc_hb.core.model.guardian_schedule import (
 )
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.container_query import ContainerQuery
+from opensvc_hb.guardian.log import Log
 from opensvc_hb.guardian.notice import ResetNotice, reset_reason
 from opensvc_hb.guardian.processes import ServiceProcesses
 from opensvc_hb.guardian.reset import Resetter
 from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
 from opensvc_hb.guardian.server import DaemonConnection, GuardianServer
 from opensvc_hb.guardian.service_remains import RemainsScanner
-from opensvc_hb.guardian.stops import Log, StopResult, Stops
+from opensvc_hb.guardian.stops import StopResult, Stops
 from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
 
 FIRST_DAEMON_WITHIN_S = 10.0  # the guardian exits if no daemon connects within this time

@@ -22,13 +22,14 @@ from typing import Callable, Optional, Sequence
 from opensvc_hb import __version__
 from opensvc_hb.client import with_address
 from opensvc_hb.guardian.installation import installation
+from opensvc_hb.guardian.log import Log
 from opensvc_hb.guardian.loop import GuardianLoop, GuardianParts
 from opensvc_hb.guardian.processes import ServiceProcesses
 from opensvc_hb.guardian.reset import Machine, Resetter
-from opensvc_hb.guardian.stops import Log, StopResult, Stops
+from opensvc_hb.guardian.stops import StopResult, Stops
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import lock_singleton
 from opensvc_hb.linux.process import priority as realtime
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.linux.tracking.started_flag import is_started, set_terminated, was_proven_stopped
 from opensvc_hb.node.paths import Root

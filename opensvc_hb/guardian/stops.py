@@ -13,7 +13,6 @@ import contextlib
 import os
 import selectors
 import signal
-import time
 from collections import deque
 from dataclasses import dataclass
 from pathlib import Path
@@ -25,9 +24,6 @@ from opensvc_hb.node.ownership import STOP_ACTION, action_tags
 
 STOPS_MAX = 32  # stop actions at a time: most of them wait for a script
 OUTPUT_BYTES_MAX = 8192
-LOG_BYTES_MAX = 1 << 20
-LINGER_S = 0.25  # how long a line that is not urgent waits to be batched with others
-_LINES_MAX = 2000
 _READ_BYTES = 4096
 
 
@@ -222,90 +218,3 @@ def close_all() -> None:
     except OSError:  # no descriptor is free for the listing, so all up to the limit are open
         end = os.sysconf("SC_OPEN_MAX")  # only then: the limit may be a billion, closed one by one
     os.closerange(3, end)
-
-
-class Log:
-    """The guardian's log file, written by one child process at a time; lines that can wait are batched."""
-
-    def __init__(self, selector: selectors.BaseSelector, path: str, clock: Callable[[], float]) -> None:
-        self._selector = selector
-        self._path = path
-        self._clock = clock
-        self._lines: deque[tuple[float, str]] = deque()
-        self._lost = 0
-        self._write_at = 0.0
-        self._pidfd = -1
-        self._pid = 0
-
-    def write(self, text: str, urgent: bool = True) -> None:
-        """Queue a line; if the queue is full, the oldest line is dropped."""
-        now = self._clock()
-        write_at = now if urgent else now + LINGER_S
-        self._write_at = min(self._write_at, write_at) if self._lines else write_at
-        if len(self._lines) >= _LINES_MAX:
-            self._lines.popleft()
-            self._lost += 1
-        self._lines.append((now, text))
-
-    def next_at(self) -> Optional[float]:
-        """Return when the queued lines are due; None if there are none, or a writer is still running."""
-        return self._write_at if self._lines and not self._pid else None
-
-    def flush(self) -> None:
-        """Start a writer for the queued lines if they are due and no writer is running."""
-        if self._lines and self._clock() >= self._write_at and not self._is_writing():
-            self._start_writer()
-
-    def close(self) -> None:
-        """Start a writer for the remaining lines, before this process exits."""
-        if self._lines:
-            self._start_writer()
-
-    def _is_writing(self) -> bool:
-        """Tell whether the last writer still runs."""
-        if self._pid and self._pidfd < 0 and os.waitpid(self._pid, os.WNOHANG)[0]:
-            self._pid = 0
-        return self._pid != 0
-
-    def _start_writer(self) -> None:
-        lines, self._lines = list(self._lines), deque()
-        lost, self._lost = self._lost, 0
-        try:
-            self._pid = fork(lambda: self._write(lines, lost))
-        except OSError:
-            self._lost = lost + len(lines)  # the fork failed: the next flush says how many
-            return
-        try:
-            self._pidfd = os.pidfd_open(self._pid)
-            self._selector.register(self._pidfd, selectors.EVENT_READ, self._on_exit)
-        except OSError:
-            self._close_pidfd()  # the child still writes; the next flush polls for its exit
-
-    def _on_exit(self) -> None:
-        os.waitpid(self._pid, 0)
-        self._pid = 0
-        self._selector.unregister(self._pidfd)
-        self._close_pidfd()
-        self.flush()
-
-    def _close_pidfd(self) -> None:
-        if self._pidfd >= 0:
-            os.close(self._pidfd)
-        self._pidfd = -1
-
-    def _write(self, lines: list[tuple[float, str]], lost: int) -> None:
-        """In the child: write the lines, with local times."""
-        close_all()
-        realtime.drop_priority()
-        offset_s = time.clock_gettime(time.CLOCK_REALTIME) - self._clock()
-        times = [time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at + offset_s)) for at, _ in lines]
-        texts = [f"{stamp} {text}\n" for stamp, (_, text) in zip(times, lines)]
-        if lost:
-            texts.append(f"({lost} lines before were lost: the log could not be written)\n")
-        flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
-        file = os.open(self._path, flags, 0o640)
-        if os.fstat(file).st_size > LOG_BYTES_MAX:
-            os.rename(self._path, f"{self._path}.1")  # noqa: PTH104  # text, here as everywhere
-            file = os.open(self._path, flags, 0o640)
-        os.write(file, "".join(texts).encode("utf-8", "backslashreplace"))
-        os.fdatasync(file)  # a reset may follow, and these lines say why

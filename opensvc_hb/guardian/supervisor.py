@@ -32,8 +32,8 @@ from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.client import LOST, Confirmation, GuardianConnection, GuardianUp
 from opensvc_hb.guardian.installation import installation
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.child import start_program
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.linux.wakeup import TimedQueue
 from opensvc_hb.node.paths import Root
 

@@ -34,7 +34,7 @@ from opensvc_hb.links.threads.slot_sender import SlotSender
 from opensvc_hb.links.wire.documents import Documents
 from opensvc_hb.links.wire.keyring import Keyring
 from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.storage.disk_file import DiskFile
 
 __all__ = ["CARRIERS", "CarrierFactory", "LinkCounters", "Links"]

@@ -15,7 +15,7 @@ from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.cli.hbmgr.report.facts import build
 from opensvc_hb.core.reporting.history import histories
 from opensvc_hb.core.reporting.journal_merge import parse_wall_s
-from opensvc_hb.daemon.journal.writer import read_entries
+from opensvc_hb.daemon.journal.reader import read_entries
 from opensvc_hb.daemon.notifications.events import EventFilter
 
 DATA = Path(__file__).resolve().parents[1] / "data/journals"

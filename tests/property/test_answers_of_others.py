@@ -17,7 +17,7 @@ from opensvc_hb.agent.support.remote import NodeFacts, read_facts
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused, parse_reply
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.daemon.access.connection import read_request
-from opensvc_hb.daemon.journal.writer import decode_record
+from opensvc_hb.daemon.journal.format import decode_record
 from opensvc_hb.daemon.watchers.silence_history import read_silences
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from opensvc_hb.fencing.agent_metadata import AgentError, parse_metadata

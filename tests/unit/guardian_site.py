@@ -18,7 +18,8 @@ from opensvc_hb.core.model import effects as fx
 from opensvc_hb.guardian.client import Guardian, GuardianUp
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
 from opensvc_hb.guardian.wire import SERVICE_PLACEHOLDER, Know
-from opensvc_hb.linux.process.table import boottime, read_pid
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.node.ownership import action_tags
 from opensvc_hb.node.paths import Root
 

@@ -11,15 +11,13 @@ import pytest
 
 from opensvc_hb import client
 from opensvc_hb.daemon.process.boot_detection import (
-    AlreadyRunning,
     BootUnknownError,
-    LockError,
     boot_identity,
     remember_boot,
     shutdown_in_progress,
-    take_lock,
     was_booted,
 )
+from opensvc_hb.daemon.process.daemon_lock import AlreadyRunning, LockError, take_lock
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 
@@ -58,7 +56,7 @@ def test_the_lock_of_a_killed_daemon_is_free(path):
     """kill -9 frees the lock, and the file that stays is no obstacle."""
     script = (
         "import signal, sys\nfrom pathlib import Path\n"
-        "from opensvc_hb.daemon.process.boot_detection import take_lock\n"
+        "from opensvc_hb.daemon.process.daemon_lock import take_lock\n"
         "lock = take_lock(Path(sys.argv[1]))\nprint('held', flush=True)\nsignal.pause()\n"
     )
     with subprocess.Popen(
@@ -92,7 +90,7 @@ def test_lock_check_by_command_does_not_block_daemon_start(path):
                 sys.executable,
                 "-c",
                 "import sys\nfrom pathlib import Path\n"
-                "from opensvc_hb.daemon.process.boot_detection import take_lock\n"
+                "from opensvc_hb.daemon.process.daemon_lock import take_lock\n"
                 "print('begin', flush=True)\ntake_lock(Path(sys.argv[1]))\nprint('held', flush=True)\n",
                 str(path),
             ],

@@ -409,7 +409,7 @@ DAEMON_WITH_CHILD = """
 import os, signal, sys, time
 from pathlib import Path
 from opensvc_hb.daemon.control.server import ControlServer
-from opensvc_hb.daemon.process.boot_detection import take_lock
+from opensvc_hb.daemon.process.daemon_lock import take_lock
 
 lock = take_lock(Path(sys.argv[2]))
 server = ControlServer(Path(sys.argv[1]), lambda request, peer, reply: reply({"ok": True}))

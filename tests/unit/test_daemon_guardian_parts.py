@@ -34,6 +34,7 @@ from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.event_loop import EventLoop
 from opensvc_hb.daemon.executor import EffectExecutor
 from opensvc_hb.guardian import client, wire
+from opensvc_hb.guardian import log as guardian_log
 from opensvc_hb.guardian import processes as processes_module
 from opensvc_hb.guardian import stops as guardian_stops
 from opensvc_hb.guardian.client import LOST, Guardian, GuardianConnection, GuardianUp, GuardianUpdate
@@ -923,7 +924,7 @@ import os, selectors, sys, time
 from pathlib import Path
 from guardian_site import short_of_descriptors
 from waiting import wait_for
-from opensvc_hb.guardian.stops import Log, Stops
+from opensvc_hb.guardian.log import Log; from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.guardian.wire import Know
 
 def has_children():
@@ -1013,11 +1014,11 @@ def test_non_urgent_log_line_is_deferred_briefly(monkeypatch):
         raise OSError
 
     monkeypatch.setattr(guardian_stops, "fork", no_process)
-    log = guardian_stops.Log(selectors.DefaultSelector(), "/nowhere", lambda: now[0])
+    log = guardian_log.Log(selectors.DefaultSelector(), "/nowhere", lambda: now[0])
     log.write("one", urgent=False)
     log.flush()
-    assert (begun, log.next_at()) == ([], 10.0 + guardian_stops.LINGER_S)
-    now[0] += guardian_stops.LINGER_S
+    assert (begun, log.next_at()) == ([], 10.0 + guardian_log.LINGER_S)
+    now[0] += guardian_log.LINGER_S
     log.flush()
     assert (begun, log.next_at()) == ([10.25], None)
     log.write("two", urgent=False)

@@ -16,15 +16,9 @@ import pytest
 from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.model.effects import Journal
-from opensvc_hb.daemon.journal.writer import (
-    UNWRITTEN_MAX,
-    JournalStatistics,
-    JournalThread,
-    JournalUnreadable,
-    JournalWriter,
-    decode_record,
-    read_entries,
-)
+from opensvc_hb.daemon.journal.format import decode_record
+from opensvc_hb.daemon.journal.reader import JournalUnreadable, read_entries
+from opensvc_hb.daemon.journal.writer import UNWRITTEN_MAX, JournalStatistics, JournalThread, JournalWriter
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 
@@ -228,7 +222,7 @@ FULL_DISK = """
     import os, resource, signal, sys
     from pathlib import Path
     from opensvc_hb.core.model.effects import Journal
-    from opensvc_hb.daemon.journal.writer import JournalWriter, read_entries
+    from opensvc_hb.daemon.journal.writer import JournalWriter; from opensvc_hb.daemon.journal.reader import read_entries
 
     signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
     path = Path(sys.argv[1])

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, NOTICE_SHARE, RESET_NOTICE, GuardOrder
+from opensvc_hb.daemon.journal.format import encode_record
 from opensvc_hb.daemon.journal.last_reset import last_reset
-from opensvc_hb.daemon.journal.writer import JournalRecord, encode_record
+from opensvc_hb.daemon.journal.writer import JournalRecord
 from opensvc_hb.guardian.notice import ResetNotice, reset_reason
 
 T = 10.0

@@ -16,7 +16,7 @@ from opensvc_hb.daemon.alarms.peers import removed_but_running
 from opensvc_hb.daemon.configuration.removed_nodes import former_links
 from opensvc_hb.links.manager import Links
 from opensvc_hb.links.wire import keyring
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 
 
 def cluster(*numbers, port=5000):

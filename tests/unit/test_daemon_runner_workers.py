@@ -19,7 +19,8 @@ from waiting import LIMIT_S, growing_limits, wait_for
 from opensvc_hb.core.model.effects import CancelAction, RunAction
 from opensvc_hb.core.model.events import ActionResult
 from opensvc_hb.core.model.states import ActionVerb, Avail
-from opensvc_hb.linux.process.table import Process, boottime, read_pid
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.process.table import Process, read_pid
 from opensvc_hb.runner.client.api import PREFETCH_WORKERS
 from opensvc_hb.runner.protocol.inflight_log import InflightLog
 from opensvc_hb.runner.protocol.messages import Finished, Ready

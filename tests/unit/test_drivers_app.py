@@ -11,7 +11,7 @@ from driver_loader import Recorder, context, converted, driver
 from waiting import LIMIT_S, growing_limits, wait_for
 
 from opensvc_hb.agent.resource import ActionError, Status
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.tracking import process_tags
 
 LAUNCHER = """#!/bin/sh

@@ -6,8 +6,8 @@ import pytest
 from driver_loader import Recorder, context, converted, driver
 
 from opensvc_hb.agent.resource import CommandResult, PersonNeededError, Status
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import external_manager
-from opensvc_hb.linux.process.table import boottime
 
 VIRSH = "virsh --connect qemu:///system"
 GONE = (1, "", "error: failed to connect to the hypervisor\n")

@@ -9,8 +9,9 @@ import pytest
 from driver_loader import Recorder, context, converted, driver, module
 
 from opensvc_hb.agent.resource import ActionError, PersonNeededError, Status
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import external_manager
-from opensvc_hb.linux.process.table import boottime, read_pid
+from opensvc_hb.linux.process.table import read_pid
 
 LOOK = "podman container inspect svc1.container.1"
 NONE = (125, "[]\n", "Error: inspecting object: no such container svc1.container.1\n")

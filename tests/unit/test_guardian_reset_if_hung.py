@@ -23,7 +23,7 @@ from opensvc_hb.core.model.guardian_schedule import (
 )
 from opensvc_hb.guardian.reset import MACHINE_PID_NAMESPACE, Machine, Resetter
 from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 
 
 def last_resort(tmp_path, kind=ResetKind.SYSRQ):

@@ -29,7 +29,7 @@ from opensvc_hb.core.model.events import Stored, StoredInstance, StoredPeer
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.daemon.openha.beside import is_executable
-from opensvc_hb.daemon.process import boot_detection
+from opensvc_hb.daemon.process import daemon_lock
 from opensvc_hb.daemon.store.spare import STORE_NAME
 from opensvc_hb.daemon.store.store_file import Store
 from opensvc_hb.errors import ConfigurationError, ExitCode
@@ -447,7 +447,7 @@ def test_a_running_openha_is_not_imported(field, import_here):
 def test_nothing_is_imported_under_a_running_daemon_of_ours(field):
     """It holds the lock of the root."""
     field.root.run.mkdir(parents=True)
-    lock = boot_detection.take_lock(field.root.lock)
+    lock = daemon_lock.take_lock(field.root.lock)
     try:
         with pytest.raises(hb_import.ImportRefused, match="our daemon runs here: systemctl stop opensvc-hb"):
             hb_import.refuse_while_running(field.root, (), field.plan())

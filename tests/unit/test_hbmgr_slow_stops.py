@@ -6,7 +6,8 @@ from opensvc_hb.cli.hbmgr.check.slow_stops import slow_stops
 from opensvc_hb.core.model.config import Config, Service
 from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.core.model.journal_entry import Facts
-from opensvc_hb.daemon.journal.writer import JOURNAL_NAME, JournalWriter
+from opensvc_hb.daemon.journal.format import JOURNAL_NAME
+from opensvc_hb.daemon.journal.writer import JournalWriter
 from opensvc_hb.linux.tracking.started_flag import set_started
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root

@@ -19,6 +19,7 @@ from opensvc_hb.agent.drivers import DriverFinder
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.cli import unit_launcher
 from opensvc_hb.core.model.states import ProbeStatus as Answers
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import external_manager, package_manager, unit_groups
 from opensvc_hb.linux.managers.external_manager import (
     ExternallyManaged,
@@ -41,7 +42,7 @@ from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_groups import unit_of_group
 from opensvc_hb.linux.managers.unit_order import ordering_cycle
-from opensvc_hb.linux.process.table import boottime, read_pid, signal_process
+from opensvc_hb.linux.process.table import read_pid, signal_process
 from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.runner.protocol.status_codec import resource_reports
 

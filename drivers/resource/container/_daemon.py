@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Callable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Resource, ResourceContext
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.docker_api import (
     SOCKET_PATH_BYTES_MAX,
     EngineDownError,
@@ -29,7 +30,7 @@ from opensvc_hb.linux.containers.docker_api import (
 from opensvc_hb.linux.containers.docker_engine import Engine, Snapshot
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.locks import open_lock_in_new_folder, try_lock
-from opensvc_hb.linux.process.table import SYSTEM_PATH, boottime
+from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.tracking.holdings import describe
 
 from ._containerd import PROGRAM, configuration_path, socket_path, write_configuration

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Callable, Sequence
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext, remote
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import bytes_of
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.linux.storage.mounts import read_mounts
 
 from .._places import locate

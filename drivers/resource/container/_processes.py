@@ -15,8 +15,9 @@ import time
 from pathlib import Path
 from typing import Iterable, NamedTuple, Optional
 
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
-from opensvc_hb.linux.process.table import Process, boottime, list_processes, signal_process
+from opensvc_hb.linux.process.table import Process, list_processes, signal_process
 
 PROC = Path("/proc")
 POLL_S = 0.05  # the kernel sends no event when a process that is not our child exits

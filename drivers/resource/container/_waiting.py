@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.docker_api import EngineTimeout
 from opensvc_hb.linux.containers.docker_engine import Container, Engine
-from opensvc_hb.linux.process.table import boottime
 
 POLL_S = 0.2
 

@@ -31,6 +31,7 @@ from opensvc_hb.agent.resource import (
     scoped,
     seconds,
 )
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers.external_manager import (
     CannotStartError,
     ExternallyManaged,
@@ -39,7 +40,7 @@ from opensvc_hb.linux.managers.external_manager import (
     ReportedState,
 )
 from opensvc_hb.linux.managers.libvirt_files import disk_files, firmware_files, machine_processes
-from opensvc_hb.linux.process.table import Process, boottime
+from opensvc_hb.linux.process.table import Process
 
 from .._external_manager import CHECK, ExternallyManagedResource
 from .._places import file_error

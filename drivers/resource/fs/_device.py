@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Callable, ClassVar, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Concern, Fact, Status
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.linux.storage.mounts import Mount, mount_points_of, mounts_at, real_path
 from opensvc_hb.linux.tracking.busy import THAW_WAIT_S, frozen
 

@@ -17,6 +17,7 @@ import time
 from pathlib import Path
 from typing import Iterable, Optional, Sequence
 
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import open_lock, try_lock
 from opensvc_hb.linux.network.addresses import (
     Address,
@@ -27,7 +28,6 @@ from opensvc_hb.linux.network.addresses import (
     read_network,
 )
 from opensvc_hb.linux.process.detached import package_folder, spawn_detached
-from opensvc_hb.linux.process.table import boottime
 
 from ._ears import ArpSocket
 from ._frames import ETHERTYPE_ARP, ON_LINK_HOPS, arp_announcements, neighbour_advertisement

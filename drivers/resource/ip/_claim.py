@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.network.addresses import (
     Address,
     InterfaceAddress,
@@ -21,7 +22,6 @@ from opensvc_hb.linux.network.addresses import (
     remove_record,
     write_record,
 )
-from opensvc_hb.linux.process.table import boottime
 
 from ._own import node_address_reason, parse_ip
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Iterator, NamedTuple, Sequence
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.storage.mounts import unescaped
 
 ETAB = Path("/var/lib/nfs/etab")

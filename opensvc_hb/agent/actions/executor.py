@@ -38,7 +38,7 @@ from opensvc_hb.agent.support.parallel import run_forked
 from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.support.tagging import set_verb
 from opensvc_hb.errors import NEEDS_A_PERSON
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.tracking import process_tags, started_flag
 from opensvc_hb.node.services_table import may_list, services_path
 

@@ -35,9 +35,9 @@ from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import ProbeResult, health_of, probes_of, still_up, summary
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux import run_file
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import is_held_by_ours, try_lock
 from opensvc_hb.linux.managers.external_manager import GRACE_S
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.linux.tracking import former_holdings, started_flag
 from opensvc_hb.node.installed_agent import TOO_SLOW_TEXT, Family, InstalledAgent
 from opensvc_hb.node.ownership import HoldingKind

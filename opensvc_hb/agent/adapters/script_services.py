@@ -22,7 +22,7 @@ from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.agent.support.run_script import run_script
 from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.errors import ActionError, ConfigurationError
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.terminate import end_after
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.linux.tracking.belongings import Application, Belongings

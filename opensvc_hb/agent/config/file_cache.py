@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 from typing import Any, Callable, Optional, TypeVar, cast
 
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 
 SETTLED_S = 2.0  # the coarsest resolution of a file system's timestamps
 

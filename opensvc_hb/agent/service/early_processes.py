@@ -20,8 +20,8 @@ from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.model import RESERVATIONS, Service, ServiceResource
 from opensvc_hb.agent.support.tagging import set_resource
 from opensvc_hb.linux import run_file
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers.external_manager import GRACE_S, pid_list
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.linux.process.terminate import end_after
 from opensvc_hb.linux.storage.hidden_data import stale_users, unmounted
 from opensvc_hb.node.ownership import HoldingKind

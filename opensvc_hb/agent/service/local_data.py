@@ -16,11 +16,11 @@ from typing import Iterator, Mapping, Sequence
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.run_tool import run
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers import declared as containers_declared
 from opensvc_hb.linux.kernel_files import all_pids, names_in
 from opensvc_hb.linux.managers import unit_groups
 from opensvc_hb.linux.managers.libvirt_files import machine_processes
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.linux.storage.mounts import read_mounts
 from opensvc_hb.linux.tracking.data_paths import DataFinder, DataPlace, is_below
 from opensvc_hb.linux.tracking.process_tags import TagReader

@@ -23,7 +23,7 @@ import sys
 import threading
 from typing import Any, Callable, NamedTuple, NoReturn, Optional, Sequence
 
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.terminate import ended_within
 
 _CHUNK_BYTES = 65536

@@ -14,7 +14,7 @@ import threading
 from typing import Sequence
 
 from opensvc_hb.agent.support.parallel import Task, TaskResult, run_task
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.wakeup import TimedQueue
 
 PARALLEL_MAX = 32

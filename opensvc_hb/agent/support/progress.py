@@ -15,7 +15,7 @@ import os
 import signal
 from typing import Callable, ContextManager, Iterator, Mapping, TextIO
 
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 
 FIRST_DRAW_S = 1.0  # no progress is shown for shorter work
 REDRAW_S = 1.0

@@ -26,7 +26,7 @@ from typing import Any, Callable
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query, query_daemon
 from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.paths import Root
 
 POLL_S = 0.2

@@ -21,7 +21,7 @@ from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.power import PowerState, with_limits
 from opensvc_hb.fencing.tried import HEARD_WITHIN_S, FenceLog, is_still_heard
 from opensvc_hb.fencing.worker import perform
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.node.status_types import NodeStatus

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import re
+import sys
 import textwrap
 from datetime import tzinfo
 from typing import TYPE_CHECKING, Optional, Sequence
@@ -360,3 +362,8 @@ def events_text(entries: Sequence[JournalRecord], zone: Optional[tzinfo] = None)
         if inputs:
             lines += wrapped("    ", 4, "; ".join(f"{name} {value}" for name, value in inputs.items()))
     return "\n".join(lines) + "\n" if lines else ""
+
+
+def use_colours() -> bool:
+    """Tell whether to use colours: the output is a terminal, and colours are not disabled."""
+    return sys.stdout.isatty() and not os.environ.get("NO_COLOR")

@@ -17,7 +17,7 @@ from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.cli.openha.view import LinkView, links_view
 from opensvc_hb.client import DaemonError, is_locked
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.paths import Root
 
 HEADER = "UID          PID    PPID  C STIME TTY          TIME CMD"

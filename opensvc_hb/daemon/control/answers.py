@@ -32,7 +32,7 @@ from opensvc_hb.daemon.control.documents import (
     status_document,
 )
 from opensvc_hb.daemon.inbox import Inbox, JournalDue, OperatorRequest
-from opensvc_hb.daemon.journal.writer import wall_text
+from opensvc_hb.daemon.journal.format import wall_text
 from opensvc_hb.daemon.watchers.status_cache import FreshStatus
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.manager import LinkCounters

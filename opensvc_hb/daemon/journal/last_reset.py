@@ -14,7 +14,7 @@ from typing import Optional
 
 from opensvc_hb.core.model.events import GuardianActed
 from opensvc_hb.core.model.guardian_schedule import NOTICE_SHARE, RESET_CANCELLED, RESET_NOTICE, RESET_WARNING
-from opensvc_hb.daemon.journal.writer import decode_record
+from opensvc_hb.daemon.journal.format import decode_record
 
 # Enough for one second's entries of a thousand services; reading the whole file would delay the boot.
 TAIL_BYTES = 1 << 18

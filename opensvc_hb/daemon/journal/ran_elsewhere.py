@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Optional
 
 from opensvc_hb.core.reporting.history import histories
-from opensvc_hb.daemon.journal.writer import read_entries
+from opensvc_hb.daemon.journal.reader import read_entries
 from opensvc_hb.errors import HbError
 
 

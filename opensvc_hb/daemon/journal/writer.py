@@ -24,49 +24,37 @@ that a slow disk delays no decision; `read_entries` anywhere, also in other proc
 from __future__ import annotations
 
 import contextlib
-import errno
-import json
 import logging
-import math
 import os
-import re
 import threading
-import time
 from collections import deque
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, BinaryIO, Callable, Iterable, Iterator, Optional
+from typing import Callable, Iterable
 
 from opensvc_hb.core.model.effects import Journal
-from opensvc_hb.core.model.journal_entry import TEXT_KEYS, JournalRecord, parse_facts
-from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.core.reporting.history import ALIVE, ALIVE_EVERY_S
 from opensvc_hb.daemon.access.rights import READ, restrict_access
-from opensvc_hb.daemon.journal.old_entries import facts_from_text
-from opensvc_hb.errors import HbError
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.daemon.journal.format import (
+    ROTATE_BYTES,
+    ROTATED_FILES,
+    ROTATED_FILES_READ,
+    decode_record,
+    encode_record,
+    rotated_path,
+    wall_text,
+)
+from opensvc_hb.linux.clock import boottime
 
 log = logging.getLogger(__name__)
 
-JOURNAL_NAME = "hb.journal"
-ROTATE_BYTES = 4 * 1024 * 1024
-# The most that is read of one file; an earlier release may have let it grow beyond `ROTATE_BYTES`.
-FILE_BYTES_MAX = 64 << 20
-ROTATED_FILES = 4
-ROTATED_FILES_READ = 16  # more than are kept now, because the number kept may have been larger
 UNWRITTEN_MAX = 1000
 QUEUE_MAX = 10_000
 RETRY_S = 10.0  # retry interval for entries that wait for space, even if nothing new happens
 _ALIVE_ENTRY = Journal("", ALIVE, "", "this node lives", "")
 _ALIVE_BYTES = 256  # the fixed length of that line, so that it can be overwritten
 BACKLOG_ALARM_S = 5.0  # a longer wait of an entry is a problem; a busy disk may take a moment
-
-
-class JournalUnreadable(HbError):
-    """A journal file exists but cannot be read."""
-
-    def __init__(self, path: Path, error: OSError) -> None:
-        super().__init__(f"{path}: cannot be read: {error.strerror or error}")
 
 
 @dataclass(frozen=True)
@@ -81,43 +69,6 @@ class JournalStatistics:
     def is_in_trouble(self) -> bool:
         """Tell whether entries have waited too long to be written; earlier losses do not count."""
         return self.unwritten > 0 and self.waited_s > BACKLOG_ALARM_S
-
-
-def wall_text(at_s: Optional[float] = None) -> str:
-    """Format `at_s`, by default the current time, as RFC 3339 in UTC with milliseconds."""
-    now_ms = time.time_ns() // 1_000_000 if at_s is None else round(at_s * 1000)
-    return time.strftime(f"%Y-%m-%dT%H:%M:%S.{now_ms % 1000:03d}Z", time.gmtime(now_ms // 1000))
-
-
-def wall_s() -> float:
-    """Return the wall clock in seconds since 1970, for programs that compare it with their own."""
-    return time.time()
-
-
-_ENCODER = json.JSONEncoder(ensure_ascii=True, separators=(",", ":"))
-
-
-def encode_record(record: JournalRecord) -> bytes:
-    """Return the line of a record, with its line end."""
-    return _ENCODER.encode(record.as_json()).encode() + b"\n"
-
-
-def decode_record(line: bytes) -> Optional[JournalRecord]:
-    """Return the record of a line, None if it is incomplete or foreign."""
-    try:
-        fields = json.loads(line)
-        texts: dict[str, Any] = {name: str(fields[name]) for name in TEXT_KEYS}
-        inputs = tuple((name, str(value)) for name, value in fields["inputs"].items())
-        record = JournalRecord(float(fields["at"]), inputs=inputs, **texts)
-        facts = parse_facts(fields["facts"]) if "facts" in fields else facts_from_text(record)
-        has_valid_times = math.isfinite(record.at_s) and math.isfinite(facts.seconds or 0.0)
-        return replace(record, facts=facts) if has_valid_times else None
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError, OverflowError):
-        return None
-
-
-def rotated_path(path: Path, number: int) -> Path:
-    return path.with_name(f"{path.name}.{number}")
 
 
 @dataclass(eq=False)
@@ -326,56 +277,3 @@ class JournalThread:
                     return
         except Exception:  # top of the thread: without a journal the daemon still does its work
             log.exception("the journal thread ended; events are not written any more")
-
-
-def _identity(path: Path) -> tuple[int, ...]:
-    """Return a file's inode and device numbers; () if there is no such file."""
-    with contextlib.suppress(FileNotFoundError):
-        return path.stat()[1:3]
-    return ()
-
-
-def _open_files(path: Path, stack: contextlib.ExitStack) -> list[BinaryIO]:
-    """Open all files of a journal, newest first; try again if they were rotated in between.
-
-    Rotation renames the oldest file first and we open the newest first, so no file is missed, but the order
-    may be wrong. A rotation shows as a file that was opened twice, or, after so many rotations that the first
-    file is deleted, as a different file under the newest name.
-    """
-    while True:
-        newest = _identity(path)
-        files: list[BinaryIO] = []
-        for name in (path, *(rotated_path(path, number) for number in range(1, ROTATED_FILES_READ + 1))):
-            with contextlib.suppress(FileNotFoundError):
-                files.append(stack.enter_context(name.open("rb")))
-        if len({os.fstat(file.fileno())[1:3] for file in files}) == len(files) and _identity(path) == newest:
-            return files
-        stack.close()
-
-
-def _lines_of(file: BinaryIO) -> Iterator[bytes]:
-    """Yield the lines of a file, up to a size limit, because an operator may name an endless file."""
-    bytes_left = FILE_BYTES_MAX
-    while line := file.readline(bytes_left + 1):
-        bytes_left -= len(line)
-        if bytes_left < 0:
-            raise OSError(errno.EFBIG, f"it is longer than {FILE_BYTES_MAX >> 20} MiB, as no journal is")
-        yield line
-
-
-def read_entries(
-    path: Path,  # the newest file; none at all is an empty journal
-    pattern: bytes = b"",  # a regular expression that lines must match: decoding all may take a second
-) -> list[JournalRecord]:
-    """Return the entries of a journal, rotated files included, oldest first."""
-    # Raises JournalUnreadable: a file is there but cannot be read.
-    records: list[JournalRecord] = []
-    matches = re.compile(pattern).search
-    try:
-        with contextlib.ExitStack() as stack:
-            for file in _open_files(path, stack):
-                found = (decode_record(line) for line in _lines_of(file) if matches(line))
-                records[:0] = [record for record in found if record]
-    except OSError as error:
-        raise JournalUnreadable(path, error) from error
-    return records

@@ -15,11 +15,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Optional
 
-from opensvc_hb.daemon.journal.writer import wall_s, wall_text
+from opensvc_hb.daemon.journal.format import wall_s, wall_text
 from opensvc_hb.daemon.notifications.events import AlarmChanges
 from opensvc_hb.daemon.notifications.metrics import FILE_NAME, metrics_text
 from opensvc_hb.daemon.notifications.queue import NotificationQueue
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.atomic_file import WriteError, replace_file
 from opensvc_hb.node.status_types import NodeStatus
 

@@ -20,7 +20,7 @@ from typing import Callable, Optional, Sequence
 from opensvc_hb.core.model.events import ActionResult
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.daemon.notifications.events import Event
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.runner.protocol.messages import Finished, Request
 
 log = logging.getLogger("notify")

@@ -18,7 +18,7 @@ from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.control.documents import shown_state
 from opensvc_hb.daemon.openha.state_file_format import remove_state_files, state_file, write_state
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 
 log = logging.getLogger("state-files")
 

@@ -11,39 +11,17 @@ Runs in: main thread.
 
 from __future__ import annotations
 
-import contextlib
-import fcntl
-import os
 import subprocess
-import time
-import weakref
 from pathlib import Path
 from typing import Callable, Optional, Sequence
 
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.locks import lock_singleton, try_lock
 from opensvc_hb.linux.process.bounded_io import run_bounded
 from opensvc_hb.node.atomic_file import replace_file
 
-PROBE_WAIT_S = 2.0
-PROBE_RETRY_S = 0.02
 # Long, because a halting machine is busy, and a reboot taken for a restart costs the peer `restart_within`.
 SYSTEMCTL_LIMIT_S = 10.0
-
-
-class AlreadyRunning(HbError):
-    """Another daemon holds the lock."""
-
-    # `pid`: the daemon's pid in its own namespace, 0 if unreadable. `root`: the root directory, as the user
-    # knows it.
-    def __init__(self, pid: int, root: Path) -> None:
-        self.pid = pid
-        super().__init__(f"a daemon (pid {pid or 'unknown'}) already runs on {root}")
-
-
-class LockError(HbError):
-    """The lock's file could not be made or locked."""
 
 
 class BootUnknownError(HbError):
@@ -51,64 +29,6 @@ class BootUnknownError(HbError):
 
     def __init__(self, path: Path, reason: str) -> None:
         super().__init__(f"{path}: cannot tell which boot of the node this is: {reason}; is /proc mounted?")
-
-
-class DaemonLock:
-    """The lock, held; made by `take_lock`. Forked children do not inherit it."""
-
-    def __init__(self, *descriptors: int) -> None:
-        self._descriptors = descriptors
-        # A child shares the lock, and would hold it after the daemon's death: a runner in a long start must
-        # not keep the next daemon out. Closing the child's copy unlocks nothing.
-        self_ref = weakref.ref(self)
-        os.register_at_fork(after_in_child=lambda: _close_in_child(self_ref()))
-
-    def release(self) -> None:
-        """Release the lock, so that another daemon can start; process exit also releases it."""
-        descriptors, self._descriptors = self._descriptors, ()
-        for descriptor in descriptors:
-            os.close(descriptor)
-
-
-def _close_in_child(lock: Optional[DaemonLock]) -> None:
-    if lock is not None:
-        lock.release()
-
-
-def _try_lock(descriptor: int) -> bool:
-    """Lock the file; return False if a daemon holds the lock, but wait if a command is probing it."""
-    deadline = time.monotonic() + PROBE_WAIT_S
-    while not try_lock(descriptor, fcntl.LOCK_EX):
-        # A command that probes for a starting daemon holds a shared lock for a moment. If we get a shared
-        # lock too, the holder is such a command; if not, it is a daemon.
-        if not try_lock(descriptor, fcntl.LOCK_SH) or time.monotonic() >= deadline:
-            return False
-        fcntl.flock(descriptor, fcntl.LOCK_UN)
-        time.sleep(PROBE_RETRY_S)
-    return True
-
-
-def take_lock(path: Path, root: Optional[Path] = None) -> DaemonLock:
-    """Take the daemon lock of a root directory; it is held until `release` or process exit."""
-    # `root`: the directory to name in the refusal, default `path`. Raises AlreadyRunning if another process
-    # holds the lock, LockError if the file cannot be made or locked.
-    try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        descriptors = lock_singleton(path, _try_lock)
-        if descriptors is None:
-            raise AlreadyRunning(_pid_in(path), root or path)
-    except OSError as error:
-        raise LockError(f"{path}: cannot be locked: {error.strerror or error}") from error
-    # The pid is for people: a full disk must not keep the daemon from starting.
-    with contextlib.suppress(OSError):
-        os.ftruncate(descriptors[0], 0)
-        os.pwrite(descriptors[0], f"{os.getpid()}\n".encode(), 0)
-    return DaemonLock(*descriptors)
-
-
-def _pid_in(path: Path) -> int:
-    text = path.read_bytes().strip()
-    return int(text) if text.isdigit() else 0
 
 
 def boot_identity(proc: Path = Path("/proc")) -> str:

@@ -14,16 +14,16 @@ from typing import Mapping, Optional, Union
 from opensvc_hb.core.model.events import DaemonStarted, GuardianActed, Stored
 from opensvc_hb.daemon.configuration.composing import Loaded
 from opensvc_hb.daemon.inbox import Inbox
+from opensvc_hb.daemon.journal.format import JOURNAL_NAME
 from opensvc_hb.daemon.journal.last_reset import last_reset
-from opensvc_hb.daemon.journal.writer import JOURNAL_NAME
 from opensvc_hb.daemon.process import boot_detection
 from opensvc_hb.daemon.store.spare import STORE_NAME, SpareStore
 from opensvc_hb.guardian.client import Guardian
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
 from opensvc_hb.guardian.wire import SERVICE_PLACEHOLDER, Know
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.child import HOME
 from opensvc_hb.linux.process.scope import move_to_scope, under_systemd
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.node.atomic_file import WriteError
 from opensvc_hb.node.ownership import AT_ONCE_VARIABLE
 from opensvc_hb.node.paths import Root

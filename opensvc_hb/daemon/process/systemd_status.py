@@ -13,7 +13,7 @@ from opensvc_hb.core.model.node_state import NodeState, Phase
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
 from opensvc_hb.daemon.process.sd_notify import Notifier
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 
 log = logging.getLogger("daemon")
 

@@ -31,8 +31,8 @@ from opensvc_hb.fencing.power import PowerState, with_limits
 from opensvc_hb.fencing.run_agent import CANCELLED, CancelToken, run, terminate
 from opensvc_hb.fencing.tried import FenceLog, is_still_heard
 from opensvc_hb.fencing.worker import encode_request, parse_reply
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.child import HOME
-from opensvc_hb.linux.process.table import boottime
 
 log = logging.getLogger("fence")
 

@@ -22,7 +22,7 @@ from opensvc_hb.core.model.states import Avail
 from opensvc_hb.daemon.alarms.alarm_input import Alarm
 from opensvc_hb.daemon.alarms.services import resource_alarms
 from opensvc_hb.daemon.watchers.status_schedule import MONITOR_INTERVAL_S, PARALLEL, StatusSchedule
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.wakeup import TimedQueue
 from opensvc_hb.runner.client.api import STATUS_LIMIT_S, NotEvaluated, StatusAnswer
 from opensvc_hb.runner.protocol.status_codec import read_status, service_report

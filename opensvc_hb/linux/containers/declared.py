@@ -17,12 +17,13 @@ from dataclasses import replace
 from typing import Any, Collection, Iterator, Mapping, Sequence
 
 from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.docker_api import EngineDownError, parsing_docker_reply
 from opensvc_hb.linux.containers.docker_engine import QUERY_S, Container, Engine, parse_entry
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
 from opensvc_hb.linux.managers.external_manager import ExternallyManaged, ManagerReply, ReportedState
 from opensvc_hb.linux.managers.systemd_unit import Run
-from opensvc_hb.linux.process.table import Process, boottime, list_processes, signal_process
+from opensvc_hb.linux.process.table import Process, list_processes, signal_process
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 SYSTEM_SOCKET = "/var/run/docker.sock"

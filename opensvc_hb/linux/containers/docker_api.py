@@ -15,8 +15,8 @@ import socket
 from typing import Any, Callable, Iterator, Optional
 
 from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.bounded_io import LimitedStream, TooLongError
-from opensvc_hb.linux.process.table import boottime
 
 SOCKET_PATH_BYTES_MAX = 107  # Source: unix(7), sun_path, without the terminating zero
 CONNECT_LIMIT_S = 2.0

@@ -19,7 +19,8 @@ import time
 from typing import Callable, ClassVar, NamedTuple, Sequence
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.process.table import Process, boottime, signal_process
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.process.table import Process, signal_process
 from opensvc_hb.linux.process.terminate import KILLED_WITHIN_S, command_of, end_after, wait_for_exit
 
 GRACE_S = 5.0  # the time that an urgent stop allows before it kills

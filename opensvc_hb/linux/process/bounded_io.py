@@ -13,7 +13,7 @@ import select
 import signal
 from typing import TYPE_CHECKING, Any, Callable, NamedTuple, Optional, Sequence
 
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 
 if TYPE_CHECKING:
     import socket

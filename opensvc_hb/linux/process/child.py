@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
 
 import opensvc_hb
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.line_channel import Channel
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.linux.wakeup import PollableWakeup
 
 log = logging.getLogger("daemon")

@@ -8,18 +8,14 @@ from __future__ import annotations
 
 import os
 import signal
-import time
 from typing import Iterable, Mapping, NamedTuple, Optional
+
+from opensvc_hb.linux.clock import boottime
 
 # The system's program directories. The PATH of cron, systemd or a user may lack some of them.
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _STAT_BYTES_MAX = 4096  # enough for /proc/PID/stat, which one read returns completely
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
-
-
-def boottime() -> float:
-    """Return the seconds of CLOCK_BOOTTIME, which counts while the node is suspended."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def ticks_now() -> int:

@@ -12,15 +12,9 @@ import select
 import signal
 from typing import Callable, Iterable, Iterator, Sequence
 
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import command_line
-from opensvc_hb.linux.process.table import (
-    Process,
-    boottime,
-    list_processes,
-    read_pid,
-    signal_process,
-    with_descendants,
-)
+from opensvc_hb.linux.process.table import Process, list_processes, read_pid, signal_process, with_descendants
 
 LOGGED_GRACE_S = 10.0  # a grace period of at least this length is mentioned in the log
 KILLED_WITHIN_S = 5.0

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.errors import ActionError, HbError
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.commands import ContainerCommand, container_command
 from opensvc_hb.linux.containers.declared import DEFAULT_GRACE_S, Containers
 from opensvc_hb.linux.containers.docker_engine import restart_warnings
@@ -25,7 +26,6 @@ from opensvc_hb.linux.managers.external_manager import LogLine, ReportedState
 from opensvc_hb.linux.managers.systemd_unit import Run, Unit
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.linux.tracking import former_holdings
 from opensvc_hb.linux.tracking.hand_offs import HandOff, HandOffScanner, script_text
 from opensvc_hb.linux.tracking.unit_file import UnitFile

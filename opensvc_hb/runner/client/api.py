@@ -20,9 +20,10 @@ from opensvc_hb.core.model.effects import CancelAction, RunAction
 from opensvc_hb.core.model.events import ActionFinished, ActionResult, StartWaits
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.core.peers.start_permit import StartPermit
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.process.child import Launch, start_program
-from opensvc_hb.linux.process.table import SYSTEM_PATH, boottime
+from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.node.ownership import Holding, without_tags
 from opensvc_hb.runner.client.commands import Close, Commands, Submit
 from opensvc_hb.runner.client.supervisor import Supervisor

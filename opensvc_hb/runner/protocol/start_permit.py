@@ -12,7 +12,7 @@ import struct
 
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.core.peers.start_permit import StartPermit, may_begin
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.runner.protocol.messages import Request
 
 _PAGE = struct.Struct("=dq")

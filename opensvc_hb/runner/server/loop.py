@@ -12,7 +12,7 @@ import selectors
 import signal
 from typing import Optional
 
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.runner.protocol.messages import Cancel, Channel, Ping, Pong, Ready, Request, Void
 from opensvc_hb.runner.server.dispatcher import Dispatcher
 from opensvc_hb.runner.worker.action import AgentAdapter

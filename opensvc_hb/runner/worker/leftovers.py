@@ -17,8 +17,9 @@ import os
 from dataclasses import dataclass, field
 from typing import Callable, Optional
 
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import bytes_of
-from opensvc_hb.linux.process.table import Process, boottime, read_pid
+from opensvc_hb.linux.process.table import Process, read_pid
 from opensvc_hb.node.ownership import SERVICE_TAG
 
 _ACTION_MAX_S = 2.0  # after this long the pids may have wrapped around

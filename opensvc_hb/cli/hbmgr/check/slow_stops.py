@@ -12,7 +12,8 @@ from typing import Mapping, Sequence
 
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, STOP_SHARE
-from opensvc_hb.daemon.journal.writer import JOURNAL_NAME, read_entries
+from opensvc_hb.daemon.journal.format import JOURNAL_NAME
+from opensvc_hb.daemon.journal.reader import read_entries
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.tracking.process_tags import running_resources
 from opensvc_hb.linux.tracking.started_flag import is_started

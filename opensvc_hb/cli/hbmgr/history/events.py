@@ -32,7 +32,7 @@ class NoEntry(HbError):
 
 def show_events(options: argparse.Namespace, root: Root) -> ExitCode:
     """Show entries of this node's journal."""
-    from opensvc_hb.daemon.journal.writer import read_entries
+    from opensvc_hb.daemon.journal.reader import read_entries
 
     if options.service is not None and not options.service.strip():
         raise WrongInvocation(f"events: '{options.service}': is empty; without a name all are shown")
@@ -122,7 +122,7 @@ def _is_since(entry: JournalRecord, since: datetime) -> bool:
 def _explain(options: argparse.Namespace, root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.history.explain import NothingToExplain, explain, read_journals, story_text
     from opensvc_hb.cli.hbmgr.history.state_now import current_state_lines, current_states
-    from opensvc_hb.cli.hbmgr.status.command import use_colours
+    from opensvc_hb.cli.hbmgr.text import use_colours
 
     if not options.service:
         raise WrongInvocation("events --explain: name the service: hbmgr events SVC --explain")

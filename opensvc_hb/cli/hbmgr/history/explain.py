@@ -19,7 +19,8 @@ from opensvc_hb.cli.hbmgr.history.lines import away_text, clock_text, local_mome
 from opensvc_hb.cli.hbmgr.history.story import Story, last_move
 from opensvc_hb.cli.hbmgr.text import WIDTH
 from opensvc_hb.core.model.journal_entry import JournalRecord
-from opensvc_hb.daemon.journal.writer import JournalUnreadable, decode_record, read_entries
+from opensvc_hb.daemon.journal.format import decode_record
+from opensvc_hb.daemon.journal.reader import JournalUnreadable, read_entries
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.process.bounded_io import run_bounded
 from opensvc_hb.node.status_types import NodeStatus

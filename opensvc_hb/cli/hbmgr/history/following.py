@@ -49,7 +49,7 @@ class JournalFollower:
                 self._changed.get(timeout=POLL_S)
 
     def _read_new(self) -> list[JournalRecord]:
-        from opensvc_hb.daemon.journal.writer import decode_record
+        from opensvc_hb.daemon.journal.format import decode_record
 
         records: list[JournalRecord] = []
         while True:

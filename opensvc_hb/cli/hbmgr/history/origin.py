@@ -30,7 +30,7 @@ def local_histories(journal: Path) -> Mapping[str, History]:
 @functools.lru_cache(maxsize=1)
 def _read_histories(journal: Path, _inode: int, _size: int) -> Mapping[str, History]:
     from opensvc_hb.core.reporting.history import histories
-    from opensvc_hb.daemon.journal.writer import read_entries
+    from opensvc_hb.daemon.journal.reader import read_entries
 
     return histories([read_entries(journal, pattern=_RELEVANT_KINDS)])
 
@@ -45,7 +45,7 @@ def add_origins(document: NodeStatus, journal: Path) -> None:
 
 
 def _origin(history: History, node: str) -> Optional[Origin]:
-    from opensvc_hb.daemon.journal.writer import wall_text
+    from opensvc_hb.daemon.journal.format import wall_text
 
     run = next((run for run in reversed(history.runs) if run.node == node and run.end is None), None)
     if run is None or not run.start.why:

@@ -23,11 +23,11 @@ from opensvc_hb.agent.service.local_data import own_pids, unmoved_data
 from opensvc_hb.cli.hbmgr.provisioning import containers, installed, inventory
 from opensvc_hb.cli.hbmgr.provisioning.directories import measure, run_ok
 from opensvc_hb.cli.hbmgr.provisioning.inventory import QUERY_LIMIT_S, VIRSH
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.managers.external_manager import ReportedState
 from opensvc_hb.linux.managers.systemd_unit import Unit
 from opensvc_hb.linux.managers.unit_groups import units_of
-from opensvc_hb.linux.process.table import boottime
 from opensvc_hb.linux.tracking import belongings
 from opensvc_hb.linux.tracking.data_paths import DataPlace
 from opensvc_hb.node.installed_agent import choose_agent

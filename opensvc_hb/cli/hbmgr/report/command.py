@@ -12,7 +12,8 @@ from opensvc_hb.cli.hbmgr.history.explain import read_journals
 from opensvc_hb.cli.hbmgr.report.facts import build
 from opensvc_hb.cli.hbmgr.report.page import page_text
 from opensvc_hb.core.model.config import Link
-from opensvc_hb.daemon.journal.writer import read_entries, wall_s
+from opensvc_hb.daemon.journal.format import wall_s
+from opensvc_hb.daemon.journal.reader import read_entries
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_monitor, read_nodes
 from opensvc_hb.node.paths import Root

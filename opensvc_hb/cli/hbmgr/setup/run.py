@@ -32,7 +32,7 @@ from opensvc_hb.core.model.config import LinkType
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_monitor
 from opensvc_hb.links.wire import keyring
-from opensvc_hb.linux.process.table import boottime
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.node.status_types import NodeStatus
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
-import os
-import sys
 from typing import Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.asking import (
@@ -17,6 +15,7 @@ from opensvc_hb.cli.hbmgr.asking import (
     query_daemon,
     service_names,
 )
+from opensvc_hb.cli.hbmgr.text import use_colours
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import AlarmStatus, NodeStatus
@@ -112,7 +111,7 @@ def show_links(options: argparse.Namespace, root: Root) -> ExitCode:
 def show_metrics(options: argparse.Namespace, root: Root) -> ExitCode:
     """Print what Prometheus reads; without a daemon, `opensvc_hb_up 0` precedes the usual error."""
     from opensvc_hb.client import DaemonDown
-    from opensvc_hb.daemon.journal.writer import wall_s
+    from opensvc_hb.daemon.journal.format import wall_s
     from opensvc_hb.daemon.notifications.metrics import daemon_down_text, metrics_text
 
     def show(text: str) -> None:
@@ -124,8 +123,3 @@ def show_metrics(options: argparse.Namespace, root: Root) -> ExitCode:
         show(daemon_down_text())
         raise
     return ExitCode.DONE
-
-
-def use_colours() -> bool:
-    """Tell whether to use colours: the output is a terminal, and colours are not disabled."""
-    return sys.stdout.isatty() and not os.environ.get("NO_COLOR")

@@ -1,0 +1,57 @@
+"""The files of the event journal, and its entries as lines of JSON."""
+
+from __future__ import annotations
+
+import json
+import math
+import time
+from pathlib import Path
+from typing import Any, Optional
+
+from opensvc_hb.core.model.journal_entry import TEXT_KEYS, JournalRecord, parse_facts
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.daemon.journal.old_entries import facts_from_text
+
+JOURNAL_NAME = "hb.journal"
+ROTATE_BYTES = 4 * 1024 * 1024
+# The most that is read of one file; an earlier release may have let it grow beyond `ROTATE_BYTES`.
+FILE_BYTES_MAX = 64 << 20
+ROTATED_FILES = 4
+ROTATED_FILES_READ = 16  # more than are kept now, because the number kept may have been larger
+
+
+def wall_text(at_s: Optional[float] = None) -> str:
+    """Format `at_s`, by default the current time, as RFC 3339 in UTC with milliseconds."""
+    now_ms = time.time_ns() // 1_000_000 if at_s is None else round(at_s * 1000)
+    return time.strftime(f"%Y-%m-%dT%H:%M:%S.{now_ms % 1000:03d}Z", time.gmtime(now_ms // 1000))
+
+
+def wall_s() -> float:
+    """Return the wall clock in seconds since 1970, for programs that compare it with their own."""
+    return time.time()
+
+
+_ENCODER = json.JSONEncoder(ensure_ascii=True, separators=(",", ":"))
+
+
+def encode_record(record: JournalRecord) -> bytes:
+    """Return the line of a record, with its line end."""
+    return _ENCODER.encode(record.as_json()).encode() + b"\n"
+
+
+def decode_record(line: bytes) -> Optional[JournalRecord]:
+    """Return the record of a line, None if it is incomplete or foreign."""
+    try:
+        fields = json.loads(line)
+        texts: dict[str, Any] = {name: str(fields[name]) for name in TEXT_KEYS}
+        inputs = tuple((name, str(value)) for name, value in fields["inputs"].items())
+        record = JournalRecord(float(fields["at"]), inputs=inputs, **texts)
+        facts = parse_facts(fields["facts"]) if "facts" in fields else facts_from_text(record)
+        has_valid_times = math.isfinite(record.at_s) and math.isfinite(facts.seconds or 0.0)
+        return replace(record, facts=facts) if has_valid_times else None
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError, OverflowError):
+        return None
+
+
+def rotated_path(path: Path, number: int) -> Path:
+    return path.with_name(f"{path.name}.{number}")

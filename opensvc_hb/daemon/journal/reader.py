@@ -1,0 +1,79 @@
+"""Reads the entries of the event journal and of its rotated files, for the commands."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import re
+from pathlib import Path
+from typing import BinaryIO, Iterator
+
+from opensvc_hb.core.model.journal_entry import JournalRecord
+from opensvc_hb.daemon.journal.format import (
+    FILE_BYTES_MAX,
+    ROTATED_FILES_READ,
+    decode_record,
+    rotated_path,
+)
+from opensvc_hb.errors import HbError
+
+
+class JournalUnreadable(HbError):
+    """A journal file exists but cannot be read."""
+
+    def __init__(self, path: Path, error: OSError) -> None:
+        super().__init__(f"{path}: cannot be read: {error.strerror or error}")
+
+
+def _identity(path: Path) -> tuple[int, ...]:
+    """Return a file's inode and device numbers; () if there is no such file."""
+    with contextlib.suppress(FileNotFoundError):
+        return path.stat()[1:3]
+    return ()
+
+
+def _open_files(path: Path, stack: contextlib.ExitStack) -> list[BinaryIO]:
+    """Open all files of a journal, newest first; try again if they were rotated in between.
+
+    Rotation renames the oldest file first and we open the newest first, so no file is missed, but the order
+    may be wrong. A rotation shows as a file that was opened twice, or, after so many rotations that the first
+    file is deleted, as a different file under the newest name.
+    """
+    while True:
+        newest = _identity(path)
+        files: list[BinaryIO] = []
+        for name in (path, *(rotated_path(path, number) for number in range(1, ROTATED_FILES_READ + 1))):
+            with contextlib.suppress(FileNotFoundError):
+                files.append(stack.enter_context(name.open("rb")))
+        if len({os.fstat(file.fileno())[1:3] for file in files}) == len(files) and _identity(path) == newest:
+            return files
+        stack.close()
+
+
+def _lines_of(file: BinaryIO) -> Iterator[bytes]:
+    """Yield the lines of a file, up to a size limit, because an operator may name an endless file."""
+    bytes_left = FILE_BYTES_MAX
+    while line := file.readline(bytes_left + 1):
+        bytes_left -= len(line)
+        if bytes_left < 0:
+            raise OSError(errno.EFBIG, f"it is longer than {FILE_BYTES_MAX >> 20} MiB, as no journal is")
+        yield line
+
+
+def read_entries(
+    path: Path,  # the newest file; none at all is an empty journal
+    pattern: bytes = b"",  # a regular expression that lines must match: decoding all may take a second
+) -> list[JournalRecord]:
+    """Return the entries of a journal, rotated files included, oldest first."""
+    # Raises JournalUnreadable: a file is there but cannot be read.
+    records: list[JournalRecord] = []
+    matches = re.compile(pattern).search
+    try:
+        with contextlib.ExitStack() as stack:
+            for file in _open_files(path, stack):
+                found = (decode_record(line) for line in _lines_of(file) if matches(line))
+                records[:0] = [record for record in found if record]
+    except OSError as error:
+        raise JournalUnreadable(path, error) from error
+    return records
