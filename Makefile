@@ -23,7 +23,7 @@ SUITE_PART ?= -m 'not nightly' --randomly-seed=1
 LIBRARY_PART ?= -m '$(FAST)' $(addprefix tests/unit/test_,imports.py hbmgr_arguments.py linux_*.py \
 	links_threads.py links_codec.py daemon_control.py daemon_journal.py daemon_store.py agent_in_runner.py)
 TIMES := 20
-TAKEOVERS := tests/lab/test_takeover.py tests/lab/test_lease_takeover.py tests/lab/test_lease_guardian.py
+TAKEOVERS := tests/lab/failover/test_takeover.py tests/lab/lease/test_lease_takeover.py tests/lab/lease/test_lease_guardian.py
 PROSE := README.md ARCHITECTURE.md CONTRIBUTING.md CHANGELOG.md docs conf.d debian packaging opensvc_hb drivers tests
 
 .PHONY: help setup setup-all venv demo lint test test-all test-quick test-suite test-oldest test-newest test-debian \
@@ -107,10 +107,10 @@ test-takeovers: venv ## the lab's takeover and guardian tests, 20 times over (ro
 monkey: venv ## random use of two real nodes, judged from outside (root; a minute for each of ROUNDS=10; SEED=, STEPS=25)
 	@seed=$(or $(SEED),$$RANDOM); echo "SEED=$$seed ROUNDS=$(or $(ROUNDS),10) STEPS=$(or $(STEPS),25)"; \
 	LAB_SEED=$$seed LAB_ROUNDS=$(or $(ROUNDS),10) LAB_STEPS=$(or $(STEPS),25) \
-		$(PYTEST) -n 2 -p no:randomly --show-capture=no tests/lab/test_random_use.py
+		$(PYTEST) -n 2 -p no:randomly --show-capture=no tests/lab/operators/test_random_use.py
 
 test-agents: venv ## a service inside an OpenSVC agent (root); AGENT=DIR: a real one, with all that its package installs
-	AGENT=$(if $(AGENT),$(abspath $(AGENT))) $(PYTEST) tests/lab/test_installed_agent.py
+	AGENT=$(if $(AGENT),$(abspath $(AGENT))) $(PYTEST) tests/lab/installation/test_installed_agent.py
 
 can-run-vms: setup-all
 	@packaging/can-run-vms || echo "!!!! all else is tested, then this run ends as failed !!!!"

@@ -12,10 +12,10 @@ import sys
 from pathlib import Path
 from typing import Sequence
 
-import command_timer
 from clusters import READY_LIMIT_S
 from lab import Node
 from machine import LabError
+from programs import command_timer
 
 from opensvc_hb.client import request
 

@@ -10,10 +10,10 @@ import sys
 import time
 from dataclasses import dataclass
 
-import asker
 from clusters import Cluster
 from false_takeovers import longest_gap_s
 from lab import Node
+from programs import asker
 from wire import Wire
 
 SETTLE_S = 2.0

@@ -7,10 +7,10 @@ import statistics
 import time
 from dataclasses import dataclass
 
-import node_init
 from clusters import Cluster
 from lab import Node
 from machine import Machine
+from programs import node_init
 from takeover import now_s
 from wire import Wire
 

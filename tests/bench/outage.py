@@ -20,12 +20,12 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-import page_client
 from clusters import READY_LIMIT_S, BenchLab, Cluster, OpensvcWithDisk
 from docker_node import DockerNodes, write_image
 from lab import TREE, Node
 from machine import Machine
 from pacemaker import Pacemaker
+from programs import page_client
 from shared_disk import LOOP_GET_STATUS64, LOOP_INFO64_BYTES, LOOP_INFO64_OFFSET_AT, LOOP_SET_STATUS64
 from takeover import now_s
 from wire import Wire

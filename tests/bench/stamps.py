@@ -10,8 +10,8 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-import stamper
 from machine import LabError
+from programs import stamper
 
 
 @dataclass(frozen=True)

@@ -8,8 +8,8 @@ import tempfile
 from dataclasses import dataclass
 from typing import IO, Optional
 
-import sniffer
 from machine import LabError, Machine
+from programs import sniffer
 
 
 @dataclass(frozen=True)

@@ -29,10 +29,10 @@ import time
 from pathlib import Path
 from typing import Callable, Iterable, Optional, Sequence, TypeVar
 
-import probe_service
 from lab_config import FIRST_PORT, ProbeService, monitor_text
 from machine import LabError, Machine, Process, Result
 from probe_log import Overlap, Span, goes_on, overlaps, spans
+from programs import probe_service
 from shared_disk import DISK_BYTES, SharedDisk
 from switch import Switch
 

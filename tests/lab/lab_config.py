@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Sequence
 
-import probe_service
+from programs import probe_service
 
 FIRST_PORT = 5010
 

@@ -23,7 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Mapping, Optional, Sequence
 
-import node_init
+from programs import node_init
 
 NAMESPACES = ("unshare", "--fork", "--pid", "--net", "--uts", "--mount", "--mount-proc", "--ipc")
 CREDENTIALS = struct.Struct("3i")

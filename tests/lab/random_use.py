@@ -19,7 +19,7 @@ from typing import Callable, Optional, Protocol, Sequence
 from lab import POLL_S, Lab, Node
 from lab_config import ProbeService
 from machine import LabError, Process, Result
-from probe_service import lock_holder, lock_path
+from programs.probe_service import lock_holder, lock_path
 from random_plan import Deed
 
 ENDS_WITHIN_S = 150.0

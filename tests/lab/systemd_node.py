@@ -15,7 +15,7 @@ from typing import Sequence
 
 from installed_lab import PATH, CleanSystem
 from machine import LabError
-from node_init import parents
+from programs.node_init import parents
 
 GROUPS = "mount -t cgroup2 cgroup2 /mnt\n"
 """Where control groups are made, in a mount namespace of its own."""

@@ -17,10 +17,9 @@ import subprocess
 import sys
 from pathlib import Path
 
-import lab_lvm
-import node_devices
 from docker_node import DockerNodes
 from lab import Lab
+from programs import lab_lvm, node_devices
 from ssh_node import SshNodes
 from tutorial_replay import DISK, NODES
 

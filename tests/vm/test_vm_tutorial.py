@@ -5,7 +5,7 @@ the owner of both loses its power, the other has every container; then they are 
 for anything else here but the ids of two images, which cannot be chosen. Outputs are compared byte for
 byte but for ids, dates, durations, pids and the width at which docker cuts a command.
 
-`tests/lab/test_tutorial_services.py` replays the same on namespaces, faster, with stand-ins.
+`tests/lab/installation/test_tutorial_services.py` replays the same on namespaces, faster, with stand-ins.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ import sys
 import time
 from pathlib import Path
 
-import attach_and_detach
 from cluster import Cluster, hosts_file
 from docker_node import write_image
 from lab import TREE
 from openha_transcript import read_transcript
+from programs import attach_and_detach
 from tutorial_replay import COMMAND_LIMIT_S, EZ, groups
 from tutorial_services import TEXT, Services
 from vm import File, wait

@@ -1,0 +1,138 @@
+"""A service's target, set on either of two real nodes: `hbmgr on`, `off`, `hold`, `retry`."""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+
+import pytest
+import released
+from lab import LIMIT_S
+from lab_config import ProbeService
+from programs.probe_service import lock_holder, lock_path
+
+pytestmark = pytest.mark.lab
+
+TIMEOUT_S = 2.0
+
+
+def wish(node, service="web"):
+    """What a node says that a service is to be: the word, who, why, and on which node it was said."""
+    said = node.status()["services"][service]["wish"]
+    return said and (said["word"], said["who"], said["why"], said["node"])
+
+
+def test_target_set_on_either_node_applies_to_both_and_survives_power_cut(lab):
+    """on starts a new service; off on the standby ends it, its node dies and boots; on gives it back."""
+    lab.configure(TIMEOUT_S, [ProbeService("web")])
+    lab.start_daemons()
+    n1, n2 = lab.nodes
+    lab.wait(lambda: lab.all_frozen("web"), "web is frozen everywhere")
+    assert "STARTED on n1" in n2.hbmgr("on", "web").check().out
+    assert n1.state("web") == "STARTED"
+
+    said = n2.hbmgr("off", "web", "--reason", "the disk is moved").check().out
+    assert "FROZEN_STOP on n1" in said
+    assert not lab.living("web")
+    off = ("off", "root", "the disk is moved", "n2")
+    assert [wish(node) for node in lab.nodes] == [off, off]
+    assert "target: off by root on n2 at" in n1.hbmgr("status").check().out
+    refused = n1.hbmgr("start", "web")
+    assert (refused.status, "hbmgr on web" in refused.err) == (5, True)
+
+    n1.kill()
+    lab.wait(lambda: n2.states("web")["n1"] == "UNKNOWN", "n2 finds n1 silent")
+    lab.boot("n1")
+    n1.start_daemon()
+    lab.wait(lambda: n2.states("web")["n1"] == "FROZEN_STOP", "n1 is back")
+    assert wish(n1) == off
+    assert len(lab.spans("web")) == 1, "nothing took it over, and no boot started it"
+    n1.hbmgr("on", "web").check()
+    assert len(lab.living("web")) == 1
+
+
+def test_off_does_not_wait_for_hung_probe_and_requester_gets_reply(lab):
+    """A force-stop on n1 looks at web, whose check hangs there."""
+    lab.configure(TIMEOUT_S, [ProbeService("web")])
+    lab.start_daemons()
+    lab.hand_over("web")
+    n1, n2 = lab.nodes
+    script, told = lab.script_of("web"), lab.workdir / "told"
+    hangs = '[ "$1:$OSVC_NODENAME" != status:n1 ] || exec sleep 600'
+    script.write_text(script.read_text().replace("#!/bin/sh", f"#!/bin/sh\n{hangs}"))
+    asked = n1.spawn([sys.executable, "-m", "opensvc_hb.cli.hbmgr", "force-stop", "web"], told)
+    lab.wait(lambda: any("force-stop by" in event["text"] for event in n1.events("web")), "it is taken in")
+    assert "FROZEN_STOP on n1" in n2.hbmgr("off", "web").check().out
+    assert asked.wait(LIMIT_S) == 0, told.read_text()
+    assert "web: FROZEN_STOP: the service's target is off: it stops here" in told.read_text()
+    assert not lab.living("web")
+
+
+def test_node_of_old_release_does_not_start_service_with_target_off(lab, released_source):
+    """It reads our beats as ever, starts nothing that is off here, and takes over what is on."""
+    n1, n2 = lab.nodes
+    n2.runs_from(released.install(released_source, lab.workdir / "installed"))
+    lab.configure(TIMEOUT_S, [ProbeService("web")])
+    lab.start_daemons()
+    lab.hand_over("web")
+    told = n1.hbmgr("off", "web", "--reason", "x" * 300).check().out
+    assert "n2 has a program that knows no such word" in told
+    lab.hold(lambda: not lab.living("web"), 2 * TIMEOUT_S, "n2 leaves it alone")
+    lab.wait_states(n2, "web", {"n1": "FORCE_STOP", "n2": "STOPPED"})
+    assert not [link for link in n2.hbmgr("links", "--format", "json").json() if link["rejected"]]
+    n2.hbmgr("freeze-stop", "web").check()
+    assert "n2 has it frozen, and a program that knows no such word" in n1.hbmgr("on", "web").check().out
+    n2.hbmgr("unfreeze", "web").check()
+    lab.wait(lambda: n2.states("web")["n1"] == "STARTED", "n2 hears it")
+    n1.kill()
+    lab.wait_state("n2", "web", "STARTED")
+    assert lab.overlaps() == []
+
+
+def test_a_service_comes_back_from_a_node_where_it_cannot_start(lab):
+    """The switch fails, says so, and web runs where it ran; one word mends the other node."""
+    lab.configure(TIMEOUT_S, [ProbeService("web")])
+    lab.start_daemons()
+    lab.hand_over("web")
+    n1, n2 = lab.nodes
+    script = lab.script_of("web")
+    kept = script.read_text()
+    script.write_text(kept.replace("\n", '\n[ "$(uname -n)$1" = n2start ] && exit 1\n', 1))
+    refused = n1.hbmgr("switch", "web")
+    assert (refused.status, "it comes back here" in refused.err) == (1, True)
+    lab.wait_state("n1", "web", "STARTED")
+    assert n2.state("web") == "START_FAILED"
+    script.write_text(kept)
+    n1.hbmgr("retry", "web").check()
+    lab.wait_state("n2", "web", "STOPPED")
+    assert n1.state("web") == "STARTED"
+
+
+def test_returning_node_starts_service_that_peer_cannot_start(lab):
+    """n1 loses power, and n2 lacks what web needs: web is down until n1 has booted, and no longer."""
+    lab.configure(TIMEOUT_S, [ProbeService("web")])
+    lab.start_daemons()
+    lab.hand_over("web")
+    n1, n2 = lab.nodes
+    script = lab.script_of("web")
+    script.write_text(script.read_text().replace("\n", '\n[ "$(uname -n)$1" = n2start ] && exit 1\n', 1))
+    n1.kill()
+    lab.wait_state("n2", "web", "START_FAILED")
+    lab.boot("n1")
+    n1.start_daemon()
+    lab.wait_state("n1", "web", "STARTED")
+    assert [span.node for span in lab.spans("web")] == ["n1", "n1"]
+    assert n2.status()["alarms"], "n2 would fail again"
+
+
+def test_on_restarts_service_that_died_unnoticed(lab):
+    """By its state it runs, on the other node: it is looked at there before the answer."""
+    lab.configure(TIMEOUT_S, [ProbeService("web")])
+    lab.start_daemons()
+    lab.nodes[0].hbmgr("on", "web").check()
+    [before] = lab.living("web")
+    os.kill(lock_holder(lock_path(lab.probe_log, "n1", "web")), signal.SIGKILL)
+    assert "on: STARTED on n1" in lab.nodes[1].hbmgr("on", "web").check().out
+    [after] = lab.living("web")
+    assert (after.node, after.run != before.run) == ("n1", True)

@@ -1,0 +1,98 @@
+"""Every command of ours in the documents, typed as it stands there, on two real nodes with a service."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import sys
+from pathlib import Path
+
+import pytest
+from lab import LIMIT_S, Lab, Node
+from lab_config import ProbeService
+from ssh_node import SshNodes
+from test_sync_over_ssh import with_commands
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from documented import PAGES, commands
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(1200)]
+
+TIMEOUT_S = 2.0
+NAMES = {"SVC": "web", "NEW": "web", "db": "web", "registry": "web", "NODE": "n2", "n3": "n2"}
+"""What the documents call a service and a node."""
+NEEDS_MORE = {
+    r"hbmgr (setup|add|drill|remove)\b|.*fs#1\.dev": "a new cluster: test_two_nodes_steps.py",
+    r"hbmgr (import|migrate|compat)\b": "OpenHA: test_openha_migration.py",
+    r"hbmgr agent .|svcmgr -s SVC start$": "an OpenSVC agent: test_installed_agent.py",
+    r"hbmgr (fence (test|describe)|replica)\b": "a device, DRBD: test_fence_agents.py, tests/vm",
+    r"hbmgr (simulate|web\b|events --follow|status --watch)": "time: tests/sim, tests/unit/cli/hbmgr/test_hbmgr_web.py",
+    r"hbmgr clear-disk|.*(edit config|create --config|startip)": "a terminal, an address: their unit tests",
+}
+"""Commands that need what this cluster lacks, and who types them."""
+ALONE = "confirm-dead"
+"""What is typed while the other node is dead, last."""
+NAMED_ONLY = re.compile(
+    r"hbmgr (on|off|hold|retry|switch|start|stop|freeze-\w+|unfreeze|force-\w+|confirm-dead)$|svcmgr [a-z]"
+)
+"""The name of a command, in a sentence."""
+REFUSED = {
+    r"hbmgr force-stop SVC$": "what is up is not declared STOPPED",
+    r"hbmgr keygen$": "the cluster has its key",
+    r"svcmgr .*start --force$": "the heartbeat drives this service",
+}
+"""What a page names for another case: it ends otherwise than by 0 while the service is well."""
+DISABLES = "disable --rid hb#0"
+
+
+def typed(last: str) -> list[str]:
+    """Return the command lines that this cluster can do, each once; those with the word `last` come last."""
+    found = dict.fromkeys(line for page in PAGES for line in commands(page))
+    lines = [
+        line
+        for line in found
+        if not NAMED_ONLY.match(line) and not any(re.match(form, line) for form in NEEDS_MORE)
+    ]
+    return sorted(lines, key=lambda line: last in line)
+
+
+def settle(lab: Lab) -> Node:
+    """Have the service run again behind the last command; return the node that has it."""
+    on = [node for node in lab.nodes if node.machine.is_on]
+    for node in on:
+        if not node.daemon.running:
+            node.start_daemon()
+    if sorted(node.state("web") for node in on) != ["STARTED", "STOPPED"][: len(on)]:
+        for node in on:
+            node.hbmgr("unfreeze", "web")
+        on[0].hbmgr("on", "web")
+    return lab.wait(lambda: next((node for node in on if node.state("web") == "STARTED"), None), "web runs")
+
+
+def test_each_documented_command_works_as_documented(lab: Lab):
+    """All end by 0, but those of another case, and the service has never run twice."""
+    with_commands(lab)
+    ssh = SshNodes(lab)
+    for node in lab.nodes:
+        ssh.start(node)
+    lab.configure(TIMEOUT_S, [ProbeService("web")])
+    lab.start_daemons()
+    n1, n2 = lab.nodes
+    wrong = []
+    for line in typed(ALONE):
+        if ALONE in line and n2.machine.is_on:
+            n2.kill()
+            lab.wait(lambda: n1.states("web")["n2"] == "UNKNOWN", "n1 finds n2 silent")
+        where = settle(lab)
+        program, *words = [NAMES.get(word, word) for word in shlex.split(line)]
+        if "--to" in words:
+            words[-1] = lab.peer_of(where.name).name
+        ended = getattr(where, program)(*words)
+        if bool(ended.status) != any(re.match(form, line) for form in REFUSED):
+            wrong.append(f"{where.name}# {line}: {ended.status}: {ended.err or ended.out}")
+        if line == "hbmgr leave":
+            where.daemon.wait(LIMIT_S)
+        if line.endswith(DISABLES):
+            where.svcmgr(*words[:2], "enable", *words[3:]).check()
+    assert not wrong, "\n".join(wrong)
+    assert lab.overlaps("web") == []

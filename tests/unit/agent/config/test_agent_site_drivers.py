@@ -1,0 +1,176 @@
+"""A site's own drivers: the example is one that works as it is copied."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from opensvc_hb.agent import drivers
+from opensvc_hb.agent.actions.run import run_action
+from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.adapters.declare import declare
+from opensvc_hb.agent.adapters.preflight import node_findings
+from opensvc_hb.agent.drivers import DriverFinder, NoDriver
+from opensvc_hb.agent.monitoring.background_status import background_status
+from opensvc_hb.agent.preload import warm_agent
+from opensvc_hb.agent.resource import ActionError, Status
+from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.node.paths import Root
+
+EXAMPLE = Path(__file__).resolve().parents[4] / "conf.d/examples/flag.py"
+SERVICE = "[DEFAULT]\nservice_type = TST\nnodes = n1 n2\n\n[fs#1]\ntype = flag\npath = {path}\n"
+
+pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
+
+
+@pytest.fixture(autouse=True)
+def no_other_thread_counts(monkeypatch):
+    """One that an earlier test has left would have a driver that ends its process called in this one."""
+    monkeypatch.setattr(drivers, "threading", SimpleNamespace(active_count=lambda: 1))
+
+
+@pytest.fixture
+def flag(tmp_path):
+    """The resource of a service whose file names the example, copied to where a site has its own."""
+    place = tmp_path / "etc/opensvc/drivers/resource/fs"
+    place.mkdir(parents=True)
+    shutil.copy(EXAMPLE, place)
+    (tmp_path / "etc/opensvc/web.env").write_text(SERVICE.format(path=tmp_path / "web.here"))
+    [member] = Loader(Root(tmp_path), "n1").service("web").of_group("fs")
+    return member.resource
+
+
+def test_example_driver_is_up_while_service_runs(flag):
+    """Started twice and stopped twice it does no harm; nothing of it is held behind a stop."""
+    assert (flag.status(), flag.held()) == (Status.DOWN, ())
+    for _ in range(2):
+        flag.start()
+        assert (flag.status(), flag.held()) == (Status.UP, (flag.label,))
+    for _ in range(2):
+        flag.stop()
+        assert (flag.status(), flag.held()) == (Status.DOWN, ())
+
+
+def test_the_first_driver_of_a_site_is_found_while_the_daemon_runs(tmp_path):
+    """Its folder was not there when the daemon began."""
+    finder = DriverFinder(tmp_path / "drivers")
+    assert isinstance(finder.choose("fs", "flag"), NoDriver)
+    place = tmp_path / "drivers/resource/fs"
+    place.mkdir(parents=True)
+    shutil.copy(EXAMPLE, place)
+    assert finder.choose("fs", "flag").types == ("flag",)
+
+
+def test_a_broken_driver_is_not_taken_for_absent(tmp_path):
+    """Launchers need no type: such a service would run one in place of what its file asks for."""
+    place = tmp_path / "resource/app"
+    place.mkdir(parents=True)
+    (place / "mine.py").write_text("from .._places import place_of\n")
+    finder = DriverFinder(tmp_path)
+    missing = finder.choose("app", "mine")
+    assert isinstance(missing, NoDriver)
+    assert f"{place}/mine.py cannot be loaded: ModuleNotFoundError" in missing.reason
+    assert finder.choose("app", "").type_name == "app"
+    (place / "another.py").write_text(f"open({str(tmp_path / 'imported')!r}, 'w')")
+    assert DriverFinder(tmp_path).choose("app", "").type_name == "app"
+    assert not (tmp_path / "imported").exists(), "no service pays for a driver that it does not use"
+
+
+def test_example_driver_reports_errors_in_one_line(flag):
+    """As every driver does."""
+    Path(flag.label).mkdir()
+    with pytest.raises(ActionError, match=r"cannot remove .*/web\.here: Is a directory"):
+        flag.stop()
+
+
+MISTAKES = {
+    "at import": "import sys\nsys.exit('no licence')\n",
+    "syntax": "def x(:\n",
+    "a base exception": "class Odd(BaseException):\n    pass\n\n\nraise Odd('at import')\n",
+    "init": "def _init(self, *_):\n    raise KeyError('colour')\n\n\nFsFlag.__init__ = _init\n",
+    "init exits": "import sys\nFsFlag.__init__ = lambda self, *_: sys.exit(3)\n",
+    "sort_key": "FsFlag.sort_key = property(lambda self: {}['colour'])\n",
+    "ends the process": "import os\nos._exit(0)\n",
+    "is killed": "import os\nos.kill(os.getpid(), 9)\n",
+    "init ends the process": "import os\nFsFlag.__init__ = lambda self, *_: os._exit(7)\n",
+    "types": "FsFlag.types = ('flag')\n",
+    "no keywords": "FsFlag.keywords = ('path',)\n",
+    "hangs": "import time\nFsFlag.__init__ = lambda self, *_: time.sleep(60)\n",
+}
+
+
+@pytest.fixture
+def site(tmp_path):
+    """A node with a good service, and one whose driver is the example with a mistake."""
+    place = tmp_path / "etc/opensvc/drivers/resource/fs"
+    place.mkdir(parents=True)
+    text = "[DEFAULT]\nservice_type = TST\nnodes = n1 n2\n{}\n[hb#0]\ntype = OpenHA\n"
+    section = f"[fs#1]\ntype = flag\npath = {tmp_path}/web.here"
+    mount = f"[fs#1]\ntype = ext4\ndev = /dev/sdx\nmnt = {tmp_path}/data"
+    (tmp_path / "etc/opensvc/good.env").write_text(text.format(mount))
+    (tmp_path / "etc/opensvc/site.env").write_text(text.format(section))
+
+    def with_mistake(mistake):
+        (place / "flag.py").write_text(f"{EXAMPLE.read_text()}\n\n{mistake}")
+        return Loader(Root(tmp_path), "n1", write_log=lambda _text: None)
+
+    yield with_mistake
+    for name in [name for name in sys.modules if name.startswith("opensvc_hb_site_drivers")]:
+        del sys.modules[name]
+
+
+@pytest.mark.parametrize("mistake", MISTAKES)
+def test_faulty_driver_affects_only_its_own_service(site, mistake, monkeypatch):
+    """The service stays known to the heartbeat, with the reason; every other one goes on."""
+    if mistake == "hangs":
+        monkeypatch.setattr("opensvc_hb.agent.drivers.SITE_LIMIT_S", 0.3)
+    declared = declare(site(MISTAKES[mistake]))
+    obstacles = {one.svcname: one.obstacle for one in declared.services}
+    assert obstacles["good"] == ""
+    assert "site.env:" in obstacles["site"]
+    assert "flag.py" in obstacles["site"]
+    assert declared.errors == (obstacles["site"],)
+
+
+@pytest.mark.parametrize("holds", ["1 + ''", "['/data']", "sys.exit()", "os._exit(0)"])
+def test_driver_that_fails_to_list_holdings_is_named(site, holds):
+    """Its service goes on as before: the others are asked all the same."""
+    declared = declare(site(f"import os, sys\nFsFlag.holds = lambda self: {holds}\n"))
+    assert [(one.svcname, one.obstacle) for one in declared.services] == [("good", ""), ("site", "")]
+    [error] = declared.errors
+    assert "site.env: fs#1: what is still active here is unknown" in error
+
+
+def test_check_covers_other_services_despite_broken_driver(site):
+    """A driver that breaks its check is named, and so is what would fail elsewhere."""
+    mistakes = "FsFlag.holds = FsFlag.concerns = FsFlag.programs = lambda self: {}['colour']\n"
+    found = [finding.text for finding in node_findings(site(mistakes))]
+    assert any("good.env" in text for text in found)
+    assert any("site.env" in text and "KeyError: 'colour'" in text for text in found)
+
+
+def test_a_driver_that_exits_is_a_failed_start(site):
+    """What was started before it is stopped again, as behind any failure."""
+    loader = site("import sys\nFsFlag.start = lambda self: sys.exit(0)\n")
+    assert run_action(loader, loader.service("site"), "start", Options(cluster=True)) == 1
+
+
+def test_the_runner_imports_no_driver_of_the_site(site, tmp_path):
+    """Every service needs that process."""
+    site("import os\nos._exit(7)\n")
+    assert warm_agent(Root(tmp_path), "n1") is not None
+
+
+def test_addresses_of_running_service_are_announced_at_each_probe(site, tmp_path):
+    """With each look of the daemon's, and not of a service that does not run."""
+    told = tmp_path / "told"
+    loader = site(f"from pathlib import Path\nFsFlag.remind = lambda self: Path({str(told)!r}).touch()\n")
+    background_status(loader, "site")
+    assert not told.exists()
+    assert run_action(loader, loader.service("site"), "start", Options(cluster=True)) == 0
+    background_status(loader, "site")
+    assert told.exists()

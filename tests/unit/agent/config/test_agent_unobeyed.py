@@ -1,0 +1,93 @@
+"""Lines of a service's file that would change what runs are not ignored in silence."""
+
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+sys.path.insert(0, str(Path(__file__).parents[3] / "lab"))
+
+from agents.trees import make_tree
+
+from opensvc_hb.agent.adapters.no_agent import NoAgentError
+from opensvc_hb.agent.adapters.node import NodeAdapter
+from opensvc_hb.cli.hbmgr.check.command import check_files
+from opensvc_hb.node.paths import Root
+
+FILE = """[DEFAULT]
+nodes = n1 n2
+topology = flex
+parents = db
+anti_affinity = mail
+rollback = false
+pg_cpus@n2 = 1
+[ip#1]
+dns_update = true
+[fs#1]
+prkey = 0x1
+[hb#0]
+type = openha
+"""
+OF_CLUSTERS = ["3: DEFAULT.topology", "4: DEFAULT.parents", "5: DEFAULT.anti_affinity"]
+OF_AGENTS = ["6: DEFAULT.rollback", "7: DEFAULT.pg_cpus@n2", "9: ip#1.dns_update", "11: fs#1.prkey"]
+
+
+def checked(top, version, text):
+    """Return the findings of a check, and the places that it names as not obeyed."""
+    root = Root(make_tree(top, version) if version else top)
+    root.hb.mkdir(parents=True)
+    (root.etc / "web.conf").write_text(text)
+    found = check_files(root, "n1", with_machine=False)
+    return found, [hint.partition("web.conf:")[2].partition(": not obeyed")[0] for hint in found.hints]
+
+
+@pytest.mark.parametrize(
+    ("version", "named"),
+    [("1.5", OF_CLUSTERS + OF_AGENTS), ("1.8", OF_CLUSTERS), ("2.1", OF_CLUSTERS)],
+)
+def test_check_names_the_lines_that_an_installed_agent_does_not_obey(tmp_path, version, named):
+    """Limits, rollback, keys and name servers are the work of later agents."""
+    assert checked(tmp_path, version, FILE)[1] == named
+
+
+def test_the_embedded_agent_names_each_line_once(tmp_path):
+    """Some of them are errors already."""
+    found, named = checked(tmp_path, "", FILE)
+    assert named == OF_CLUSTERS[2:] + OF_AGENTS
+    assert all(place in "\n".join(found.errors) for place in OF_CLUSTERS[:2])
+
+
+@pytest.mark.parametrize(
+    ("version", "text"),
+    [
+        (
+            "",
+            "[DEFAULT]\nnodes = n1\ntopology = failover\nrollback = True\ndns_update = no\n[env]\npg_a = 1\n",
+        ),
+        ("2.1", FILE.partition("[hb#0]")[0]),
+    ],
+)
+def test_lines_that_are_obeyed_are_not_named(tmp_path, version, text):
+    """They ask for the usual; or the service has no heartbeat, and the agent's own daemon manages it."""
+    assert checked(tmp_path, version, text)[1] == []
+
+
+def test_agent_3_over_2_1_is_an_alarm_until_a_script_drives_the_service(tmp_path):
+    """For the daemon that ran during the upgrade, and for the next one."""
+    root = Root(make_tree(tmp_path, "2.1"))
+    (root.etc / "web.conf").write_text(FILE)
+    (root.etc / "other.conf").write_text("[DEFAULT]\nnodes = n1 n2\n")
+    running = NodeAdapter(root, "n1")
+    shutil.rmtree(tmp_path / "usr/share/opensvc")
+    for name in ("om", "ox"):
+        (tmp_path / "usr/bin" / name).unlink(missing_ok=True)
+        (tmp_path / "usr/bin" / name).touch()
+    (error,) = NodeAdapter(root, "n1").declare().errors
+    assert "web.conf:12: hb#0: web has no failover: OpenSVC agent 3" in error
+    assert error.endswith("docs/agents.md, Version 3")
+    with pytest.raises(NoAgentError, match="web has no failover"):
+        running.declare()
+    root.hb.mkdir()
+    (root.hb / "services").write_text("web /bin/true n1 n2 /bin/true\n")
+    assert NodeAdapter(root, "n1").declare().errors == ()

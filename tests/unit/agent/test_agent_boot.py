@@ -1,0 +1,79 @@
+"""At a boot the embedded agent starts standby resources; one that stays down is an alarm."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from agent_site import BASE, Site
+from core_builders import NOW
+from test_daemon_alarms import pair, told
+
+from opensvc_hb.agent.actions.run import run_action
+from opensvc_hb.agent.actions.sequences import Options
+from opensvc_hb.agent.monitoring.background_status import background_status
+from opensvc_hb.cli import mass_command
+from opensvc_hb.core.model.states import State
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
+from opensvc_hb.daemon.alarms.services import resource_alarms
+
+UNIT = Path(__file__).parents[3] / "conf.d/systemd/opensvc-hb-boot.service"
+FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
+
+
+def boot(site):
+    """Do for the service what the unit does."""
+    return run_action(site.loader, site.loader.service("svc"), "boot", Options())
+
+
+def test_neither_the_daemon_nor_the_boot_waits_for_the_unit():
+    """A start may take minutes, and may itself wait for the end of the boot."""
+    lines = UNIT.read_text().splitlines()
+    assert {"Type=simple", "ExecStart=-/usr/bin/allservices boot --parallel --cron"} < set(lines)
+    assert not [line for line in lines if line.startswith("Before=")]
+
+
+@pytest.mark.parametrize(
+    ("line", "done"),
+    [("svc /bin/true n1 n2 /bin/true", []), ("svc n1", []), ("db /bin/true n1 n2 /bin/true", ["start fs#1"])],
+)
+def test_boot_leaves_service_listed_in_services_file_to_heartbeat(tmp_path, line, done):
+    """Its own file has no hb section; an invalid line may be meant for it."""
+    site = Site(tmp_path)
+    site.service("svc", f"{BASE}autostart_node = n1\n{FS}")
+    site.root.hb.mkdir()
+    (site.root.hb / "services").write_text(f"{line}\n")
+    assert (boot(site), site.journal) == (0, done)
+
+
+def test_a_standby_script_is_an_alarm_until_the_boot_has_started_it(tmp_path):
+    """The script is probed although the service does not run here."""
+    site, script = Site(tmp_path), tmp_path / "proxy"
+    script.write_text("#!/bin/sh\ncase $1 in start) touch $0.up ;; status) test -e $0.up ;; esac\n")
+    script.chmod(0o755)
+    app = f"[app#2]\nscript = {script}\nstart = 1\ncheck = 1\nalways_on = nodes\n"
+    site.service("svc", f"{BASE}{FS}{app}[hb#0]\ntype = OpenHA\n")
+    (alarm,) = resource_alarms("svc1", "svc", background_status(site.loader, "svc"))
+    assert (alarm.text[:11], alarm.command) == ("app#2: down", "svcmgr -s svc startstandby")
+    notices = DaemonProblems(resources=[alarm])
+    for state, age_s, is_told in [
+        (State.STOPPED, 60, True),
+        (State.STOPPED, 1, False),
+        (State.STARTED, 60, False),
+    ]:
+        assert (alarm.line in told(replace(pair(state), started_at=NOW - age_s), notices)) is is_told
+    assert (boot(site), site.journal) == (0, [])
+    assert not list(resource_alarms("svc1", "svc", background_status(site.loader, "svc")))
+
+
+def test_a_halt_stops_the_services_without_a_heartbeat(tmp_path, monkeypatch):
+    """The daemon has stopped its own services by then, so no refusal is logged for them."""
+    site = Site(tmp_path)
+    monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
+    monkeypatch.setenv("OSVC_NODENAME", site.node)
+    monkeypatch.setattr(mass_command, "Loader", lambda *_: site.loader)
+    site.service("svc", f"{BASE}autostart_node = n1\n{FS}")
+    site.service("web", f"{BASE}{FS.replace('fs#1', 'fs#2')}[hb#0]\ntype = OpenHA\n")
+    assert (boot(site), site.journal) == (0, ["start fs#1"])
+    (words,) = (line.split()[1:] for line in UNIT.read_text().splitlines() if line.startswith("ExecStop="))
+    words.remove("--parallel")
+    assert (mass_command.main(words, "allservices"), site.journal) == (0, ["stop fs#1"])

@@ -1,0 +1,414 @@
+"""The installed agent behind the runner's interface, with its commands faked."""
+
+import json
+import shutil
+import subprocess
+import sys
+import threading
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
+
+from agents.trees import make_tree
+
+from opensvc_hb.agent.adapters import installed_commands
+from opensvc_hb.agent.adapters.installed import InstalledAdapter
+from opensvc_hb.agent.adapters.installed_commands import NoStatus, parse_status
+from opensvc_hb.agent.adapters.installed_sections import edit_config_errors
+from opensvc_hb.agent.adapters.installed_services import PING_S, AgentGone
+from opensvc_hb.agent.adapters.node import NodeAdapter
+from opensvc_hb.agent.resource import CommandResult
+from opensvc_hb.agent.run_tool import TimedOutError
+from opensvc_hb.agent.support.run_script import ScriptExit
+from opensvc_hb.core.model.states import Avail, ProbeStatus
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
+from opensvc_hb.daemon.alarms.node import degraded_nodes
+from opensvc_hb.daemon.watchers.node_agent import NodeAgent
+from opensvc_hb.linux.locks import try_lock
+from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.node.installed_agent import find_agent
+from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.node.paths import Root
+from opensvc_hb.runner.protocol.status_codec import resource_reports
+
+WEB = """[DEFAULT]
+nodes = n1 N2
+{more}
+[hb#0]
+type = OpenHA
+[ip#1]
+ipname = 192.0.2.10
+ipdev = eth0
+[fs#1]
+dev = /dev/{{env.dev}}
+mnt = /srv/web/
+[vg#1]
+vgname = data
+"""
+
+
+class Site:
+    """A node with an agent, whose commands answer what a test says."""
+
+    def __init__(self, top, version):
+        self.root = Root(make_tree(top, version))
+        self.agent = find_agent(top)
+        self.calls = []
+        self.status = {"ip#1": "down", "app#1": "n/a"}
+        self.exit_status = 0
+        self.complaint = ""
+        self.says = {}
+        self.frozen_while_called = None
+        self.adapter = InstalledAdapter(self.root, "n1", self.agent, self._run, self._ask)
+        (self.agent.var).mkdir(parents=True, exist_ok=True)
+
+    def write(self, more=""):
+        ending = "env" if self.agent.tree.parts[-2] == "opt" else "conf"
+        (self.root.etc / f"web.{ending}").write_text(WEB.format(more=more))
+        self.link()
+
+    def link(self):
+        """As the agent does for a service that it makes."""
+        if not (self.root.etc / "web").exists():
+            (self.root.etc / "web").symlink_to(self.agent.command)
+
+    def _run(self, argv, output, say):
+        self.calls.append([word for word in argv[1:] if word not in ("--waitlock", "5", "300")])
+        self.frozen_while_called = self.agent.service_flag("web").exists()
+        if self.exit_status:
+            say("09:21:23,019 app#1      ERROR   no space left")
+        say(self.complaint)
+        return ScriptExit(self.exit_status)
+
+    def _ask(self, argv, timeout_s, environment):
+        if argv[0] in self.says:
+            return CommandResult(tuple(argv), self.says[argv[0]], "", "")
+        resources = {rid: {"status": word, "log": ""} for rid, word in self.status.items()}
+        return CommandResult(tuple(argv), 0, "OK\n" + json.dumps({"web": {"resources": resources}}), "")
+
+
+@pytest.mark.parametrize(("version", "wrong", "right"), [("1.5", "conf", "env"), ("2.1", "env", "conf")])
+def test_file_with_suffix_that_agent_ignores_is_error(tmp_path, version, wrong, right):
+    """Ours reads both endings: after a change of agents the service could never be taken over here."""
+    site = Site(tmp_path, version)
+    text = WEB.format(more="").replace("[vg#1]", "[disk#1]\ntype = vg")
+    (site.root.etc / f"web.{wrong}").write_text(text)
+    declared = site.adapter.declare()
+    (error,) = declared.errors
+    assert error.endswith(
+        f"reads web.{right} alone: mv {site.root.etc}/web.{wrong} {site.root.etc}/web.{right}"
+    )
+    assert declared.services[0].obstacle == error
+    (site.root.etc / f"web.{wrong}").rename(site.root.etc / f"web.{right}")
+    if version == "1.5":
+        (error,) = site.adapter.declare().errors
+        assert error.endswith(f"its link alone: ln -s {site.agent.command} {site.root.etc}/web")
+        site.link()
+    assert not site.adapter.declare().errors
+
+
+def test_service_id_added_by_agent_is_no_file_difference(tmp_path):
+    """Agent 2.1 writes it by itself: an alarm would tell of another version for ever."""
+
+    def mark(more):
+        site.write(more)
+        return site.adapter.declare().services[0].file
+
+    site = Site(tmp_path, "2.1")
+    assert mark("id = b8695ed7") == mark("id = 51a4495b") == mark("")
+    assert mark("") != mark("comment = x")
+
+
+def test_agent_status_cached_before_reboot_is_not_trusted(tmp_path):
+    """1.6 and 1.7 keep statuses on the disk; 1.5 keeps none, and knows no such option."""
+    agent = Site(tmp_path, "1.5").agent
+    assert installed_commands.status_argv(agent, "web")[1:] == ["-s", "web", "json", "status"]
+    (agent.library / "rcDocker.py").touch()
+    assert installed_commands.status_argv(agent, "web")[-1] == "--refresh"
+
+
+def test_a_service_is_declared_by_its_file_alone(tmp_path):
+    """With the time in which the agent looks for its address, and what it holds as far as the file says."""
+    site = Site(tmp_path, "1.8")
+    site.write()
+    (declared,) = NodeAdapter(site.root, "n1").declare().services
+    assert (declared.name, declared.nodes, declared.start_limit_s) == ("web", ("n1", "n2"), 600 + PING_S)
+    assert declared.holds == (
+        Holding(HoldingKind.LAUNCHER, ""),
+        Holding(HoldingKind.UNSEEN, "the installed agent"),
+        Holding(HoldingKind.ADDRESS, "192.0.2.10"),
+        Holding(HoldingKind.MOUNT_POINT, "/srv/web"),
+        Holding(HoldingKind.VOLUME_GROUP, "data"),
+    )
+    assert declared.monitoring.resources == (), "the agent watches them itself"
+
+
+def test_agent_2_1_must_not_orchestrate_the_service_too(tmp_path):
+    """Said with file, line and keyword; the service is not cared for."""
+    site = Site(tmp_path, "2.1")
+    site.write("orchestrate = ha")
+    declared = site.adapter.declare()
+    assert declared.services == ()
+    (error,) = declared.errors
+    assert error.startswith(f"{site.root.etc}/web.conf:3: DEFAULT.orchestrate: ha has the agent's own daemon")
+
+
+def test_agent_1_5_must_not_start_the_service_at_boot(tmp_path):
+    """It does so whatever the heartbeat says; those behind it leave a service with an hb resource alone."""
+    site = Site(tmp_path, "1.5")
+    site.write("autostart_node = n1")
+    declared = site.adapter.declare()
+    (error,) = declared.errors
+    assert "web.env:3: DEFAULT.autostart_node: " in error
+    assert declared.services[0].obstacle == ""
+    (site.agent.library / "rcDocker.py").touch()
+    assert site.adapter.declare().errors == ()
+
+
+def test_services_in_agent_own_directory_are_not_overlooked(tmp_path):
+    """Agents 1.5 to 1.7 in /opt have a directory that must be linked."""
+    site = Site(tmp_path, "1.5")
+    assert site.adapter.declare().errors == ()
+    site.root.etc.unlink()
+    site.root.etc.mkdir()
+    (error,) = site.adapter.declare().errors
+    assert f"has its services in {site.agent.etc}, where this daemon does not look" in error
+
+
+def test_an_agent_that_is_removed_declares_nothing_and_is_not_believed(tmp_path):
+    """The daemon keeps the services that it knows: they may run."""
+    site = Site(tmp_path, "1.8")
+    site.agent.command.unlink()
+    with pytest.raises(AgentGone, match="is gone"):
+        site.adapter.declare()
+
+
+def test_a_section_that_agent_2_1_ignores_is_an_error(tmp_path):
+    """The tutorial's [vg#1]: after an upgrade from 1.8 no node could mount what is on it."""
+    site = Site(tmp_path, "2.1")
+    site.write()
+    (error,) = site.adapter.declare().errors
+    assert error.endswith("vg#1: OpenSVC agent 2.1-0 ignores it: write [disk#1] and type = vg")
+
+
+def test_an_agent_that_another_one_replaces_is_not_taken_for_an_earlier_one(tmp_path):
+    """During an upgrade the daemon keeps what it knows, and has nobody rename a service's file."""
+    site = Site(tmp_path / "node", "1.8")
+    site.write()
+    shutil.copytree(make_tree(tmp_path / "later", "2.1"), site.root.top, symlinks=True, dirs_exist_ok=True)
+    shutil.rmtree(site.agent.library)
+    with pytest.raises(AgentGone, match=r"1\.8-0 was replaced by OpenSVC agent 2\.1-0: hbmgr agent install"):
+        site.adapter.declare()
+
+
+@pytest.mark.parametrize(
+    ("version", "start", "stop"),
+    [
+        ("1.5", ["-s", "web", "--cluster", "start"], ["-s", "web", "--cluster", "stop"]),
+        ("1.8", ["-s", "web", "--cluster", "start"], ["-s", "web", "--cluster", "--force", "stop"]),
+        ("2.1", ["web", "start", "--local"], ["web", "stop", "--local"]),
+    ],
+)
+def test_adapter_starts_and_stops_as_heartbeat_does(tmp_path, version, start, stop):
+    """What must end here ends although the agent has it frozen; its flag is there again afterwards."""
+    site = Site(tmp_path, version)
+    assert site.adapter.start("web") == 0
+    site.agent.service_flag("web").parent.mkdir(parents=True, exist_ok=True)
+    site.agent.service_flag("web").touch()
+    assert site.adapter.start("web") == 1
+    assert site.adapter.stop("web") == 0
+    assert site.calls == [start, stop]
+    assert site.frozen_while_called is (version != "1.5"), "1.5 cannot be forced"
+    assert site.agent.service_flag("web").exists()
+
+
+def test_start_permit_is_checked_after_other_agent_actions_finish(tmp_path):
+    """The agent would wait for them itself, and begin when another node has started the service."""
+    site = Site(tmp_path, "1.8")
+    lock = site.agent.action_lock("web")
+    lock.parent.mkdir(parents=True)
+    holds = "import fcntl, sys; f = open(sys.argv[1], 'w'); fcntl.flock(f, 2); print(); sys.stdout.flush(); "
+    argv = [sys.executable, "-c", f"{holds}sys.stdin.read()", str(lock)]
+    was_free = []
+
+    def may_begin():
+        with lock.open() as file:
+            was_free.append(try_lock(file.fileno()))
+        return False
+
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        assert holder.stdout.readline()
+        threading.Timer(0.1, holder.stdin.close).start()
+        assert site.adapter.start("web", may_begin=may_begin) == 1
+    assert (was_free, site.calls) == ([True], [])
+
+
+def test_status_decides_start_result_instead_of_exit_code(tmp_path, capsys):
+    """An agent ends with 0 after a failed launcher, and with 1 after something that does not matter."""
+    site = Site(tmp_path, "1.8")
+    site.status = {"ip#1": "up", "app#1": "down"}
+    look = site.adapter.examine("web", was_started=True)
+    assert (look.avail, look.because) == (Avail.MIXED, "app#1 is down")
+    assert [rid for rid, _ in look.awaits] == ["app#1"]
+    site.status = {"ip#1": "up", "app#1": "up"}
+    site.exit_status = 1
+    assert site.adapter.start("web") == 1
+    assert "ERROR" in capsys.readouterr().err
+    assert site.adapter.examine("web", was_started=False).avail is Avail.UP
+    site.status = {"ip#1": "down", "app#1": "n/a"}
+    assert site.adapter.held("web").avail is Avail.DOWN
+
+
+@pytest.mark.parametrize(("says", "avail"), [(0, Avail.MIXED), (3, Avail.DOWN), (5, Avail.MIXED)])
+def test_launcher_is_probed_after_failed_stop(tmp_path, says, avail):
+    """The agent goes on, ends with 0, and asks it no more: its address is down, so it calls the rest n/a."""
+    site = Site(tmp_path, "1.8")
+    script = tmp_path / "db"
+    script.touch()
+    site.write(f"[app#1]\nscript = {script}\ncheck = 1\n")
+    assert site.adapter.start("web") == 0
+    site.complaint = "09:21:23,019 app#1      ERROR   there were errors during app stop"
+    site.says[str(script)] = says
+    assert site.adapter.stop("web") == 1
+    assert site.adapter.held("web").avail is avail
+
+
+@pytest.mark.parametrize(("more", "is_left"), [("", True), ("always_on = n1", False)], ids=["own", "standby"])
+def test_a_mount_that_the_agent_calls_down_keeps_the_other_node_off(tmp_path, monkeypatch, more, is_left):
+    """Agents 1.5 and 1.6 do not recognise a device by its link: they neither report nor end its mount."""
+    site = Site(tmp_path, "1.5")
+    site.write(more)
+    mounted = {"/srv/web", "/srv/backup"}
+    monkeypatch.setattr(NodeHoldings, "_mount_points", lambda _self: frozenset(mounted))
+    assert site.adapter.stop("web") == 0
+    expected = (Avail.MIXED, True) if is_left else (Avail.DOWN, False)
+    for look in (site.adapter.examine("web", was_started=False), site.adapter.held("web")):
+        assert (look.avail, look.because == "still here: mount point /srv/web") == expected
+    mounted.remove("/srv/web")
+    assert site.adapter.held("web").avail is Avail.DOWN
+
+
+def test_agent_resolves_holdings_of_service(tmp_path):
+    """References, a volume's own file, a host name and containers; and only a stop proves their end."""
+    site = Site(tmp_path, "2.1")
+    (site.root.etc / "vol").mkdir()
+    (site.root.etc / "vol/web-vol-1.conf").write_text("[DEFAULT]\nnodes = n1 n2\n[fs#1]\nmnt = /srv/{fqdn}\n")
+    (site.root.etc / "web.conf").write_text(
+        "[DEFAULT]\nnodes = n1 n2\n[hb#0]\ntype = openha\n[volume#1]\n[fs#1]\nmnt = /srv/{fqdn}\n"
+        "[ip#1]\nipname = localhost\n[container#1]\ntype = docker\n"
+    )
+
+    def ask(argv, *_rest):
+        assert argv[2:] == ["get", "--kw", "fs#1.mnt", "--eval"]
+        return CommandResult(tuple(argv), 0, f"/srv/of-{argv[1]}\n", "")
+
+    site.adapter._query = ask
+    (declared,) = site.adapter.declare().services
+    assert set(map(str, declared.holds)) >= {
+        "mount point /srv/of-web",
+        "mount point /srv/of-vol/web-vol-1",
+        "address 127.0.0.1",
+        "container docker:web.container.1",
+        "work of the installed agent",
+    }
+
+
+@pytest.mark.parametrize(("status", "complaint"), [(-9, ""), (1, ""), (0, "09:21:23 ERROR app#1 it failed")])
+def test_killed_or_failed_stop_at_lease_expiry_does_not_count_as_stopped(tmp_path, status, complaint):
+    """The agent's status says down, but nobody knows all that the agent has started."""
+    site = Site(tmp_path, "1.8")
+    site.write()
+    site.exit_status, site.complaint = status, complaint
+    assert site.adapter.stop("web", at_once=True) != 0
+    assert site.adapter.held("web").avail is Avail.MIXED
+    site.exit_status, site.complaint = 0, ""
+    assert site.adapter.stop("web", at_once=True) == 0
+    assert site.adapter.held("web").avail is Avail.DOWN
+
+
+def test_an_agent_that_answers_late_is_called_slow(tmp_path):
+    """Its services run, and it may start others: only one that tells of none can start nothing."""
+    site = Site(tmp_path, "1.8")
+    site.write()
+
+    def late(*_words):
+        raise TimedOutError("svcmgr did not end within 50 s, killed")
+
+    site.adapter._query = late
+    with pytest.raises(NoStatus) as told:
+        site.adapter.status("web")
+    known = NodeAgent(site.root, lambda _flags: None)
+    slow = "web: OpenSVC agent 1.8-0 needs more than 50 s to tell its status"
+    assert (known.failure_text(str(told.value)), known.slowness_text(str(told.value))) == ("", slow)
+    assert known.failure_text("web: svcmgr: command not found")
+    state = SimpleNamespace(config=SimpleNamespace(links=()), peers={})
+    [alarm] = degraded_nodes(SimpleNamespace(problems=DaemonProblems(slow_agent=slow), state=state))
+    assert f"the agent of this node is slow, and so are its starts and stops: {slow}" in alarm.line
+
+
+@pytest.mark.parametrize(
+    ("version", "written", "is_named"), [("1.8", "OpenHA", True), ("1.8", "openha", False)]
+)
+def test_a_line_for_which_agent_1_8_refuses_every_change_is_named(tmp_path, version, written, is_named):
+    """The service itself runs with it."""
+    site = Site(tmp_path, version)
+    site.write()
+    path = site.root.etc / "web.conf"
+    path.write_text(path.read_text().replace("OpenHA", written))
+    what = "refuses every 'edit config' for 'OpenHA': write openha"
+    assert list(edit_config_errors(site.root, site.agent)) == (
+        [f"{path}:5: hb#0.type: OpenSVC agent 1.8-0 {what}"] if is_named else []
+    )
+
+
+def test_the_status_of_every_agent_is_read():
+    """1.5 marks a message with #, 1.8 names the service around it, 2.1 has a list of messages."""
+    early = 'send web.env OK\n{"avail": "up", "resources": {"app": {"status": "up", "log": "# old\\n"}}}'
+    later = '{"web": {"frozen": true, "resources": {"app#1": {"status": "down", "log": "warn: a: b\\n"}}}}'
+    newest = '{"frozen": 0, "resources": {"app#1": {"status": "up", "log": ["info: x", "warn: y"]}}}'
+    assert parse_status("web", early)["resources"]["app"]["log"] == "info: old\n"
+    assert parse_status("web", later)["frozen"] is True
+    assert parse_status("web", newest)["resources"]["app#1"]["log"] == "info: x\nwarn: y\n"
+    with pytest.raises(NoStatus, match="web: the agent did not tell its status: web: service does not exist"):
+        parse_status("web", "", "web: service does not exist\n")
+
+
+def _monitored(tmp_path):
+    site = Site(tmp_path, "2.1")
+    site.write()
+    path = site.root.etc / "web.conf"
+    path.write_text(path.read_text().replace("[ip#1]\n", "[ip#1]\nmonitor = true\n"))
+    site.status = {"ip#1": "up"}
+    return site
+
+
+def test_the_probe_after_a_start_reports_the_monitored_resources(tmp_path):
+    """The daemon takes its document for a status. A resource that is missing there would be an alarm."""
+    document = _monitored(tmp_path).adapter.examine("web", was_started=True).document
+    assert [(each.rid, each.status) for each in resource_reports(document)] == [("ip#1", ProbeStatus.UP)]
+
+
+def test_an_adopted_service_is_marked_as_started(tmp_path):
+    """While the daemon is down, our driver keeps the agent's `boot` from stopping a marked service."""
+    site = _monitored(tmp_path)
+    site.root.run.mkdir(parents=True, exist_ok=True)
+    assert site.adapter.verify("web").avail is Avail.UP
+    assert started_flag.is_started(site.root, "web")
+
+
+@pytest.mark.parametrize(("rid", "verbs"), [("ip#1", ["start"]), ("app#1", ["stop", "start"])])
+def test_a_resource_is_restarted_through_the_agent(tmp_path, monkeypatch, rid, verbs):
+    """Only a program stops first. The agent's status decides on the result."""
+    monkeypatch.setattr("opensvc_hb.agent.adapters.installed.READY_S", 0.0)
+    site = _monitored(tmp_path)
+    site.status = {rid: "up"}
+    assert site.adapter.restart("web", rid, "1/1") == 0
+    assert site.calls == [["web", verb, "--local", "--rid", rid] for verb in verbs]
+    assert site.adapter.restart("web", rid, "1/1", may_begin=lambda: False) == 1
+    assert len(site.calls) == len(verbs)
+    site.status = {rid: "down"}
+    assert site.adapter.restart("web", rid, "1/1") == 1

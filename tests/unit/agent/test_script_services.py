@@ -1,0 +1,478 @@
+"""Services driven only by scripts: run as OpenHA runs them, unless they belong to the agent."""
+
+from __future__ import annotations
+
+import logging
+import os
+import queue
+import re
+import signal
+import sys
+from pathlib import Path
+
+import pytest
+from agent_site import BASE, Site
+from waiting import LIMIT_S, growing_limits
+
+from opensvc_hb.agent.adapters.node import NodeAdapter
+from opensvc_hb.agent.adapters.script_services import ScriptService, declare_states, script_line
+from opensvc_hb.agent.support.lock import LockHeldError, service_lock
+from opensvc_hb.agent.support.run_script import run_script
+from opensvc_hb.cli import svcmgr
+from opensvc_hb.core.model.config import Config, Service
+from opensvc_hb.core.model.effects import RunAction
+from opensvc_hb.core.model.events import ActionFinished, ActionResult
+from opensvc_hb.core.model.states import ActionVerb, Avail
+from opensvc_hb.daemon.configuration.composing import Loaded, combine
+from opensvc_hb.daemon.configuration.files import ClusterFiles
+from opensvc_hb.daemon.configuration.retained_services import FORGET_S
+from opensvc_hb.daemon.configuration.settings import Settings
+from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.node.services_table import read_checked, services_path
+from opensvc_hb.runner.client.api import Declared, Runner
+
+pytestmark = pytest.mark.patient
+
+REPOSITORY = Path(__file__).resolve().parents[3]
+HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
+
+
+@pytest.fixture
+def site(tmp_path):
+    return Site(tmp_path)
+
+
+@pytest.fixture
+def adapter(site):
+    return NodeAdapter(site.root, site.node, site.loader)
+
+
+def is_gone(pid):
+    """Tell whether a process does nothing any more; whoever inherited it may reap it late."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "Z"
+    except OSError:
+        return True
+
+
+def make_script(site, name, body, interpreter="#!/bin/sh"):
+    path = site.top / name
+    path.write_text(f'{interpreter}\necho "{name} $*" >> {site.top}/calls\n{body}\n')
+    path.chmod(0o755)
+    return str(path)
+
+
+def calls(site):
+    path = site.top / "calls"
+    lines = path.read_text().splitlines() if path.exists() else []
+    path.unlink(missing_ok=True)
+    return lines
+
+
+def services(site, *lines):
+    site.root.hb.mkdir(parents=True, exist_ok=True)
+    services_path(site.root).write_text("".join(f"{line}\n" for line in lines))
+
+
+def registry(site, body="exit 0", check="/bin/true"):
+    services(site, f"registry {make_script(site, 'registry.sh', body)} n1 n2 {check}")
+
+
+def test_start_runs_check_script_and_script_and_stop_runs_script(site, adapter):
+    """Each is called with one word; what the last of them made of it is what the service is."""
+    registry(site, check=make_script(site, "check.sh", "exit 0"))
+    assert adapter.verify("registry").avail.value == "down"
+    assert adapter.start("registry") == 0
+    assert calls(site) == ["check.sh start", "registry.sh start"]
+    assert adapter.verify("registry").avail.value == "up"
+    assert adapter.examine("registry", was_started=True).document["avail"] == "up"
+    assert NodeAdapter(site.root, "n1", site.loader).verify("registry").avail.value == "up"
+    assert adapter.announce("registry") == 0
+    assert adapter.stop("registry") == 0
+    assert calls(site) == ["registry.sh stop"]
+    assert adapter.status("registry")["avail"] == "down"
+
+
+def test_a_check_that_fails_keeps_the_script_from_being_started(site, adapter):
+    """The exit status is the check's."""
+    registry(site, check=make_script(site, "check.sh", "exit 3"))
+    assert adapter.start("registry") == 3
+    assert calls(site) == ["check.sh start"]
+    assert f"ERROR REGISTRY check script failed: {site.top}/check.sh exited with 3" in site.log
+    assert adapter.verify("registry").avail.value == "down"
+
+
+@pytest.mark.parametrize(("leave", "called"), [([False], []), ([True, False], ["check.sh start"])])
+def test_start_permit_is_checked_after_lock_and_check_script(site, adapter, leave, called):
+    """It is asked under the service's lock: another action may have had that for a minute."""
+    registry(site, check=make_script(site, "check.sh", "exit 0"))
+    answers = iter(leave)
+
+    def may_begin():
+        with pytest.raises(LockHeldError), service_lock(site.root, "registry", 0.0):
+            pass
+        return next(answers)
+
+    assert adapter.start("registry", may_begin=may_begin) == 1
+    assert calls(site) == called
+    assert adapter.verify("registry").avail.value == "down"
+
+
+def test_script_error_includes_its_last_output(site, adapter):
+    """An alarm shows the error: it is why a check refuses, or a script fails."""
+    refuses = "echo asking; echo; echo ' the  quorum server says no' >&2; exit 1"
+    registry(site, check=make_script(site, "check.sh", refuses))
+    assert adapter.start("registry") == 1
+    assert site.log[-1].endswith("check.sh exited with 1, and said last: the quorum server says no")
+
+
+def test_failed_start_is_down_and_failed_stop_stays_up(site, adapter):
+    """Nobody looks: the last whole start or stop tells."""
+    registry(site, "test -e $(dirname $0)/sick && exit 7 || exit 0")
+    sick = site.top / "sick"
+    assert adapter.start("registry") == 0
+    sick.touch()
+    assert adapter.stop("registry") == 7
+    assert adapter.verify("registry").avail.value == "up"
+    assert adapter.start("registry") == 7
+    assert NodeAdapter(site.root, "n1", site.loader).verify("registry").avail.value == "down"
+
+
+@pytest.mark.parametrize(
+    ("body", "status", "words"),
+    [
+        ("exit 0", 0, []),
+        ("exit 255", 255, ["{script} exited with 255"]),
+        ("kill -TERM $$", 143, ["{script} was terminated by signal 15 (SIGTERM)"]),
+    ],
+)
+def test_script_exits_are_reported_in_openha_wording(site, body, status, words):
+    """Exit 0 is success, all else is not."""
+    script = make_script(site, "s.sh", body)
+    end = run_script(script, "start", site.top / "out", lambda line: None)
+    assert (end.status, list(end.errors)) == (status, [word.format(script=script) for word in words])
+
+
+def test_unexecutable_script_gives_status_255(site):
+    """Not there; no interpreter's line: no shell is asked to guess."""
+    plain = site.top / "plain"
+    plain.write_text("exit 0\n")
+    plain.chmod(0o755)
+    for script, why in (("/nonexistent", "No such file or directory"), (str(plain), "Exec format error")):
+        end = run_script(script, "start", site.top / "out", lambda line: None)
+        assert (end.status, end.errors) == (
+            255,
+            (f"Error: exec failed: {why}", f"{script} exited with 255"),
+        )
+
+
+def test_output_is_logged_and_a_daemon_left_behind_is_not_waited_for(site):
+    """Lines of both streams come into the log; the one left behind may write without harm."""
+    body = "echo one; echo two >&2; (sleep 300; echo late) & echo $! > $(dirname $0)/pid; printf three"
+    lines = []
+    end = run_script(make_script(site, "s.sh", body), "start", site.top / "out", lines.append)
+    left = int((site.top / "pid").read_text())
+    try:
+        assert (end.status, lines) == (0, ["one", "two", "three"])
+        assert os.readlink(f"/proc/{left}/fd/1") == str(site.top / "out")
+    finally:
+        os.kill(left, signal.SIGKILL)
+
+
+def test_lines_are_logged_while_the_script_runs(site):
+    """A start of ten minutes is followed in the log."""
+    gate = site.top / "gate"
+    os.mkfifo(gate)
+    opened = []
+
+    def say(line):
+        if line == "before":
+            opened.append(os.open(gate, os.O_RDWR))  # lets the script go on
+
+    script = make_script(site, "s.sh", f"echo before; : < {gate}; echo after")
+    assert run_script(script, "start", site.top / "out", say, poll_s=0.02).status == 0
+    assert opened
+    os.close(opened[0])
+
+
+@pytest.fixture
+def ordinary_signals():
+    """A test run in the background of a shell was started with some ignored."""
+    before = {number: signal.signal(number, signal.SIG_DFL) for number in (signal.SIGINT, signal.SIGQUIT)}
+    yield
+    for number, handler in before.items():
+        signal.signal(number, handler)
+
+
+@pytest.mark.usefixtures("ordinary_signals")
+def test_script_has_default_signals_and_service_tags(site, adapter):
+    """Nothing is ignored in it, unlike in OpenHA; the guardian's marks are there."""
+    out = site.top / "seen"
+    registry(
+        site, f"grep SigIgn /proc/$$/status > {out}; env | grep OPENSVC_HB | sort >> {out}; pwd >> {out}"
+    )
+    assert adapter.start("registry") == 0
+    ignored, *rest = out.read_text().splitlines()
+    for number in (signal.SIGINT, signal.SIGQUIT, signal.SIGTERM):
+        assert not int(ignored.split()[1], 16) >> (number - 1) & 1
+    assert re.fullmatch("OPENSVC_HB_START=[0-9a-f]{32}", rest.pop(3))
+    assert rest == [
+        "OPENSVC_HB_ACTION=start",
+        f"OPENSVC_HB_ROOT={site.top}",
+        "OPENSVC_HB_SERVICE=registry",
+        "/",
+    ]
+
+
+def test_output_that_cannot_be_kept_costs_no_start(site):
+    """Where its folder should be is a file: the output is lost, and that is said."""
+    (site.top / "file").touch()
+    said = []
+    end = run_script(make_script(site, "s.sh", "echo x"), "start", site.top / "file/out", said.append)
+    assert end.status == 0
+    assert said == [f"its output is lost: {site.top}/file/out: File exists"]
+
+
+def test_services_are_declared_in_the_order_of_the_file(site, adapter):
+    """The agent's own that the file does not name come behind it; other nodes' services do not."""
+    site.service("alpha", BASE + HEARTBEAT)
+    site.service("web", BASE + HEARTBEAT)
+    services(
+        site,
+        "registry /r.sh n2 n1 /bin/true",
+        "web /etc/opensvc/web.cluster n1 n2 /bin/true",
+        "far /f.sh n3 n4 /bin/true",
+    )
+    declared = adapter.declare()
+    assert [(d.name, d.svcname, d.nodes) for d in declared.services] == [
+        ("registry", "registry", ("n2", "n1")),
+        ("web", "web", ("n1", "n2")),
+        ("alpha", "alpha", ("n1", "n2")),
+    ]
+    assert (declared.services[0].start_limit_s, declared.services[0].stop_limit_s) == (600.0, 600.0)
+    assert declared.errors == ()
+
+
+def test_a_cluster_link_goes_through_the_agent_without_a_heartbeat_section(site, adapter):
+    """The line gives it to the heartbeat, under the line's name; its own file gives the limits."""
+    site.service("svc", BASE + "start_timeout = 44\n[fs#1]\ntype = fake\nfile = FILE:up\n")
+    link = site.top / "svc.cluster"
+    link.symlink_to("/usr/bin/svcmgr")
+    services(site, f"web {link} n2 n1 /bin/true")
+    (declared,) = adapter.declare().services
+    assert (declared.name, declared.svcname, declared.nodes) == ("web", "svc", ("n2", "n1"))
+    assert declared.start_limit_s == 44.0
+    assert script_line(site.root, "svc") is None
+    assert adapter.start("svc") == 0
+    assert site.journal == ["start fs#1"]
+    assert adapter.verify("svc").avail.value == "up"
+
+
+def test_cluster_link_without_service_file_is_reported(site, adapter):
+    """It is no foreign service: its script would only be the agent."""
+    link = site.top / "svc.cluster"
+    link.symlink_to("/usr/bin/svcmgr")
+    services(site, f"web {link} n2 n1 /bin/true")
+    declared = adapter.declare()
+    assert (declared.services, declared.errors) == ((), ("svc: service does not exist",))
+
+
+def test_service_file_wins_over_conflicting_line_and_conflict_is_reported(site, adapter):
+    """The nodes in another order, and the agent's name in place of the heartbeat's."""
+    site.service("svc", BASE + HEARTBEAT + "name = web\n")
+    services(site, "web /x.sh n2 n1 /bin/true", "svc /y.sh n1 n2 /bin/true")
+    declared = adapter.declare()
+    assert [(d.name, d.nodes) for d in declared.services] == [("web", ("n1", "n2"))]
+    assert [error.partition("hb/")[2] for error in declared.errors] == [
+        "services:1: primary, secondary: n2, n1, but the service's own file, which counts, begins its nodes "
+        "with n1, n2: make them equal",
+        "services:2: service: svc is web in the heartbeat: write web here, on every node",
+    ]
+
+
+def test_a_wrong_services_file_leaves_the_agents_services(site, adapter):
+    """Every mistake is told; what can be declared is."""
+    site.service("web", BASE + HEARTBEAT)
+    services(site, "registry /r.sh n1")
+    declared = adapter.declare()
+    assert [d.name for d in declared.services] == ["web"]
+    assert "services:1: columns: 3 columns" in declared.errors[0]
+
+
+def test_invalid_line_affects_only_its_own_service(site, adapter):
+    """Here it stays as it was, and waits; the others go on, and new ones come."""
+    services(site, "registry /r.sh n1", "busybox /b.sh n1 n2 /bin/true")
+    declared = adapter.declare()
+    assert [d.name for d in declared.services] == ["busybox"]
+    here = tuple(Service(d.name, d.svcname, d.nodes) for d in declared.services)
+    files = cluster_files(site)
+    before = in_force(files, "registry", "gone", gone_since={"registry": 0.0, "gone": 0.0})
+    answer = Declared(here, declared.errors)
+    loaded = combine(site.root, "n1", files, answer, before, FORGET_S, lambda _name: FORGET_S)
+    assert {name: bool(one.obstacle) for name, one in loaded.config.services.items()} == {
+        "busybox": False,
+        "registry": True,
+    }
+    assert "services:1: columns: 3 columns" in loaded.config.services["registry"].obstacle
+
+
+def cluster_files(site):
+    return ClusterFiles(("n1", "n2"), (), None, Settings(), (), read_checked(services_path(site.root)))
+
+
+def in_force(files, *names, **more):
+    """What a daemon has read before: these services, of both nodes."""
+    services = {name: Service(name, name, ("n1", "n2")) for name in names}
+    return Loaded(Config("n1", ("n1", "n2"), (), services), files, (), **more)
+
+
+def test_a_service_that_the_agent_lost_for_a_moment_stays(site):
+    """The daemon saw it in the file, the agent, a moment later, did not."""
+    services(site, "registry /r.sh n1 n2 /bin/true", "moved /m.sh n3 n2 /bin/true")
+    files = cluster_files(site)
+    before = in_force(files, "registry", "moved", "gone", gone_since={"moved": 0.0, "gone": 0.0})
+    loaded = combine(site.root, "n1", files, Declared((), ()), before, FORGET_S, lambda _name: True)
+    assert list(loaded.config.services) == ["registry"]
+    loaded = combine(site.root, "n1", files, Declared((), ()), before, FORGET_S)
+    assert list(loaded.config.services) == ["registry", "moved", "gone"], "something of them runs here"
+
+
+def test_a_service_whose_file_is_bad_or_not_ours_any_more_stays_and_is_not_started(site):
+    """`db2.env` cannot be read, and `db`, whose name begins alike, has just lost its heartbeat section."""
+    files = ClusterFiles(("n1", "n2"), (), None, Settings())
+    for name in ("db", "db2"):
+        site.service(name, BASE)
+    error = f"{site.root.etc}/db2.env:3: hb#0.type: must be OpenHA"
+    loaded = combine(site.root, "n1", files, Declared((), (error,)), in_force(files, "db", "db2"))
+    assert {name: service.obstacle for name, service in loaded.config.services.items()} == {
+        "db": "db: its file does not give it to the heartbeat any more: fix its nodes, or [hb#N]",
+        "db2": f"db2: fix its file ({error})",
+    }
+    assert not loaded.complete
+
+
+def test_unknown_nodes_in_line_are_reported_with_file(site, adapter):
+    """The line is at fault, no file of the agent's."""
+    services(site, "registry /r.sh n1 n3 /bin/true")
+    files = cluster_files(site)
+    declared = tuple(Service(d.name, d.svcname, d.nodes) for d in adapter.declare().services)
+    loaded = combine(site.root, "n1", files, Declared(declared, ()))
+    assert loaded.problems == (
+        "registry: /etc/opensvc/hb/services: n3 not in /etc/opensvc/hb/nodes: "
+        "the heartbeat does not care for it",
+    )
+
+
+def test_force_start_and_force_stop_are_recorded(site, adapter):
+    """They run nothing; the mark follows the daemon's word, and only for foreign services."""
+    registry(site)
+    site.service("web", BASE + HEARTBEAT)
+    declare_states(site.root, {"registry": "STARTED", "web": "STARTED"})
+    assert adapter.verify("registry").avail.value == "up"
+    assert not started_flag.is_started(site.root, "web")
+    declare_states(site.root, {"registry": "FROZEN_STOP"})
+    assert adapter.verify("registry").avail.value == "up"
+    declare_states(site.root, {"registry": "STOPPED"})
+    assert adapter.verify("registry").avail.value == "down"
+
+
+def test_by_hand_a_foreign_service_needs_cluster(site, capsys, monkeypatch):
+    """The guardian's stop is `svcmgr -s SVC --cluster stop`; without the option it is refused."""
+    registry(site)
+    monkeypatch.setenv("OSVC_ROOT", str(site.top))
+    monkeypatch.setenv("OSVC_NODENAME", "n1")
+    started_flag.set_started(site.root, "registry")
+    assert svcmgr.main(["-s", "registry", "stop"], "svcmgr") == 1
+    assert "managed by a clusterware" in capsys.readouterr().err
+    assert svcmgr.main(["-s", "registry", "--cluster", "startip"], "svcmgr") == 1
+    assert calls(site) == []
+    assert svcmgr.main(["-s", "registry", "--cluster", "stop"], "svcmgr") == 0
+    assert calls(site) == ["registry.sh stop"]
+    assert not started_flag.is_started(site.root, "registry")
+
+
+def test_second_concurrent_action_is_refused(site):
+    """A second one is refused while the first has the service's lock."""
+    registry(site)
+    line = script_line(site.root, "registry")
+    inner = []
+
+    def run(script, verb, output, say):
+        log = site.loader.log("registry")
+        inner.append(ScriptService(site.root, line, log).act("stop", wait_lock_s=0.0))
+        return run_script(script, verb, output, say)
+
+    assert ScriptService(site.root, line, site.loader.log("registry"), run).act("start") == 0
+    assert inner == [1]
+    assert calls(site) == ["registry.sh start"]
+
+
+# -- inside the daemon's runner: real processes, the real factory ---------------------------
+
+
+@pytest.fixture
+def inbox():
+    return queue.Queue()
+
+
+@pytest.fixture
+def runner(site, inbox):
+    environment = {
+        "OSVC_ROOT": str(site.top),
+        "OSVC_NODENAME": site.node,
+        "PYTHONPATH": str(REPOSITORY),
+        "PATH": os.environ.get("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"),
+    }
+    made = Runner(inbox, logging.getLogger("test.foreign_runner"), environment)
+    made.start()
+    yield made
+    made.close()
+
+
+def finished(runner, inbox, verb, action_id, limit_s=LIMIT_S):
+    runner.run(RunAction("registry", "registry", action_id, verb, limit_s))
+    while True:
+        event = inbox.get(timeout=LIMIT_S)
+        if isinstance(event, ActionFinished) and event.action_id == action_id:
+            return event
+
+
+def test_the_daemons_runner_drives_a_foreign_service(site, runner, inbox, caplog):
+    """Start, verify, stop; its output is logged under the service's name."""
+    registry(site, "echo hello from $1")
+    with caplog.at_level(logging.INFO):
+        event = finished(runner, inbox, ActionVerb.START, 1)
+        assert (event.outcome, event.avail, event.exit_status) == (ActionResult.DONE, Avail.UP, 0)
+    assert any(
+        record.name == "service.registry" and record.getMessage().endswith("hello from start")
+        for record in caplog.records
+    )
+    assert finished(runner, inbox, ActionVerb.VERIFY, 2).avail is Avail.UP
+    event = finished(runner, inbox, ActionVerb.STOP, 3)
+    assert (event.outcome, event.avail) == (ActionResult.DONE, Avail.DOWN)
+
+
+def test_a_script_that_ignores_time_is_ended_at_the_limit(site, runner, inbox):
+    """The script and what it started are gone; the start has failed, and nothing is up."""
+    body = f"echo $$ > {site.top}/pid; exec {sys.executable} -c 'import time; time.sleep(600)'"
+    registry(site, body)
+    pid_file = site.top / "pid"
+    for number, limit_s in enumerate(growing_limits(1.0), 1):
+        event = finished(runner, inbox, ActionVerb.START, number, limit_s)
+        assert event.outcome is ActionResult.TIMED_OUT
+        if pid_file.exists() and pid_file.read_text():
+            break
+    assert is_gone(int(pid_file.read_text()))
+    assert finished(runner, inbox, ActionVerb.VERIFY, number + 1).avail is Avail.DOWN
+
+
+def test_stop_kills_processes_that_start_spawned(site, adapter):
+    """The script says 0 and has told nobody; su - would have given its program a new environment."""
+    begins = f"test $1 = stop || env -i setsid sleep 300 >/dev/null 2>&1 & echo $! >>{site.top}/pids"
+    registry(site, begins)
+    assert adapter.start("registry") == 0
+    pid = int((site.top / "pids").read_text().split()[0])
+    assert adapter.stop("registry", at_once=True) == 0
+    assert is_gone(pid)
+    assert [line for line in site.log if "still running after the stop" in line]
+    assert adapter.held("registry").avail is Avail.DOWN

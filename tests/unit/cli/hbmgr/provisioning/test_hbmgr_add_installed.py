@@ -1,0 +1,112 @@
+"""`hbmgr add` on nodes with an installed agent: that agent's keywords, file name and links."""
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+sys.path.insert(0, str(Path(__file__).parents[4] / "lab"))
+
+from agents.trees import make_tree
+from test_hbmgr_add import Cluster
+from test_units import SYSTEMCTL
+
+from opensvc_hb.agent.adapters.node import NodeAdapter
+from opensvc_hb.agent.drivers import DriverFinder
+from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
+from opensvc_hb.node.ownership import Holding, HoldingKind
+
+
+@pytest.fixture
+def cluster_of(tmp_path, monkeypatch):
+    """Make two nodes with these agents, without our drivers, and with a systemd that knows one unit."""
+    (tmp_path / "systemctl").write_text(SYSTEMCTL)
+    (tmp_path / "systemctl").chmod(0o755)
+    (tmp_path / "systemctl.state").write_text("inactive")
+    monkeypatch.setenv("PATH", f"{tmp_path}:{Path(sys.executable).parent}:{os.environ['PATH']}")
+    monkeypatch.delattr(DriverFinder, "choose")
+
+    def make(version, other=""):
+        make_tree(tmp_path / "n1", version)
+        make_tree(tmp_path / "n2", other or version)
+        return Cluster(tmp_path, monkeypatch)
+
+    return make
+
+
+@pytest.mark.parametrize(
+    ("version", "names", "lines"),
+    [
+        ("1.5", ["web", "web.d", "web.dir", "web.env"], ["service_type = TST", "type = OpenHA"]),
+        ("1.8", ["web", "web.conf"], ["[DEFAULT]\nnodes", "type = openha"]),
+        ("2.1", ["web.conf"], ["\nid = ", "type = openha"]),
+    ],
+)
+def test_the_agent_finds_the_service_and_remove_leaves_nothing(cluster_of, version, names, lines):
+    """The text is the same on both nodes, and the daemon has no complaint about it."""
+    cluster = cluster_of(version)
+    cluster.add("--script", cluster.script)
+    assert [sorted(each) for each in cluster.files().values()] == [names] * 2
+    (text,) = {(root.etc / names[-1]).read_text() for root in cluster.roots.values()}
+    assert [line for line in lines if line not in text] == []
+    root = cluster.roots["n2"]
+    declared = NodeAdapter(root, "n2").declare()
+    assert ([one.name for one in declared.services], declared.errors) == (["web"], ())
+    if version == "1.5":
+        launchers = {path.name: path.resolve() for path in (root.etc / "web.d").iterdir()}
+        assert launchers == {f"{verb}10launcher": cluster.script for verb in "SKC"}
+    cluster.ask("n2")({"do": "service remove", "service": "web"})
+    assert cluster.files()["n2"] == []
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize("version", ["1.5", "1.8", "2.1"])
+def test_a_unit_becomes_a_start_script(cluster_of, version, tmp_path):
+    """Agent 1.8 resolves the link before it calls it; the daemon still knows that it is a unit."""
+    cluster = cluster_of(version)
+    cluster.add("--unit", "nowhere")
+    root = cluster.roots["n1"]
+    link = root.etc / "web.d/nowhere.service"
+    called = {"1.5": link.with_name("S10nowhere.service"), "1.8": link.resolve(), "2.1": link}[version]
+    subprocess.run([called, "start"], env={**os.environ, "OSVC_ROOT": str(root.top)}, timeout=60, check=True)
+    assert (tmp_path / "systemctl.state").read_text() == "active\n"
+    assert Holding(HoldingKind.UNIT, "nowhere.service") in NodeAdapter(root, "n1").declare().services[0].holds
+    cluster.ask("n1")({"do": "service remove", "service": "web"})
+    assert cluster.files()["n1"] == []
+
+
+def test_a_unit_that_runs_on_the_other_node_is_stopped_first(cluster_of, tmp_path):
+    """Its package has started it there."""
+    cluster = cluster_of("2.1")
+    (tmp_path / "systemctl.state").write_text("active")
+    assert "stop nowhere on n2" in cluster.add("--unit", "nowhere", "--start")[1]
+    assert (tmp_path / "systemctl.state").read_text() == "inactive\n"
+
+
+def test_agent_1_8_has_its_own_keyword_for_an_image(cluster_of):
+    """It knows docker only."""
+    cluster = cluster_of("1.8")
+    cluster.seen = {name: {"known": {}} for name in cluster.seen}
+    assert "type = docker\nrun_image = mail:3\n" in cluster.add("--image", "mail:3")[1]
+
+
+@pytest.mark.parametrize(
+    ("versions", "words", "said"),
+    [
+        (("2.1",), ("--compose", "/a.yaml"), "OpenSVC agent 2.1-0 cannot run a compose container"),
+        (("1.5",), ("--image", "mail:3"), "OpenSVC agent 1.5-0 cannot run a"),
+        (("1.8",), ("--kw", "app#1.ocf=heartbeat:pgsql"), "does not know app#1.ocf"),
+        (("1.8",), ("--script", "/none/here"), "/none/here does not exist"),
+        (("2.1",), ("--ip", "10.0.0.5"), "10.0.0.5 belongs to the service db"),
+        (("1.8", "2.1"), ("--unit", "nowhere"), r"different files \(1.8 on n1, 2.1 on n2\)"),
+    ],
+)
+def test_a_service_that_the_agent_could_not_run_is_refused(cluster_of, versions, words, said):
+    """Nothing is written then."""
+    cluster = cluster_of(*versions)
+    (cluster.roots["n2"].etc / "db.conf").write_text("[ip#1]\nipname = 10.0.0.5\n")
+    with pytest.raises(SetupRefused, match=said):
+        cluster.add(*words)
+    assert cluster.files() == {"n1": [], "n2": []}

@@ -1,0 +1,275 @@
+"""hbmgr migrate: a premature step is refused with the command to run first, and a failed step is undone."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from openha_field import Field
+
+sys.path.insert(0, str(Path(__file__).parents[4] / "lab"))
+
+from agents.trees import make_tree
+
+from opensvc_hb.cli.hbmgr.importing import migrate, migrate_back
+from opensvc_hb.cli.hbmgr.importing.command import is_imported
+from opensvc_hb.cli.hbmgr.importing.migrate import (
+    MigrateFailed,
+    Migration,
+    MigrationRefused,
+    migrate_from_openha,
+)
+from opensvc_hb.cli.hbmgr.importing.migrate_back import migrate_to_openha
+from opensvc_hb.cli.hbmgr.importing.source import find_source
+from opensvc_hb.daemon.configuration.directories import separate_from_agent
+from opensvc_hb.daemon.openha.beside import is_executable
+from opensvc_hb.errors import HbError
+from opensvc_hb.node.paths import Root
+
+INIT = """\
+#!/bin/sh
+echo "$1" >>"$(dirname "$0")/called"
+"""
+
+
+@pytest.fixture
+def field(tmp_path):
+    """registry runs on n1, and busybox on n2, both frozen on the other node."""
+    field = Field(tmp_path)
+    for service, states in (("registry", "26"), ("busybox", "62")):
+        for node, state in zip(("n1", "n2"), states):
+            field.state(service, node, f"{state}\0".encode())
+    init = field.directory / "ezha"
+    init.write_text(INIT)
+    init.chmod(0o755)
+    return field
+
+
+def move(field, ask=None, programs=lambda: ()):
+    """Return a move of n1 that shows its progress to nobody."""
+    source = find_source(field.directory, field.root, {})
+    return Migration(source, field.root, "n1", ask, lambda line: None, programs)
+
+
+def write_key(field, text="not a key\n"):
+    field.root.hb.mkdir(parents=True, exist_ok=True)
+    (field.root.hb / "key").write_text(text)
+    (field.root.hb / "key").chmod(0o600)
+
+
+def test_a_daemon_that_cannot_start_leaves_the_node_to_openha(field):
+    """Its daemons end, ours has no usable key, so they are started again with the states that they had."""
+    write_key(field)
+    nmond = subprocess.Popen(["sleep", "600"])
+    states = {path: path.read_bytes() for path in field.states.glob("*/*")}
+    with pytest.raises(MigrateFailed, match=r"key(.|\n)*so OpenHA runs here again, as before"):
+        migrate_from_openha(
+            move(field, programs=lambda: [(nmond.pid, "nmond")] if nmond.poll() is None else [])
+        )
+    assert nmond.returncode == -15
+    assert (field.directory / "called").read_text() == "restart\n"
+    assert is_executable(field.programs)
+    assert {path: path.read_bytes() for path in field.states.glob("*/*")} == states
+
+
+def test_nothing_is_stopped_before_peer_is_frozen(field):
+    """It says on which node what is to be typed, whichever program runs there."""
+    write_key(field)
+    field.state("registry", "n2", b"0\0")
+    with pytest.raises(MigrationRefused) as refused:
+        migrate_from_openha(move(field, programs=lambda: [(os.getpid(), "nmond")]))
+    assert str(refused.value).splitlines()[1:] == [
+        "on n2: $EZ_BIN/service -A registry freeze-stop (where opensvc-hb runs: hbmgr freeze-stop registry)"
+    ]
+
+
+def test_nothing_is_stopped_without_key(field):
+    """Our daemon would not start."""
+    with pytest.raises(MigrationRefused, match="hbmgr keygen on one node"):
+        migrate_from_openha(move(field, programs=lambda: [(os.getpid(), "nmond")]))
+
+
+class Daemon:
+    """Answers as ours on n1; registry runs there, and n2 runs the C program."""
+
+    def __init__(self, here="STARTED", there="FROZEN_STOP", liveness="alive"):
+        instances = {"n1": {"state": here}, "n2": {"state": there}}
+        self.status = {
+            "phase": "running",
+            "peers": {"n2": {"liveness": liveness, "runs_openha": True}},
+            "services": {"registry": {"nodes": ["n1", "n2"], "instances": instances}},
+        }
+
+    def __call__(self, message):
+        assert message["request"] == "status", "no order is given"
+        return {"ok": True, "status": self.status}
+
+
+@pytest.fixture
+def ours_runs(monkeypatch):
+    """Our daemon runs on this node, by its lock."""
+    monkeypatch.setattr(migrate_back, "is_locked", lambda _path: True)
+
+
+@pytest.mark.usefixtures("ours_runs")
+@pytest.mark.parametrize(
+    ("daemon", "said"),
+    [
+        (Daemon(there="STOPPED"), r"first freeze it:\non n2: \$EZ_BIN/service -A registry freeze-stop"),
+        (Daemon(liveness="unknown"), "n2 is not heard"),
+        (Daemon(here="STOP_FAILED"), "registry is STOP_FAILED here"),
+    ],
+)
+def test_unsafe_rollback_is_refused(field, daemon, said):
+    """Nothing is frozen, ended or written then."""
+    field.do()
+    with pytest.raises(MigrationRefused, match=said):
+        migrate_to_openha(move(field, daemon))
+    assert not (field.directory / "called").exists()
+    assert not is_executable(field.programs)
+
+
+def test_interrupted_rollback_resumes(field, monkeypatch):
+    """Where neither runs ours begins again, which knows all; where OpenHA runs, it says what is frozen."""
+    field.do()
+    begun = []
+    monkeypatch.setattr(migrate_back, "start_daemon", begun.append)
+    with pytest.raises(MigrationRefused, match="first freeze it"):
+        migrate_to_openha(move(field, Daemon(there="STOPPED")))
+    assert len(begun) == 1
+    left = migrate_to_openha(move(field, programs=lambda: [(1, "nmond")]))
+    assert left == (
+        "on n2: $EZ_BIN/service -A registry unfreeze (where opensvc-hb runs: hbmgr unfreeze registry)",
+        "busybox is frozen here: look, then $EZ_BIN/service -A busybox unfreeze",
+    )
+    assert len(begun) == 1
+
+
+@pytest.mark.usefixtures("ours_runs")
+def test_a_service_that_openha_does_not_know_keeps_the_node_here(field):
+    """Nobody would care for what runs."""
+    field.do()
+    field.write("services", field.line("busybox", "n2", "n1"))
+    with pytest.raises(
+        MigrationRefused, match=r"registry is not in .*services: add it there, or stop it here"
+    ):
+        migrate_to_openha(move(field, Daemon()))
+
+
+def test_rollback_is_refused_without_openha_programs(field):
+    """Its package may have gone once both nodes had moved: nothing ends for that."""
+    field.do()
+    (field.directory / "ezha").unlink()
+    with pytest.raises(MigrationRefused, match="OpenHA is not installed here"):
+        migrate_to_openha(move(field, Daemon()))
+
+
+def test_rollback_requires_protocol_that_openha_understands(field):
+    """Each node would take the other for dead."""
+    field.do()
+    (field.root.hb / "hb.conf").write_text("[hb]\nprotocol = native\n")
+    with pytest.raises(MigrationRefused, match=r"set protocol = both in hb\.conf, hbmgr reload --force"):
+        migrate_to_openha(move(field, Daemon()))
+
+
+class Moved:
+    """A node whose migration is cut off at some moment; `deeds` are what has been done to it."""
+
+    def __init__(self, field, monkeypatch):
+        self.field, self.deeds, self.cut_at, self.ours = field, [], None, False
+        self.openha = ["nmond"]
+        self.states = {}
+        for name, deed in (("end_openha", self.end), ("start_ours", self.start), ("start_openha", self.back)):
+            monkeypatch.setattr(migrate, name, self.cuttable(name, deed))
+        for name in ("write_plan", "switch_off", "unfreeze_imported"):
+            monkeypatch.setattr(migrate, name, self.cuttable(name, getattr(migrate, name)))
+        monkeypatch.setattr(migrate, "is_locked", lambda _path: self.ours)
+        monkeypatch.setattr(migrate, "check_files", lambda *_words, **_more: SimpleNamespace(errors=()))
+
+    def cuttable(self, name, deed):
+        def cut(*words):
+            for moment in ("before", "behind"):
+                if self.cut_at == (name, moment):
+                    self.cut_at = None
+                    raise KeyboardInterrupt
+                if moment == "before":
+                    answer = deed(*words)
+                    self.deeds.append(name)
+            return answer
+
+        return cut
+
+    def end(self, *_words):
+        self.openha.clear()
+
+    def back(self, *_words):
+        self.openha.append("nmond")
+
+    def start(self, _move):
+        self.ours = True
+        self.states = self.states or {"registry": "FROZEN_START", "busybox": "FROZEN_STOP"}
+
+    def ask(self, message):
+        if message["request"] == "command":
+            assert message["verb"] == "unfreeze"
+            self.states.update(registry="STARTED", busybox="STOPPED")
+            return {"ok": True}
+        here = {name: {"state": state} for name, state in self.states.items()}
+        both = {name: {"instances": {"n1": one, "n2": {"state": "STOPPED"}}} for name, one in here.items()}
+        status = {
+            "phase": "running",
+            "peers": {"n2": {"liveness": "alive", "runs_openha": True}},
+            "services": both,
+        }
+        return {"ok": True, "status": status, "instances": here}
+
+    command = "hbmgr migrate .*/cluster"
+
+    def move(self):
+        return migrate_from_openha(move(self.field, self.ask, lambda: [(1, name) for name in self.openha]))
+
+
+@pytest.mark.parametrize("moment", ["before", "behind"])
+@pytest.mark.parametrize("deed", ["end_openha", "write_plan", "start_ours", "unfreeze_imported"])
+def test_interrupted_migration_resumes(field, monkeypatch, deed, moment):
+    """The same command ends where an undisturbed one does, and imports once."""
+    write_key(field)
+    field.state("busybox", "n1", b"0\0")
+    node = Moved(field, monkeypatch)
+    node.cut_at = (deed, moment)
+    with pytest.raises(KeyboardInterrupt):
+        node.move()
+    assert "on n2: hbmgr migrate" in node.move()[-1]
+    assert (node.openha, node.ours, node.states) == ([], True, {"registry": "STARTED", "busybox": "STOPPED"})
+    assert node.deeds.count("write_plan") == 1
+    assert not is_executable(field.programs)
+
+    node.states["registry"] = "FROZEN_START"
+    node.move()
+    assert node.states["registry"] == "FROZEN_START", "what a person has frozen since stays so"
+
+
+def test_failure_after_switchover_names_command_to_resume(field, monkeypatch):
+    """Else all is frozen, and nobody takes anything over."""
+    write_key(field)
+    node = Moved(field, monkeypatch)
+
+    def fail(*_words):
+        raise HbError("no answer")
+
+    monkeypatch.setattr(migrate, "unfreeze_imported", fail)
+    with pytest.raises(MigrateFailed, match=f"no answer\n.*frozen still. Next: {node.command}$"):
+        node.move()
+
+
+def test_import_record_is_found_after_daemon_moved_it(field):
+    """Beside an installed agent, whose directories go with it."""
+    make_tree(field.top, "1.8")
+    field.do()
+    separate_from_agent(Root(field.top))
+    assert field.root.var.name == "opensvc-hb"
+    assert is_imported(field.root)

@@ -1,0 +1,150 @@
+"""hbmgr agent: our driver goes into an agent, stays there over its upgrade, and leaves no trace."""
+
+import json
+import shutil
+import sys
+import venv
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+sys.path.insert(0, str(Path(__file__).parents[3] / "lab"))
+
+from agents.trees import make_tree
+
+from opensvc_hb.cli.hbmgr import agent_driver
+from opensvc_hb.cli.hbmgr.command import run
+from opensvc_hb.errors import ExitCode
+from opensvc_hb.node.installed_agent import LAST_AGENT_FILE
+from opensvc_hb.node.paths import Root
+
+
+@pytest.fixture
+def root(tmp_path, monkeypatch):
+    """A node with the stand-in for agent 1.8."""
+    monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
+    return Root(make_tree(tmp_path, "1.8", sys.executable))
+
+
+def _files(root):
+    found = (path for path in root.top.rglob("*") if "__pycache__" not in path.parts and path.is_file())
+    return {path.relative_to(root.top): path.read_bytes() for path in found}
+
+
+@pytest.mark.patient
+def test_driver_install_and_removal_leave_no_trace(root, capsys):
+    """Each of the commands may be given again at any time."""
+    before = _files(root)
+    with pytest.raises(agent_driver.AgentRefused, match="it loads its own driver: run hbmgr agent install"):
+        run(["agent", "check"])
+    for _ in range(2):
+        assert run(["agent", "install"]) is ExitCode.DONE
+    assert run(["agent", "check"]) is ExitCode.DONE
+    capsys.readouterr()
+    assert run(["agent", "--format", "json"]) is ExitCode.DONE
+    told = json.loads(capsys.readouterr().out)
+    assert (told["drives"], told["installed"]["shows_heartbeat"]) == ("installed", True)
+    for _ in range(2):
+        assert run(["agent", "remove"]) is ExitCode.DONE
+    assert _files(root) == before
+
+
+@pytest.mark.patient
+def test_an_upgrade_of_the_agent_keeps_our_driver_and_its_removal_leaves_nothing(root):
+    """Its package puts its own driver in place again; `install`, run by a trigger, sees to the rest."""
+    library = root.top / "usr/share/opensvc/lib"
+    run(["agent", "install"])
+    (library / "resHbOpenHA.py").unlink()
+    (library / "resHbOpenHA.py").write_text("NEWER = True\n")
+    run(["agent", "install"])
+    assert (library / "resHbOpenHA.py").is_symlink()
+    run(["agent", "remove"])
+    assert (library / "resHbOpenHA.py").read_text() == "NEWER = True\n"
+
+    run(["agent", "install"])
+    for path in [*library.glob("*.py"), *library.glob("__pycache__/*")]:
+        if not path.is_symlink():
+            path.unlink()  # as a package does: not what others have put there
+    (library / "resHbOpenHA.py.opensvc-hb-kept").unlink(missing_ok=True)
+    run(["agent", "install"])
+    assert not library.exists()
+
+
+@pytest.mark.patient
+def test_the_upgrade_from_1_8_to_2_1_leaves_nothing_of_the_earlier_driver(tmp_path, monkeypatch):
+    """The later agent has another place for ours, and its package removes what the earlier one had."""
+    venv.create(tmp_path / "python", symlinks=True)
+    python = str(tmp_path / "python/bin/python")
+    root = Root(make_tree(tmp_path / "node", "1.8", python))
+    monkeypatch.setenv("OSVC_ROOT", str(root.top))
+    monkeypatch.setattr(agent_driver, "_python", lambda _agent: [python])
+    run(["agent", "install"])
+    library = root.top / "usr/share/opensvc/lib"
+    for path in [*library.glob("*.py"), library / "resHbOpenHA.py.opensvc-hb-kept"]:
+        if not path.is_symlink():
+            path.unlink()
+    later = make_tree(tmp_path / "later", "2.1", python)
+    shutil.copytree(later, root.top, symlinks=True, dirs_exist_ok=True)
+    assert run(["agent", "install"]) is ExitCode.DONE
+    assert not library.exists()
+    assert list(tmp_path.glob("python/lib/*/site-packages/*.pth"))
+    assert run(["agent", "remove"]) is ExitCode.DONE
+    assert not list(tmp_path.glob("python/lib/*/site-packages/*.pth"))
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize("has_service", [False, True])
+def test_services_below_opt_are_found(tmp_path, monkeypatch, has_service):
+    """Our package has made /etc/opensvc before; a service in it is left where somebody put it."""
+    monkeypatch.setenv("OSVC_ROOT", str(make_tree(tmp_path, "1.5", sys.executable)))
+    etc = tmp_path / "etc/opensvc"
+    etc.unlink()
+    (etc / "hb").mkdir(parents=True)
+    (etc / "hb/key").write_text("key")
+    if has_service:
+        (etc / "web.env").touch()
+    assert run(["agent", "install"]) is ExitCode.DONE
+    assert etc.is_symlink() is not has_service
+    assert (etc / "hb/key").read_text() == "key"
+
+
+def test_an_agent_that_is_not_known_is_refused(tmp_path, monkeypatch):
+    """Nothing of it is changed."""
+    monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
+    (tmp_path / "usr/share/opensvc/lib").mkdir(parents=True)
+    (tmp_path / "usr/share/opensvc/lib/osvcd.py").touch()
+    with pytest.raises(agent_driver.AgentRefused, match="is not known here"):
+        run(["agent", "install"])
+
+
+def test_the_embedded_commands_touch_nothing_where_another_agent_drives(root, capsys):
+    """They say whose services these are."""
+    from opensvc_hb.cli import mass_command, svcmgr, svcmon
+
+    (root.etc / "web.conf").write_text("[DEFAULT]\nnodes = n1\n")
+    for main, words in (
+        (svcmgr.main, ["-s", "web", "start"]),
+        (svcmon.main, []),
+        (mass_command.main, ["allservices", "status"]),
+    ):
+        assert main(words) == 1
+        assert "OpenSVC agent 1.8-0 is installed" in capsys.readouterr().err
+
+
+def test_daemon_restarts_after_agent_version_changes(tmp_path, monkeypatch):
+    """Also where our driver has no place in the new one: else its advice is that of before."""
+    root = Root(make_tree(tmp_path, "2.1"))
+    root.var.mkdir(parents=True, exist_ok=True)
+    (root.var / LAST_AGENT_FILE).write_text("OpenSVC agent 1.8\n")
+    ran = []
+
+    def run(argv, *_more, **_limits):
+        ran.append(argv[0])
+        return SimpleNamespace(stdout="2\n", stderr="")
+
+    monkeypatch.setattr(agent_driver, "_run", run)
+    monkeypatch.setattr(agent_driver.drop_in, "has_systemd", lambda _root: True)
+    with pytest.raises(agent_driver.AgentRefused, match="OSVC_PYTHON=python3 in /etc/default/opensvc"):
+        agent_driver.install(root)
+    assert ran[-1] == "systemctl"

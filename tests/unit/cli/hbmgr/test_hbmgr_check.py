@@ -1,0 +1,195 @@
+"""`hbmgr check`: what would make a takeover fail is found before, and the exit code says so."""
+
+from __future__ import annotations
+
+import json
+from argparse import Namespace
+
+import pytest
+from agent_site import BASE, Site
+from tests.unit.test_daemon_alarms import NOW, pair
+
+from opensvc_hb.agent.adapters.preflight import node_findings
+from opensvc_hb.cli.hbmgr.asking import wrap_text
+from opensvc_hb.cli.hbmgr.check.command import Findings, caveats, takeover_obstacles
+from opensvc_hb.cli.hbmgr.command import _show_check
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.core.model.states import State
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
+from opensvc_hb.daemon.control.documents import status_document
+
+HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
+FS = "[fs#1]\ntype = fake\nfile = FILE:up\n"
+CONCERNS = '''
+    def concerns(self):
+        """One of each kind."""
+        return (
+            "advice in the old way",
+            Concern("has no mask", keyword="file"),
+            Concern("is missing: mkdir it", keyword="file", prevents=True),
+        )
+'''
+
+
+@pytest.fixture
+def site(tmp_path):
+    return Site(tmp_path)
+
+
+def found(site):
+    """What is said, without the folder, and whether it prevents a takeover."""
+    return [(text.replace(f"{site.root.etc}/", ""), bad) for text, bad, _ in node_findings(site.loader)]
+
+
+@pytest.mark.parametrize(("heartbeat", "prevents"), [(HEARTBEAT, True), ("", False)])
+def test_driver_concern_is_shown_with_its_severity(site, heartbeat, prevents):
+    """What cannot be taken over anyway is advice."""
+    driver = site.root.etc / "drivers/resource/fs/fake.py"
+    driver.write_text(
+        driver.read_text().replace("import ActionError,", "import ActionError, Concern,") + CONCERNS
+    )
+    site.service("svc", BASE + FS + heartbeat)
+    assert found(site) == [
+        ("svc: fs#1: advice in the old way", False),
+        ("svc.env:6: fs#1.file: has no mask", False),
+        ("svc.env:6: fs#1.file: is missing: mkdir it", prevents),
+    ]
+
+
+MISSING = {
+    "app": "[app#1]\nscript = /nowhere/run\nstart = 1\n",
+    "device": "[fs#1]\ntype = ext4\ndev = /dev/nosuch\nmnt = /mnt\n",
+    "directory": "[fs#1]\ntype = bind\ndev = /nowhere\nmnt = /mnt\n",
+    "image": "[loop#1]\nfile = /nowhere/image\n",
+    "interface": "[ip#1]\nipname = 192.0.2.9\nipdev = nosuch0\n",
+}
+
+
+@pytest.mark.parametrize("section", MISSING.values(), ids=MISSING)
+def test_start_that_would_fail_is_error_not_advice(site, section):
+    """The usual ones: forgotten on the second node, where nobody starts the service before the night."""
+    site.service("svc", BASE + HEARTBEAT + section)
+    assert [text for text, prevents in found(site) if prevents]
+    site.service("svc", BASE + HEARTBEAT + section + "optional = true\n")
+    assert not [text for text, prevents in found(site) if prevents]
+
+
+def test_a_launcher_that_is_not_called_prevents_no_start(site):
+    """Without `start` in its section it is only asked."""
+    site.service("svc", BASE + HEARTBEAT + "[app#1]\nscript = /nowhere/run\ncheck = 1\n")
+    assert [prevents for _text, prevents in found(site)] == [False]
+
+
+def test_missing_commands_are_reported(site):
+    """The failure of a blocking trigger is the start's; the others' is a line in a log."""
+    (site.top / "plain").touch()
+    triggers = (
+        "blocking_pre_start = /nowhere/fence\npre_start = FILE:plain\npost_stop = nosuchcommand now\n"
+        "blocking_post_stop = /nowhere/fence\n"
+    )
+    site.service("svc", BASE + "pre_monitor_action = /nowhere/tell\n" + HEARTBEAT + FS + triggers)
+    assert set(found(site)) == {
+        ("svc.env:4: DEFAULT.pre_monitor_action: /nowhere/tell does not exist on this node", False),
+        ("svc.env:10: fs#1.blocking_pre_start: /nowhere/fence does not exist on this node", True),
+        (f"svc.env:11: fs#1.pre_start: {site.top}/plain is not executable", False),
+        ("svc.env:12: fs#1.post_stop: nosuchcommand is not installed here, or not in PATH", False),
+        ("svc.env:13: fs#1.blocking_post_stop: /nowhere/fence does not exist on this node", False),
+    }
+
+
+@pytest.mark.parametrize("name", ["n1.example.com", "N1.example.com"])
+def test_node_name_differing_by_domain_is_reported(site, name):
+    """It differs by the domain: the service would never run here, and nobody would know why."""
+    site.service("svc", BASE.replace("n1 n2", f"{name} n2") + HEARTBEAT)
+    what = f"{name.lower()} is not n1, as this node is called: it never runs here; write n1"
+    assert found(site) == [(f"svc.env:3: DEFAULT.nodes: {what}", True)]
+    site.service("svc", BASE.replace("n1 n2", "n10 n2") + HEARTBEAT)
+    assert found(site) == []
+
+
+def status(own, theirs, liveness="alive", why=""):
+    """What a daemon knows of a service and its peer."""
+    instances = {"n1": {"state": own}, "n2": {"state": theirs, "last_heard_state": theirs}}
+    service = {"service": "web", "instances": instances, "cannot_start": {"n1": "", "n2": why}}
+    peers = {"n2": {"liveness": liveness}}
+    return {"node": "n1", "phase": "running", "services": {"web": service}, "peers": peers, "alarms": []}
+
+
+def test_service_unknown_to_peer_is_reported():
+    """Only a node that is heard, and speaks of all of its services, can be said to lack one."""
+
+    def obstacles(**peer):
+        state = pair(State.STARTED, digest=b"another!", **peer)
+        return list(takeover_obstacles(status_document(state, {}, DaemonProblems(), NOW)))
+
+    [line] = obstacles()
+    assert line.startswith("svc1: deb2 does not have svc1.env, or has it disabled, and cannot take it over")
+    assert obstacles(liveness=Liveness.UNKNOWN) == []
+    assert list(takeover_obstacles({})) == []
+
+
+def test_service_whose_files_name_only_own_node_is_reported():
+    """That alarm is an error of the check; an alarm that prevents no takeover only changes the verdict."""
+    document = status("STARTED", "STOPPED")
+    document["alarms"] = [
+        {"id": "node-not-listed", "service": "web", "text": "n2 also has this service"},
+        {"id": "link-down", "service": "", "text": "n2 is not heard on eth1"},
+    ]
+    assert list(takeover_obstacles(document)) == ["web: n2 also has this service"]
+    assert caveats(document) == ["the daemon reports 2 alarms: hbmgr status"]
+
+
+@pytest.mark.parametrize(
+    ("own", "theirs", "liveness", "why", "error", "is_noted"),
+    [
+        ("STARTED", "STOPPED", "alive", "n2 cannot start it", "nobody could take it now: n2 cannot", True),
+        ("STARTED", "FROZEN_STOP", "alive", "it is frozen on n2", "", True),
+        ("FROZEN_STOP", "STARTED", "alive", "n2 has it STARTED", "", True),
+        ("STARTED", "STOPPED", "alive", "", "", False),
+        ("STOPPED", "STARTED", "alive", "n2 has it STARTED", "", False),
+        ("STARTED", "UNKNOWN", "unknown", "n2 is not heard", "", True),
+        ("STOP_FAILED", "STOPPED", "alive", "", "its stop failed on n1", True),
+        ("STOPPED", "STOP_FAILED", "alive", "n2 has it STOP_FAILED", "its stop failed on n2", True),
+    ],
+)
+def test_service_without_takeover_candidate_is_reported_in_advance(
+    own, theirs, liveness, why, error, is_noted
+):
+    """What somebody has frozen there is meant so: a note, and no error. A silent node has an alarm."""
+    document = status(own, theirs, liveness, why)
+    expected = [f"web: {error}"] if error else []
+    assert [line[: len(f"web: {error}")] for line in takeover_obstacles(document)] == expected
+    assert bool(caveats(document)) is is_noted
+
+
+def test_without_a_daemon_not_all_is_well_but_the_exit_code_stays(capsys):
+    """The files may be right, and yet this node takes nothing over."""
+    notes = tuple(caveats({}))
+    findings = Findings((), notes, "n1", hints=notes, caveats=notes)
+    assert _show_check(Namespace(format="text", all=False), findings, "hbmgr check") == 0
+    assert capsys.readouterr().out.startswith("no error, but see the notes: n1\nnote: no daemon answers here")
+
+
+@pytest.mark.parametrize(
+    ("errors", "obstacles", "code"), [((), (), 0), ((), ("no disk",), 1), (("line 3",), ("no disk",), 6)]
+)
+def test_the_exit_code_says_whether_a_takeover_would_fail(errors, obstacles, code, capsys):
+    """0 for advice alone; what is wrong with a file keeps its own code. What must be mended is on stderr."""
+    findings = Findings(errors, ("advice",), "n1", obstacles)
+    text, document = (Namespace(format=format_, all=False) for format_ in ("text", "json"))
+    assert _show_check(text, findings, "hbmgr check") == code
+    said = capsys.readouterr()
+    assert said.err.splitlines() == [*errors, *obstacles]
+    assert said.out.startswith("all is well: n1\n") is (code == 0)
+    assert _show_check(document, findings, "hbmgr check") == code
+    told = json.loads(capsys.readouterr().out)
+    assert told == {"ok": code == 0, "errors": [*errors, *obstacles], "notes": ["advice"], "warnings": []}
+
+
+def test_on_a_terminal_a_long_line_is_folded_behind_its_first_column():
+    """As `hbmgr status` does it; a pipe gets each line whole."""
+    text = f"note: {'word ' * 20}\n  one network  stays: {'beat ' * 15}over eth2"
+    lines = wrap_text(text).split("\n")
+    assert [line[:13].rstrip() for line in lines] == ["note: word wo", "    word word", "  one network", ""]
+    assert lines[3].startswith(f"{'':15}beat")
+    assert max(map(len, lines)) <= 80

@@ -1,0 +1,309 @@
+"""Helpers for the screens of hbmgr and svcmon: arguments, times, origins, following the journal."""
+
+import json
+import os
+import subprocess
+import sys
+from dataclasses import replace
+from datetime import datetime, timedelta, timezone
+from pathlib import Path
+
+import pytest
+
+from opensvc_hb.cli.folding import folded
+from opensvc_hb.cli.hbmgr.arguments import reorder_arguments
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation
+from opensvc_hb.cli.hbmgr.history.following import JournalFollower
+from opensvc_hb.cli.hbmgr.history.origin import add_origins
+from opensvc_hb.cli.hbmgr.status.live import truncate
+from opensvc_hb.cli.hbmgr.text import alarm_lines, links_lines, links_text, services_lines
+from opensvc_hb.cli.hbmgr.times import local_text, parse_since
+from opensvc_hb.core.model.effects import Journal
+from opensvc_hb.core.model.journal_entry import Facts
+from opensvc_hb.daemon.journal.old_entries import facts_from_text
+from opensvc_hb.daemon.journal.writer import JournalWriter
+
+COMMANDS = ("status", "start", "stop", "switch", "on", "hold", "events")
+ZONE = timezone(timedelta(hours=2))
+
+
+@pytest.mark.parametrize(
+    ("words", "taken"),
+    [
+        ("status web", "status web"),
+        ("--format json status web", "status --format json web"),
+        ("--force --reason maintenance stop web", "stop --force --reason maintenance web"),
+        ("help", "--help"),
+        ("help stop", "stop --help"),
+        ("--version", "--version"),
+        ("", ""),
+    ],
+)
+def test_options_may_stand_on_both_sides_of_the_command(words, taken):
+    """Whoever is woken does not remember where they belong."""
+    assert reorder_arguments(words.split(), COMMANDS) == taken.split()
+
+
+@pytest.mark.parametrize(
+    ("words", "meant"),
+    [
+        ("statuz", "did you mean status"),
+        ("freeze web", "did you mean hold?"),
+        ("failover web", "did you mean switch?"),
+        ("web stop", "did you mean: hbmgr stop web"),
+        ("xyzzy", "'xyzzy' is no command; All commands: hbmgr help"),
+        ("help statuz", "did you mean status"),
+    ],
+)
+def test_unknown_command_gets_suggestion(words, meant):
+    """Also words of other programs, and the service before the verb."""
+    with pytest.raises(WrongInvocation, match=meant.replace("?", r"\?")):
+        reorder_arguments(words.split(), COMMANDS)
+
+
+def test_times_are_local_with_their_offset():
+    """What tells no moment stays as it is."""
+    assert local_text("2026-06-19T23:32:07.123Z", ZONE) == "2026-06-20 01:32:07 +02:00"
+    assert local_text("2026-06-19T23:32:07.123Z", ZONE, exact=True) == "2026-06-20 01:32:07.123 +02:00"
+    assert local_text("today", ZONE) == "today"
+
+
+NOW = datetime(2026, 6, 19, 3, 0, tzinfo=timezone.utc)
+
+
+@pytest.mark.parametrize(
+    ("text", "moment"),
+    [
+        ("2h", datetime(2026, 6, 19, 1, 0, tzinfo=timezone.utc)),
+        ("30 min", datetime(2026, 6, 19, 2, 30, tzinfo=timezone.utc)),
+        ("02:50", datetime(2026, 6, 19, 2, 50, tzinfo=timezone.utc)),
+        ("23:10", datetime(2026, 6, 18, 23, 10, tzinfo=timezone.utc)),
+        ("2026-06-01", datetime(2026, 6, 1, tzinfo=timezone.utc)),
+        ("2026-06-01 12:30", datetime(2026, 6, 1, 12, 30, tzinfo=timezone.utc)),
+        ("2026-06-01T12:30:00+02:00", datetime(2026, 6, 1, 10, 30, tzinfo=timezone.utc)),
+    ],
+)
+def test_time_is_accepted_in_everyday_formats(text, moment):
+    """A time of day is the last one that was."""
+    assert parse_since(text, NOW) == moment
+
+
+def test_invalid_time_is_refused_with_examples():
+    """One line."""
+    with pytest.raises(ValueError, match="'soon' is no time: write 2h"):
+        parse_since("soon", NOW)
+
+
+def origin_of(folder, *entries):
+    """Where web came from that runs on n1, whose journal has these (kind, text, states of n2)."""
+    path = folder / f"{len(list(folder.iterdir()))}.journal"
+    writer = JournalWriter(path, "n1")
+    for kind, text, *inputs in entries:
+        record = writer.stamp(Journal("web", kind, "U12", text, "it was silent", tuple(inputs)))
+        writer.append([replace(record, facts=facts_from_text(record))])
+    document = {"node": "n1", "services": {"web": {"instances": {"n1": {"state": "STARTED"}}}}}
+    add_origins(document, path)
+    origin = document["services"]["web"]["instances"]["n1"]["origin"]
+    return origin and tuple(origin.values())[1:]
+
+
+def test_a_takeover_a_switch_and_a_first_start_have_different_origins(tmp_path):
+    """By what the journal says was heard of the other node."""
+    there, silent = ("peer state", "n2: STOPPED -> STARTED"), (("n2", "unknown"), ("n2 state", "STARTED"))
+    lost = ("state", "STOPPED -> STARTING", *silent, ("last beat net", "0.0 s"))
+    asked, up = ("state", "START_READY -> STARTING"), ("state", "STARTING -> STARTED")
+    assert origin_of(tmp_path, there, lost, up) == ("n2", True, "U12", "it was silent")
+    gone = ("peer state", "n2: STARTED -> STOPPING")
+    assert origin_of(tmp_path, there, gone, asked, up)[:2] == ("n2", False)
+    assert origin_of(tmp_path, asked, up)[:2] == ("", False)
+    assert origin_of(tmp_path, there, lost, up, ("state", "STARTED -> STOPPING")) is None
+
+
+def test_the_origin_is_read_from_the_journal_where_something_runs(tmp_path):
+    """A restart of the daemon has not forgotten it; a journal that cannot be read costs nothing else."""
+    writer = JournalWriter(tmp_path / "hb.journal", "n1")
+    for states in (("STOPPED", "STARTING"), ("STARTING", "STARTED")):
+        facts = Facts(before=states[0], after=states[1])
+        writer.write(Journal("web", "state", "U0", "", "no other node may run it: start", facts=facts))
+    document = {"node": "n1", "services": {"web": {"instances": {"n1": {"state": "STARTED"}}}}}
+    add_origins(document, tmp_path / "hb.journal")
+    origin = document["services"]["web"]["instances"]["n1"]["origin"]
+    assert (origin["rule"], origin["source"]) == ("U0", "")
+    add_origins(document, tmp_path / "other")
+    assert document["services"]["web"]["instances"]["n1"]["origin"] is None
+
+
+def test_the_journal_is_followed_over_its_rotation(tmp_path):
+    """Each entry once, whether it was written before the first look, during it, or later."""
+    path = tmp_path / "hb.journal"
+    writer = JournalWriter(path, "n1", rotate_bytes=400)
+    writer.write(Journal("web", "state", "", "0", ""))
+    follower = JournalFollower(path)
+    during = writer.stamp(Journal("web", "state", "", "during", ""))
+    writer.append([during])
+    follower.skip([during])
+    told = follower.entries()
+    for number in range(1, 8):
+        writer.write(Journal("web", "state", "", str(number), ""))
+        assert [entry.text for entry in next(told)] == [str(number)]
+    assert (tmp_path / "hb.journal.1").exists()
+
+
+def alarms_of(matter, command, *services):
+    """Return a document with the same alarm for each service."""
+    alarm = {"service": "SVC", "text": f"{matter} {command}", "command": command}
+    return {"alarms": [{k: v.replace("SVC", name) for k, v in alarm.items()} for name in services]}
+
+
+def test_alarm_shared_by_many_services_is_shown_once():
+    """A screen has 24 lines, and one cause an alarm for each service; the command is for all of them."""
+    failed = alarms_of("its start failed here; after the repair:", "hbmgr retry SVC", "web", "db", "mail")
+    assert alarm_lines(failed) == [
+        "ALARM web, db, mail: its start failed here; after the repair:",
+        "          hbmgr retry web,db,mail",
+    ]
+    gone = alarms_of("its SVC.env is gone; there:", "hbmgr check", "web", "db")
+    assert alarm_lines(gone) == ["ALARM web, db: its SVC.env is gone; there:", "          hbmgr check"]
+    moved = alarms_of("it moved; why:", "hbmgr events SVC", "web", "db")
+    assert [line.strip() for line in alarm_lines(moved)[1:]] == ["hbmgr events web", "hbmgr events db"]
+
+
+def test_missing_files_are_reported_once():
+    """Such an alarm is of the configuration, and has the service as its subject."""
+    alarms = [
+        {
+            "id": "configuration-error",
+            "subject": name,
+            "service": "",
+            "text": f"{name}: its file is gone: put it back",
+        }
+        for name in ("web", "db")
+    ]
+    told = alarm_lines({"alarms": alarms, "services": {"db": {}, "web": {}}})
+    assert told == ["ALARM web, db: its file is gone: put it back"]
+
+
+def test_alarms_that_differ_stay_apart():
+    """Each has its own reason and its own command; a name is no part of a longer one."""
+    alarms = [
+        {"service": "web", "text": "/srv/web is full; look: df -h /srv/web", "command": "df -h /srv/web"},
+        {"service": "db", "text": "/srv/data is full; look: df -h /srv/data", "command": "df -h /srv/data"},
+        {"service": "", "text": "n1 is silent: web-old"},
+        {"service": "old", "text": "n1 is silent: web-old"},
+    ]
+    assert alarm_lines({"alarms": alarms}) == [
+        "ALARM web: /srv/web is full; look:",
+        "          df -h /srv/web",
+        "ALARM db: /srv/data is full; look:",
+        "          df -h /srv/data",
+        "ALARM n1 is silent: web-old",
+        "ALARM old: n1 is silent: web-old",
+    ]
+
+
+def test_links_keep_colours_and_foreign_escape_codes_are_neutralised():
+    """What a device is called, or an error says, is shown as text; the colours are ours."""
+    link = {
+        **dict.fromkeys(("device", "address", "last_error", "note"), "\x1b[2J"),
+        "type": "net",
+        "role": "sender",
+        "status": "UP",
+        "port": 0,
+        "age_s": 1.0,
+        "sent": 3,
+        "not_heard_by": [],
+        "rejected": {},
+        "errors": 1,
+    }
+    text = links_text([link], colours=True)
+    assert "\x1b[32mUP      \x1b[0m" in text
+    assert "\x1b[2J" not in text
+    assert "\\x1b[2J" in text
+
+
+def test_nodes_not_hearing_link_are_readable_on_narrow_screen():
+    """It stands below the link, where the terminal would have broken the line."""
+    link = {
+        "type": "net",
+        "role": "sender",
+        "device": "eth1",
+        "address": "239.131.50.12",
+        "port": 5012,
+        "status": "ONE-WAY",
+        "age_s": 0.3,
+        "not_heard_by": ["n1"],
+        "rejected": {},
+    }
+    lines = links_lines({"links": [link]})
+    assert lines == [
+        "net     sender    eth1:239.131.50.12:5012            ONE-WAY   0.3 s",
+        "        not heard by n1",
+    ]
+
+
+def test_the_columns_of_nodes_do_not_follow_the_first_service():
+    """Somebody who compares both nodes' screens reads a state in the wrong column."""
+    services = {
+        name: {"nodes": nodes, "instances": {node: {"state": node.upper()} for node in nodes}}
+        for name, nodes in (("dns", ["n2", "n1"]), ("web", ["n1", "n2"]))
+    }
+    lines = services_lines({"node": "n1", "services": services}, is_short=True)
+    assert [line.split() for line in lines] == [
+        ["services", "n1", "n2"],
+        ["dns", "N1", "N2"],
+        ["web", "N1", "N2"],
+    ]
+
+
+def test_live_view_line_is_truncated_without_counting_colour_codes():
+    """A line that wraps would push the last ones off the screen."""
+    assert truncate("\033[31mDOWN\033[0m for 3 s", 6) == "\033[31mDOWN\033[0m f"
+    assert truncate("UP", 80) == "UP"
+
+
+TABLE = """\
+service container fs         overall
+name    status    status     status     frozen
+------- --------- ------     -------    ------
+web     n/a       up         warn       False
+"""
+
+
+def test_a_table_is_folded_to_the_screen_between_its_columns():
+    """Each part has the names; one that fits stays as it is."""
+    assert folded(TABLE, 80) == TABLE
+    assert folded(TABLE, 30) == (
+        "service container fs\nname    status    status\n------- --------- ------\nweb     n/a       up\n\n"
+        "service overall\nname    status     frozen\n------- -------    ------\nweb     warn       False\n"
+    )
+
+
+def test_events_since_filters_by_time_and_rejects_invalid_time(tmp_path):
+    """`--since` alone shows all that is later; a wrong time is exit 2."""
+    log = tmp_path / "var/log/opensvc"
+    log.mkdir(parents=True)
+    writer = JournalWriter(
+        log / "hb.journal", "n1", wall_clock=iter(["2020-01-01T00:00:00.000Z"] * 60).__next__
+    )
+    for number in range(60):
+        writer.write(Journal("web", "state", "", str(number), ""))
+
+    def events(*words):
+        environment = {**os.environ, "OSVC_ROOT": str(tmp_path), "OSVC_NODENAME": "n1"}
+        argv = [sys.executable, "-m", "opensvc_hb.cli.hbmgr", "events", "--format", "json", *words]
+        place = Path(__file__).resolve().parents[4]
+        return subprocess.run(
+            argv, env=environment, cwd=place, capture_output=True, text=True, timeout=60, check=False
+        )
+
+    assert len(json.loads(events().stdout)) == 50
+    assert len(json.loads(events("--since", "2019-12-31").stdout)) == 60
+    assert json.loads(events("--since", "1h").stdout) == []
+    assert events("--since", "soon").returncode == 2
+
+
+@pytest.mark.parametrize("text", ["99999999d", "9" * 400 + "s", "0001-01-01T00:00:00+14:00"])
+def test_a_time_outside_the_calendar_is_refused_with_examples(text):
+    """Not with a traceback."""
+    with pytest.raises(ValueError, match="is outside the calendar: write 2h"):
+        parse_since(text, NOW)

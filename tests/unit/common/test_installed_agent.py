@@ -1,0 +1,76 @@
+"""Which agent is on a node, and which one drives its services? Tested on stand-in trees."""
+
+import sys
+from pathlib import Path
+
+import pytest
+
+sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
+
+from agents.trees import make_tree
+
+from opensvc_hb.node.installed_agent import Driver, Family, choose_agent, find_agent, record_choice
+from opensvc_hb.node.paths import Root
+
+
+@pytest.mark.parametrize(
+    ("version", "family", "command", "flag"),
+    [
+        ("1.5", Family.V1, "opt/opensvc/bin/svcmgr", "opt/opensvc/var/FROZEN.web"),
+        ("1.8", Family.V1, "usr/share/opensvc/bin/svcmgr", "var/lib/opensvc/FROZEN.web"),
+        ("2.1", Family.V2, "usr/share/opensvc/bin/om", "var/lib/opensvc/svc/web/frozen"),
+    ],
+)
+def test_an_agent_is_known_by_its_tree(tmp_path, version, family, command, flag):
+    """With its version, its command, and where it keeps what is frozen."""
+    agent = find_agent(make_tree(tmp_path, version))
+    assert (agent.family, agent.name) == (family, f"OpenSVC agent {version}-0")
+    assert (agent.command, agent.service_flag("web")) == (tmp_path / command, tmp_path / flag)
+    choice = choose_agent(Root(tmp_path))
+    assert (choice.driver, choice.active) == (Driver.INSTALLED, agent)
+
+
+@pytest.mark.parametrize(
+    ("files", "name"),
+    [
+        (["usr/share/opensvc/lib/osvcd.py", "usr/share/opensvc/lib/resHb.py"], "OpenSVC agent 1.9 or 2.0"),
+        (["usr/bin/om", "usr/bin/ox"], "OpenSVC agent 3"),
+    ],
+)
+def test_an_unknown_agent_is_left_alone_and_so_are_its_services(tmp_path, files, name):
+    """Neither it nor the embedded one is called for them: there are services of scripts alone."""
+    for file in files:
+        (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / file).touch()
+    choice = choose_agent(Root(tmp_path))
+    assert (choice.driver, choice.active, choice.agent.name) == (Driver.NONE, None, name)
+
+
+@pytest.mark.parametrize("word", ["embedded", "none"])
+def test_hb_conf_selects_driving_agent(tmp_path, word):
+    """The last file that speaks of it counts, as with every keyword."""
+    root = Root(make_tree(tmp_path, "1.8"))
+    (root.hb / "conf.d").mkdir(parents=True)
+    (root.hb / "hb.conf").write_text("[hb]\nagent = installed\n")
+    (root.hb / "conf.d/site.conf").write_text(f"[hb]\nagent = {word}\n")
+    assert choose_agent(root).driver is Driver(word)
+    assert choose_agent(root).active is None
+
+
+def test_an_agent_that_is_gone_is_not_replaced_by_another(tmp_path):
+    """What it left running is nobody else's, until somebody says so."""
+    root = Root(tmp_path)
+    assert choose_agent(root).driver is Driver.EMBEDDED
+    root.var.mkdir(parents=True)
+    tree = make_tree(tmp_path / "n", "1.8")
+    record_choice(root, choose_agent(Root(tree)))
+    choice = choose_agent(root)
+    assert (choice.driver, choice.is_gone) == (Driver.NONE, True)
+    assert "OpenSVC agent 1.8-0 drove its services and is gone" in choice.reason
+    record_choice(root, choice)
+    assert choose_agent(root).is_gone, "another daemon has begun meanwhile"
+    root.hb.mkdir(parents=True)
+    (root.hb / "hb.conf").write_text("[hb]\nagent = embedded\n")
+    record_choice(root, choose_agent(root))
+    (root.hb / "hb.conf").unlink()
+    assert choose_agent(root).driver is Driver.EMBEDDED

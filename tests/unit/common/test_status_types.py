@@ -1,0 +1,51 @@
+"""The daemon's status has the keys that its types declare, and commands read that of an older daemon."""
+
+import json
+
+from tests.unit.test_daemon_alarms import NOW, pair
+
+from opensvc_hb.cli.hbmgr.status.command import _filter_services
+from opensvc_hb.cli.hbmgr.text import status_text
+from opensvc_hb.cli.hbmgr.web.page import status_page
+from opensvc_hb.core.model.states import State
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
+from opensvc_hb.daemon.control.documents import status_document
+from opensvc_hb.daemon.notifications.metrics import metrics_text
+from opensvc_hb.daemon.notifications.queue import NotificationStats
+from opensvc_hb.node import status_types as st
+
+ERRORS = DaemonProblems(
+    store="no space", services=("/etc/opensvc/svc1.env:3: wrong", "/etc/opensvc/db.env:1: svc1")
+)
+
+
+def document():
+    return json.loads(json.dumps(status_document(pair(State.STARTED), {}, ERRORS, NOW)))
+
+
+def test_the_daemon_sends_each_declared_key():
+    """Mypy does not check this for records with optional keys, or for records copied from another."""
+    status = document()
+    service = status["services"]["svc1"]
+    assert {*status, "other_alarms"} == set(st.NodeStatus.__annotations__)
+    assert set(service) == set(st.ServiceStatus.__annotations__)
+    assert set(status["alarms"][0]) == set(st.AlarmStatus.__annotations__)
+    assert {"origin"}.union(*service["instances"].values()) == set(st.InstanceStatus.__annotations__)
+    assert {"command", *vars(NotificationStats())} == set(st.NotifyStatus.__annotations__)
+
+
+def test_the_page_of_a_service_has_the_errors_of_its_own_file_only():
+    """The subject decides, not a name somewhere in the text."""
+    texts = [alarm["text"] for alarm in _filter_services(document(), ["svc1"])["alarms"]]
+    assert [text for text in texts if ".env:" in text] == [ERRORS.services[0]]
+
+
+def test_commands_read_alarms_without_id_subject_and_severity():
+    """After an upgrade, the commands are newer than the running daemon."""
+    status = document()
+    status["alarms"] = [{key: it[key] for key in ("service", "text", "command")} for it in status["alarms"]]
+    for page in (status_text(status), status_page(status, [], "now")):
+        assert "svc1.env:3: wrong" in page
+        assert "df -h /var/lib/opensvc" in page
+    assert _filter_services(status, ["svc1"])["other_alarms"] >= 3
+    assert f"opensvc_hb_alarms {len(status['alarms'])}\n" in metrics_text(status, 0.0)

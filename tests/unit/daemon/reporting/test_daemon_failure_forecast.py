@@ -1,0 +1,121 @@
+"""The failure forecast of `hbmgr check` matches a simulated pair and the documentation."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from safety_table import SET_UPS, fate
+
+from opensvc_hb.core.reporting.failure_outcomes import Failure, FailureOutcome, Fate
+from opensvc_hb.daemon.advice.failure_forecast import GuardedGroup, forecast
+from opensvc_hb.daemon.advice.settings import guard_notes
+from opensvc_hb.fencing.device import Device, can_report_power
+from opensvc_hb.sim.scenarios.cluster_spec import NODES
+
+SHORT = replace(SET_UPS["networks"], links="net:5,net:5", wait_for_peer_s=20.0, restart_within_s=30.0)
+WITH_DISK = replace(SHORT, links="net:5,net:5,dio:5")
+TOP = Path(__file__).parents[4]
+PAGE = TOP / "docs/safety.md"
+PAIRS = {
+    "one network alone": replace(SHORT, links="net:5"),
+    "a disk alone": replace(SHORT, links="dio:5"),
+    "an etcd": replace(SHORT, links="net:5,net:5,etcd:5"),
+    "reserved disks": replace(SHORT, watch_s=0.5),
+    "a disk without a lease": replace(WITH_DISK, lease="no"),
+    "asks": replace(SHORT, takeover="ask"),
+    "a disk, and asks": replace(WITH_DISK, takeover="ask"),
+    "a long delay": replace(SHORT, fence_s=2.0, fence_delay_s=9.0),
+}
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize("scene", PAIRS.values(), ids=PAIRS)
+def test_forecast_matches_simulation(scene):
+    """Each failure of each kind of pair, with unchanged cores."""
+    config = scene.config(NODES[0])
+    told = {case.failure: case.fate for case in forecast(config).cases}
+    assert told == {failure: fate(scene, failure) for failure in told}
+    watched = {case.failure: case.fate for case in forecast(config, has_watchdog=True).cases}
+    assert watched[Failure.HANG] == fate(scene, Failure.WATCHED_HANG)
+
+
+@pytest.mark.patient
+def test_safety_page_matches_simulation():
+    """docs/safety.md follows the rules; `make docs` plays the failures anew."""
+    argv = [sys.executable, str(TOP / "packaging/write-safety")]
+    written = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
+    assert PAGE.read_text(encoding="utf-8") == written, "run: make docs"
+
+
+def test_safety_page_matches_check_output():
+    """For each kind of pair, each failure, word by word."""
+    pages: dict[str, dict[str, str]] = {}
+    for line in PAGE.read_text(encoding="utf-8").splitlines():
+        if not line.startswith("| "):
+            continue
+        what, *cells = (cell.strip(" *") for cell in line.strip("|").split("|"))
+        if what == "this breaks":
+            head = cells
+        for name, told in zip(head, cells):
+            if what != "this breaks" and told.strip("-"):
+                pages.setdefault(name, {})[what] = told
+    assert list(pages) == list(SET_UPS)
+    for name, scene in SET_UPS.items():
+        page = pages[name]
+        for watched, shown in ((False, Failure.HANG), (True, Failure.WATCHED_HANG)):
+            cases = forecast(scene.config(NODES[0]), has_watchdog=watched).cases
+            told = {(shown if c.failure is Failure.HANG else c.failure).value: c.fate.text for c in cases}
+            left_out = {Failure.HANG.value, Failure.WATCHED_HANG.value} - set(told)
+            assert told == {failure: words for failure, words in page.items() if failure not in left_out}
+
+
+def test_forecast_is_printed_as_table():
+    """A line for each failure; what protects each service stands beside its name."""
+    graded = forecast(SET_UPS["networks"].config(NODES[0]))
+    assert graded.guards == (GuardedGroup(("svc1", "svc2"), "NOTHING keeps it from running twice"),)
+    (cut,) = (line for line in graded.table() if "all networks" in line)
+    assert cut.endswith("TWICE, 10 s: EVERY SERVICE RUNS TWICE until a path is back")
+    graded = forecast(SET_UPS["+ disk or etcd"].config(NODES[0]))
+    assert graded.as_json()["guards"] == ["svc1, svc2: runs on one node at most, by the lease on /dev/shared"]
+    assert any(line.endswith("moves, 10 s: that node stops them after 6 s") for line in graded.table())
+
+
+def test_slot_of_only_one_node_does_not_prevent_takeover():
+    """Nothing is heard of that one there, and the advice names whose line is missing."""
+    config = SET_UPS["+ disk or etcd"].config(NODES[0])
+    links = tuple(link for link in config.links if link.node == NODES[0] or not link.type.is_slot)
+    config = replace(config, links=links)
+    told = {case.failure: case.fate for case in forecast(config).cases}
+    assert told[Failure.ALL_NETWORKS] == Fate(FailureOutcome.MOVES, 10, overlaps_on_resume=True)
+    assert f"add a disk or etcd line for {NODES[1]}, too" in guard_notes(config)[-1]
+
+
+@pytest.mark.parametrize(
+    ("devices", "can_ask"),
+    [
+        ("agent", True),
+        ("command", False),
+        ("command agent", False),
+        ("command 2:agent", True),
+    ],
+)
+def test_lone_booting_node_waits_if_fence_device_cannot_report_power(devices, can_ask):
+    """A command cannot say whether the other node is off; behind a lease it need not."""
+    found = []
+    for text in devices.split():
+        level, _, kind = text.rpartition(":")
+        agent, command = ("fence_ipmilan", "") if kind == "agent" else ("", "/bin/off")
+        found.append(Device(NODES[1], agent, command, (), int(level or 1), 60.0, "hb.conf", 1, "fence#1"))
+    assert can_report_power(found) is can_ask
+    told = {
+        name: {case.failure: case for case in forecast(SET_UPS[name].config(NODES[0]), False, can_ask).cases}
+        for name in ("+ devices", "+ both")
+    }
+    alone = told["+ devices"][Failure.ONE_BACK]
+    assert (alone.fate.outcome is FailureOutcome.MOVES) is can_ask
+    assert ("hbmgr confirm-dead NODE" in alone.text) is not can_ask
+    assert told["+ both"][Failure.ONE_BACK].fate.outcome is FailureOutcome.MOVES

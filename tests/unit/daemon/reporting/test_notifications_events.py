@@ -1,0 +1,332 @@
+"""Which events are notified, and with which text; an alarm and its end are each notified once."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import threading
+from dataclasses import replace
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import pytest
+from waiting import wait_for
+
+from opensvc_hb.core.model.journal_entry import JournalRecord
+from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, DaemonProblems
+from opensvc_hb.daemon.alarms.notifications import undelivered
+from opensvc_hb.daemon.configuration.settings import Settings
+from opensvc_hb.daemon.control.documents import alarm_document
+from opensvc_hb.daemon.journal.old_entries import facts_from_text
+from opensvc_hb.daemon.notifications.check import notification_problems
+from opensvc_hb.daemon.notifications.events import (
+    ALARM,
+    ALARM_OVER,
+    STATE,
+    TAKEOVER,
+    AlarmChanges,
+    EventFilter,
+)
+from opensvc_hb.daemon.notifications.observer import Observer
+
+EXAMPLES = Path(__file__).resolve().parents[4] / "conf.d/examples"
+SILENT = (
+    ("n1", "unknown"),
+    ("n1 state", "STARTED"),
+    ("last beat net", "10.2 s"),
+    ("last beat dio", "10.0 s"),
+)
+HEARD = (("n1", "alive"), ("n1 state", "STOPPED"), ("last beat net", "0.2 s"))
+
+
+def record(text, at_s=100.0, kind="state", inputs=HEARD, service="web"):
+    told = JournalRecord(at_s, "2014-06-12T08:01:02.123Z", "n2", service, kind, "U12", text, "why", inputs)
+    return replace(told, facts=facts_from_text(told))
+
+
+def told(*records):
+    happenings = EventFilter()
+    found = [happenings.event_for(one, "web.example.com") for one in records]
+    return [(e["event"], e["text"], e["peer"], e["away_s"]) for e in found if e is not None]
+
+
+def test_takeover_is_notified_at_start_and_with_outage_at_end():
+    """The outage counts from the other node's newest beat."""
+    records = [record("STOPPED -> STARTING", 100.0, inputs=SILENT), record("STARTING -> STARTED", 101.5)]
+    assert told(*records) == [
+        (TAKEOVER, "n2 takes web.example.com over from n1", "n1", None),
+        (TAKEOVER, "web.example.com runs on n2, taken over from n1, away for 11.5 s", "n1", 11.5),
+    ]
+
+
+def test_failed_takeover_is_notified_as_such():
+    """Nobody has the service then."""
+    records = [record("STOPPED -> STARTING", inputs=SILENT), record("STARTING -> START_FAILED", kind="alarm")]
+    assert told(*records)[1] == (
+        TAKEOVER,
+        "n2 took web.example.com over from n1: START_FAILED",
+        "n1",
+        None,
+    )
+
+
+def test_other_state_changes_are_notified_plainly():
+    """A start with the other node's leave is no takeover, nor one of what the silent node did not have."""
+    idle = (("n1", "unknown"), ("n1 state", "STOPPED"), ("last beat net", "10.0 s"))
+    assert told(
+        record("STOPPED -> STARTING"),
+        record("STARTING -> STARTED"),
+        record("STOPPED -> STARTING", inputs=idle),
+    ) == [
+        (STATE, "web.example.com on n2: STOPPED -> STARTING", "", None),
+        (STATE, "web.example.com on n2: STARTING -> STARTED", "", None),
+        (STATE, "web.example.com on n2: STOPPED -> STARTING", "", None),
+    ]
+
+
+def test_event_without_local_state_change_is_not_notified():
+    """States of the other node are told there; actions, links and resources have their lines in the log."""
+    assert (
+        told(
+            record("n1: STOPPED -> STARTED", kind="peer state"),
+            record("start done in 1.7 s", kind="action"),
+            record("up -> down", kind="resources"),
+            record("net from n1 is DOWN", kind="link", service=""),
+        )
+        == []
+    )
+
+
+def test_a_sentence_is_one_line_whatever_a_script_printed():
+    """It may become the subject of a mail, which no launcher adds headers to."""
+    event = EventFilter().event_for(record("STARTING -> STARTED"), "web\nBcc: all@example.com")
+    assert event["text"] == "web Bcc: all@example.com on n2: STARTING -> STARTED"
+
+
+def alarm(text, service="", kind="peer-silent", subject="n1"):
+    return alarm_document(Alarm(kind, text, service=service, subject=subject))
+
+
+def test_lasting_alarm_is_notified_once():
+    """Seconds that pass within its text make no new one of it; its end is told as well."""
+    changes = AlarmChanges("n2")
+
+    def look(*alarms):
+        return [(e["event"], e["text"]) for e in changes.update(alarms, 1.0, "now")]
+
+    assert look(alarm("n1 was never heard; waiting for another 9 s")) == []
+    assert changes.has_unconfirmed
+    begun = look(alarm("n1 was never heard; waiting for another 7 s"), alarm("failed", "web"))
+    assert begun == [(ALARM, "n1 was never heard; waiting for another 7 s")]
+    assert look(alarm("failed", "web")) == [
+        (ALARM, "web: failed"),
+        (ALARM_OVER, "over: n1 was never heard; waiting for another 7 s"),
+    ]
+    assert not changes.has_unconfirmed
+    assert look() == [(ALARM_OVER, "over: web: failed")]
+
+
+def announced(*rounds):
+    """Return the events of several checks; each check is made twice, so that its alarms count."""
+    changes = AlarmChanges("n2")
+    return [event for alarms in rounds for _ in range(2) for event in changes.update(alarms, 1.0, "")]
+
+
+def test_an_alarm_whose_text_changes_is_announced_once():
+    """The ID, the service and the subject identify it; both of its events carry them."""
+    events = announced([alarm("1 entries wait")], [alarm("2 entries wait")], [alarm("other words")], [])
+    assert [event["text"] for event in events] == ["1 entries wait", "over: 1 entries wait"]
+    assert {(e["alarm"], e["subject"], e["severity"]) for e in events} == {("peer-silent", "n1", "error")}
+
+
+def test_equal_texts_with_another_id_or_subject_are_other_alarms():
+    """A second node that falls silent is news."""
+    alarms = [alarm("x"), alarm("x", subject="n3"), alarm("x", kind="peer-dead")]
+    assert [event["event"] for event in announced(alarms[:1], alarms)] == [ALARM] * 3
+
+
+def test_two_problems_of_one_subject_begin_and_end_separately():
+    """A resource may report several dangers, in any order."""
+    first, second = alarm("first"), alarm("second")
+    events = announced([first], [second, first], [second], [])
+    assert [event["text"] for event in events] == ["first", "second", "over: first", "over: second"]
+
+
+def test_the_metrics_alarm_ends_when_no_file_is_wanted_any_more(tmp_path):
+    """Without a directory and a command the observer checks nothing, so it cannot clear the problem later."""
+    ear = Ear()
+    ear.command = None
+    observer = Observer("n2", status, ear, tmp_path / "missing", settle_s=0.01)
+    observer.start()
+    observer.wake()
+    wait_for(lambda: observer.problem, "the write fails")
+    observer.use(None)
+    assert observer.problem == ""
+    observer.close()
+
+
+def test_transient_alarm_is_not_notified():
+    """A start or a takeover brings some along."""
+    changes = AlarmChanges("n2")
+    assert [*changes.update([alarm("busy")], 1.0, ""), *changes.update([], 2.0, "")] == []
+
+
+class Ear:
+    """Stands for the teller."""
+
+    command = Path("/somewhere")
+
+    def __init__(self):
+        self.heard = []
+
+    def put(self, event):
+        self.heard.append(event["text"])
+
+
+def status(*alarms):
+    lease = None
+    return {
+        "node": "n2",
+        "phase": "running",
+        "running_for_s": 5.0,
+        "alarms": list(alarms),
+        "peers": {},
+        "lease": lease,
+        "links": [],
+        "services": {},
+    }
+
+
+def test_observer_notifies_alarms_and_writes_metrics(tmp_path):
+    """A directory that is not there is a problem until it is; that the command fails is not told to it."""
+    document = status(alarm("n1 is silent"), alarm("exit status 1", kind="notify-fails"))
+    ear, folder = Ear(), tmp_path / "textfile"
+    observer = Observer("n2", lambda: document, ear, folder, settle_s=0.01)
+    observer.start()
+    observer.wake()
+    wait_for(lambda: ear.heard and observer.problem, "it looks")
+    assert ear.heard == ["n1 is silent"]
+    assert "No such file or directory" in observer.problem
+    folder.mkdir()
+    observer.use(folder)
+    wait_for(lambda: not observer.problem, "it writes")
+    path = folder / "opensvc_hb.prom"
+    assert "\nopensvc_hb_alarms 2\n" in path.read_text()
+    assert path.stat().st_mode & 0o777 == 0o644, "node_exporter is not root"
+    assert [one.name for one in folder.iterdir()] == [path.name]
+    observer.use(None)
+    wait_for(lambda: not path.exists(), "what nobody writes any more is gone, and raises no alert")
+    observer.close()
+
+
+def test_failed_delivery_raises_alarm_with_remedy():
+    """The command's last words, and how to try it by hand; metrics that cannot be written."""
+    told = {
+        "command": "/usr/local/bin/tell",
+        "told": 3,
+        "failed": 1,
+        "dropped": 4,
+        "problem": "exit status 7",
+    }
+    notices = DaemonProblems(notify=told, metrics="/nowhere: No such file or directory")
+    assert [alarm.line for alarm in undelivered(AlarmInput(None, 0.0, notices))] == [
+        "the command of notify fails, 5 events reached nobody: exit status 7: try it by hand: "
+        "OPENSVC_TEXT=test /usr/local/bin/tell",
+        "metrics are out of date: /nowhere: No such file or directory: fix metrics_directory in "
+        "hb.conf, then: hbmgr reload",
+    ]
+    assert not list(undelivered(AlarmInput(None, 0.0, DaemonProblems(notify={**told, "problem": ""}))))
+
+
+def test_check_reports_obstacles_to_notification(tmp_path):
+    """A command that is missing, or no program, and a directory that is missing; nothing when all is well."""
+    command, folder = tmp_path / "tell", tmp_path / "textfile"
+    settings = Settings(notify=command, metrics_directory=folder)
+    missing, nowhere = notification_problems(settings)
+    assert missing.startswith(f"hb.conf: hb.notify: {command}: there is no such file")
+    assert nowhere.startswith(f"hb.conf: hb.metrics_directory: {folder}: there is no such directory")
+    command.write_text("#!/bin/sh\n")
+    folder.mkdir()
+    assert notification_problems(settings) == [
+        f"hb.conf: hb.notify: {command} cannot be run: chmod +x {command}"
+    ]
+    command.chmod(0o755)
+    assert notification_problems(settings) == notification_problems(Settings()) == []
+
+
+EVENT = {"event": "takeover", "node": "n2", "text": 'n2 takes "web" over from n1'}
+
+
+def test_mail_example_sends_mail(tmp_path):
+    """To whom it is told, with the event's sentence as subject; nothing for a mere change of state."""
+    sendmail = tmp_path / "sendmail"
+    sendmail.write_text(f"#!/bin/sh\necho $* >{tmp_path}/arguments\ncat >{tmp_path}/mail\n")
+    sendmail.chmod(0o755)
+    environment = {"PATH": "/usr/bin:/bin", "SENDMAIL": str(sendmail), "TO": "ops@example.com"}
+    variables = {"OPENSVC_EVENT": "state", "OPENSVC_NODE": "n2", "OPENSVC_TEXT": EVENT["text"]}
+    subprocess.run([EXAMPLES / "notify-mail"], env={**environment, **variables}, check=True, timeout=60)
+    assert not (tmp_path / "mail").exists()
+    variables["OPENSVC_EVENT"] = "takeover"
+    subprocess.run([EXAMPLES / "notify-mail"], env={**environment, **variables}, check=True, timeout=60)
+    assert (tmp_path / "arguments").read_text() == "-t\n"
+    head = (tmp_path / "mail").read_text().splitlines()[:2]
+    assert head == ["To: ops@example.com", 'Subject: [n2] n2 takes "web" over from n1']
+
+
+@pytest.fixture
+def chat():
+    """A chat's webhook on this machine: its address, and what was posted."""
+    posted = []
+
+    class Webhook(BaseHTTPRequestHandler):
+        def do_POST(self):  # its name there
+            posted.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+            self.send_response(200)
+            self.end_headers()
+
+        def log_message(self, *_arguments):
+            """Say nothing."""
+
+    with HTTPServer(("127.0.0.1", 0), Webhook) as server:
+        thread = threading.Thread(target=server.serve_forever)
+        thread.start()
+        yield f"http://127.0.0.1:{server.server_port}/", posted
+        server.shutdown()
+        thread.join()
+
+
+def test_the_example_for_a_chat_posts_the_sentence(chat, tmp_path):
+    """As JSON, which any text survives; what the chat would read as markup is escaped."""
+    address, posted = chat
+    text = (EXAMPLES / "notify-chat").read_text()
+    script = tmp_path / "notify-chat"
+    script.write_text(text.replace("https://chat.example.com/hooks/your-own", address))
+    alarm = {**EVENT, "event": "alarm", "text": "<!channel> a & b"}
+    for event in (EVENT, {**EVENT, "event": "state"}, alarm):
+        subprocess.run([sys.executable, script], input=json.dumps(event), text=True, check=True, timeout=60)
+    assert [each["text"] for each in posted] == [
+        '[n2] n2 takes "web" over from n1',
+        "[n2] &lt;!channel&gt; a &amp; b",
+    ]
+
+
+def test_repeated_start_retries_are_not_each_notified():
+    """Its alarm says how often; what ends that is told."""
+    happenings = EventFilter()
+    changes = [
+        ("STARTING", "START_FAILED", ""),
+        *[
+            ("START_FAILED", "STOPPED", "O14"),
+            ("STOPPED", "STARTING", "U8"),
+            ("STARTING", "START_FAILED", ""),
+        ]
+        * 3,
+        ("START_FAILED", "STOPPED", "O14"),
+        ("STOPPED", "STARTING", "U8"),
+        ("STARTING", "STARTED", ""),
+        ("STARTED", "STOPPING", ""),
+    ]
+    records = [replace(record(f"{before} -> {after}"), rule=rule) for before, after, rule in changes]
+    found = [happenings.event_for(each, "svc") for each in records]
+    assert [each["to"] for each in found if each] == ["START_FAILED", "STARTED", "STOPPING"]

@@ -1,0 +1,71 @@
+"""The daemon's files leave the directories that go when an OpenSVC agent is removed."""
+
+import shutil
+import sys
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
+
+from agents.trees import make_tree
+
+from opensvc_hb.daemon.configuration.directories import separate_from_agent, unread_notes
+from opensvc_hb.node.paths import Root
+
+
+def _filled(root):
+    for path in (root.hb / "key", root.var / "hb.store", root.var / "FROZEN.web", root.log / "hb.journal"):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(path.name)
+    return root
+
+
+def test_without_an_agent_everything_stays(tmp_path):
+    """The places that every release has had."""
+    root = _filled(Root(tmp_path))
+    assert separate_from_agent(root).hb == root.hb
+    assert (tmp_path / "etc/opensvc/hb/key").exists()
+
+
+def test_purging_agent_removes_none_of_our_files(tmp_path):
+    """Key, states and journal are elsewhere by then; what is the agent's stays with it."""
+    root = _filled(Root(make_tree(tmp_path, "2.1")))
+    moved = separate_from_agent(root)
+    assert (tmp_path / "etc/opensvc/hb/key").read_text() == "key", "the paths of the documents hold"
+    assert (tmp_path / "var/lib/opensvc/FROZEN.web").exists()
+    for place in ("etc", "var/lib", "var/log"):
+        shutil.rmtree(tmp_path / place / "opensvc")
+    assert Root(tmp_path).hb == moved.hb
+    left = [moved.hb / "key", moved.var / "hb.store", moved.log / "hb.journal"]
+    assert [path.read_text() for path in left] == ["key", "hb.store", "hb.journal"]
+
+
+def test_interrupted_directory_move_resumes(tmp_path):
+    """The directory that everybody looks for is moved last: until then all is found where it was."""
+    root = _filled(Root(make_tree(tmp_path, "1.8")))
+    (tmp_path / "var/lib/opensvc-hb").mkdir()
+    (root.var / "hb.store").rename(tmp_path / "var/lib/opensvc-hb/hb.store")
+    moved = separate_from_agent(Root(tmp_path))
+    assert (moved.var / "hb.store").read_text() == "hb.store"
+    assert (moved.hb / "key").exists()
+
+
+def test_the_documented_name_leads_to_the_files_in_force(tmp_path):
+    """Also where our package was installed again, and has made a directory; what people put there is told."""
+    moved = separate_from_agent(_filled(Root(make_tree(tmp_path, "1.8"))))
+    documented = tmp_path / "etc/opensvc/hb"
+    for left in (True, False):
+        documented.unlink()
+        if left:
+            documented.mkdir()
+        assert separate_from_agent(Root(tmp_path)).hb == moved.hb
+        assert documented.resolve() == moved.hb
+        assert unread_notes(moved) == ()
+    documented.unlink()
+    documented.mkdir()
+    (documented / "key").write_text("key")
+    assert unread_notes(moved) == (), "it says the same"
+    (documented / "monitor").write_text("n1 net eth1 239.131.50.10 5010 20")
+    separate_from_agent(Root(tmp_path))
+    [line] = unread_notes(moved)
+    assert f"{documented}: not read, since {moved.hb} is in force" in line
+    assert "otherwise there: monitor; " in line

@@ -1,0 +1,220 @@
+"""Ordinary users at the control socket: who may connect, read or act, and under which name."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from queue import SimpleQueue
+
+import pytest
+from core_builders import NOW, make_config, make_instance, make_node
+
+from opensvc_hb.core.model.effects import Journal
+from opensvc_hb.core.model.events import CommandGiven, OrderGiven
+from opensvc_hb.core.model.states import State
+from opensvc_hb.daemon.access.connection import PeerCredentials
+from opensvc_hb.daemon.access.rights import READ, ROOT_ONLY, Rights, restrict_access
+from opensvc_hb.daemon.control.answers import NAMES_MAX, RequestHandler, Sources
+from opensvc_hb.daemon.control.server import ControlServer
+from opensvc_hb.daemon.journal.writer import JournalWriter
+from opensvc_hb.errors import ExitCode
+
+REPOSITORY = Path(__file__).resolve().parents[3]
+LOOKS, ACTS, OTHER = 54321, 54322, 54323
+"""Groups that nobody has; the kernel asks for numbers alone."""
+ROOT = PeerCredentials(1, 0, 0)
+as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can become somebody else")
+
+AS_SOMEBODY = """
+import os, sys
+sys.path.insert(0, sys.argv[1])
+from opensvc_hb import client
+os.setgroups([int(sys.argv[3])]); os.setgid(65534); os.setuid(65534)
+for request in (dict(request="instances"), dict(request="command", verb="off", wait=False)):
+    try:
+        print(client.request(sys.argv[2], request).get("code", 0))
+    except client.DaemonForbidden:
+        print("kept out")
+"""
+
+
+@pytest.fixture
+def folder():
+    # A socket's address is short, pytest's directories are not.
+    made = Path(tempfile.mkdtemp(prefix="hbr"))
+    made.chmod(0o755)
+    yield made
+    shutil.rmtree(made)
+
+
+def answers(inbox, rights=ROOT_ONLY):
+    config = make_config(services=("svc1", "svc2"))
+    state = make_node(config, [make_instance(State.STARTED, name) for name in config.services])
+    sources = Sources(lambda: state, dict, None, None, lambda: NOW, lambda done, _is_final, _removed: None)
+    return RequestHandler(inbox, sources, rights)
+
+
+def told(request, peer=ROOT, rights=ROOT_ONLY):
+    """Return what a request is answered at once, and what it puts into the monitor's inbox."""
+    said, inbox = [], SimpleQueue()
+    answers(inbox, rights).handle(request, peer, said.append)
+    events = [inbox.get() for _ in range(inbox.qsize())]
+    return said, [getattr(item, "event", item) for item in events]
+
+
+@as_root
+@pytest.mark.parametrize(
+    ("rights", "group", "met"),
+    [
+        (Rights(LOOKS, ACTS), LOOKS, ["0", "5"]),
+        (Rights(LOOKS, ACTS), ACTS, ["0", "8"]),
+        (Rights(LOOKS, ACTS), OTHER, ["kept out"] * 2),
+        (Rights(LOOKS), LOOKS, ["0", "8"]),
+        (Rights(admin_group=ACTS), ACTS, ["0", "8"]),
+        (Rights(admin_group=ACTS), LOOKS, ["kept out"] * 2),
+        (ROOT_ONLY, LOOKS, ["kept out"] * 2),
+    ],
+)
+def test_group_members_get_rights_of_their_group(folder, rights, group, met):
+    """5 is a refusal; an order that is taken reaches the monitor, for which 8 stands here."""
+    path = folder / "hb.sock"
+
+    def handle(request, peer, reply):
+        inbox = SimpleQueue()
+        answers(inbox, rights).handle(request, peer, reply)
+        if not inbox.empty():
+            reply({"ok": False, "code": 8})
+
+    server = ControlServer(path, handle, rights)
+    server.start()
+    try:
+        finished = subprocess.run(
+            [sys.executable, "-c", AS_SOMEBODY, str(REPOSITORY), str(path), str(group)],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            check=False,
+        )
+    finally:
+        server.stop()
+    assert finished.stdout.splitlines() == met, finished.stderr
+
+
+def test_connected_user_loses_revoked_rights_at_next_request():
+    """`control_group` is taken out of hb.conf, and reloaded."""
+    peer = PeerCredentials(1, 65534, LOOKS)
+    for request in ("status", "journal", "reload"):
+        said, events = told({"request": request}, peer, ROOT_ONLY)
+        assert not events
+        assert (said[0]["code"], "may not ask any more" in said[0]["error"]) == (ExitCode.REFUSED, True)
+
+
+def test_refusal_for_read_only_user_names_control_group():
+    """One line, with the keyword; nothing reaches the monitor."""
+    peer = PeerCredentials(1, 65534, LOOKS)
+    for request in ("command", "confirm-dead", "leave", "reload", "monitor"):
+        said, events = told({"request": request, "verb": "stop"}, peer, Rights(LOOKS, ACTS))
+        assert not events
+        assert said[0]["code"] == ExitCode.REFUSED
+        assert said[0]["error"] == (
+            "nobody may look, not act: that is for root and control_admin_group (hb.conf)"
+        )
+
+
+@pytest.mark.parametrize(
+    ("request_", "what"),
+    [
+        ({"request": "leave"}, "leave"),
+        ({"request": "reload"}, "reload"),
+        ({"request": "reload", "force": True}, "reload --force"),
+        ({"request": "monitor", "service": "svc1", "avail": "down"}, "resources of svc1 reported"),
+    ],
+)
+def test_command_without_own_event_is_journaled_with_its_user(request_, what):
+    """The journal is told before the order is carried out."""
+    _, events = told(request_, PeerCredentials(1, 65534, ACTS), Rights(LOOKS, ACTS))
+    assert events[0] == OrderGiven(what, "nobody")
+
+
+def test_a_command_carries_the_user_behind_the_socket_and_a_reason_of_one_short_line():
+    """Whatever was typed: no line of its own, no colour, no length."""
+    reason = "disk\nfull \x1b[31m" + "x" * 5000
+    request = {"request": "command", "verb": "off", "services": ["svc1"], "reason": reason, "who": "root"}
+    _, (event,) = told(request, PeerCredentials(1, 65534, ACTS), Rights(LOOKS, ACTS))
+    assert isinstance(event, CommandGiven)
+    assert event.who == "nobody"
+    assert event.reason.startswith("disk full \\x1b[31mxxx")
+    assert event.reason.isprintable()
+    assert len(event.reason) <= 300
+
+
+@pytest.mark.parametrize("count", [NAMES_MAX + 1, 100_000])
+@pytest.mark.parametrize("word", ["command", "instances"])
+def test_a_request_with_too_many_names_is_refused_in_one_line(count, word):
+    """The monitor never hears of it."""
+    said, events = told({"request": word, "verb": "off", "services": ["x"] * count})
+    assert not events
+    assert said == [
+        {
+            "ok": False,
+            "code": ExitCode.USAGE,
+            "error": f"services: {count} of them, at most 10000 are taken",
+        }
+    ]
+
+
+def test_a_name_that_is_given_twice_counts_once():
+    """Under one order, one answer."""
+    _, events = told({"request": "command", "verb": "off", "services": ["svc1", "svc2", "svc1"]})
+    assert [event.service for event in events] == ["svc1", "svc2"]
+
+
+@pytest.mark.parametrize(
+    "request_",
+    [
+        {"request": "x\n" * 100_000},
+        {"request": "instance", "service": "x\n" * 100_000},
+        {"request": "monitor", "service": "x\n" * 100_000},
+        {"request": "monitor", "service": "svc1", "avail": "x\n" * 100_000},
+        {"request": "command", "verb": "x\n" * 100_000},
+        {"request": "command", "verb": "off", "services": [f"{n}x\n" * 10_000 for n in range(99)]},
+    ],
+)
+def test_request_error_is_one_readable_line(request_):
+    """However much of it there was."""
+    (answer,), events = told(request_)
+    assert not events
+    assert answer["error"].isprintable()
+    assert len(answer["error"]) < 3000
+
+
+@as_root
+def test_journal_permissions_follow_current_groups(folder):
+    """A group taken out of hb.conf reads neither the new entries nor the old ones."""
+    path = folder / "hb.journal"
+    old = path.with_name("hb.journal.1")
+    for file in (path, old):
+        file.write_text("")
+        restrict_access(file, (OTHER,), READ)
+    writer = JournalWriter(path, "n1", readers=Rights(LOOKS, ACTS).groups)
+    writer.write(Journal("svc1", "operator", "", "off by root", ""))
+    for file in (path, old):
+        assert (file.stat().st_gid, file.stat().st_mode & 0o777) == (ACTS, 0o640)
+        acl = os.getxattr(file, "system.posix_acl_access")
+        assert LOOKS.to_bytes(4, "little") in acl
+    JournalWriter(path, "n1").write(Journal("svc1", "operator", "", "off by root", ""))
+    for file in (path, old):
+        assert (file.stat().st_gid, file.stat().st_mode & 0o777) == (0, 0o640)
+        assert os.listxattr(file) == []
+
+
+def test_without_groups_only_root_and_daemon_user_may_act():
+    """Root, and the user who runs the daemon, may always act."""
+    assert ROOT_ONLY.groups == ()
+    assert ROOT_ONLY.may_act(PeerCredentials(1, 0, 0))
+    assert ROOT_ONLY.may_act(PeerCredentials(1, os.geteuid(), 65534))
+    assert not ROOT_ONLY.may_act(PeerCredentials(1, 65534, 65534)) or os.geteuid() == 65534

@@ -1,0 +1,559 @@
+"""The driver inside agents 1.5 to 1.8, run by the stand-in's svcmgr under Python 2.7 and 3.
+
+The daemon is a socket that answers as `daemon/control/answers.py` does.
+"""
+
+import contextlib
+import json
+import os
+import re
+import runpy
+import shutil
+import socket
+import subprocess
+import sys
+import threading
+import time
+from pathlib import Path
+
+import pytest
+
+sys.path.insert(0, str(Path(__file__).parents[2] / "lab"))
+
+from agents.commands import ACTIONS_OF, OPTIONS
+from agents.trees import make_tree
+from waiting import LIMIT_S
+
+from opensvc_hb.cli.hbmgr.agent_driver import BACKUP_SUFFIX
+from opensvc_hb.node.installed_agent import find_agent
+
+DRIVER = Path(__file__).parents[3] / "drivers/legacy/resHbOpenHA.py"
+ACTIONS = DRIVER.with_name("opensvc_hb_actions.py")
+SHORT_LIMIT = "\nANSWER_S = 0.5\n"
+PYTHON_2 = next(
+    iter(sorted(Path.home().glob(".pyenv/versions/2.7*/bin/python2.7"))), shutil.which("python2.7")
+)
+
+
+@pytest.fixture(params=["2.7", "3"])
+def python(request):
+    """An interpreter that such an agent runs on."""
+    if request.param == "3":
+        return sys.executable
+    if PYTHON_2 is None:
+        pytest.skip("there is no Python 2.7 here")
+    return str(PYTHON_2)
+
+
+class Daemon:
+    """Answers on a control socket; `orders` are the verbs that it was given, `verbs` those that it has."""
+
+    def __init__(self, path):
+        self.path = str(path)
+        self.state, self.peer, self.error, self.pause_s = "STARTED", "STOPPED", "", 0.0
+        self.orders = []
+        self.wish, self.warnings, self.changes = None, [], 0
+        self.verbs = set("on off hold start stop switch freeze-start freeze-stop unfreeze".split())  # noqa: SIM905
+        self._listener = socket.socket(socket.AF_UNIX)
+        self._listener.bind(self.path)
+        self._listener.listen(16)
+        threading.Thread(target=self._run, daemon=True).start()
+
+    def _run(self):
+        while True:
+            connection, _ = self._listener.accept()
+            threading.Thread(target=self._serve, args=(connection,), daemon=True).start()
+
+    def _serve(self, connection):
+        with connection, connection.makefile("rb") as lines:
+            request = json.loads(lines.readline() or b"{}")
+            time.sleep(self.pause_s)
+            answer = self._answer(request)
+            with contextlib.suppress(OSError):  # it has not waited for us
+                connection.sendall(json.dumps({"version": 1, **answer}).encode() + b"\n")
+
+    def _answer(self, request):
+        one = {
+            "service": "web",
+            "state": self.state,
+            "wish": self.wish,
+            "notes": [],
+            "warnings": self.warnings,
+        }
+        if request.get("request") == "changed":
+            self.changes += 1
+            return {"ok": True}
+        if self.state in ("STARTS_UP", "STRANGER") or request.get("service", "web") != "web":
+            return {"ok": False, "code": 8 if self.state == "STARTS_UP" else 3, "error": self.state}
+        if request.get("request") == "instances":
+            return {"ok": True, "instances": {"web": one}}
+        if request.get("request") == "instance":
+            nodes = {os.uname().nodename.lower(): self.state, "n2": self.peer}
+            places = [node for node, state in nodes.items() if state != "FROZEN_STOP"]
+            return {"ok": True, "nodes": nodes, "may_run_on": places, **one}
+        if request.get("verb") not in self.verbs:
+            return {"ok": False, "code": 2, "error": "unknown verb"}
+        self.orders.append(
+            " ".join(filter(None, (request["verb"], request.get("to"), request.get("force") and "force")))
+        )
+        if (request["verb"], self.peer) == ("switch", "UNKNOWN"):
+            return {"ok": False, "error": "nobody could take it"}
+        return {"ok": not self.error, "text": "done", "error": self.error}
+
+
+class Node:
+    """A tree with the stand-in for an agent, whose driver is ours."""
+
+    def __init__(self, top, version, python):
+        self.tree = make_tree(top / "agent", version, python)
+        self.library = (
+            next(self.tree.glob("*/*/lib")) if version == "1.5" else self.tree / "usr/share/opensvc/lib"
+        )
+        self.program = self.library / ("early.py" if version == "1.5" else "svcmgr.py")
+        assert SHORT_LIMIT in DRIVER.with_name("opensvc_hb_daemon.py").read_text()
+        (self.library / DRIVER.name).rename(self.library / f"{DRIVER.name}{BACKUP_SUFFIX}")
+        for path in DRIVER.parent.glob("*.py"):
+            # the daemon of these tests is a thread of a busy process
+            text = path.read_text().replace(SHORT_LIMIT, f"\nANSWER_S = {LIMIT_S}\n")
+            (self.library / path.name).write_text(re.sub(r'"/(etc|usr)/', rf'"{top}/\1/', text))
+        self.etc, self.var = top / "etc", top / "var"
+        paths = self.library / "rcGlobalEnv.py"
+        text = paths.read_text().replace('"/etc/opensvc"', repr(str(self.etc)))
+        text = text.replace('"/var/lib/opensvc"', repr(str(self.var)))
+        text = text.replace('os.path.join(TREE, "etc")', repr(str(self.etc)))
+        paths.write_text(text.replace('os.path.join(TREE, "var")', repr(str(self.var))))
+        self.etc.mkdir()
+        self.var.mkdir()
+        for ending in ("env", "conf"):
+            (self.etc / f"web.{ending}").write_text("[hb#0]\ntype = OpenHA\n")
+        self.python, self.socket = python, top / "hb.sock"
+
+    def svcmgr(self, *words):
+        """Return exit status and all that a person sees."""
+        done = subprocess.run(
+            [self.python, str(self.program), "-s", "web", *words],
+            env={**os.environ, "OPENSVC_HB_SOCKET": str(self.socket)},
+            capture_output=True,
+            text=True,
+            timeout=LIMIT_S,
+            check=False,
+        )
+        assert "Traceback" not in done.stderr, done.stderr
+        return done.returncode, done.stdout + done.stderr
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize("version", ["1.5", "1.8"])
+def test_agent_shows_current_heartbeat_state(tmp_path, version, python):
+    """Without --refresh; started is up, stopped is down, all else is a warning that names it."""
+    node = Node(tmp_path, version, python)
+    daemon = Daemon(node.socket)
+    shown = {
+        "STARTED": ("up", ""),
+        "STOPPED": ("down", ""),
+        "FROZEN_STOP": ("warn", "cluster service status is frozen_stop"),
+        "FROZEN_START": ("warn", "cluster service status is frozen_start"),
+        "UNKNOWN": ("warn", "unable to determine cluster service state"),
+    }
+    for daemon.state, (word, text) in shown.items():
+        status, output = node.svcmgr("print", "status")
+        assert (status, f"hb#0            .... {word} " in output, text in output) == (0, True, True), output
+    daemon.state, daemon.warnings = "STARTED", ["unprotected: n2 is silent"]
+    assert "unprotected: n2 is silent" in node.svcmgr("print", "status")[1]
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize("version", ["1.5", "1.8"])
+def test_manual_action_reaches_daemon(tmp_path, version, python):
+    """What the heartbeat orders, and what is limited to a resource, does not."""
+    node = Node(tmp_path, version, python)
+    daemon = Daemon(node.socket)
+    assert node.svcmgr("stop")[0] == 0
+    daemon.state = "FROZEN_STOP"
+    assert node.svcmgr("start")[0] == 0
+    daemon.state = "STARTED"
+    assert node.svcmgr("switch", "--to", "n2")[0] == 0
+    assert node.svcmgr("restart")[0] == 0
+    assert daemon.orders == ["off", "on", "switch n2", "hold", "on"]
+    assert node.svcmgr("--cluster", "start")[0] == 0
+    assert node.svcmgr("stopfs")[0] == 1
+    assert len(daemon.orders) == 5
+    daemon.error = "web: no other node can take it"
+    status, output = node.svcmgr("switch")
+    assert (status, daemon.error in output) == (1, True)
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize("version", ["1.5", "1.8"])
+def test_provision_needs_a_stopped_service_and_no_option(tmp_path, version):
+    """The agent alone wants --cluster, which must not take the action past our check."""
+    node = Node(tmp_path, version, sys.executable)
+    status, output = node.svcmgr("provision")
+    assert (status, "not running: systemctl start opensvc-hb" in output) == (1, True)
+    daemon = Daemon(node.socket)
+    status, output = node.svcmgr("--cluster", "provision")
+    assert (status, "first type hbmgr off web" in output) == (1, True)
+    daemon.state = daemon.peer = "FROZEN_STOP"
+    assert node.svcmgr("provision")[0] == 0
+
+
+@pytest.mark.patient
+def test_daemon_without_target_support_gets_per_node_command(tmp_path, python):
+    """As during an upgrade: the driver may be newer than the daemon that runs."""
+    node = Node(tmp_path, "1.8", python)
+    daemon = Daemon(node.socket)
+    daemon.verbs -= {"on", "off"}
+    assert node.svcmgr("stop")[0] == 0
+    daemon.state = "FROZEN_STOP"
+    assert node.svcmgr("start")[0] == 0
+    assert daemon.orders == ["freeze-stop", "unfreeze", "start"]
+
+
+@pytest.mark.patient
+def test_freeze_and_thaw_of_agent_1_8_also_apply_to_heartbeat(tmp_path, python):
+    """A daemon that refuses, or is not there, leaves the agent's own flag as it is."""
+    node = Node(tmp_path, "1.8", python)
+    status, output = node.svcmgr("freeze")
+    assert (status, "open-ha daemons are not running" in output) == (1, True)
+    assert not (node.var / "FROZEN.web").exists()
+    daemon = Daemon(node.socket)
+    assert node.svcmgr("freeze")[0] == 0
+    assert (node.var / "FROZEN.web").exists()
+    daemon.state = "FROZEN_START"
+    assert node.svcmgr("thaw")[0] == 0
+    assert daemon.orders == ["freeze-start", "unfreeze"]
+    assert not (node.var / "FROZEN.web").exists()
+
+
+@pytest.mark.patient
+def test_refused_stop_leaves_no_target_and_thaw_works(tmp_path, python):
+    """The daemon would keep the word, and stop the service when it is thawed."""
+    node = Node(tmp_path, "1.8", python)
+    daemon = Daemon(node.socket)
+    daemon.state, daemon.peer = "FROZEN_STOP", "FROZEN_START"
+    status, output = node.svcmgr("stop")
+    assert (status, "web is frozen on n2, and was not stopped: thaw it first" in output) == (1, True)
+    assert daemon.orders == []
+
+    daemon.wish = {"word": "off"}
+    assert (node.svcmgr("freeze")[0], daemon.orders) == (0, []), "there is nothing to freeze"
+    assert (node.svcmgr("thaw")[0], daemon.orders) == (0, ["unfreeze"]), "somebody may have frozen it, too"
+    daemon.error = "web: its target is off: hbmgr on web changes that"
+    assert node.svcmgr("thaw")[0] == 0, "the agent's own flag goes"
+
+
+@pytest.mark.patient
+def test_a_patch_that_does_not_fit_the_agent_is_shown(tmp_path):
+    """Otherwise a person's commands would lose their meaning in silence."""
+    node = Node(tmp_path, "1.8", sys.executable)
+    Daemon(node.socket)
+    fixed = "    action = property(lambda self: self._action)\n\n    def _action(self"
+    node.program.write_text(node.program.read_text().replace("    def action(self", fixed))
+    status, output = node.svcmgr("print", "status")
+    assert (status, "hb#0            .... warn" in output) == (0, True)
+    assert "warn: our driver does not fit this agent, so use hbmgr: AttributeError" in output
+
+
+SCENE = """
+import sys, time
+sys.path.insert(0, sys.argv[1])
+import resHbOpenHA as driver
+driver.daemon.ANSWER_S = float(sys.argv[2])
+class Service(object):
+    svcname = "web"
+one = driver.Hb("hb#0")
+one.svc = Service
+began = time.time()
+for _ in range(20):
+    driver.daemon.seen("web")
+print("%d %s %s" % (10 * (time.time() - began), driver.daemon.seen("web")[0], one.need_stonith()))
+"""
+
+
+@pytest.mark.patient
+def test_slow_daemon_costs_half_a_second_once(tmp_path, python):
+    """And nobody is fenced because this node's daemon does not answer, or is not there."""
+    node = Node(tmp_path, "1.8", python)
+
+    def scene(answer_s=LIMIT_S):
+        argv = [python, "-c", SCENE, str(node.library), str(answer_s)]
+        environment = {**os.environ, "OPENSVC_HB_SOCKET": str(node.socket)}
+        return subprocess.run(
+            argv, env=environment, capture_output=True, text=True, check=True
+        ).stdout.split()
+
+    assert scene()[1:] == ["warn", "False"]
+    daemon = Daemon(node.socket)
+    daemon.peer = "UNKNOWN"
+    assert scene()[1:] == ["up", "True"]
+    daemon.pause_s = 5.0
+    tenths, word, fences = scene(answer_s=0.5)
+    assert (5 <= int(tenths) < 20 * 5, word, fences) == (True, "warn", "False")
+
+
+STONITH = """
+import sys
+sys.path.insert(0, sys.argv[1])
+import resHbOpenHA
+hb = resHbOpenHA.Hb("hb#0", "web")
+print(hb.need_stonith())
+"""
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize("place", ["etc/openha", "usr/local/cluster/conf"])
+def test_original_driver_serves_openha_before_migration_and_after_rollback(tmp_path, python, place):
+    """Otherwise `SVC.stonith` would no longer fence for it."""
+    node = Node(tmp_path, "1.8", python)
+    program = (
+        tmp_path / ("usr/lib/openha/bin" if place == "etc/openha" else "usr/local/cluster/bin") / "nmond"
+    )
+    for path in (tmp_path / place / "monitor", program):
+        path.parent.mkdir(parents=True)
+        path.touch(0o755)
+
+    def is_the_agents():
+        environment = {**os.environ, "OPENSVC_HB_SOCKET": str(node.socket)}
+        return b"own driver" in subprocess.check_output(
+            [python, "-c", STONITH, node.library], env=environment
+        )
+
+    assert is_the_agents()
+    program.chmod(0o644)
+    assert not is_the_agents(), "the node has moved, and our daemon is being restarted"
+    program.chmod(0o755)
+    Daemon(node.socket)
+    assert not is_the_agents(), "an upgrade has enabled OpenHA next to our daemon"
+
+
+OM = """
+import sys, opensvc_hb_hook, opensvc_hb_daemon
+opensvc_hb_daemon.ANSWER_S = 60
+import core.objects.svc as svc, core.node.node as node
+if sys.argv[1] == "node":
+    sys.exit(node.Node().action(sys.argv[2]))
+if sys.argv[2] in ("create", "deploy"):
+    node.Options.provision, node.Options.config = sys.argv[2] == "deploy", "config" in sys.argv
+    sys.exit(node.Node().create_service(sys.argv[1:2], node.Options))
+svc.VAR = "."
+svc.engine.read_config = lambda path: {"hb#0": {"type": "OpenHA"}}
+svc.Svc.__getattr__ = lambda self, name: lambda: print("by the agent") or 0
+svc.Svc._act = lambda self, verb: print("by the agent") or 0
+options = dict(word.partition("=")[::2] if "=" in word else (word, True) for word in sys.argv[3:])
+sys.exit(svc.Svc(sys.argv[1], options).action(sys.argv[2], options))
+"""
+NODE = """
+import sys
+sys.modules["utilities.naming"] = sys.modules[__name__]
+split_path = lambda path: (path, None, "svc")
+svc_pathcf = lambda path: "." if path == "web" else "no such file"
+class Options(object):
+    server = node = namespace = template = None
+class Node(object):
+    options = Options
+    create_path = lambda self, paths, namespace: paths[0]
+    action = create_service = lambda *words: print("by the agent")
+"""
+HERE = os.uname().nodename.lower()
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize(
+    ("state", "typed", "result"),
+    [
+        ("STOPPED", "web stop", "off"),
+        ("STOPPED", "web stop local", ""),
+        ("STARTED", "web stop local", "freeze-stop"),
+        ("START_FAILED", "web stop local", "freeze-stop"),
+        ("STARTED", "web stop upto=fs", "agent, changed"),
+        ("STARTED", "web start rid=app#1", "agent, changed"),
+        ("STARTED", "web start rid=app#1 by_its_daemon", ""),
+        ("STOPPED STARTED", "web start rid=fs#1", "refused"),
+        ("STOPPED STARTED", "web restart rid=app#1", "refused"),
+        ("STOPPED STARTED", "web stop rid=app#1", "agent, changed"),
+        ("STOPPED STARTED", "web startstandby", "agent, changed"),
+        ("STARTED", "web stop node=n2", "agent"),
+        ("STARTED", "web stop node=*", "off"),
+        ("STOPPED", "web start local", "start"),
+        ("FROZEN_STOP STARTED", "web start local", "refused"),
+        ("STOPPED", "web start disable_rollback", "refused"),
+        ("STARTED", "web restart", "hold, on, agent"),
+        ("STOPPED STARTED", "web restart", "freeze-stop, off, on, unfreeze"),
+        ("FROZEN_STOP STARTED", "web restart", "off, on"),
+        ("FROZEN_STOP FROZEN_STOP", "web restart", "off, on"),
+        ("STOPPED", "web restart local", ""),
+        ("STOPPED", "web takeover", f"switch {HERE}"),
+        ("STOPPED", "web switch", f"switch {HERE}"),
+        ("STARTED", "web switch", "switch"),
+        ("STOPPED", "web move to=n2", "switch n2"),
+        ("STARTED", "web move", "refused"),
+        ("STARTED", "web shutdown local", "switch force, agent, changed"),
+        ("STARTED UNKNOWN", "web shutdown local", "switch force, refused"),
+        ("STARTED UNKNOWN", "web shutdown local drained", "switch force, stop force, agent, changed"),
+        ("STOPPED", "web shutdown local", "agent, changed"),
+        ("STARTED", "web shutdown", "off, agent, changed"),
+        ("STARTED", "web delete", "refused"),
+        ("STOPPED", "web unprovision", "refused"),
+        pytest.param("STARTS_UP", "web unprovision", "refused", id="the daemon is starting"),
+        pytest.param("STRANGER", "web provision", "agent, changed", id="the daemon has no such service"),
+        ("FROZEN_STOP FROZEN_STOP", "web delete", "agent, changed"),
+        ("FROZEN_STOP UNKNOWN", "web delete", "refused"),
+        ("STARTED", "web deploy config", "refused"),
+        ("STARTED", "web create", "refused"),
+        ("STARTED", "web create config", "agent"),
+        ("FROZEN_STOP FROZEN_STOP", "web deploy", "agent"),
+        ("DOWN", "new deploy", "agent"),
+        ("DOWN", "web boot marked", ""),
+        ("STARTS_UP", "web boot marked", ""),
+        ("UNKNOWN", "web boot marked", ""),
+        ("DOWN", "web boot", "agent"),
+        ("DOWN", "web shutdown local marked", "refused"),
+        ("DOWN", "web shutdown local marked halting", "agent"),
+        ("DOWN", "web shutdown local", "agent"),
+        ("STARTED", "node daemon_shutdown marked", "switch force, agent"),
+        ("STARTED UNKNOWN", "node daemon_shutdown marked", "switch force, refused"),
+        ("STRANGER", "node daemon_shutdown marked", "agent"),
+        ("DOWN", "node daemon_shutdown marked halting", "agent"),
+        ("DOWN", "node drain marked", "refused"),
+        ("STARTED UNKNOWN", "node drain marked", "agent"),
+        ("STARTED", "web boot", ""),
+        ("STARTED", "web toc local", ""),
+        ("STARTED", "web pg_kill", "refused"),
+        ("STARTED", "web of_a_later_release", "refused"),
+        ("STARTED", "web sync_all", "agent"),
+        ("STARTED", "test/svc/web stop", "refused"),
+    ],
+)
+def test_actions_of_agent_2_1_map_to_daemon_commands(tmp_path, state, typed, result):
+    """The daemon knows only the `web` of the root namespace. A second state is that of the other node."""
+    tree = make_tree(tmp_path, "2.1") / "usr/share/opensvc/opensvc"
+    daemon = Daemon(tmp_path / "hb.sock")
+    daemon.state, daemon.peer, *_ = *state.split(), "STOPPED"
+    if "drained" in typed:
+        (tmp_path / "node").mkdir()
+        (tmp_path / "node/frozen").touch()
+    if "marked" in typed:
+        (tmp_path / "web.started").write_text("this boot\n")
+    if state == "DOWN":
+        Path(daemon.path).unlink()
+    (tmp_path / "systemctl").write_text(
+        f"#!/bin/sh\necho {'stopping' if 'halting' in typed else 'running'}\n"
+    )
+    (tmp_path / "systemctl").chmod(0o755)
+    (tree / "core/node").mkdir()
+    (tree / "core/node/node.py").write_text(NODE)
+    environment = {
+        "PATH": tmp_path,
+        "PYTHONPATH": f"{tree}:{DRIVER.parent}",
+        "OPENSVC_HB_SOCKET": daemon.path,
+    }
+    environment["OSVC_ACTION_ORIGIN"] = "daemon" if "by_its_daemon" in typed else "user"
+    argv = [sys.executable, "-B", "-c", OM, *typed.split()]
+    ended = subprocess.run(argv, env=environment, cwd=tmp_path, check=False, capture_output=True, text=True)
+    assert "Traceback" not in ended.stderr, ended.stderr
+    more = {"agent": "by the agent" in ended.stdout, "changed": daemon.changes, "refused": ended.returncode}
+    assert ", ".join([*daemon.orders, *(word for word in more if more[word])]) == result
+
+
+@pytest.mark.parametrize("version", ["1.8", "2.1"])
+def test_each_action_and_option_of_the_agents_has_a_meaning(version):
+    """The manual names each action that is not simply left to the agent."""
+    table = runpy.run_path(str(ACTIONS))
+    options = {option for name, names in table.items() if name.endswith("_OPTIONS") for option in names}
+    manual = (DRIVER.parents[2] / "docs/agents.md").read_text()
+    assert set(OPTIONS[version].split()) <= options
+    for action in ACTIONS_OF[version].split():
+        meaning, instead = table["meaning_of"](action, {})
+        assert instead != table["UNKNOWN"], action
+        assert meaning in (table["AGENT"], table["PART"]) or f"`{action}" in manual, action
+
+
+LOCKED = """
+import sys, opensvc_hb_orders
+class App(object):
+    def lock(self, action=None, timeout=0, delay=1):
+        sys.stdout.write("%s %d, " % (action, timeout))
+class Service(object):
+    resources_by_id = {"app#1": App(), "app#2": object(), None: object()}
+for action in ("status", "stop", "start"):
+    opensvc_hb_orders.let_programs_wait(Service)
+    Service.resources_by_id["app#1"].lock(action)
+"""
+
+
+def test_a_start_or_stop_of_a_program_waits_for_a_status(python):
+    """The monitor asks for many. An agent that met one skipped the program, and unmounted its file system."""
+    said = subprocess.check_output([python, "-B", "-c", LOCKED], cwd=DRIVER.parent, text=True)
+    assert said == "status 0, stop 5, start 5, "
+
+
+NAMED = """
+import opensvc_hb_hook
+import core.objects.svc as svc
+svc.VAR = "."
+svc.engine.read_config = lambda path: {"hb#0": {"type": "OpenHA", "name": "registry", "unheard-of": "x"}}
+print([each.hb_name for each in svc.Svc("registry.opensvc.com", {}).get_resources("hb")])
+"""
+
+
+def test_the_name_in_the_heartbeat_reaches_our_driver_in_agent_2_1(tmp_path):
+    """As the tutorial has it. This agent passes on what a driver has registered, and nothing else."""
+    tree = make_tree(tmp_path, "2.1") / "usr/share/opensvc/opensvc"
+    environment = {**os.environ, "PYTHONPATH": f"{tree}:{DRIVER.parent}"}
+    argv = [sys.executable, "-c", NAMED]
+    ended = subprocess.run(argv, env=environment, cwd=tmp_path, check=True, capture_output=True, text=True)
+    assert (ended.stdout, ended.stderr) == ("['registry']\n", "")
+
+
+FREEZER = """
+import os
+class Freezer(object):
+    node_flag = os.environ["FLAG"]
+    def node_freeze(self):
+        open(self.node_flag, "a").close()
+"""
+MISSING = """
+import opensvc_hb_hook, core.freezer
+def orchestrator_auto_grace():
+    core.freezer.Freezer().node_freeze()
+orchestrator_auto_grace()
+"""
+
+
+def test_a_node_that_agent_2_1_freezes_by_itself_is_not_frozen_by_a_person(tmp_path):
+    """It does so while another node is missing, which is when the heartbeat must take over."""
+    tree = make_tree(tmp_path, "2.1") / "usr/share/opensvc/opensvc"
+    (tree / "core/freezer.py").write_text(FREEZER)
+    agent = find_agent(tmp_path)
+    agent.node_flag.parent.mkdir(parents=True)
+
+    def agent_runs(program):
+        paths = f"{tree}:{DRIVER.parent}"
+        environment = {**os.environ, "PYTHONPATH": paths, "FLAG": str(agent.node_flag)}
+        subprocess.run([sys.executable, "-c", program], env=environment, check=True)
+
+    agent_runs(MISSING)
+    assert (agent.node_flag.exists(), agent.is_frozen("web")) == (True, False)
+    os.utime(
+        agent.node_flag, (time.time() + 60, time.time() + 60)
+    )  # thawed, and frozen while our hook was gone
+    assert agent.is_frozen("web")
+    agent_runs("import opensvc_hb_hook, core.freezer; core.freezer.Freezer().node_freeze()")
+    assert agent.is_frozen("web")
+    agent_runs(MISSING)
+    assert agent.is_frozen("web")
+
+
+DRAINED = """
+import opensvc_hb_orders as orders
+states = ["STARTED", "STOPPING", "FROZEN_STOP"]
+orders.DAEMON.ask = lambda *_: {"instances": {"web": {"state": states.pop(0)}}}
+orders.time.sleep = lambda _seconds: None
+orders.wait_until_drained(None)
+print(len(states))
+"""
+
+
+def test_a_drain_with_wait_ends_only_when_the_service_has_stopped():
+    """People type `om node drain --wait && reboot`."""
+    assert subprocess.check_output([sys.executable, "-B", "-c", DRAINED], cwd=DRIVER.parent) == b"0\n"

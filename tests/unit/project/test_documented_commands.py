@@ -1,0 +1,35 @@
+"""Every command of ours in the documents exists and has the options shown."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from pathlib import Path
+
+import pytest
+
+from opensvc_hb.cli.hbmgr.arguments import make_parser
+from opensvc_hb.cli.hbmgr.command import HANDLERS, reorder_arguments
+from opensvc_hb.cli.svcmgr_options import read_command_line
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+from documented import PAGES, commands
+
+
+@pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
+def test_documented_command_and_options_exist(page, capsys):
+    """Whoever is woken copies it."""
+    parser = make_parser(HANDLERS)
+    wrong = []
+    for typed in dict.fromkeys(commands(page)):
+        program, *words = shlex.split(typed)
+        try:
+            if program == "hbmgr":
+                parser.parse_args(reorder_arguments(words, parser.texts))
+            else:
+                read_command_line(words)
+        except (SystemExit, Exception) as refused:  # whatever it is refused by
+            said = capsys.readouterr().err
+            if words[1:] or "arguments are required" not in said:  # a sentence may name a command alone
+                wrong.append(f"{typed}: {refused} {said}")
+    assert not wrong, "\n".join(wrong)

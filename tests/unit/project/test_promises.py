@@ -1,0 +1,79 @@
+"""Public interfaces are kept: each command, flag, keyword and name of a release still exists."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import released
+
+import opensvc_hb
+
+HERE = Path(__file__).resolve().parents[1]
+TELL = HERE.parent / "golden/released/tell_promises.py"
+TODAY = Path(opensvc_hb.__file__).parent.parent
+PROMISES = HERE.parent / "golden/released/promises.txt"
+
+CORRECTED = {
+    "hb.conf status_interval may be absent: 90": "what has died is an alarm within a minute",
+}
+"""Lines of the releases that today's tree does not print, and why that breaks nobody."""
+
+
+def told_by(tree, package):
+    """What a source tree and its package promise, as text."""
+    environment = {**os.environ, "PYTHONPATH": str(package)}
+    argv = [sys.executable, str(TELL), str(tree)]
+    return subprocess.run(
+        argv, env=environment, stdout=subprocess.PIPE, text=True, check=True, timeout=120
+    ).stdout
+
+
+def test_no_promise_of_a_release_is_broken():
+    """A line that today's tree does not print is a script, a file or a driver of a user that breaks."""
+    today = set(told_by(released.TOP, TODAY).splitlines())
+    promised = PROMISES.read_text(encoding="utf-8").splitlines()
+    assert len(promised) > 2000
+    assert [line for line in promised if line not in today] == list(CORRECTED)
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("released_source")  # git's history has them all, or none
+def test_promise_list_matches_output_of_releases(tmp_path, golden):
+    """The list was not written by anybody: `pytest --rewrite` has the releases print it again."""
+    told = set()
+    for commit in released.RELEASES:
+        source = released.unpack(tmp_path / commit, commit)
+        told.update(told_by(source, released.install(source, tmp_path / f"{commit}-installed")).splitlines())
+    golden(PROMISES, "".join(f"{line}\n" for line in sorted(told)))
+
+
+@pytest.mark.patient
+def test_a_driver_written_for_the_release_serves_its_resource(tmp_path):
+    """Found by its path in the site's folder, it starts, tells its status, and stops."""
+    etc = tmp_path / "etc/opensvc"
+    (etc / "drivers/resource/app").mkdir(parents=True)
+    shutil.copy(HERE.parent / "data/released/queue.py", etc / "drivers/resource/app")
+    (etc / "jobs.env").write_text(
+        "[DEFAULT]\nservice_type = TST\nnodes = n1\n\n"
+        f"[app#1]\ntype = queue\nfile = {tmp_path}/queue\nstrict = yes\nreaders = n1 N2\n"
+    )
+
+    def svcmgr(*arguments):
+        environment = {**os.environ, "OSVC_ROOT": str(tmp_path), "OSVC_NODENAME": "n1"}
+        environment["PYTHONPATH"] = str(TODAY)
+        argv = [sys.executable, "-m", "opensvc_hb.cli.svcmgr", "-s", "jobs", *arguments]
+        return subprocess.run(argv, env=environment, capture_output=True, text=True, check=False, timeout=60)
+
+    started = svcmgr("start")
+    assert started.returncode == 0, started.stderr
+    assert (tmp_path / "queue").read_text() == "line\nline\n"
+    [app] = json.loads(svcmgr("print", "status", "--format", "json").stdout)["jobs"]["resources"].values()
+    assert (app["status"], app["label"], app["log"]) == ("up", "queue queue", "info: 2 lines\n")
+    assert svcmgr("stop").returncode == 0
+    assert not (tmp_path / "queue").exists()

@@ -1,0 +1,401 @@
+"""The repository keeps its own promises: who imports whom, which clock decides, what documents say."""
+
+from __future__ import annotations
+
+import ast
+import functools
+import graphlib
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.xdist_group("repository")  # one process reads all files, once
+
+TOP = Path(__file__).resolve().parents[3]
+DRAW_RULES = TOP / "packaging/draw-rules"
+
+
+def _sources(*rooms):
+    return sorted(path for room in rooms for path in (TOP / room).rglob("*.py"))
+
+
+def _run(*argv):
+    """What a command prints; it must succeed."""
+    words = [str(word) for word in argv]
+    return subprocess.run(words, capture_output=True, text=True, check=True, timeout=60).stdout
+
+
+@functools.cache
+def _nodes(path):
+    """All nodes of a module's syntax tree."""
+    return tuple(ast.walk(ast.parse(path.read_text(encoding="utf-8"))))
+
+
+@pytest.fixture(autouse=True, scope="module")
+def files_are_forgotten():
+    """What was read is gone after these tests: the others need the memory."""
+    yield
+    _nodes.cache_clear()
+    _text_files.cache_clear()
+
+
+def _name(path):
+    return str(path.relative_to(TOP))
+
+
+@functools.cache
+def _text_files():
+    """Every text file of the project that a person wrote, captures and the licence left out."""
+    skipped = {".git", ".hypothesis", "build", "dist", "data", "__pycache__"}
+    built = ("_cache", ".egg-info")
+    found = []
+    for folder, folders, names in os.walk(TOP):
+        folders[:] = sorted(
+            name
+            for name in folders
+            if name not in skipped and not name.startswith(".venv") and not name.endswith(built)
+        )
+        for path in (Path(folder, name) for name in sorted(names) if name not in {".git", "LICENSE"}):
+            if path.is_symlink():
+                continue
+            try:
+                found.append((path, path.read_text(encoding="utf-8")))
+            except UnicodeDecodeError:
+                continue
+    return found
+
+
+def _imports(path):
+    """Full names of what a module imports, `from a import b` as `a.b`; lazy imports included."""
+    for node in _nodes(path):
+        if isinstance(node, ast.Import):
+            for alias in node.names:
+                yield alias.name
+        elif isinstance(node, ast.ImportFrom):
+            module = node.module or ""
+            if node.level:
+                parts = path.relative_to(TOP).parts
+                package = parts if parts[0] == "opensvc_hb" else ("opensvc_hb", *parts)
+                module = ".".join([*package[: len(package) - node.level], *module.split(".")]).rstrip(".")
+            for alias in node.names:
+                yield f"{module}.{alias.name}"
+
+
+def _within(name, packages):
+    return any(name == package or name.startswith(package + ".") for package in packages)
+
+
+# -- who imports whom ----------------------------------------------------------------
+
+
+def test_core_imports_only_data_modules_and_itself():
+    """The core stays pure: no clock, no thread, no socket, no file, no random number, no log."""
+    data_modules = (
+        "__future__ bisect collections dataclasses enum functools hashlib heapq itertools math struct zlib"
+    )
+    allowed = [*data_modules.split(), "operator", "typing", "opensvc_hb.core", "opensvc_hb.errors"]
+    wrong = [
+        f"{_name(path)} imports {name}"
+        for path in _sources("opensvc_hb/core")
+        for name in _imports(path)
+        if not _within(name, allowed)
+    ]
+    assert wrong == []
+
+
+def test_no_modules_import_each_other_in_a_circle():
+    """Each can be read, and tested, after those that it imports; types count as well."""
+    sources = {path for path in _sources("opensvc_hb") if not {"drivers", "conf_d"} & set(path.parts)}
+    modules = {".".join(path.relative_to(TOP).with_suffix("").parts): path for path in sources}
+    graph = {
+        name: {found if found in modules else found.rpartition(".")[0] for found in _imports(path)}
+        for name, path in modules.items()
+    }
+    graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, which names the circle
+
+
+def test_drivers_import_the_resource_interface_and_nothing_else_of_ours():
+    """A driver sees what the agent lends it, what its neighbours share, and Linux."""
+    rooms = "agent.resource client errors drivers linux"
+    allowed = [f"opensvc_hb.{name}" for name in rooms.split()]
+    wrong = [
+        f"{_name(path)} imports {name}"
+        for path in _sources("drivers")
+        for name in _imports(path)
+        if _within(name, ["opensvc_hb"]) and not _within(name, allowed)
+    ]
+    assert wrong == []
+
+
+def test_the_socket_client_imports_the_standard_library_only():
+    """Everyone may import the client, so it brings nobody along."""
+    wrong = [
+        name
+        for name in _imports(TOP / "opensvc_hb/client.py")
+        if name.startswith("opensvc_hb") and not _within(name, ["opensvc_hb.errors"])
+    ]
+    assert wrong == []
+    assert not set(_imports(TOP / "opensvc_hb/client.py")) & {"psutil", "cryptography"}
+
+
+# -- clocks and shells ----------------------------------------------------------------
+
+WALL_CLOCK = {
+    ("time", "time"),
+    ("time", "time_ns"),
+    ("datetime", "now"),
+    ("datetime", "utcnow"),
+    ("datetime", "today"),
+    ("date", "today"),
+}
+
+WHERE_PEOPLE_READ_IT = {
+    "opensvc_hb/cli/hbmgr/add/command.py": "the age of data, for the operator who chooses them",
+    "opensvc_hb/daemon/journal/writer.py": "the time of an entry",
+    "opensvc_hb/agent/support/log.py": "the time of a line",
+    "opensvc_hb/daemon/watchers/silence_history.py": "the hour of a silence",
+    "opensvc_hb/agent/adapters/node.py": "the time of a status document",
+    "opensvc_hb/agent/adapters/declaration.py": "whether a file has changed within a month, for an alarm's words",
+    "opensvc_hb/agent/adapters/embedded.py": "the time of a status document",
+    "opensvc_hb/agent/monitoring/background_status.py": "the time of a status document",
+    "opensvc_hb/node/services_table.py": "files have their times by it; a jump costs a reading",
+    "opensvc_hb/cli/hbmgr/history/events.py": "since when entries are shown",
+    "opensvc_hb/cli/hbmgr/importing/command.py": "the name of a backup",
+    "opensvc_hb/cli/hbmgr/status/live.py": "the time of a view",
+    "opensvc_hb/cli/hbmgr/report/command.py": "until when a page tells",
+    "opensvc_hb/cli/openha/hb.py": "the time of a beat",
+    "opensvc_hb/cli/svcmgr.py": "the time of a status document",
+    "opensvc_hb/cli/svcmon.py": "the time of a status document",
+    "opensvc_hb/links/etcd/check.py": "a certificate has the date of its end",
+    "opensvc_hb/cli/hbmgr/web/command.py": "the page says when it was made",
+    "opensvc_hb/cli/hbmgr/drill.py": "when a service moved",
+    "opensvc_hb/links/network/datagram.py": "the kernel stamps datagrams by it; an age is believed up to 20 ms",
+    "opensvc_hb/links/openha/host.py": "the sender's clock in the C program's structure: the format wants it",
+    "drivers/legacy/opensvc_hb_daemon.py": "Python 2 has no other clock; a wrong wait costs half a second",
+    "drivers/resource/fs/ext4.py": "a file system has the date of its last check",
+    "drivers/resource/sync/_rsync.py": "its stamps are dates, in the agents' format",
+}
+
+
+def test_the_wall_clock_decides_nothing():
+    """The wall clock jumps, so what it says is for people only."""
+    wrong = []
+    for path in _sources("opensvc_hb", "drivers"):
+        for node in _nodes(path):
+            if isinstance(node, ast.Attribute):
+                base = node.value
+                owner = base.id if isinstance(base, ast.Name) else getattr(base, "attr", "")
+                if (owner, node.attr) in WALL_CLOCK and _name(path) not in WHERE_PEOPLE_READ_IT:
+                    wrong.append(f"{_name(path)}:{node.lineno}: {owner}.{node.attr}")
+    assert wrong == []
+
+
+def test_nothing_runs_through_a_shell():
+    """No command line of ours is ever parsed by a shell."""
+    wrong = []
+    for path in _sources("opensvc_hb", "drivers"):
+        for node in _nodes(path):
+            if isinstance(node, ast.keyword) and node.arg == "shell":
+                wrong.append(f"{_name(path)}:{node.value.lineno}: shell=")
+            if isinstance(node, ast.Attribute) and node.attr in (
+                "system",
+                "popen",
+                "getoutput",
+                "getstatusoutput",
+            ):
+                base = node.value
+                if isinstance(base, ast.Name) and base.id in ("os", "subprocess"):
+                    wrong.append(f"{_name(path)}:{node.lineno}: {base.id}.{node.attr}")
+    assert wrong == []
+
+
+# -- texts ----------------------------------------------------------------------------
+
+
+def test_no_file_mentions_a_place_outside_the_project():
+    """Somebody who has this repository, and nothing else, can follow every reference in it."""
+    outside = re.compile(r"(?<![\w.])/(?:work|home/\w+|workspace)/|\bdesign\.md\b|\bissue #?\d+\b")
+    wrong = [
+        f"{_name(path)}:{number}: {line.strip()[:80]}"
+        for path, text in _text_files()
+        if path != Path(__file__)
+        for number, line in enumerate(text.splitlines(), 1)
+        if outside.search(line)
+    ]
+    assert wrong == []
+
+
+def test_no_file_cites_the_sections_of_a_document_that_is_not_here():
+    """The number of a section tells a reader nothing: the fact stands in place."""
+    section = re.compile(r"(?<![\w.%-])[A-F]\.\d{1,2}(?!\w)|\bof the design\b|\bSource: ours\b")
+    wrong = [
+        f"{_name(path)}:{number}: {line.strip()[:80]}"
+        for path, text in _text_files()
+        if path != Path(__file__)
+        for number, line in enumerate(text.splitlines(), 1)
+        if section.search(line)
+    ]
+    assert wrong == []
+
+
+def test_nothing_is_left_to_do_in_the_code():
+    """A promise to finish later is no part of a release."""
+    mark = re.compile(r"#.*\b(?:TO" + r"DO|FIX" + r"ME|X" + r"XX)\b")
+    wrong = [
+        f"{_name(path)}: {mark.search(text).group()}" for path, text in _text_files() if mark.search(text)
+    ]
+    assert wrong == []
+
+
+def test_every_test_has_a_first_line():
+    """Its name says what holds; the line below says why, or in which case."""
+    wrong = [
+        f"{_name(path)}:{test.lineno}: {test.name}"
+        for path in _sources("tests")
+        for test in ast.parse(path.read_text(encoding="utf-8")).body
+        if isinstance(test, ast.FunctionDef) and test.name.startswith("test_") and not ast.get_docstring(test)
+    ]
+    assert wrong == []
+
+
+def test_links_between_documents_lead_somewhere():
+    """Every relative link of a Markdown file names a file that exists."""
+    wrong = [
+        f"{_name(path)}: {target}"
+        for path, text in _text_files()
+        if path.suffix == ".md"
+        for target in re.findall(r"\]\(([^)#:]+)\)", text)
+        if not (path.parent / target).exists()
+    ]
+    assert wrong == []
+
+
+def test_the_files_named_in_the_architecture_exist():
+    """Whoever follows the reading order finds each file where it says."""
+    text = (TOP / "ARCHITECTURE.md").read_text(encoding="utf-8")
+    rooms = "core|links|daemon|runner|guardian|agent|linux|cli|drivers"
+    named = set(re.findall(rf"`((?:{rooms})/[\w/]+\.py)`", text))
+    assert len(named) > 15, "the way of a beat is no longer found in the text"
+    missing = sorted(
+        name for name in named if not (TOP / "opensvc_hb" / name).exists() and not (TOP / name).exists()
+    )
+    assert missing == []
+
+
+def test_the_table_of_exit_codes_is_the_one_in_the_code():
+    """docs/exit-codes.md lists each code with its name, no more and no less."""
+    from opensvc_hb.errors import ExitCode
+
+    text = (TOP / "docs/exit-codes.md").read_text(encoding="utf-8")
+    listed = re.findall(r"^\| (\d+) \| (\w+) \|", text, re.MULTILINE)
+    assert listed == [(str(int(code)), code.name) for code in ExitCode]
+
+
+def test_the_manual_page_has_every_exit_code():
+    """The same table stands at the end of hbmgr(1)."""
+    from opensvc_hb.errors import ExitCode
+
+    section = (TOP / "docs/man/hbmgr.1").read_text(encoding="utf-8").partition(".SH EXIT STATUS")[2]
+    listed = re.findall(r"^\.B (\d+)$", section.partition(".SH")[0], re.MULTILINE)
+    assert listed == [str(int(code)) for code in ExitCode]
+
+
+def test_the_drawn_rules_are_those_of_the_table():
+    """docs/rules.md follows the decision table; `make docs` draws it anew."""
+    drawn = subprocess.run(
+        [sys.executable, str(DRAW_RULES)], capture_output=True, text=True, check=True
+    ).stdout
+    assert (TOP / "docs/rules.md").read_text(encoding="utf-8") == drawn, "run: make docs"
+
+
+def test_one_version_stands_everywhere():
+    """The package, its changelog, Debian's, the RPM's and each manual page tell the same version."""
+    from opensvc_hb import __version__
+
+    newest = re.search(r"^## (\d\S*)", (TOP / "CHANGELOG.md").read_text(encoding="utf-8"), re.MULTILINE)
+    debian = re.match(r"opensvc-hb \((\S+)\)", (TOP / "debian/changelog").read_text(encoding="utf-8"))
+    rpm = re.search(r"^Version: (\S+)", (TOP / "packaging/opensvc-hb.spec").read_text(encoding="utf-8"), re.M)
+    assert (newest.group(1), debian.group(1), rpm.group(1)) == (__version__, __version__, __version__)
+    for page in (TOP / "docs/man").iterdir():
+        assert f'"opensvc-hb {__version__}"' in page.read_text(encoding="utf-8").partition("\n")[0], page.name
+
+
+def test_make_help_lists_documented_targets():
+    """`make help`, and a bare `make`, show each target that the documents name."""
+    shown = subprocess.run(
+        ["make", "-C", str(TOP), "--no-print-directory"], capture_output=True, text=True, check=True
+    )
+    listed = set(re.findall(r"^  ([a-z-]+) ", shown.stdout, re.MULTILINE))
+    documents = "".join((TOP / name).read_text(encoding="utf-8") for name in ("README.md", "CONTRIBUTING.md"))
+    named = set(re.findall(r"(?:`|^    )make ([a-z-]+)", documents, re.MULTILINE))
+    assert {"help", "venv", "demo", "test", "test-quick", "lint", "deb"} <= listed
+    assert named <= listed
+
+
+def test_every_option_of_hb_conf_is_documented_with_its_default():
+    """The shipped hb.conf and its manual page show each keyword, and none that does not exist."""
+    from opensvc_hb.daemon.configuration.settings import OPTIONS
+
+    options = [(option.name, option.default) for option in OPTIONS]
+    shipped = (TOP / "conf.d/hb.conf").read_text(encoding="utf-8")
+    shown = re.findall(r"^#(\w+) =(.*)$", shipped, re.MULTILINE)
+    assert sorted((name, value.strip()) for name, value in shown) == sorted(options)
+    page = (TOP / "docs/man/hb.conf.5").read_text(encoding="utf-8")
+    described = re.findall(r'^\.BR (\w+) " =(.*)"$', page, re.MULTILINE)
+    assert sorted((name, value.strip()) for name, value in described) == sorted(options)
+
+
+def test_the_shipped_hb_conf_is_valid_as_it_is_and_with_its_comments_lifted(tmp_path):
+    """Installing it changes nothing, and lifting the comments gives the defaults again."""
+    from opensvc_hb.daemon.configuration.settings import Settings, read_settings
+
+    shipped = (TOP / "conf.d/hb.conf").read_text(encoding="utf-8")
+    for text in (shipped, re.sub(r"^#(\w+ =)", r"\1", shipped, flags=re.MULTILINE)):
+        (tmp_path / "hb.conf").write_text(text, encoding="utf-8")
+        assert read_settings(tmp_path) == Settings()
+
+
+def test_the_units_agree_with_the_exit_codes():
+    """systemd does not start a daemon again that refused its configuration."""
+    from opensvc_hb.errors import ExitCode
+
+    unit = (TOP / "conf.d/systemd/opensvc-hb.service").read_text(encoding="utf-8")
+    assert f"RestartPreventExitStatus={int(ExitCode.CONFIGURATION)}\n" in unit
+
+
+HOMELY = re.compile(
+    r"\b(anew|mend(?:s|ed|ing)?|whoever|vouch\w*|(?:stood|stands?) still|cannot be told|lease (?:was|be) had"
+    r"|(?:left|stopped|halted|shut down) in order|behind the timeout|all the same|nobody cares|speaks as"
+    r"|kept in step|to be had|have others (?:run|begin|start))\b|, say[.;,)]",
+    re.IGNORECASE,
+)
+"""Words that people had to read twice. The field has others: fix, again, stalled, unknown, cleanly."""
+
+
+def test_user_facing_text_uses_standard_terms():
+    """In documents, and in what the program says; names in docstrings are the code's own business."""
+    pages = [*TOP.glob("*.md"), *TOP.glob("docs/*.md"), *TOP.glob("docs/man/*")]
+    wrong = [
+        f"{page.name}:{number}: {found[0]}"
+        for page in pages
+        if page.name != "CHANGELOG.md"
+        for number, line in enumerate(page.read_text(encoding="utf-8").splitlines(), 1)
+        for found in HOMELY.finditer(line)
+    ]
+    for path in _sources("opensvc_hb", "drivers"):
+        docstrings = {node.value for node in _nodes(path) if isinstance(node, ast.Expr)}
+        wrong += [
+            f"{_name(path)}:{node.lineno}: {found[0]}"
+            for node in _nodes(path)
+            if isinstance(node, ast.Constant) and node not in docstrings and " " in str(node.value).strip()
+            for found in HOMELY.finditer(str(node.value))
+            if _name(path) not in READS_WHAT_WAS_WRITTEN
+        ]
+    assert wrong == []
+
+
+READS_WHAT_WAS_WRITTEN = {"opensvc_hb/daemon/journal/old_entries.py": "sentences of released versions"}

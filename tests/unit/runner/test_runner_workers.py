@@ -1,0 +1,971 @@
+"""Workers of the runner: when a worker is reused, and that reuse has no visible effect."""
+
+import contextlib
+import json
+import logging
+import os
+import select
+import selectors
+import signal
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from runner_site import ARGV, BareRunner, World, is_gone, request_of
+from waiting import LIMIT_S, growing_limits, wait_for
+
+from opensvc_hb.core.model.effects import CancelAction, RunAction
+from opensvc_hb.core.model.events import ActionResult
+from opensvc_hb.core.model.states import ActionVerb, Avail
+from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.process.table import Process, read_pid
+from opensvc_hb.runner.client.api import PREFETCH_WORKERS
+from opensvc_hb.runner.protocol.inflight_log import InflightLog
+from opensvc_hb.runner.protocol.messages import Finished, Ready
+from opensvc_hb.runner.protocol.sessions import Session, session_members
+from opensvc_hb.runner.protocol.status_codec import read_status
+from opensvc_hb.runner.protocol.worker_messages import Report
+from opensvc_hb.runner.server.job import Job
+from opensvc_hb.runner.server.listener import WorkerListener
+from opensvc_hb.runner.server.pool import IDLE_S, PREFETCH_S, Worker, WorkerPool
+from opensvc_hb.runner.server.queue import OVERTAKEN_MAX, START_CHECK_WITHIN_S, RequestQueue
+from opensvc_hb.runner.server.throttle import BUSY_S, POLL_S, SLOW_POLL_S, Throttle
+from opensvc_hb.runner.worker.leftovers import Leftovers
+
+pytestmark = pytest.mark.patient
+
+REPOSITORY = Path(__file__).resolve().parents[3]
+
+SAYS_PID = "import os\ndef stop(): print('pid', os.getpid())\n"
+
+
+@pytest.fixture
+def world(tmp_path):
+    world = World(tmp_path)
+    yield world
+    world.close()
+
+
+@pytest.fixture
+def bare(world):
+    bare = BareRunner(world)
+    yield bare
+    bare.close()
+
+
+class Pids:
+    """Asks for stops, one after the other, and tells which process did each."""
+
+    def __init__(self, world, caplog, runner=None):
+        caplog.set_level(logging.INFO)
+        self._world, self._caplog = world, caplog
+        self.runner = runner or world.runner()
+
+    def stop(self, svcname, text=SAYS_PID, outcome=ActionResult.DONE, limit_s=60.0):
+        self._world.service(svcname, text)
+        self._world.ask(self.runner, svcname, ActionVerb.STOP, limit_s)
+        assert self._world.finished().outcome is outcome
+        return self.said(svcname, "pid")
+
+    def same(self, *stops):
+        """Tell whether one process does these stops, each a service and its text.
+
+        Not always: a daemon of somebody else, born in that moment without a parent, may be the action's, and
+        costs a worker. So who asks waits for it.
+        """
+        self._caplog.clear()
+        return len({self.stop(*stop) for stop in stops}) == 1
+
+    def said(self, svcname, word):
+        lines = [r.getMessage() for r in self._caplog.records if r.name == f"service.{svcname}"]
+        return next((json.loads(line[len(word) :]) for line in lines if line.startswith(f"{word} ")), None)
+
+
+def test_a_worker_takes_one_action_after_another(world, caplog):
+    """Stops, a start and its second half, and questions, one after the other, are one process's."""
+    pids = Pids(world, caplog)
+    world.service(
+        "svc3",
+        "import os\n"
+        "def start(): print('pid', os.getpid())\n"
+        "def examine(): print('after', os.getpid()); return {'by': os.getpid()}\n",
+    )
+
+    def one_does_all():
+        if not pids.same(("svc1",), ("svc2",)):
+            return False
+        world.ask(pids.runner, "svc3")
+        assert world.finished().avail is Avail.UP
+        first = pids.said("svc1", "pid")
+        return {pids.said("svc3", "pid"), pids.said("svc3", "after"), pids.stop("svc4")} == {first}
+
+    wait_for(one_does_all, "one process that does them all")
+
+
+ASKS_IN_A_THREAD = """
+import os, threading
+def stop():
+    print('pid', os.getpid())
+    thread = threading.Thread(target=int)
+    thread.start()
+    thread.join()
+"""
+
+
+def test_worker_that_probed_in_threads_is_reused(world, caplog):
+    """Each stop ends with such a look. With its first thread a process handles one more signal."""
+    pids = Pids(world, caplog)
+    stops = [(svcname, ASKS_IN_A_THREAD) for svcname in ("svc1", "svc2", "svc3")]
+    wait_for(lambda: pids.same(*stops), "one process that does them all")
+
+
+LEAVES = """
+import os, subprocess, sys, time
+def stop():
+    print('pid', os.getpid(), flush=True)
+    code = '''
+import os, sys, time
+for _ in range({forks}):
+    if {sets_session}: os.setsid()
+    if os.fork(): os._exit(0)
+with open(sys.argv[1] + '.tmp', 'w') as f: f.write(str(os.getpid()))
+os.rename(sys.argv[1] + '.tmp', sys.argv[1])
+time.sleep(600)
+'''
+    subprocess.Popen([sys.executable, '-c', code, HERE + '/left.pid'], env={environment},
+        start_new_session={sets_session} and not {forks})
+    while not os.path.exists(HERE + '/left.pid'): time.sleep(0.002)
+"""
+
+
+@pytest.mark.parametrize(
+    "environment", ["None", "{}", "{'OPENSVC_HB_SERVICE': 'svc1'}"], ids=["same", "none", "marked"]
+)
+@pytest.mark.parametrize("sets_session", [False, True], ids=["our-session", "own-session"])
+@pytest.mark.parametrize("forks", [0, 1, 2], ids=["child", "orphan", "orphan-twice"])
+def test_a_worker_that_left_a_process_takes_no_other_action(world, caplog, forks, sets_session, environment):
+    """What an action leaves, however it daemonises, lives on, and outlives the limit of a later action."""
+    if forks == 2:
+        sets_session = False  # a leader of a session could not set another
+    text = LEAVES.format(forks=forks, sets_session=sets_session, environment=environment)
+    pids = Pids(world, caplog)
+    first = pids.stop("svc1", text)
+    left = world.held_pid("left")
+    wait_for(lambda: read_pid(first) is None, "the worker to end")
+    assert (
+        pids.stop("svc2", "import signal\ndef stop(): signal.pause()\n", ActionResult.TIMED_OUT, 0.3) is None
+    )
+    assert pids.stop("svc3") not in (None, first)
+    assert not is_gone(left)
+    assert read_pid(left).parent != first
+
+
+@pytest.mark.parametrize(
+    ("text", "outcome"),
+    [
+        ("    return 3\n", ActionResult.FAILED),
+        ("    raise KeyError('fs#1')\n", ActionResult.FAILED),
+        ("    os.kill(os.getpid(), 9)\n", ActionResult.FAILED),
+        ("    signal.pause()\n", ActionResult.TIMED_OUT),
+        ("    os.open('/dev/null', os.O_RDONLY)\n", ActionResult.DONE),
+        ("    os.dup2(0, 1)\n", ActionResult.DONE),
+        ("    sys.stdout = io.StringIO()\n", ActionResult.DONE),
+        ("    threading.Thread(target=threading.Event().wait, daemon=True).start()\n", ActionResult.DONE),
+        ("    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))\n", ActionResult.DONE),
+        ("    import colorsys\n", ActionResult.DONE),
+        ("def avail(): return 'unknown'\n", ActionResult.DONE),
+    ],
+    ids=[
+        "status",
+        "raises",
+        "killed",
+        "limit",
+        "descriptor",
+        "output",
+        "stream",
+        "thread",
+        "limits",
+        "import",
+        "unknown",
+    ],
+)
+def test_failed_or_altered_worker_is_not_reused(world, caplog, text, outcome):
+    """What failed, or changed its process for good, is the last action of its worker."""
+    begin = (
+        "import io, os, resource, signal, sys, threading\n"
+        "def stop():\n"
+        "    print('pid', os.getpid(), flush=True)\n"
+    )
+    pids = Pids(world, caplog)
+    for limit_s in growing_limits(1.0) if outcome is ActionResult.TIMED_OUT else [LIMIT_S]:
+        first = pids.stop("svc1", begin + text, outcome, limit_s)
+        if first:
+            break
+    assert first
+    assert pids.stop("svc2") not in (None, first)
+
+
+def test_process_settings_are_restored_after_action(world, caplog):
+    """Working directory, umask, variables, signals, timers and priority of an action end with it."""
+    tells = (
+        "import json, os, signal\n"
+        "def stop():\n"
+        "    print('pid', os.getpid())\n"
+        "    mask = os.umask(0); os.umask(mask)\n"
+        "    print('state', json.dumps([os.getcwd(), mask, os.environ.get('ODD'),\n"
+        "        os.environ['OSVC_NODENAME'],\n"
+        "        int(signal.getsignal(signal.SIGUSR1)), len(signal.pthread_sigmask(signal.SIG_BLOCK, ())),\n"
+        "        signal.getitimer(signal.ITIMER_REAL)[0], os.getpriority(os.PRIO_PROCESS, 0),\n"
+        "        open('/proc/self/autogroup').read().split()[-1]]))\n"
+    )
+    changes = (
+        "    os.chdir('/tmp'); os.umask(0o077); os.environ['ODD'] = '1'; del os.environ['OSVC_NODENAME']\n"
+        "    signal.signal(signal.SIGUSR1, signal.SIG_IGN)\n"
+        "    signal.pthread_sigmask(signal.SIG_BLOCK, {10, 12})\n"
+        "    signal.setitimer(signal.ITIMER_REAL, 500); os.setpriority(os.PRIO_PROCESS, 0, 7)\n"
+    )
+    pids = Pids(world, caplog)
+    wait_for(lambda: pids.same(("svc1", tells + changes), ("svc2", tells)), "one process that does both")
+    assert pids.said("svc2", "state") == pids.said("svc1", "state")
+    assert pids.said("svc2", "state") == ["/", 0o022, None, "n1", 0, 0, 0.0, 0, "0"]
+
+
+def test_status_queries_run_at_background_priority(world, caplog):
+    """A question weighs less than an action, also where each session has a weight of its own."""
+    world.service(
+        "svc1",
+        "import os\n"
+        "def status():\n"
+        "    print('pid', os.getpid())\n"
+        "    group = open('/proc/self/autogroup').read().split()[-1]\n"
+        "    return {'nice': [os.getpriority(os.PRIO_PROCESS, 0), group]}\n",
+    )
+    pids = Pids(world, caplog)
+    answers = []
+    pids.runner.status(["svc1"], answers.append)
+    wait_for(lambda: answers, "the status")
+    assert read_status(answers[0].text)["nice"] == [10, "10"]
+    first = wait_for(lambda: pids.said("svc1", "pid"), "its output, which follows its answer")
+    wait_for(lambda: is_gone(first), "its process to end: an idle node has none")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root may come before others")
+def test_startup_queries_run_at_raised_priority(world):
+    """The runner, and the question which services there are: what runs here may end meanwhile."""
+    world.service(
+        "declare",
+        "import os\n"
+        "def told(pid):\n"
+        "    group = open(f'/proc/{pid}/autogroup').read().split()[-1]\n"
+        "    return [os.getpriority(os.PRIO_PROCESS, pid), group]\n"
+        "def declare(): return (), [repr(told(pid)) for pid in (os.getppid(), os.getpid())]\n",
+    )
+    answers = []
+    world.runner().declare(answers.append)
+    wait_for(lambda: answers, "the declarations")
+    assert answers[0].errors == ("[-10, '-10']", "[-10, '-10']")
+
+
+def test_a_burst_is_done_by_few_workers_and_each_is_answered_once(world, caplog):
+    """Two hundred starts take fewer processes than starts; each is answered once, each looked at once."""
+    caplog.set_level(logging.INFO)
+    text = "import os\ndef start(): print('pid', os.getpid())\ndef avail(): print('looked'); return 'up'\n"
+    names = [f"svc{number}" for number in range(200)]
+    for name in names:
+        world.service(name, text)
+    runner = world.runner()
+    for name in names:
+        world.ask(runner, name)
+    answers = [world.finished() for _ in names]
+    assert sorted(answer.service for answer in answers) == sorted(f"hb-{name}" for name in names)
+    assert {(answer.outcome, answer.avail) for answer in answers} == {(ActionResult.DONE, Avail.UP)}
+    said = [r.getMessage() for r in caplog.records if r.name.startswith("service.svc")]
+    assert said.count("looked") == len(names)
+    assert len({line for line in said if line.startswith("pid")}) < len(names) / 2
+    assert world.inbox.empty()
+
+
+def test_hundred_slow_actions_block_no_other_action(world):
+    """All that wait for something run at once; what is asked for behind them is done meanwhile."""
+    names = [f"slow{number}" for number in range(100)]
+    for name in names:
+        world.holding(name)
+    runner = world.runner()
+    for name in names:
+        world.ask(runner, name)
+    world.ask(runner, "quick")
+    assert world.finished().service == "hb-quick"
+    for name in names:
+        world.held_pid(name)
+    for name in names:
+        world.let_go(name)
+    assert {world.finished().outcome for _ in names} == {ActionResult.DONE}
+
+
+def idle_worker(bare):
+    """Have the runner fork one for an action to come, and return it."""
+    bare.hear(Ready)
+    bare.ask(99, ActionVerb.AHEAD, "svc1")
+    bare.heard.remove(bare.hear(Finished))  # the caller waits for the end of its own action
+    wait_for(lambda: bare.names() == {"idle worker"}, "a worker for an action to come")
+    (pid,) = bare.children()
+    return pid
+
+
+def test_an_idle_worker_that_is_killed_is_replaced(bare):
+    """Whoever kills a free one costs nobody an action."""
+    os.kill(idle_worker(bare), signal.SIGKILL)
+    wait_for(lambda: not bare.children(), "it to be buried")
+    bare.ask(1, ActionVerb.STOP, "svc1")
+    assert bare.hear(Finished).outcome is ActionResult.DONE
+
+
+def test_prepared_worker_takes_next_action(bare):
+    """A new process would take its time to begin, and would have read nothing."""
+    expected = idle_worker(bare)
+    bare.ask(1, ActionVerb.STOP, "svc1")
+    assert bare.who_begins(1) == expected
+    assert bare.hear(Finished).outcome is ActionResult.DONE
+
+
+def test_a_start_is_done_by_a_worker_that_has_read_in_advance(world, caplog):
+    """Services are dealt out to a few workers, which outlast a question and wait for the starts."""
+    pids = Pids(world, caplog)
+    names = [f"svc{number}" for number in range(2 * PREFETCH_WORKERS)]
+    says = "import os\ndef ahead(): print('read', os.getpid())\ndef start(): print('pid', os.getpid())\n"
+    for name in names:
+        world.service(name, says)
+    pids.runner.prefetch(names)
+
+    def readers():
+        lines = [(record.name, record.getMessage()) for record in caplog.records]
+        return {name: int(line.split()[1]) for name, line in lines if line.startswith("read ")}
+
+    wait_for(lambda: len(readers()) == PREFETCH_WORKERS, "all to be read")
+    assert len(set(readers().values())) == PREFETCH_WORKERS
+    answers = []
+    pids.runner.status(["svc0"], answers.append)
+    wait_for(lambda: answers, "the status")
+    world.ask(pids.runner, "svc0")
+    assert world.finished().outcome is ActionResult.DONE
+    assert pids.said("svc0", "pid") in readers().values()
+
+
+def test_idle_workers_end_with_the_runner(world, bare):
+    """The daemon gone, nothing of the runner is left; nor when the runner itself is killed."""
+    bare.hear(Ready)
+    for number in range(20):
+        bare.ask(number, ActionVerb.STOP, f"svc{number}")
+    wait_for(lambda: len(finished(bare)) == 20, "all the answers")
+    bare.ask(99, ActionVerb.AHEAD, "svc1")
+    workers = wait_for(bare.children, "idle workers")
+    bare.socket.close()
+    assert bare.popen.wait(LIMIT_S) == 0
+    for pid in workers:
+        wait_for(lambda pid=pid: is_gone(pid), "an idle worker to end")
+
+
+def finished(bare):
+    bare.heard += bare.channel.receive()
+    return [message for message in bare.heard if isinstance(message, Finished)]
+
+
+def test_a_killed_worker_is_a_failed_action_and_no_other_suffers(world, caplog):
+    """SIGKILL from a stranger fails the action that ran; the next one finds a worker."""
+    pids = Pids(world, caplog)
+    world.holding("svc1", "stop")
+    world.ask(pids.runner, "svc1", ActionVerb.STOP)
+    os.kill(world.held_pid("svc1"), signal.SIGKILL)
+    finished = world.finished()
+    assert (finished.outcome, finished.avail) == (ActionResult.FAILED, Avail.UNKNOWN)
+    assert finished.detail == "the action's process was killed by SIGKILL"
+    assert pids.stop("svc2")
+
+
+@pytest.mark.parametrize("cancels", [False, True], ids=["limit", "cancelled"])
+def test_one_limit_holds_for_both_halves_of_a_start(world, cancels):
+    """A look back that does not end is ended as the start would have been; how that ended is told."""
+    world.service(
+        "svc1",
+        "import os, pathlib, signal\n"
+        "def start(): return 0\n"
+        "def avail():\n"
+        "    path = pathlib.Path(HERE) / 'svc1.tmp'\n"
+        "    path.write_text(str(os.getpid()))\n"
+        "    path.rename(path.with_suffix('.pid'))\n"
+        "    signal.pause()\n",
+    )
+    runner = world.runner()
+    for limit_s in [LIMIT_S] if cancels else growing_limits(1.0):
+        action = world.ask(runner, "svc1", limit_s=limit_s)
+        if cancels:
+            world.held_pid("svc1")
+            runner.cancel(CancelAction(action.service, action.action_id))
+        finished = world.finished()
+        if (world.top / "svc1.pid").exists():
+            break
+    pid = world.held_pid("svc1")
+    why = "cancelled" if cancels else f"its time limit of {limit_s:g} s passed"
+    assert (finished.outcome, finished.avail) == (ActionResult.TIMED_OUT, Avail.UNKNOWN)
+    assert finished.detail == f"{why}; start had ended with status 0"
+    wait_for(lambda: is_gone(pid), "the look back to end")
+
+
+# --- without processes -----------------------------------------------------------------------
+
+
+class Clock:
+    def __init__(self):
+        self.now = 100.0
+
+    def __call__(self):
+        return self.now
+
+
+def request(number, verb=ActionVerb.START, limit_s=60.0):
+    return request_of(number, verb, f"svc{number}", limit_s)
+
+
+def test_post_start_probe_yields_to_starts_but_not_forever():
+    """It comes when nothing else is to be begun; when it has waited for long, it takes turns with starts."""
+    clock = Clock()
+    waiting = RequestQueue(clock)
+    job, other = Job(request(1), clock.now + 60.0), Job(request(2), clock.now + 60.0)
+    waiting.add_start_check(job)
+    waiting.add_start_check(other)
+    for number in range(3, 8):
+        waiting.add(request(number))
+    assert waiting.next(True).request_id == 3
+    clock.now += START_CHECK_WITHIN_S
+    assert waiting.next(True) is job
+    assert waiting.next(True).request_id == 4
+    assert waiting.next(True) is other
+    assert [waiting.next(True).request_id for _ in range(3)] == [5, 6, 7]
+    assert waiting.next(True) is None
+
+
+def test_post_start_probe_waits_at_most_half_of_remaining_time():
+    """A service with a short time limit does not spend it on waiting."""
+    clock = Clock()
+    waiting = RequestQueue(clock)
+    job = Job(request(1), clock.now + 1.0)
+    waiting.add_start_check(job)
+    waiting.add(request(2))
+    waiting.add(request(3))
+    clock.now += 0.4
+    assert waiting.next(True).request_id == 2
+    clock.now += 0.1
+    assert waiting.next(True) is job
+
+
+def test_worker_hanging_after_start_does_not_use_up_its_limit():
+    """The look at what became of the start has the time that the request has left."""
+    job = Job(request(1), limit_at=160.0)
+    job.merge_report(Report(exit_status=0, complete=True, hangs=True))
+    job.deadline = 101.0
+    assert job.begin_start_check(now=101.0)
+    assert (job.deadline, job.hangs, job.order.was_started) == (160.0, False, True)
+
+
+def test_action_limit_does_not_block_other_request_kinds():
+    """Where no more actions may run, second halves and questions are begun all the same."""
+    waiting = RequestQueue(Clock())
+    waiting.add(request(1))
+    waiting.add(request(2, ActionVerb.STATUS))
+    assert not waiting.is_empty(may_act=False)
+    assert waiting.next(may_act=False).request_id == 2
+    assert waiting.is_empty(may_act=False)
+    assert waiting.next(may_act=False) is None
+    assert waiting.remove(1).request_id == 1
+    assert waiting.is_empty(may_act=True)
+
+
+def test_notification_runs_when_nothing_else_is_queued():
+    """A notification delays no start; one that takes long is not waited for in a loop."""
+    clock = Clock()
+    waiting = RequestQueue(clock)
+    for number, verb in enumerate(
+        (ActionVerb.NOTIFY, ActionVerb.NOTIFY, ActionVerb.STATUS, ActionVerb.START)
+    ):
+        waiting.add(request(number, ActionVerb(verb)))
+    assert [waiting.next(True).request_id for _ in range(3)] == [3, 2, 0]
+    assert waiting.is_empty(True)
+    assert waiting.next(True) is None
+    clock.now = waiting.next_due_at()
+    assert not waiting.is_empty(True)
+    assert waiting.next_due_at() is None
+    assert waiting.next(True).request_id == 1
+
+
+class Pipes:
+    """A worker's pipes without a worker, heard by listener with a clock that stands still."""
+
+    def __init__(self, stack):
+        self.clock = Clock()
+        self.heard = []
+        self._selector = stack.enter_context(selectors.DefaultSelector())
+        (output, self.output), (result, self.result) = os.pipe(), os.pipe()
+        for descriptor in (output, result):
+            os.set_blocking(descriptor, False)
+        for descriptor in (output, self.output, result, self.result):
+            stack.callback(os.close, descriptor)
+        self.worker = Worker(1, 0, -1, output, result, None)
+        self.listener = WorkerListener(
+            self._selector,
+            lambda _worker, lines: self.heard.extend(lines),
+            lambda _worker, lines: self.heard.extend(lines),
+            lambda _worker, _how: None,
+            self.clock,
+        )
+
+    def hears(self):
+        """Let the listener hear what they listen to now, and return it."""
+        self.listener.stream_due()
+        for key, mask in self._selector.select(0):
+            key.data(mask)
+        heard, self.heard = self.heard, []
+        return heard
+
+
+def test_reports_are_heard_at_once_and_output_a_moment_later():
+    """Somebody waits for the end of an action; its lines would wake two processes for each."""
+    with contextlib.ExitStack() as stack:
+        pipes = Pipes(stack)
+        pipes.listener.expect(pipes.worker)
+        os.write(pipes.result, b"first\n")
+        os.write(pipes.output, b"printed\n")
+        assert pipes.hears() == [b"first"]
+        pipes.clock.now = pipes.listener.next_stream_at()
+        assert pipes.hears() == [b"printed"]
+        os.write(pipes.output, b"more\n")
+        assert pipes.hears() == [b"more"], "from then on as it comes"
+        pipes.listener.drain(pipes.worker)
+        pipes.listener.expect(pipes.worker)
+        os.write(pipes.output, b"at the end\n")
+        assert pipes.hears() == []
+        pipes.listener.drain(pipes.worker)
+        assert pipes.heard == [b"at the end"]
+
+
+def test_reports_on_many_services_are_heard_several_at_a_time():
+    """Each would wake this process and three threads of the daemon, and nobody waits for it."""
+    with contextlib.ExitStack() as stack:
+        pipes = Pipes(stack)
+        pipes.listener.expect(pipes.worker, is_batched=True)
+        for number in range(2):
+            os.write(pipes.result, b"one\n")
+            assert pipes.hears() == []
+            os.write(pipes.result, b"two\n")
+            pipes.clock.now = pipes.listener.next_stream_at()
+            assert pipes.hears() == [b"one", b"two"], number
+        os.write(pipes.result, b"last\n")
+        pipes.listener.drain(pipes.worker)
+        assert (pipes.heard, pipes.listener.next_stream_at()) == ([b"last"], None)
+        pipes.listener.expect(pipes.worker)
+        os.write(pipes.result, b"at once\n")
+        pipes.heard.clear()
+        assert pipes.hears() == [b"at once"]
+
+
+class UnforkedWorkers(WorkerPool):
+    """Workers that are no processes."""
+
+    def _fork(self, is_early=False):
+        return Worker(1, 0, -1, -1, -1, SimpleNamespace(end=lambda: None))
+
+
+def test_free_workers_are_kept_for_a_moment_and_an_idle_node_has_none():
+    """The next action takes the last one that was free; the others go, then that one."""
+    now = [0.0]
+    workers = UnforkedWorkers(None, None, 8, 4, lambda: now[0], None)
+    first, second = workers.take(), workers.take()
+    workers.set_free(first)
+    now[0] = IDLE_S / 2
+    workers.set_free(second)
+    workers.retire()
+    assert workers.take() is second
+    workers.set_free(second)
+    assert workers.retires_at() == IDLE_S
+    now[0] = IDLE_S
+    workers.retire()
+    assert workers.has_free
+    now[0] = workers.retires_at()
+    workers.retire()
+    assert (workers.has_free, workers.retires_at()) == (False, float("inf"))
+    workers.set_free(workers.take(), prefetched=["svc1"])
+    assert workers.retires_at() == now[0] + PREFETCH_S + IDLE_S
+
+
+def test_worker_with_read_ahead_is_kept_for_starts():
+    """No question takes it while another can be forked, and it goes before one that was free later."""
+    now = [0.0]
+    workers = UnforkedWorkers(None, None, 8, 4, lambda: now[0], None)
+    reader = workers.take(for_action=False)
+    workers.set_free(reader, prefetched=["svc1"])
+    other = workers.take(for_action=False)
+    assert other is not reader
+    assert workers.take() is reader
+    workers.set_free(reader)
+    now[0] = IDLE_S / 2
+    workers.set_free(other)
+    assert workers.next_prefetched == {"svc1"}
+    assert workers.take() is reader
+
+
+def test_worker_with_read_ahead_takes_query_if_fork_fails(monkeypatch):
+    """The site is told of a takeover even if the node is short of memory."""
+    workers = UnforkedWorkers(None, None, 8, 4, lambda: 0.0, None)
+    reader = workers.take()
+    workers.set_free(reader, prefetched=["svc1"])
+    monkeypatch.setattr(workers, "_fork", lambda: os.close(-1))  # raises OSError
+    assert workers.take(for_action=False) is reader
+
+
+def test_probing_thousand_addresses_does_not_leave_thousand_workers():
+    """Each worker costs 5 MiB, so those that have read are used again when enough of them are free."""
+    workers = UnforkedWorkers(None, None, 2000, 4, lambda: 0.0, None)
+    used = set()
+    for number in range(1000):
+        worker = workers.take(for_action=False)
+        used.add(worker)
+        workers.set_free(worker, prefetched=[f"svc{number}"])
+    assert len(used) == 4
+
+
+@pytest.mark.parametrize(
+    ("before", "expected"),
+    [
+        ([ActionVerb.START] * 3, "read"),
+        ([ActionVerb.START, ActionVerb.STOP], "svc0"),
+        ([ActionVerb.START] * OVERTAKEN_MAX, "svc0"),
+    ],
+)
+def test_prepared_start_overtakes_few_starts_and_no_stop(before, expected):
+    """A stop may be urgent, and no start may wait for all others."""
+    waiting = RequestQueue(lambda: 0.0)
+    for number, verb in enumerate(before):
+        waiting.add(request_of(number, verb, f"svc{number}"))
+    waiting.add(request_of(999, ActionVerb.START, "read"))
+    assert waiting.next(True, {"read"}).svcname == expected
+    assert waiting.action_count == len(before)
+
+
+def test_busy_workers_are_limited_and_slow_ones_stop_counting():
+    """With two processors four are begun; another when one has ended, or has taken its time."""
+    clock, running = Clock(), [9]
+    pace = Throttle(clock, processors=2, running=lambda: running[0])
+    for number in range(4):
+        assert pace.has_room()
+        pace.on_begin(number)
+    assert not pace.has_room()
+    pace.on_finish(2)
+    assert pace.has_room()
+    pace.on_begin(4)
+    assert not pace.has_room()
+    assert pace.changes_at() == pytest.approx(clock.now + pace.pause_s)
+    clock.now += BUSY_S
+    assert pace.has_room()
+
+
+def test_idle_processor_admits_another_worker_at_once():
+    """While a processor has nothing to do nobody waits; the kernel is asked now and then."""
+    clock, running = Clock(), [1]
+    pace = Throttle(clock, processors=2, running=lambda: running[0])
+    for number in range(4):
+        pace.on_begin(number)
+    assert pace.has_room()
+    pace.on_begin(4)
+    assert pace.has_room()
+    pace.on_begin(5)
+    assert not pace.has_room()
+    running[0] = 3
+    clock.now += POLL_S
+    assert not pace.has_room()
+
+
+def test_busy_processors_are_polled_less_often():
+    """Each look takes one of them from a start; once one is idle they are looked at as often as before."""
+    clock, running = Clock(), [9]
+    pace = Throttle(clock, processors=2, running=lambda: running[0])
+    for number in range(4):
+        pace.on_begin(number)
+    pauses = []
+    for running[0] in (9, 9, 1):
+        pace.has_room()
+        pauses.append(pace.pause_s)
+        clock.now += pace.pause_s
+    assert pauses == [2 * POLL_S, SLOW_POLL_S, POLL_S]
+
+
+class Kernel:
+    """Numbers given out so far, and who lives."""
+
+    def __init__(self, *processes, last=100):
+        self.last = last
+        self.processes = {process.pid: process for process in processes}
+
+    def session_of(self, pid):
+        process = self.processes.get(pid)
+        return process.session if process is not None else None
+
+    def births(self, clock=None):
+        births = Leftovers(
+            pid=50,
+            ancestors=frozenset({1, 20}),
+            last_pid=lambda: self.last,
+            session=self.session_of,
+            process_of=self.processes.get,
+            clock=clock or (lambda: 0.0),
+        )
+        births.begin("svc1")
+        return births
+
+
+def test_descendant_of_older_process_is_not_ours():
+    """A session from before, and lines of parents that lead to an older process, are others'."""
+    kernel = Kernel(Process(60, 60, 1, True, 1))
+    births = kernel.births()
+    kernel.last = 104
+    kernel.processes[101] = Process(101, 60, 9, True, 60)
+    kernel.processes[102] = Process(102, 60, 9, True, 101)
+    kernel.processes[103] = Process(103, 103, 9, False, 1)
+    kernel.processes[104] = Process(104, 104, 9, True, 60)
+    assert not births.may_exist()
+
+
+@pytest.mark.parametrize(
+    "process",
+    [
+        Process(101, 50, 9, True, 7),
+        Process(101, 101, 9, True, 50),
+        Process(os.getpid(), os.getpid(), 9, True, 20),
+    ],
+    ids=["our-session", "our-child", "adopted"],
+)
+def test_leftover_process_of_action_is_detected(process):
+    """One of our session, of our own, or without a parent of its own and unmarked."""
+    kernel = Kernel(last=process.pid - 1)
+    births = kernel.births()
+    kernel.last = process.pid
+    kernel.processes[process.pid] = process
+    assert births.may_exist()
+
+
+def test_uncertain_scan_assumes_leftover_processes():
+    """Numbers all round, too many of them, too long a time, or a kernel that tells nothing."""
+    now = [0.0]
+    for last in (99, 5000, None):
+        kernel = Kernel()
+        births = kernel.births()
+        kernel.last = last
+        assert births.may_exist()
+    births = Kernel().births(lambda: now[0])
+    now[0] = 1.0
+    assert not births.may_exist()
+    now[0] = 10.0
+    assert births.may_exist()
+
+
+def test_scan_is_repeated_for_newly_forked_processes():
+    """A process that forks and ends while it is looked for does not escape."""
+    kernel = Kernel()
+
+    def session_of(pid):
+        if pid == 101 and kernel.last == 101:
+            kernel.last = 102
+            kernel.processes[102] = Process(102, 50, 9, True, 1)
+        return Kernel.session_of(kernel, pid)
+
+    kernel.session_of = session_of
+    births = kernel.births()
+    kernel.last = 101
+    assert births.may_exist()
+
+
+def test_process_older_than_action_is_not_in_its_session():
+    """A leader is known by its start; others of its session only from the begin of the action on."""
+    session = Session(10, 100, since_ticks=200)
+    leader, older, younger = (
+        Process(10, 10, 100, True),
+        Process(11, 10, 199, True),
+        Process(12, 10, 200, True),
+    )
+    assert session_members(session, {p.pid: p for p in (leader, older, younger)}) == (leader, younger)
+
+
+def test_a_real_child_is_seen_and_a_real_stranger_is_not():
+    """The kernel's own numbers and list tell a child of ours from nobody."""
+    births = Leftovers(os.getpid(), frozenset({1}))
+    births.begin("svc1")
+    assert not births.may_exist()
+    child = subprocess.Popen(["sleep", "600"], start_new_session=True)
+    try:
+        assert births.may_exist()
+    finally:
+        child.kill()
+        child.wait()
+
+
+BURST = (
+    "import os, time\n"
+    "def start():\n"
+    "    print('pid', os.getpid())\n"
+    "    print('no line end', end='', flush=True)\n"
+    "    time.sleep(0.002)\n"
+)
+
+
+def test_queued_starts_of_killed_worker_go_to_other_workers(world, caplog):
+    """It has its next starts already; only the one that it was at has failed."""
+    caplog.set_level(logging.INFO)
+    world.service("killed", "import os, signal\ndef start(): os.kill(os.getpid(), signal.SIGKILL)\n")
+    names = [f"svc{number}" for number in range(60)]
+    for name in names:
+        world.service(name, BURST)
+    runner = world.runner()
+    for name in (*names[:20], "killed", *names[20:]):
+        world.ask(runner, name)
+    outcomes = {answer.service: answer.outcome for answer in (world.finished() for _ in range(61))}
+    assert outcomes.pop("hb-killed") is ActionResult.FAILED
+    assert set(outcomes.values()) == {ActionResult.DONE}
+    for name in names:
+        lines = [r.getMessage() for r in caplog.records if r.name == f"service.{name}"]
+        assert [line.split()[0] for line in lines] == ["pid", "no"], "each has its own output, and all of it"
+
+
+def test_a_burst_whose_runner_is_killed_is_answered(world):
+    """Each service once: what had begun has failed, the next runner does the others."""
+    world.service(
+        "holds", "import os, signal\ndef start(): os.kill(os.getppid(), signal.SIGKILL); signal.pause()\n"
+    )
+    names = [f"svc{number}" for number in range(60)]
+    runner = world.runner()
+    for name in (*names[:20], "holds", *names[20:]):
+        world.ask(runner, name)
+    outcomes = {answer.service: answer.outcome for answer in (world.finished() for _ in range(61))}
+    assert outcomes.pop("hb-holds") is ActionResult.FAILED
+    assert outcomes.keys() == {f"hb-{name}" for name in names}
+    assert set(outcomes.values()) <= {ActionResult.DONE, ActionResult.FAILED}
+
+
+def test_start_queued_in_worker_can_be_cancelled(world):
+    """It never begins, and the others do."""
+    world.holding("svc0")
+    names = [f"svc{number}" for number in range(1, 40)]
+    runner = world.runner()
+    actions = [world.ask(runner, name) for name in ("svc0", *names)]
+    runner.cancel(CancelAction(actions[-1].service, actions[-1].action_id))
+    world.held_pid("svc0")
+    world.let_go("svc0")
+    answers = {answer.service: answer for answer in (world.finished() for _ in actions)}
+    assert answers.pop("hb-svc39").outcome in (ActionResult.TIMED_OUT, ActionResult.DONE)
+    assert {answer.outcome for answer in answers.values()} == {ActionResult.DONE}
+
+
+def test_a_start_that_is_cancelled_takes_no_other_with_it(world):
+    """Its worker may have done it by then, and be at the next one."""
+    os.mkfifo(world.top / "told")
+    told = os.open(world.top / "told", os.O_RDWR)
+    runner = world.runner()
+    names = [f"svc{number:03}" for number in range(150)]
+    for name in names:
+        world.service(name, f"def start(): open(HERE + '/told', 'wb', 0).write(b'{name[3:]}')\n")
+    actions = [world.ask(runner, name) for name in names]
+    cancelled = set()
+    for _ in names:
+        assert select.select([told], [], [], LIMIT_S)[0], "each of them begins"
+        number = int(os.read(told, 3))
+        if number % 3 == 0:
+            runner.cancel(CancelAction(actions[number].service, actions[number].action_id))
+            cancelled.add(actions[number].service)
+    os.close(told)
+    outcomes = {answer.service: answer.outcome for answer in (world.finished() for _ in names)}
+    assert len(outcomes) == len(names)
+    others = {outcome for service, outcome in outcomes.items() if service not in cancelled}
+    assert others == {ActionResult.DONE}
+
+
+def test_finished_start_is_only_probed_after_runner_dies(world):
+    """It runs, and has not failed; nor is it started once more, or what it left running ended."""
+    world.service(
+        "svc1",
+        "import os, pathlib, signal, subprocess\n"
+        "here = pathlib.Path(HERE)\n"
+        "def start():\n"
+        "    process = subprocess.Popen(['sleep', '600'])\n"
+        "    with open(here / 'left.tmp', 'a') as file: file.write(str(process.pid))\n"
+        "    os.rename(here / 'left.tmp', here / 'left.pid')\n"
+        "def examine():\n"
+        "    if not (here / 'looked').exists():\n"
+        "        (here / 'looked').touch()\n"
+        "        os.kill(os.getppid(), signal.SIGKILL)\n"
+        "    return {'avail': 'up'}\n",
+    )
+    runner = world.runner()
+    # its moment to begin has passed by the time of the next runner
+    runner.run(RunAction("hb-svc1", "svc1", 1, ActionVerb.START, 60.0, begin_by=boottime() + 5.0))
+    left = world.held_pid("left")
+    finished = world.finished()
+    assert (finished.outcome, finished.avail) == (ActionResult.DONE, Avail.UP)
+    assert not is_gone(left)
+    assert world.held_pid("left") == left, "it was started once"
+
+
+NOT_WELL = """
+from runner_fake_adapter import FakeAdapter
+from opensvc_hb.runner.worker import main as worker
+
+def broken(_births):
+    raise OSError("no /proc here")
+
+class Adapter(FakeAdapter):
+    def __init__(self, *where):
+        super().__init__(*where)
+        worker.Baseline = broken
+"""
+
+
+def test_a_worker_that_cannot_work_fails_its_action_with_the_reason(world):
+    """Another one would fare no better."""
+    (world.top / "not_well.py").write_text(NOT_WELL)
+    world.environment["PYTHONPATH"] += f":{world.top}"
+    world.ask(world.runner(argv=[*ARGV[:-1], "not_well:Adapter"]), "svc1")
+    finished = world.finished()
+    assert (finished.outcome, finished.detail) == (ActionResult.FAILED, "OSError: no /proc here")
+
+
+ALONE = """
+import os, socket, sys
+from pathlib import Path
+from types import SimpleNamespace
+from opensvc_hb.runner.worker import main as worker, worker_settings
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.runner.protocol.messages import Request, encode
+
+ours, its = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+ours.close()
+stop = encode(Request("svc1", "svc1", 7, ActionVerb.STOP, 60.0, request_id=7))
+worker._next_order = lambda _orders, _groups: stop
+adapter = SimpleNamespace(stop=lambda _svcname: Path(sys.argv[2]).touch() or 1)
+result = os.open(os.devnull, os.O_WRONLY)
+book = int(sys.argv[1])
+settings = worker_settings.settings_of_this_process((Path(sys.argv[2]).parent,), 100, book, book)
+if os.fork() == 0:
+    ends = worker.Descriptors(1, result, its.fileno(), max(result, its.fileno(), book))
+    worker.run_worker(adapter, ends, settings)
+sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
+"""
+
+
+def test_an_order_taken_as_the_runner_dies_is_not_obeyed(tmp_path):
+    """Who read the book a moment before has another process do it."""
+    book = InflightLog()
+    try:
+        command = [sys.executable, "-c", ALONE, str(book.descriptor), str(tmp_path / "acted")]
+        subprocess.run(command, pass_fds=[book.descriptor], check=True, cwd=REPOSITORY, timeout=LIMIT_S)
+        assert list(book.read()) == [7], "it is noted before that is known"
+    finally:
+        book.close()
+    assert not (tmp_path / "acted").exists()
