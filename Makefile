@@ -20,8 +20,9 @@ FAST := not slow and not patient and not nightly
 # in the same order each time, with the same random numbers: what fails in CI fails here, too
 SUITE_PART ?= -m 'not nightly' --randomly-seed=1
 # what deals with Python's own library: its names are checked by mypy, and each module is imported
-LIBRARY_PART ?= -m '$(FAST)' $(addprefix tests/unit/test_,imports.py hbmgr_arguments.py linux_*.py \
-	links_threads.py links_codec.py daemon_control.py daemon_journal.py daemon_store.py agent_in_runner.py)
+LIBRARY_PART ?= -m '$(FAST)' $(addprefix tests/unit/,project/test_imports.py cli/hbmgr/test_hbmgr_arguments.py \
+	linux/test_linux_*.py links/test_links_threads.py links/test_links_codec.py daemon/test_daemon_control.py \
+	daemon/test_daemon_journal.py daemon/test_daemon_store.py agent/test_agent_in_runner.py)
 TIMES := 20
 TAKEOVERS := tests/lab/failover/test_takeover.py tests/lab/lease/test_lease_takeover.py tests/lab/lease/test_lease_guardian.py
 PROSE := README.md ARCHITECTURE.md CONTRIBUTING.md CHANGELOG.md docs conf.d debian packaging opensvc_hb drivers tests

@@ -41,7 +41,7 @@ MONITOR_FILE = "/etc/opensvc/hb/monitor"
 
 
 class Facts(NamedTuple):
-    """The kernel's facts about a device: with `nowayout` it cannot be disarmed; `min_timeout_s` may be unknown."""
+    """The kernel's facts about a device: with `nowayout` it cannot be disarmed."""
 
     exists: bool = True
     nowayout: bool = False

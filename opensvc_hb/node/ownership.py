@@ -22,7 +22,7 @@ STOP_ACTION = "stop"
 RESOURCE_TAG = "OPENSVC_HB_RESOURCE"  # the resource that the action was working on, for people
 
 # A random token for each start, known only to its processes and to root (`linux/tracking/process_tags`).
-TOKEN_TAG = "OPENSVC_HB_START"
+TOKEN_TAG = "OPENSVC_HB_START"  # noqa: S105  # the name of a variable
 
 LAUNCHER_VARIABLE = "OPENSVC_HB_LAUNCHER"  # the link by which hbmgr was called, if an agent has resolved it
 

@@ -65,7 +65,7 @@ class TrialResult:
 def draw_trial(
     profile: Profile, seed: int, number: int, only: Sequence[str] = (), nodes: int = 2
 ) -> tuple[Spec, list[ScriptLine]]:
-    """Return the cluster and the schedule of a trial; `only` names scenarios, none for all of the profile's."""
+    """Return the cluster and the schedule of a trial; `only` limits it to some scenarios."""
     random = Random(f"{profile.value} {seed} {number}")  # noqa: S311  # repeatable is what it must be
     spec = draw_spec(profile, random, nodes)
     schedule = draw_script(profile, spec, random, only)

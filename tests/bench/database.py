@@ -98,7 +98,7 @@ class Database:
         wanted = f"{NEEDS} {self.packages}"
         system.run(f"apt-get update -qq && apt-get install -qq --yes --no-install-recommends {wanted}")
         system.run(OPEN_TO_ALL)
-        shutil.copy(Path(__file__).with_name("row_writer.py"), system.root / "srv")
+        shutil.copy(Path(__file__).parent / "programs/row_writer.py", system.root / "srv")
         self.configure(system)
 
     def _boot(self, name: str) -> SystemdNode:

@@ -33,7 +33,7 @@ PEERS = st.builds(
     NUMBERS,
     st.floats(min_value=0, max_value=1e6),
     st.lists(NAMES, max_size=4).map(tuple),
-    unended=st.lists(NAMES, max_size=4).map(tuple),
+    failed_to_stop=st.lists(NAMES, max_size=4).map(tuple),
 )
 RECORDS = st.builds(
     Stored,

@@ -72,7 +72,7 @@ def test_violation_is_shrunk_printed_and_saved(tmp_path):
     assert told == ["trial 0 failed; making its schedule shorter"]
     play = Play()
     play.perform(path.read_text(encoding="utf-8"))
-    assert play.world.where("svc1") == ["deb1", "deb2"]
+    assert play.world.nodes_running("svc1") == ["deb1", "deb2"]
 
 
 def test_unwritable_file_is_reported_in_one_line(tmp_path):

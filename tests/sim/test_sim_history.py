@@ -92,7 +92,7 @@ class HistoryWatch:
         nodes, facts = list(self._journals), entry.facts
         ahead_s = _AHEAD_S * (1 + nodes.index(node))
         if facts.sent_at_s is not None:
-            sent_s = self._clocks[facts.node, facts.life].true(facts.sent_at_s)
+            sent_s = self._clocks[facts.node, facts.life].true_time(facts.sent_at_s)
             facts = replace(facts, sent_at_s=sent_s + _AHEAD_S * (1 + nodes.index(facts.node)))
         minutes, seconds = divmod(self._world.now + 60 * nodes.index(node), 60)
         wall = f"1970-01-01T{minutes // 60:02.0f}:{minutes % 60:02.0f}:{seconds:09.6f}Z"
@@ -143,23 +143,23 @@ class HistoryWatch:
         return (
             bool(told and ran and self._is_told(told[0], ran[0]) and self._is_same(told[1:], ran[1:]))
             or bool(told and _is_brief(told[0]) and self._is_same(told[1:], ran))
-            or bool(ran and ran[0].begin_s == ran[0].before_s and self._is_same(told, ran[1:]))
+            or bool(ran and ran[0].begin_s == ran[0].latest_s and self._is_same(told, ran[1:]))
         )
 
     def _is_told(self, run, ran):
-        if not run.begin.after_s - EXACT_S <= ran.begin_s <= run.begin.before_s + EXACT_S:
+        if not run.begin.earliest_s - EXACT_S <= ran.begin_s <= run.begin.latest_s + EXACT_S:
             return False
         if run.end is None:
-            return ran.after_s == float("inf") or self._world.now - ran.after_s < EXACT_S
-        if ran.after_s == float("inf"):
+            return ran.earliest_s == float("inf") or self._world.now - ran.earliest_s < EXACT_S
+        if ran.earliest_s == float("inf"):
             off_s = self._off_s(run.node, ran.begin_s)
-            return off_s is not None and run.end.after_s <= off_s + EXACT_S
+            return off_s is not None and run.end.earliest_s <= off_s + EXACT_S
         early_s = LATE_S if run.cause.is_node_loss else EXACT_S
-        return run.end.after_s - early_s <= ran.before_s and ran.after_s <= run.end.before_s + EXACT_S
+        return run.end.earliest_s - early_s <= ran.latest_s and ran.earliest_s <= run.end.latest_s + EXACT_S
 
 
 def _is_brief(run):
-    return run.end is not None and run.begin.before_s >= run.end.after_s
+    return run.end is not None and run.begin.latest_s >= run.end.earliest_s
 
 
 def _words(runs):

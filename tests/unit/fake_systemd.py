@@ -57,3 +57,12 @@ class FakeSystemd(Recorder):
                 it for it, unit in self.units.items() if name in unit.get(key, "").split()
             )
         return "\n".join(f"{key}={value}" for key, value in shown.items())
+
+
+SYSTEMCTL = """#!/bin/sh
+case $1 in
+show) echo Id=nowhere.service; echo ActiveState=$(cat $0.state); echo LoadState=loaded ;;
+start) echo active >$0.state ;;
+stop) echo inactive >$0.state ;;
+esac
+"""

@@ -88,7 +88,7 @@ def due_addresses(
 
 
 def main(runtime: str, lock_fd: str) -> None:
-    """Run the announcing process until nothing is left to announce; `lock_fd` is the descriptor of its lock."""
+    """Run the announcing process, which holds `lock_fd`, until nothing is left to announce."""
     os.chdir("/")
     lock: Optional[int] = int(lock_fd)
     since = boottime()

@@ -45,7 +45,7 @@ _STATUSES = {
 
 
 def monitoring_of(service: Optional[Service], query_managers: bool = False) -> Monitoring:
-    """Return the monitoring settings of a service here; with `query_managers`, also those of `restarted_members`."""
+    """Return a service's monitoring settings; with `query_managers`, also those of `restarted_members`."""
     if service is None:
         return NO_MONITORING
     defaults = service.defaults

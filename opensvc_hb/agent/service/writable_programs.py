@@ -18,10 +18,10 @@ from opensvc_hb.agent.service.model import Service
 from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry, Notice
 
 _LINKS_MAX = 40
-_SECRET_NAME = r"(?<!by)(?:passw(?:or)?d|passphrase|pass|pwd|secret|token|api_?key)\d*"
+_SENSITIVE_KEY = r"(?<!by)(?:passw(?:or)?d|passphrase|pass|pwd|secret|token|api_?key)\d*"
 # Matches `POSTGRES_PASSWORD=...` and `--password ...`, but not `PASSWORD_FILE=...` or a reference to a
 # keyword.
-_PASSWORD = re.compile(rf"{_SECRET_NAME}=[^\s,;{{$]|--[\w-]*{_SECRET_NAME}\s+[^\s{{$-]", re.IGNORECASE)
+_PASSWORD = re.compile(rf"{_SENSITIVE_KEY}=[^\s,;{{$]|--[\w-]*{_SENSITIVE_KEY}\s+[^\s{{$-]", re.IGNORECASE)
 
 
 def permission_notices(service: Service, file: Configuration) -> Iterator[Notice]:
@@ -87,7 +87,8 @@ def writable_warning(program: str) -> str:
         part /= name
         user = _other_writer(info)
         if user:
-            return f"{part} can be written by {user}, who thus acts as root here: chown root {part}; chmod go-w {part}"
+            remedy = f"chown root {part}; chmod go-w {part}"
+            return f"{part} can be written by {user}, who thus acts as root here: {remedy}"
     return ""
 
 

@@ -337,7 +337,7 @@ HANDLERS: Mapping[str, Run] = {
     "agent": _agent,
     "fence": partial(run_lazily, "fence", "run"),
     "guard": partial(run_lazily, "check.guard_test", "run"),
-    "clear-disk": partial(run_lazily, "check.heartbeat_disks", "clear_disk"),
+    "clear-disk": partial(run_lazily, "provisioning.heartbeat_disks", "clear_disk"),
     "replica": partial(run_lazily, "drbd_handler", "run"),
     "keygen": make_key,
     "setup": partial(run_lazily, "setup.run", "run"),

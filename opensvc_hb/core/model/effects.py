@@ -65,7 +65,7 @@ class RunAction:
 
 @dataclass(frozen=True)
 class PrefetchServices:
-    """Do in advance what the starts of these services only read; they may follow soon (see `services/prefetch`)."""
+    """Read in advance what the likely starts of these services need (see `services/prefetch`)."""
 
     svcnames: tuple[str, ...]
 

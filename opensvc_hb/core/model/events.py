@@ -124,7 +124,7 @@ class CommandGiven(Event):
 
 @dataclass(frozen=True)
 class OrderGiven(Event):
-    """Records who gave an order whose own event has no such field; `command` is the order, such as "leave"."""
+    """The operator behind a `command`, such as "leave", whose own event has no field for that."""
 
     command: str
     who: str

@@ -180,7 +180,7 @@ class Switchover:
 
 @dataclass(frozen=True)
 class InstanceHealth:
-    """The known condition of the service's resources on this node. Only `writers/instance_health` changes it."""
+    """The known condition of the service's resources on this node. Only `instance_health` changes it."""
 
     failed_resources: tuple[ResourceReport, ...] = ()  # the needed resources that are down or unknown
     all_up: bool = False  # whether each needed resource is up

@@ -188,7 +188,7 @@ class PeerAck:
 
 @dataclass(frozen=True)
 class RestartPromise:
-    """A peer's promise that its daemon comes back. Only `peers/restart_promises` fills it."""
+    """A peer's promise that its daemon comes back. Only `restart_promises` fills it."""
 
     within_s: float = 0.0  # the promised time; 0 without a promise
     until: Optional[float] = None  # the end of that time by our clock; None without a promise
@@ -196,7 +196,7 @@ class RestartPromise:
 
 @dataclass(frozen=True)
 class NameQueries:
-    """The queries of a machine that was switched on with a peer's name. Only `peers/duplicate_node` fills it."""
+    """The queries of a machine that was switched on with a peer's name. Only `duplicate_node` fills it."""
 
     first_at: Optional[float] = None  # the time of the first query since the peer's incarnation began
     last_at: Optional[float] = None  # the time of the newest query; None once a beat has followed it
@@ -305,7 +305,7 @@ class Sent:
 
 @dataclass(frozen=True)
 class DuplicateSigns:
-    """The signs that another machine uses this node's name. Only `peers/duplicate_node` fills it."""
+    """The signs that another machine uses this node's name. Only `duplicate_node` fills it."""
 
     check_done: bool = True  # whether the duplicate name check has run since this node was switched on
     check_ended_at: Optional[float] = None  # the end of the first such check

@@ -28,7 +28,7 @@ _LEASE_TAKEOVER_RULE = "U12"  # the rule of a takeover from a node whose lease h
 
 
 class Span(NamedTuple):
-    """A time in seconds since 1970: `at_s` is the best estimate, `earliest_s` and `latest_s` are its bounds."""
+    """A time in seconds since 1970: the best estimate `at_s`, between `earliest_s` and `latest_s`."""
 
     at_s: float
     earliest_s: float

@@ -8,7 +8,7 @@ Pure. Called by the control thread, on the state that the monitor thread publish
 
 from __future__ import annotations
 
-from typing import Callable, Iterable, List, Sequence
+from typing import Callable, Iterable, Sequence
 
 from opensvc_hb.daemon.alarms import (
     actions,

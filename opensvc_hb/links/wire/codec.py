@@ -244,7 +244,7 @@ class Sealer:
         return clear + self._cipher.seal(_NONCE.pack(0, counter), plain, clear)
 
     def _nonce_hash(self, plain: bytes) -> int:
-        """Return a keyed hash of the plaintext, `NONCE_HASH_BITS` long; without the key it reveals nothing."""
+        """Return a keyed hash of the plaintext; without the key it reveals nothing."""
         digest = hashlib.blake2b(plain, digest_size=8, key=self._nonce_key).digest()
         return int.from_bytes(digest, "big") >> 64 - NONCE_HASH_BITS
 

@@ -77,7 +77,7 @@ def processes_of(ids: Collection[str]) -> tuple[Process, ...]:
 
 
 class Containers(ExternallyManaged):
-    """Declared containers. If an engine cannot tell, `query` reports that; other methods raise ActionError."""
+    """Declared containers. `query` reports a silent engine; other methods raise ActionError."""
 
     has_parts = True
     repeat_stop_s = 0.1  # soon, because other containers may be due next

@@ -110,7 +110,7 @@ class DropIns:
             self.reload()
 
     def ensure(self, holdings: Sequence[Holding], svcname: str, properties: Mapping[str, str]) -> None:
-        """Before a start, write the missing drop-ins and reload if needed; `properties` is of the first unit."""
+        """Before a start, write missing drop-ins and reload; `properties` are the first unit's."""
         units = [each for each in holdings if each.kind in _ROLES]
         missing = [each for each in units if kind_of_drop_in(each.name, self._folder) is not each.kind]
         is_loaded = str(self.path_of(units[0].name)) in properties.get("DropInPaths", "").split()

@@ -73,7 +73,7 @@ class UnitGraph:
         return list(dict.fromkeys((*self._walk(units, _PULLS, belongs), *filter(belongs, former))))
 
     def boot_units(self, own_units: Sequence[str], node_units: Collection[str]) -> list[str]:
-        """Return the units that a service's `own_units` units pull in, and that only the boot makes the node's."""
+        """Return the units that `own_units` pull in, and that only the boot makes the node's."""
         neighbours = dict.fromkeys(each for unit in own_units for each in self.values_of(unit, *_PULLS))
         return [unit for unit in neighbours if unit not in own_units and self._may_belong(unit, node_units)]
 

@@ -30,4 +30,4 @@ def spawn_detached(code: str, arguments: Sequence[str]) -> int:
 
 def package_folder() -> str:
     """Return the folder that holds the package `opensvc_hb`."""
-    return str(Path(__file__).resolve().parents[2])
+    return str(Path(__file__).resolve().parents[3])

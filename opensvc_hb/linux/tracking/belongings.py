@@ -237,7 +237,7 @@ class Belongings:
     # -- while the application runs --------------------------------------------------------------
 
     def prepare(self, svcname: str, properties: Mapping[str, str], is_guarded: bool) -> None:
-        """Permit a start of the unit that `properties` describes; with `is_guarded`, write missing drop-ins."""
+        """Permit a start of the unit with these `properties`; with `is_guarded`, write missing drop-ins."""
         if is_guarded:
             drop_ins = DropIns(self._runtime, self._run)
             if properties.get("NeedDaemonReload") == "yes":  # the unit may pull in others now

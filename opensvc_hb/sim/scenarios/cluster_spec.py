@@ -1,5 +1,4 @@
-"""The specification of one simulated cluster: links, timeouts, services, policies, clocks; also as a line of
-text.
+"""The specification of one simulated cluster: links, timeouts, services, policies, clocks.
 
 A spec has all that a world begins with. `faults` draws it from a seed. It is written into and read from
 conversations, so that a failure found by chance can be kept as a text.

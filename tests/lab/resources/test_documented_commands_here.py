@@ -26,7 +26,7 @@ NEEDS_MORE = {
     r"hbmgr (import|migrate|compat)\b": "OpenHA: test_openha_migration.py",
     r"hbmgr agent .|svcmgr -s SVC start$": "an OpenSVC agent: test_installed_agent.py",
     r"hbmgr (fence (test|describe)|replica)\b": "a device, DRBD: test_fence_agents.py, tests/vm",
-    r"hbmgr (simulate|web\b|events --follow|status --watch)": "time: tests/sim, tests/unit/cli/hbmgr/test_hbmgr_web.py",
+    r"hbmgr (simulate|web\b|events --follow|status --watch)": "time: tests/sim, test_hbmgr_web.py",
     r"hbmgr clear-disk|.*(edit config|create --config|startip)": "a terminal, an address: their unit tests",
 }
 """Commands that need what this cluster lacks, and who types them."""

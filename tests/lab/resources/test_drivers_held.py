@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-HERE = Path(__file__).resolve().parent
-if str(HERE) not in sys.path:
-    sys.path.insert(0, str(HERE))
+LAB = Path(__file__).resolve().parents[1]
+if str(LAB) not in sys.path:
+    sys.path.insert(0, str(LAB))
 
 from debian_tools import folders_of  # noqa: E402
 from driver_bed import Made, child, disk, idle, image, run, run_scenario, scenarios, sh, short_name  # noqa: E402

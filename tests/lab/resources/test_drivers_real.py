@@ -16,9 +16,9 @@ from pathlib import Path
 
 import pytest
 
-HERE = Path(__file__).resolve().parent
-if str(HERE) not in sys.path:
-    sys.path.insert(0, str(HERE))
+LAB = Path(__file__).resolve().parents[1]
+if str(LAB) not in sys.path:
+    sys.path.insert(0, str(LAB))
 
 from driver_bed import DEADLINE_S, Made, child, run_scenario, scenarios, sh, short_name  # noqa: E402
 from driver_loader import module  # noqa: E402
@@ -253,7 +253,7 @@ def scenario_both_want_it(work):
                 [*where, sys.executable, "-c", RACES, str(work / f"{number}{side}"), address]
                 for side, where in enumerate(([], ["nsenter", "-t", str(peer.pid), "-n"]))
             ]
-            options = {"env": {**os.environ, "PYTHONPATH": os.pathsep.join([*sys.path, str(HERE.parent)])}}
+            options = {"env": {**os.environ, "PYTHONPATH": os.pathsep.join([*sys.path, str(LAB.parent)])}}
             with child(commands[0], **options) as one, child(commands[1], **options) as other:
                 for node in (one, other):
                     node.stdin.write("now\n")

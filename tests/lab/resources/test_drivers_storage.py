@@ -10,9 +10,9 @@ from unittest import mock
 
 import pytest
 
-HERE = Path(__file__).resolve().parent
-if str(HERE) not in sys.path:
-    sys.path.insert(0, str(HERE))
+LAB = Path(__file__).resolve().parents[1]
+if str(LAB) not in sys.path:
+    sys.path.insert(0, str(LAB))
 
 from driver_bed import (  # noqa: E402
     DEADLINE_S,
@@ -240,7 +240,7 @@ def scenario_bind_of_root(work):
     made = Made("fs.bind", "fs#1", work, type="bind", dev="/", mnt=str(work / "mnt"))
     made.start()
     inside = f"os.chdir({str(work / 'mnt/usr')!r})"
-    outside = f"os.chdir('/usr'); f = open({str(HERE / 'driver_bed.py')!r})"
+    outside = f"os.chdir('/usr'); f = open({str(LAB / 'driver_bed.py')!r})"
     with idle(inside) as holder, idle(outside) as bystander:
         made.stop()
         assert made.status() is Status.DOWN

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 from agent_site import BASE, Site
+from alarm_builders import pair, told
 from core_builders import NOW
-from test_daemon_alarms import pair, told
 
 from opensvc_hb.agent.actions.run import run_action
 from opensvc_hb.agent.actions.sequences import Options

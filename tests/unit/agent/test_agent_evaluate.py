@@ -171,7 +171,7 @@ def test_resources_that_share_cache_are_probed_in_one_process(site):
         asked.append(len(tasks))
         return run_in_threads(tasks, limit_s)
 
-    shown = {resource.rid: resource.status for resource in look(site, ask=ask).resources}
+    shown = {resource.rid: resource.status for resource in look(site, run_probes=ask).resources}
     assert asked[0] == 2
     assert [shown[f"container#{n}"] for n in (1, 2, 3)] == [Status.DOWN, Status.UP, Status.DOWN]
     assert shown["fs#1"] is Status.DOWN
@@ -191,7 +191,7 @@ def test_single_launcher_with_own_timeout_is_probed_in_process(site, more, apart
         asked_apart.append(len(tasks))
         return run_in_threads(tasks, limit_s)
 
-    assert look(site, ask=ask).resources[0].status is Status.UP
+    assert look(site, run_probes=ask).resources[0].status is Status.UP
     assert asked_apart == apart
 
 

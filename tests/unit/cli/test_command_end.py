@@ -9,7 +9,7 @@ import sys
 import pytest
 
 
-@pytest.mark.parametrize("call", ["be_command(run)", "run_to_end('x', run, 1)"])
+@pytest.mark.parametrize("call", ["run_and_exit_fast(run)", "run_and_exit('x', run, 1)"])
 def test_inherited_ignored_sigchld_hides_no_failure(call):
     """Each program that it starts would do so, too: a launcher's failure would be success."""
     code = (

@@ -2,7 +2,8 @@
 
 import json
 
-from tests.unit.test_daemon_alarms import NOW, pair
+from alarm_builders import pair
+from core_builders import NOW
 
 from opensvc_hb.cli.hbmgr.status.command import _filter_services
 from opensvc_hb.cli.hbmgr.text import status_text

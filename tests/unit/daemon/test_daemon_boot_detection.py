@@ -218,7 +218,7 @@ permitted = [
 os.getsid(0) == os.getpid() or os.setsid()  # as whoever is started by an init
 before = (lock_memory(), renice_threads())
 report = become_realtime(before=before)
-assert [grant.what for grant in report] == [
+assert [grant.name for grant in report] == [
     "real-time priority", "locked memory", "priority of the other threads", "out-of-memory shield"]
 assert all(grant.granted for grant, may_have in zip(report, permitted) if may_have), report
 priority, memory, others, shield = report
@@ -250,7 +250,7 @@ if child == 0:
     assert status["VmLck"].split()[0] == "0"
     os._exit(0)
 assert os.waitpid(child, 0)[1] == 0
-print(f"{priority.what}: {priority.detail}")
+print(f"{priority.name}: {priority.detail}")
 """
     assert run_python(script).startswith("real-time priority: ")
 

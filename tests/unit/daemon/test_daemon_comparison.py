@@ -25,7 +25,7 @@ class Node:
         config = Record(node=name, services={"db": Service("db", "db", nodes)})
         instances = {"db": Record(state=STATES[name], health=Record(missing_prerequisite=""))}
         self.state = Record(config=config, instances=instances, peers={other: self.peer})
-        board = Record(state=self.state, loaded=Record(files=Record(keyring=KEYRING), held={}))
+        board = Record(state=self.state, loaded=Record(files=Record(keyring=KEYRING), holdings={}))
         self.comparisons = Comparisons(board, str(self.path), self.work)
 
     def work(self, reply):

@@ -206,7 +206,7 @@ def test_actions_do_not_wait_for_journal_or_log():
     why = fx.Journal("svc1", "state", "", "STOPPED -> STARTING", "")
     reset = fx.ResetNode("svc2", False, "disk gone")
     performer.perform([why, reset, start(), fx.SendNow(BEAT, with_table=True), fx.DrainLinks(3)])
-    assert [call[0] for call in rest.calls] == ["stamp", "run", "action_began", "send", "ask"]
+    assert [call[0] for call in rest.calls] == ["stamp", "run", "action_began", "send", "drain"]
     assert performer.quiet_left_s > 0, "who answers, or starts something, has the processors for a moment"
     performer.run_deferred()
     assert [call[0] for call in rest.calls[5:]] == ["put", "put"]
@@ -276,7 +276,7 @@ def test_event_loop_runs_deferred_effects_when_idle():
         new_node(make_config("n1", ())), Inbox(), performer, lambda: 0.0, turns.append, lambda: None
     )
     assert monitor.run() == "done with it"
-    assert [call[0] for call in rest.calls] == ["look_again"] * 3 * SLICE
+    assert [call[0] for call in rest.calls] == ["probe_next"] * 3 * SLICE
     assert turns == []
 
 

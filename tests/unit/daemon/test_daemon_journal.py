@@ -222,7 +222,8 @@ FULL_DISK = """
     import os, resource, signal, sys
     from pathlib import Path
     from opensvc_hb.core.model.effects import Journal
-    from opensvc_hb.daemon.journal.writer import JournalWriter; from opensvc_hb.daemon.journal.reader import read_entries
+    from opensvc_hb.daemon.journal.writer import JournalWriter
+    from opensvc_hb.daemon.journal.reader import read_entries
 
     signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
     path = Path(sys.argv[1])

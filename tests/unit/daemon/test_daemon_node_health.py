@@ -100,7 +100,7 @@ def test_degraded_node_is_announced_to_peers_at_once():
 def test_degraded_peer_raises_alarm_while_heard(liveness, count):
     """Of a dead node nobody knows what ails it."""
     state = make_node(make_config())
-    peers = {name: replace(peer, ails=True, liveness=liveness) for name, peer in state.peers.items()}
+    peers = {name: replace(peer, node_degraded=True, liveness=liveness) for name, peer in state.peers.items()}
     texts = [alarm.line for alarm in alarms(AlarmInput(replace(state, peers=peers), NOW))]
     assert len([text for text in texts if "services may fail to start on" in text]) == count * len(peers)
 

@@ -57,8 +57,8 @@ class FakeNetwork:
     def open_probe(self, here, interface, address, leaving):
         return f"{address}"
 
-    def other_host(self, here, interface, address, gone=None, beside=()):
-        self.did.append(" beside ".join([f"probe {address} {interface.name}", *beside]))
+    def other_host(self, here, interface, address, gone=None, siblings=()):
+        self.did.append(" beside ".join([f"probe {address} {interface.name}", *siblings]))
         if STRANGER not in (gone or ()) and str(address) in (*self.elsewhere, *self.wanted):
             return module("ip._probe").OtherHost(STRANGER, str(address) in self.elsewhere)
         return None

@@ -43,7 +43,7 @@ def test_a_machine_that_runs_without_libvirt_is_not_down(machine, monkeypatch):
     question = (f"{VIRSH} domstate svc1 --reason", GONE)
     assert machine(question).status() is Status.DOWN
     resource = machine(question)
-    monkeypatch.setattr(type(resource.thing), "processes", lambda _: (object(),))
+    monkeypatch.setattr(type(resource.managed), "processes", lambda _: (object(),))
     assert resource.status() is Status.WARN
 
 
@@ -76,7 +76,7 @@ def test_numeric_name_does_not_select_another_machine(machine, tmp_path):
     for transcript in ((known, order), (order,)):
         resource = machine(*transcript)
         resource.options["name"] = number
-        resource.thing.order_stop()
+        resource.managed.order_stop()
         (tmp_path / "etc/libvirt/qemu/1.xml").write_text(f"<domain><uuid>{uuid}</uuid></domain>")
 
 
@@ -107,7 +107,7 @@ def test_a_machine_that_was_killed_here_starts_after_libvirt_has_forgotten_why(m
     )
     start = (f"{VIRSH} start svc1 --force-boot", (0, "", ""))
     machine(unknown, start, running).start()
-    machine(crashed).thing.query()
+    machine(crashed).managed.query()
     again = machine(unknown, start, running)
     again.start()
     assert again.activated

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 from agent_site import BASE, Site
 from driver_loader import Recorder, context, converted, driver, module
-from fake_systemd import FakeSystemd
+from fake_systemd import SYSTEMCTL, FakeSystemd
 from waiting import LIMIT_S
 
 from opensvc_hb.agent.drivers import DriverFinder
@@ -410,7 +410,7 @@ def test_timer_accounts_for_runs_on_other_nodes(tmp_path, ago_s, age_s):
     systemctl = FakeSystemd(tmp_path, {"backup.timer": {"Triggers": "backup.service"}, "backup.service": {}})
     told = {"elsewhere_until": None if ago_s is None else now - ago_s}
     lent = context(tmp_path, systemctl, ask_daemon=lambda _: told)
-    kind = type("Timer", (unit,), {"stamps": tmp_path})
+    kind = type("Timer", (unit,), {"timer_stamps": tmp_path})
     kind("app#1", converted(unit, unit="backup.timer"), lent).prepare()
     assert stamp.stat().st_mtime == pytest.approx(now - age_s)
 
@@ -507,15 +507,6 @@ def test_installed_agent_gets_no_down_while_package_manager_runs(tmp_path, monke
     assert unit_launcher._status(unit) == unit_launcher.DOWN
     unit_groups.permit(str(tmp_path / "run/opensvc"), "nowhere.service", "svc1")
     assert unit_launcher._status(unit) == unit_launcher.UNKNOWN
-
-
-SYSTEMCTL = """#!/bin/sh
-case $1 in
-show) echo Id=nowhere.service; echo ActiveState=$(cat $0.state); echo LoadState=loaded ;;
-start) echo active >$0.state ;;
-stop) echo inactive >$0.state ;;
-esac
-"""
 
 
 @pytest.mark.patient

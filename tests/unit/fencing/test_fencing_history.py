@@ -103,8 +103,8 @@ def test_a_device_that_says_off_of_a_dead_node_is_believed(monkeypatch, heard_s)
 def test_device_is_distrusted_if_node_reported_off_keeps_running(monkeypatch):
     """What it says now is no proof that it switches anything. A new life proves it right."""
     state = SimpleNamespace(peers={"n2": SimpleNamespace(incarnation=5)})
-    for life, is_legacy, is_trusted in ((6, False, True), (5, True, True), (5, False, False)):
-        state.peers["n2"].is_legacy = is_legacy
+    for life, is_openha, is_trusted in ((6, False, True), (5, True, True), (5, False, False)):
+        state.peers["n2"].is_openha = is_openha
         with Site(monkeypatch) as site:
             wait_for(lambda: site.fences.statuses, "a look")
             site.power, site.heard_at = SAYS_OFF, 0.0

@@ -36,7 +36,6 @@ from opensvc_hb.daemon.executor import EffectExecutor
 from opensvc_hb.guardian import client, wire
 from opensvc_hb.guardian import log as guardian_log
 from opensvc_hb.guardian import processes as processes_module
-from opensvc_hb.guardian import stops as guardian_stops
 from opensvc_hb.guardian.client import LOST, Guardian, GuardianConnection, GuardianUp, GuardianUpdate
 from opensvc_hb.guardian.processes import ServiceProcesses, flock_holders, service_of_group
 from opensvc_hb.guardian.reset import MACHINE_PID_NAMESPACE, Machine, Resetter
@@ -972,7 +971,7 @@ else:
     with short_of_descriptors(room=int(what)):
         stops.advance(know)
     [end] = ended
-    print(end.service, end.status, end.last_words, stops.busy, stops.next_at())
+    print(end.service, end.status, end.last_line, stops.busy, stops.next_at())
     wait_for(lambda: stops.advance(know) or not has_children(), "the end of what was begun")
 assert not has_children()
 assert descriptors() == before
@@ -1013,7 +1012,7 @@ def test_non_urgent_log_line_is_deferred_briefly(monkeypatch):
         begun.append(now[0])
         raise OSError
 
-    monkeypatch.setattr(guardian_stops, "fork", no_process)
+    monkeypatch.setattr(guardian_log, "fork", no_process)
     log = guardian_log.Log(selectors.DefaultSelector(), "/nowhere", lambda: now[0])
     log.write("one", urgent=False)
     log.flush()

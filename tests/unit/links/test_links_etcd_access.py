@@ -58,7 +58,7 @@ def test_invalid_etcd_settings_are_found_at_validation(tmp_path, text, said):
 
 def test_missing_etcd_file_does_not_block_daemon_start(tmp_path):
     """The link is DOWN until it is there, and that is said."""
-    settings = settings_of(tmp_path, "ca = /no/such/file", takes_late=True)
+    settings = settings_of(tmp_path, "ca = /no/such/file", allows_late=True)
     assert settings.etcd == Access(ca="/no/such/file")
     assert settings.late == (f"{tmp_path}/hb.conf:4: etcd.ca: /no/such/file: No such file or directory",)
 

@@ -137,7 +137,7 @@ class Kernel:
 
 
 def flooded(gate, now, reason=RejectReason.NOT_OURS, count=REFUSED_MAX, **told):
-    times = {"namesake_at": -1000.0, "structure_at": None, **told}
+    times = {"other_key_at": -1000.0, "openha_at": None, **told}
     for _ in range(count):
         gate.on_rejected(reason, now, **times)
 
@@ -170,10 +170,10 @@ def test_stray_datagrams_do_not_close_gate():
 @pytest.mark.parametrize(
     ("told", "strangers"),
     [
-        ({"namesake_at": 9.9}, ForeignKind.DUPLICATE_NODE),
-        ({"structure_at": 9.9}, ForeignKind.OPENHA_PACKET),
-        ({"namesake_at": 9.9, "structure_at": 9.9}, ALL),
-        ({"namesake_at": 9.7, "structure_at": 9.7}, ForeignKind.NONE),
+        ({"other_key_at": 9.9}, ForeignKind.DUPLICATE_NODE),
+        ({"openha_at": 9.9}, ForeignKind.OPENHA_PACKET),
+        ({"other_key_at": 9.9, "openha_at": 9.9}, ALL),
+        ({"other_key_at": 9.7, "openha_at": 9.7}, ForeignKind.NONE),
     ],
 )
 def test_only_recently_reported_foreign_datagrams_are_filtered(told, strangers):

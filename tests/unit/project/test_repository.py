@@ -155,11 +155,11 @@ WALL_CLOCK = {
 
 WHERE_PEOPLE_READ_IT = {
     "opensvc_hb/cli/hbmgr/add/command.py": "the age of data, for the operator who chooses them",
-    "opensvc_hb/daemon/journal/writer.py": "the time of an entry",
+    "opensvc_hb/daemon/journal/format.py": "the time of an entry",
     "opensvc_hb/agent/support/log.py": "the time of a line",
     "opensvc_hb/daemon/watchers/silence_history.py": "the hour of a silence",
     "opensvc_hb/agent/adapters/node.py": "the time of a status document",
-    "opensvc_hb/agent/adapters/declaration.py": "whether a file has changed within a month, for an alarm's words",
+    "opensvc_hb/agent/adapters/declaration.py": "the age of a file, for the text of an alarm",
     "opensvc_hb/agent/adapters/embedded.py": "the time of a status document",
     "opensvc_hb/agent/monitoring/background_status.py": "the time of a status document",
     "opensvc_hb/node/services_table.py": "files have their times by it; a jump costs a reading",
@@ -173,7 +173,7 @@ WHERE_PEOPLE_READ_IT = {
     "opensvc_hb/links/etcd/check.py": "a certificate has the date of its end",
     "opensvc_hb/cli/hbmgr/web/command.py": "the page says when it was made",
     "opensvc_hb/cli/hbmgr/drill.py": "when a service moved",
-    "opensvc_hb/links/network/datagram.py": "the kernel stamps datagrams by it; an age is believed up to 20 ms",
+    "opensvc_hb/links/network/datagram.py": "the kernel stamps datagrams by it, trusted to 20 ms",
     "opensvc_hb/links/openha/host.py": "the sender's clock in the C program's structure: the format wants it",
     "drivers/legacy/opensvc_hb_daemon.py": "Python 2 has no other clock; a wrong wait costs half a second",
     "drivers/resource/fs/ext4.py": "a file system has the date of its last check",

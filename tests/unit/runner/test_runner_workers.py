@@ -940,7 +940,7 @@ ALONE = """
 import os, socket, sys
 from pathlib import Path
 from types import SimpleNamespace
-from opensvc_hb.runner.worker import main as worker, worker_settings
+from opensvc_hb.runner.worker import main as worker, settings as worker_settings
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.runner.protocol.messages import Request, encode
 

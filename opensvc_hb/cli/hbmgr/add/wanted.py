@@ -53,9 +53,8 @@ class AddRequest:
 
     def _choose(self, kind: str, program: str) -> None:
         self.kind = kind
-        self.program = (
-            self._original_path(os.path.abspath(program)) if kind in ("script", "compose") else program
-        )  # noqa: PTH100
+        is_path = kind in ("script", "compose")
+        self.program = self._original_path(os.path.abspath(program)) if is_path else program  # noqa: PTH100
 
     def _original_path(self, path: str) -> str:
         """Return the path that a shell means if it still stands in a directory that `add` has renamed."""

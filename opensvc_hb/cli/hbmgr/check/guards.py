@@ -170,7 +170,7 @@ def _lease_steps(context: GuardContext) -> list[GuardStep]:
             hint = f"protocol = {context.config.protocol.value} in hb.conf knows none"
         return _absent_step(context, "lease", "lease", hint)
     if any(link.type is LinkType.ETCD for link in links.values()):
-        import opensvc_hb.links.etcd  # noqa: F401  # its answer is timed, not the loading of this
+        import opensvc_hb.links.etcd.carrier  # noqa: F401  # the probe times the reply, not this import
     files, limit_s = context.files, time_limit_s(context.config)
     credentials = (files.keyring, files.settings.etcd, files.settings.late)
     check = partial(check_lease, context.config, *credentials, context.status)

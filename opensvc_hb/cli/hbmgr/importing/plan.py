@@ -128,8 +128,9 @@ def _check_other_installations(source: OpenHaSetup, root: Root, findings: Import
         own_at, other_at = last_written(source.states), last_written(other.states)
         if other_at > own_at:
             message = (
-                f"the last state there is of {date_text(own_at) if own_at else 'no day at all'}, and that of another "
-                f"OpenHA, in {other.states}, of {date_text(other_at)}: that one ran: hbmgr import {other.directory}"
+                f"the last state there is of {date_text(own_at) if own_at else 'no day at all'}, "
+                f"and that of another OpenHA, in {other.states}, of {date_text(other_at)}: "
+                f"that one ran: hbmgr import {other.directory}"
             )
             findings.error(source.states, 0, "", message)
         else:

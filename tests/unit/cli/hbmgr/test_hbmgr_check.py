@@ -7,7 +7,8 @@ from argparse import Namespace
 
 import pytest
 from agent_site import BASE, Site
-from tests.unit.test_daemon_alarms import NOW, pair
+from alarm_builders import pair
+from core_builders import NOW
 
 from opensvc_hb.agent.adapters.preflight import node_findings
 from opensvc_hb.cli.hbmgr.asking import wrap_text

@@ -149,7 +149,8 @@ def test_tunables_are_assignments_and_nothing_is_run(tmp_path):
     for name in ("default", "sysconfig"):
         (tmp_path / "etc" / name).mkdir(parents=True)
     (tmp_path / "etc/default/openha").write_text(
-        f"# a comment\n{DELAY_KEY}=4  # s\nexport {FREEZE_TUNABLE}='yes'\ntouch {tmp_path}/run\nA=1 B=2\nX='\n"
+        f"# a comment\n{DELAY_KEY}=4  # s\nexport {FREEZE_TUNABLE}='yes'\n"
+        f"touch {tmp_path}/run\nA=1 B=2\nX='\n"
     )
     (tmp_path / "etc/sysconfig/openha").write_text(f"{DELAY_KEY}=5\n")
     assert read_tunables(tmp_path) == {DELAY_KEY: "5", FREEZE_TUNABLE: "yes"}

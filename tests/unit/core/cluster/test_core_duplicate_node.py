@@ -118,7 +118,7 @@ def test_node_sends_calls_on_networks_during_duplicate_check():
 @pytest.mark.parametrize(
     "event",
     [
-        {"first_start": False},
+        {"was_off": False},
         {"lease_until": NOW + 1.0, "lease_services": (("svc1", "svc1"),)},
         {"protocol": Protocol.BOTH},
         {"before": 0, "links": ("net", "dio")},

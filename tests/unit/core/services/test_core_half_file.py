@@ -35,8 +35,8 @@ def take_over(digest):
 
 
 def change_file(state, digest, now):
-    while state.last_at + 0.5 < now:  # a longer gap would count as a stall
-        state, _ = step(state, Ticked(), state.last_at + 0.5)
+    while state.step_at + 0.5 < now:  # a longer gap would count as a stall
+        state, _ = step(state, Ticked(), state.step_at + 0.5)
     return step(state, ConfigurationChanged(with_file(digest)), now)
 
 

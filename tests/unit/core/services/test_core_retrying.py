@@ -47,7 +47,7 @@ def test_failed_start_is_retried_with_growing_backoff():
         state = fails(state, now)
         (timer,) = only(step(state, Ticked(), now + BEFORE)[1], fx.ArmTimer)
         assert timer.at > now
-        until = state.instances["svc1"].next_start.failure.until
+        until = state.instances["svc1"].next_start.failure.retry_at
         assert not is_tried(state, until - BEFORE)
         rests.append(until - now)
         now = until
@@ -88,7 +88,7 @@ def failed_often(config, peer):
     """A service whose start has just failed for the tenth time."""
     state = fails(starting(config, peer))
     instance = state.instances["svc1"]
-    rests = replace(instance.next_start.failure, count=10, until=NOW + 60.0)
+    rests = replace(instance.next_start.failure, count=10, retry_at=NOW + 60.0)
     return replace(state, instances={"svc1": next_start.with_failure(instance, rests)})
 
 

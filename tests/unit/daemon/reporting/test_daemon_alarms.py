@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+from alarm_builders import pair, told
 from core_builders import (
     NODES,
     NOW,
@@ -33,12 +34,6 @@ HERE, THERE = NODES
 OTHER = b"another!"
 
 
-def told(state, notices=None):
-    """What is told of the service."""
-    found = alarms(AlarmInput(state, NOW, notices or DaemonProblems()))
-    return [alarm.line for alarm in found if alarm.service == "svc1"]
-
-
 def test_the_alarm_of_a_damaged_store_ends_after_an_hour():
     """The damage is a past event: no repair could end its alarm."""
     state, notices = pair(State.STARTED), DaemonProblems(store_damage="no copy can be read")
@@ -58,14 +53,6 @@ def test_a_configuration_error_has_its_service_or_file_as_subject():
 def advice(*arguments):
     """The text of a rule's alarm, with its command."""
     return " ".join(rule_advice(*arguments)).rstrip()
-
-
-def pair(own, *entries, ours="abc", digest=b"same    ", liveness=Liveness.ALIVE, links=("net",)):
-    """A node with the service in a state, whose file has a mark, and what the other one announces."""
-    config = make_config(links=links)
-    config = replace(config, services={"svc1": replace(config.services["svc1"], file=ours)})
-    peer = make_peer(config, entries, liveness, config_digest=digest)
-    return make_node(config, [make_instance(own)], peer)
 
 
 @pytest.mark.parametrize(

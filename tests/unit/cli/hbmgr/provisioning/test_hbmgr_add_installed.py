@@ -10,8 +10,8 @@ import pytest
 sys.path.insert(0, str(Path(__file__).parents[4] / "lab"))
 
 from agents.trees import make_tree
+from fake_systemd import SYSTEMCTL
 from test_hbmgr_add import Cluster
-from test_units import SYSTEMCTL
 
 from opensvc_hb.agent.adapters.node import NodeAdapter
 from opensvc_hb.agent.drivers import DriverFinder

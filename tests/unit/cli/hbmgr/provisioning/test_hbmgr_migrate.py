@@ -183,9 +183,13 @@ class Moved:
         self.field, self.deeds, self.cut_at, self.ours = field, [], None, False
         self.openha = ["nmond"]
         self.states = {}
-        for name, deed in (("end_openha", self.end), ("start_ours", self.start), ("start_openha", self.back)):
+        for name, deed in (
+            ("stop_openha", self.end),
+            ("start_daemon", self.start),
+            ("start_openha", self.back),
+        ):
             monkeypatch.setattr(migrate, name, self.cuttable(name, deed))
-        for name in ("write_plan", "switch_off", "unfreeze_imported"):
+        for name in ("write_plan", "disable_openha", "unfreeze_imported"):
             monkeypatch.setattr(migrate, name, self.cuttable(name, getattr(migrate, name)))
         monkeypatch.setattr(migrate, "is_locked", lambda _path: self.ours)
         monkeypatch.setattr(migrate, "check_files", lambda *_words, **_more: SimpleNamespace(errors=()))
@@ -234,7 +238,7 @@ class Moved:
 
 
 @pytest.mark.parametrize("moment", ["before", "behind"])
-@pytest.mark.parametrize("deed", ["end_openha", "write_plan", "start_ours", "unfreeze_imported"])
+@pytest.mark.parametrize("deed", ["stop_openha", "write_plan", "start_daemon", "unfreeze_imported"])
 def test_interrupted_migration_resumes(field, monkeypatch, deed, moment):
     """The same command ends where an undisturbed one does, and imports once."""
     write_key(field)

@@ -1,0 +1,29 @@
+"""The state of a node and its peer, and the alarms that follow from it."""
+
+from dataclasses import replace
+
+from core_builders import (
+    NOW,
+    make_config,
+    make_instance,
+    make_node,
+    make_peer,
+)
+
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.daemon.alarms import alarms
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
+
+
+def pair(own, *entries, ours="abc", digest=b"same    ", liveness=Liveness.ALIVE, links=("net",)):
+    """A node with the service in a state, whose file has a digest, and what the other one announces."""
+    config = make_config(links=links)
+    config = replace(config, services={"svc1": replace(config.services["svc1"], file=ours)})
+    peer = make_peer(config, entries, liveness, config_digest=digest)
+    return make_node(config, [make_instance(own)], peer)
+
+
+def told(state, notices=None):
+    """Return the lines of the alarms about the service."""
+    found = alarms(AlarmInput(state, NOW, notices or DaemonProblems()))
+    return [alarm.line for alarm in found if alarm.service == "svc1"]
