@@ -229,6 +229,10 @@ def _serves(driver: type[Resource], family: str, type_name: str) -> bool:
 def _import_driver(name: str, path: Path) -> Optional[DriverChoice]:
     """Import a file, and return its driver; None if it defines no resource."""
     try:
+        if name.startswith(SITE_PACKAGE):
+            from opensvc_hb.agent import released_imports
+
+            released_imports.install()
         module = call_site_code(name, lambda: importlib.import_module(name))
     except DRIVER_ERRORS as error:  # a driver may raise anything
         return NoDriver(f"driver {path} cannot be loaded: {fault_text(error)}", is_broken=True)

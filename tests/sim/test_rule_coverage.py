@@ -17,10 +17,10 @@ CONVERSATIONS = sorted((Path(__file__).parent.parent / "golden" / "core").glob("
 SUBJECTS = (
     (Profile.TARGETS, ("set_target", "target_while_unannounced")),
     (Profile.TARGETS, ("target_against_freeze", "given_back_without_a_lease")),
-    (Profile.RELOAD, ("file_wrong", "file_wrong_while_asking")),
+    (Profile.RELOAD, ("file_wrong", "file_wrong_while_offering")),
     (Profile.DISK, ("stuck", "leaves_with_a_failed_stop")),
     (Profile.PARTITION, ("both_boot_apart", "cut")),
-    (Profile.PARTITION, ("restart", "asleep_while_asking")),
+    (Profile.PARTITION, ("restart", "asleep_while_offering")),
     (Profile.RESOURCES, ("resource_dies", "probe_hangs")),
     (Profile.RESOURCES, ("resource_dies_on_both", "cut")),
     (Profile.RESOURCES, ("resource_dies_after_a_switch_in_vain", "not_ready")),

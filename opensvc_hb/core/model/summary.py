@@ -45,7 +45,7 @@ class Summary:
     offering: tuple[str, ...] = ()  # instances with an open offer
     handing: tuple[str, ...] = ()  # instances that are being switched to another node
     moved: tuple[str, ...] = ()  # those that the monitor of this node has moved lately
-    asking: tuple[str, ...] = ()  # instances with an open request to a peer for a switch
+    requesting: tuple[str, ...] = ()  # instances with an open request to a peer for a switch
     paused: tuple[str, ...] = ()  # instances whose start is postponed, or whose disks were just taken
     pausing: tuple[str, ...] = ()  # instances that wait before the next restart of a resource
     # started instances with monitored resources: hb name and svcname

@@ -154,7 +154,7 @@ def _groups(state: NodeState, instance: Instance) -> dict[str, Any]:
         "being_probed": instance.action is not None and instance.action.verb in PROBING_ACTIONS,
         "offering": instance.next_start.offer is not None,
         "handing": instance.switchover.until is not None,
-        "asking": instance.switchover.request is not None,
+        "requesting": instance.switchover.request is not None,
         "paused": start.paused_until or instance.disk_loss.unsure_until or start.waits_for,
         "pausing": instance.monitored.paused_until is not None,
         "moved": instance.monitored.moves,

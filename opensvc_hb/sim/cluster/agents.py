@@ -26,10 +26,10 @@ def action_ended(shared: Shared, node: str, action: Action, event: ActionFinishe
     elif action.run_id == host.run_id:
         shared.post(node, event)
         if event.verb is ActionVerb.RESTART:
-            look_again(shared, node, event.service)
+            probe_next(shared, node, event.service)
 
 
-def look_again(shared: Shared, node: str, service: str, after_s: float = PROBE_TAKES_S) -> None:
+def probe_next(shared: Shared, node: str, service: str, after_s: float = PROBE_TAKES_S) -> None:
     shared.timeline.after(after_s, _probe, shared, node, service)
 
 

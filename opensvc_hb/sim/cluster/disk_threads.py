@@ -36,7 +36,7 @@ def connect(shared: Shared, host: Host) -> None:
         host.readers[link.id] = Reader(link, disk, port, is_cut, floor)
 
 
-def look_at_own_slot(shared: Shared, host: Host, link: Link) -> None:
+def watch_own_slot(shared: Shared, host: Host, link: Link) -> None:
     """Start reading a daemon's own slot for the duplicate name check."""
     run_thread(poll_slot(link, _disk_of(shared, host, link), _port(shared, host), lambda: not host.reads_own))
 

@@ -124,7 +124,7 @@ class SimExecutor:
         elif isinstance(effect, (fx.WatchServices, fx.KillProgram, fx.PrefetchServices)):
             pass  # not modelled: all services are probed at one pace, and no stop waits for a program
         elif isinstance(effect, fx.ProbeService):
-            agents.look_again(shared, node, effect.service)
+            agents.probe_next(shared, node, effect.service)
         elif isinstance(effect, fx.ResetNode):
             shared.log_line(node, "is crashed" if effect.crashes else "is rebooted")
             shared.reset(node)

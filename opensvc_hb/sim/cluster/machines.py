@@ -57,7 +57,7 @@ def new_guardian(shared: Shared, node: str, runner: Runner) -> Guardian:
         shared.on_guardian(node, service)
         shared.post(node, GuardianActed((service,) if service else (), text))
         if service:
-            agents.look_again(shared, node, service, agents.PROBE_AFTER_S)
+            agents.probe_next(shared, node, service, agents.PROBE_AFTER_S)
 
     def real_time(reading: float) -> float:
         return shared.hosts[node].clock.true_time(reading)

@@ -11,7 +11,7 @@ from opensvc_hb.core.model.config import Link, LinkType
 from opensvc_hb.core.model.events import BeatReceived, BeatRefused, DuplicateNodeDetected, OwnLinkListening
 from opensvc_hb.core.model.link_events import REFUSAL_EVENTS_PER_TIMEOUT
 from opensvc_hb.core.model.messages import Beat
-from opensvc_hb.sim.cluster.disk_threads import look_at_own_slot
+from opensvc_hb.sim.cluster.disk_threads import watch_own_slot
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.shared_state import Shared
 
@@ -79,7 +79,7 @@ def _notify_duplicate(shared: Shared, other: Host, link: Link, restarting_for_s:
 def _listen_to_own_lines(shared: Shared, host: Host) -> None:
     for link in host.config.links_from(host.config.node):
         if link.type.is_slot:
-            look_at_own_slot(shared, host, link)
+            watch_own_slot(shared, host, link)
         elif link.type is LinkType.NET:
             shared.post_after(0.0, host.name, OwnLinkListening(link.id, True))
 

@@ -212,7 +212,7 @@ class NodeScenarios:
             return [f"guardian {node} dies"]
         return [f"guardian {node} mute", f"{self._back_after()} guardian {node} answers"]
 
-    def asleep_while_asking(self, node: str) -> list[str]:
+    def asleep_while_offering(self, node: str) -> list[str]:
         """A node is paused just when it asks for permission to start, or has received it."""
         name = self._service()
         other = self.other(node)

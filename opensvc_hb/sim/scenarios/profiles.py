@@ -263,7 +263,7 @@ def _weighted_scenarios(profile: Profile, cases: NearTimeoutScenarios) -> list[t
         pool += [(cases.suspended, 3.0), (cases.suspended_unheard, 2.0), (cases.suspended_in_turn, 2.0)]
         return [
             *pool,
-            (cases.suspended_while_asking, 1.0),
+            (cases.suspended_while_offering, 1.0),
             (cases.both_networks_cut, 1.0),
             (cases.reverted, 1.5),
         ]
@@ -282,7 +282,7 @@ def _weighted_scenarios(profile: Profile, cases: NearTimeoutScenarios) -> list[t
         pool = [(cases.nothing, 6.0), (cases.operator, 0.5), (cases.restart, 0.3), (cases.action, 0.5)]
         return [*pool, (cases.last_moment, 4.0), (cases.almost_silent, 1.0)] if may_cut else pool
     if may_cut or profile is Profile.QUIET:
-        pool += [(cases.daemon_killed, 1.2), (cases.daemon_paused, 1.5), (cases.asleep_while_asking, 2.0)]
+        pool += [(cases.daemon_killed, 1.2), (cases.daemon_paused, 1.5), (cases.asleep_while_offering, 2.0)]
         pool += [(cases.maintenance, 1.0), (cases.both_restart, 0.7), (cases.late_listeners, 1.0)]
         pool += [(cases.slow_to_verify, 1.0)]
     if profile is Profile.QUIET:
@@ -334,7 +334,7 @@ def _weighted_scenarios(profile: Profile, cases: NearTimeoutScenarios) -> list[t
             (cases.undeclared, 1.5),
             (cases.files_gone, 1.5),
             (cases.file_wrong, 1.5),
-            (cases.file_wrong_while_asking, 0.7),
+            (cases.file_wrong_while_offering, 0.7),
             (cases.cut_off, 2.0),
             (cases.unstored, 1.5),
         ]

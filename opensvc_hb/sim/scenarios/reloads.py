@@ -109,7 +109,7 @@ class ReloadScenarios(ServiceScenarios, LinkScenarios):
         return [
             f"timeout {node} {LONGEST_SHARE * self.t:.4f}",
             f"timeout {self.other(node)} {self.random.choice([SHORTEST_SHARE, 1.0]) * self.t:.4f}",
-            *delay_lines(self.asleep_while_asking(node), soon_s),
+            *delay_lines(self.asleep_while_offering(node), soon_s),
         ]
 
     def other_nodes(self, node: str) -> list[str]:
@@ -190,7 +190,7 @@ class ReloadScenarios(ServiceScenarios, LinkScenarios):
             f"+{back_s:.4f} file {name} on {node} right",
         ]
 
-    def file_wrong_while_asking(self, node: str) -> list[str]:
+    def file_wrong_while_offering(self, node: str) -> list[str]:
         """A node asks for permission to start and gets no answer; then the service's file turns invalid."""
         other = self.other(node)
         name = self._service()

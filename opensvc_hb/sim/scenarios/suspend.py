@@ -26,7 +26,7 @@ class SuspendScenarios(CloneScenarios):
         delay_s = self._time(1.2, 5.0)
         return [*self.suspended(node), *delay_lines(self.suspended(self.other(node)), delay_s)]
 
-    def suspended_while_asking(self, node: str) -> list[str]:
+    def suspended_while_offering(self, node: str) -> list[str]:
         """A node is suspended just when it asks for permission to start, or has received it."""
         name = self._service()
         requests = self.random.choice(

@@ -72,10 +72,10 @@ def test_mac_addresses_are_reported_when_they_change():
     ("known", "is_gone"),
     [
         ({"liveness": Liveness.UNKNOWN}, False),
-        ({"liveness": Liveness.UNKNOWN, "taken": AcquiredLease(3, (1, 1))}, True),
+        ({"liveness": Liveness.UNKNOWN, "acquired": AcquiredLease(3, (1, 1))}, True),
         ({"liveness": Liveness.UNKNOWN, "confirmed_dead": True}, True),
         ({"liveness": Liveness.LEFT}, True),
-        ({"liveness": Liveness.ALIVE, "taken": AcquiredLease(3, (1, 1), resumed=True)}, False),
+        ({"liveness": Liveness.ALIVE, "acquired": AcquiredLease(3, (1, 1), resumed=True)}, False),
     ],
 )
 def test_node_counts_as_gone_only_with_proof(known, is_gone):

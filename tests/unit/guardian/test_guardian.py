@@ -34,7 +34,7 @@ SHORT_T = 2.0
 @pytest.fixture
 def site(tmp_path, monkeypatch):
     # a busy machine delays the guardian's start and its answers by seconds
-    for limit in ("START_WITHIN_S", "ANSWER_WITHIN_S", "REACH_WITHIN_S", "END_WITHIN_S"):
+    for limit in ("START_WITHIN_S", "ANSWER_WITHIN_S", "CONNECT_WITHIN_S", "EXIT_WITHIN_S"):
         monkeypatch.setattr(supervisor, limit, LIMIT_S)
     made = Site(tmp_path)
     yield made

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import collections
 import functools
 import graphlib
 import os
@@ -399,3 +400,71 @@ def test_user_facing_text_uses_standard_terms():
 
 
 READS_WHAT_WAS_WRITTEN = {"opensvc_hb/daemon/journal/old_entries.py": "sentences of released versions"}
+
+
+# -- folders and names ----------------------------------------------------------------
+
+MODULES_MAX = 25
+
+
+def test_no_folder_has_more_than_25_modules():
+    """A reader can survey a folder of that size."""
+    modules = [path for path in _sources("opensvc_hb", "drivers", "tests") if path.name != "__init__.py"]
+    counts = collections.Counter(_name(path.parent) for path in modules)
+    assert {folder: count for folder, count in counts.items() if count > MODULES_MAX} == {}
+
+
+def test_no_folders_import_each_other_in_a_circle():
+    """In each package, the sub-packages and the modules beside them can be read in some order."""
+    sources = {path for path in _sources("opensvc_hb") if not {"drivers", "conf_d"} & set(path.parts)}
+    graph = collections.defaultdict(set)
+    for path in sources:
+        importer = path.relative_to(TOP).with_suffix("").parts
+        for imported in (tuple(name.split(".")) for name in _imports(path) if name.startswith("opensvc_hb.")):
+            depth = 1 + sum(importer[:end] == imported[:end] for end in range(1, len(importer) + 1))
+            if depth <= len(importer):
+                graph[importer[:depth]].add(imported[:depth])
+    graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, which names the circle
+
+
+def test_every_package_says_what_it_is_for():
+    """Its `__init__.py` has a docstring."""
+    folders = {path.parent for path in _sources("opensvc_hb") if "legacy" not in path.parts}
+    silent = [folder for folder in folders if not ast.get_docstring(_nodes(folder / "__init__.py")[0])]
+    assert silent == []
+
+
+RETIRED_WORDS = re.compile(
+    "wish(e[sd])?|look(s|ed|ing)?|(un)?told|says?|said|ask(s|ed|ing)?|had|heeded|ails|ailing|life|reborn"
+    "|twins?|namesake|hearings?|deeds?|plots?|scenes?|brought|begun|ground"
+)
+"""docs/glossary.md has the word to use for each of them."""
+
+
+def _public_names(body, owner=""):
+    """Yield the public classes, functions, fields and constants that these statements define."""
+    for node in body:
+        targets = getattr(node, "targets", [getattr(node, "target", node)])
+        for name in (getattr(target, "id", getattr(target, "name", "_")) for target in targets):
+            if not name.startswith("_"):
+                yield owner + name
+        if isinstance(node, ast.ClassDef):
+            yield from _public_names(node.body, f"{node.name}.")
+
+
+def _words(name):
+    return (
+        re.sub(r"(?<=[a-z])(?=[A-Z])", "_", name).lower().replace("_up", "up").split("_")
+    )  # "look up" stays
+
+
+def test_no_new_public_name_has_a_retired_word():
+    """The only exceptions are names that a release has promised, stored or sent."""
+    found = {
+        name
+        for path in _sources("opensvc_hb", "drivers")
+        for name in _public_names(_nodes(path)[0].body)
+        if any(map(RETIRED_WORDS.fullmatch, _words(name.rpartition(".")[2])))
+    }
+    lines = (TOP / "tests/data/promised-names.txt").read_text(encoding="utf-8").splitlines()
+    assert found == {name for line in lines for name in line.partition("#")[0].split()}

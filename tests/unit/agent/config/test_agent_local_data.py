@@ -105,7 +105,7 @@ def test_moved_volume_must_be_at_path_that_local_engine_uses(home, is_wrong):
     """Otherwise the container gets a new, empty volume after a takeover."""
     place = "/var/lib/docker/volumes/rows/_data"
 
-    def run(argv, _limit_s):
+    def run(argv, timeout_s):
         return CommandResult(argv, int(argv[0] != "docker"), f"{home}\n", "")
 
     context = ResourceContext("n1", "db", ("n1",), (), "/e", "/v", "/l", "/t", run, print, print, print)

@@ -126,7 +126,9 @@ def test_only_own_slot_of_this_incarnation_on_lease_disk_renews_lease(event):
 
 def test_an_acknowledged_beat_renews_the_lease_from_its_sending():
     """Not from when the acknowledgement came."""
-    state = running(peer_liveness=Liveness.ALIVE, sent=(Sent(198, NOW - 1.5), Sent(200, NOW)), sequence=200)
+    state = running(
+        peer_liveness=Liveness.ALIVE, sent_beats=(Sent(198, NOW - 1.5), Sent(200, NOW)), sequence=200
+    )
     state = replace(state, lease=Lease(NOW + 0.5, NOW - 2.5, "before"))
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=199)
     after, _ = receive(state, beat, NOW + 0.1)
@@ -135,7 +137,7 @@ def test_an_acknowledged_beat_renews_the_lease_from_its_sending():
 
 def test_an_older_acknowledgement_never_shortens_the_lease():
     """What renewed it last was newer."""
-    state = running(peer_liveness=Liveness.ALIVE, sent=(Sent(150, NOW - 2.0), Sent(200, NOW)))
+    state = running(peer_liveness=Liveness.ALIVE, sent_beats=(Sent(150, NOW - 2.0), Sent(200, NOW)))
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=160)
     after, _ = receive(state, beat, NOW + 0.1)
     assert after.lease.until == NOW + HOLD_S
