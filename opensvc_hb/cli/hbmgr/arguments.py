@@ -257,7 +257,7 @@ def _add_check(add: AddCommandParser) -> None:
         "--steps", type=_count, default=20_000, metavar="N", help="events given to a node (%(default)s)"
     )
     profiles = "quiet lossy partition disk chaos resources reload"
-    profiles += " wishes ears fences reserved silences suspended twins copies"
+    profiles += " wishes ears fences reserved silences suspended twins copies placement"
     simulation.add_argument(
         "--faults", choices=profiles.split(), default="chaos", help="what goes wrong (chaos)"
     )

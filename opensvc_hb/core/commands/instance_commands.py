@@ -44,7 +44,7 @@ from opensvc_hb.core.rules.situation import Verdict
 from opensvc_hb.core.services import remote_switch
 from opensvc_hb.core.services.agent_freeze import AGENT_FREEZE, is_frozen
 from opensvc_hb.core.services.negotiation import make_offer, matching_rule, start
-from opensvc_hb.core.services.switchover import direct_to
+from opensvc_hb.core.services.switchover import begin_move
 from opensvc_hb.core.services.target_sync import freeze_of, frozen_by_target
 from opensvc_hb.core.storage.reservations import keep_frozen, lost_disks, merge_freezes, peer_may_hold
 from opensvc_hb.core.turn import GOAL_STATES, Turn, begin_stop, change_state
@@ -275,8 +275,8 @@ def _switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         why = why or f"since nobody could take it: {why_none}"
         _refuse(turn, event, ExitCode.REFUSED, f"it stays here, {why}")
         return
-    instance, text = _add_waiter(turn, direct_to(instance, event.to), event), _command_text(event)
-    begin_stop(turn, instance, Purpose.SWITCHOVER, State.STOPPED, text, "", "operator", not event.force)
+    instance = _add_waiter(turn, instance, event)
+    begin_move(turn, instance, event.to, _command_text(event), kind="operator", force=event.force)
 
 
 def _start(turn: Turn, instance: Instance, event: CommandGiven) -> None:

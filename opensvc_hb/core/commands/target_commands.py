@@ -247,8 +247,8 @@ def _is_tried_elsewhere(turn: Turn, instance: Instance) -> bool:
     """Tell whether another node will take over a service whose start failed here (row W2)."""
     if instance.state is not State.START_FAILED or resources_up(instance):
         return False
-    service = turn.config.services[instance.service]
-    return any(peer.follows_targets and could_take(peer, service) for peer in turn.peers.values())
+    nodes = (peer.node for peer in turn.peers.values() if peer.follows_targets)
+    return any(could_take(turn.current(), instance.service, node, even_unfit=True) for node in nodes)
 
 
 def _frozen_notes(turn: Turn, name: str) -> list[str]:

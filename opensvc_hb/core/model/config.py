@@ -172,6 +172,11 @@ class Service:
     is_disabled: bool = False
     asks_ahead: bool = False  # one of its drivers has slow checks that can run before a start (prefetch)
 
+    @property
+    def has_start_order(self) -> bool:
+        """Whether a node lets better nodes start first; otherwise the offers of the two nodes decide."""
+        return len(self.nodes) > 2
+
     def role(self, node: str) -> Role:
         return Role.PRIMARY if self.nodes[0] == node else Role.SECONDARY
 

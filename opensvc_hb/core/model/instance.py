@@ -174,8 +174,26 @@ class Switchover:
 
     to: str = ""  # the node that is to start the service; "" for the next node that can
     until: Optional[float] = None  # the time until which that node goes first; None until our stop has ended
+    rule_id: str = ""  # the rule that began the last move; "" if an operator did
     request: Optional[SwitchRequest] = None  # our request to the peer that runs the service
     answered: tuple[tuple[str, int], ...] = ()  # the sequence of each peer's last request that we decided
+
+
+@dataclass(frozen=True)
+class Move:
+    """A reason for a running service to be on another node; see `services/placement`."""
+
+    rule_id: str  # a key of `PLACEMENT_RULES`
+    text: str  # the reason in this case, for people
+    to: str = ""  # a peer that can take the service; "" if the service stays
+    delay_s: float = 0.0  # how long this rule and this peer must apply without a break
+    is_alarm: bool = False
+    is_counted: bool = True  # whether `max_moves` counts and limits the move
+    since: float = 0.0  # since when this rule and this peer apply; a planner does not set it
+
+    @property
+    def due_at(self) -> float:
+        return self.since + self.delay_s if self.to else math.inf
 
 
 @dataclass(frozen=True)
@@ -185,6 +203,7 @@ class InstanceHealth:
     failed_resources: tuple[ResourceReport, ...] = ()  # the needed resources that are down or unknown
     all_up: bool = False  # whether each needed resource is up
     missing_prerequisite: str = ""  # the reason why a start would fail here; it never prevents a takeover
+    failed_check: str = ""  # the check that makes this node unfit, beginning with its ID; "" for none
     detail: str = ""  # the message of the last action, for people
     status_unknown: bool = False  # whether the probe of a FROZEN_STOP failed; beats then announce UNKNOWN
     force_started: bool = False  # whether only `force-start` says that it runs; then nothing is restarted
@@ -218,6 +237,7 @@ class Instance:
     next_start: NextStart = NextStart()  # the conditions of the next start
     disk_loss: DiskLoss = DiskLoss()  # the loss of the reserved disks
     switchover: Switchover = Switchover()  # the planned move
+    move: Optional[Move] = None  # the automatic move that is wanted; only `services/placement` changes it
     health: InstanceHealth = InstanceHealth()  # the condition of the resources
 
 

@@ -62,6 +62,11 @@ class Entry:
         is_known = self.state in UP and self.file_digest not in UNABLE_MARKS and self.problem != PROBING
         return self.problem if is_known else ""
 
+    @property
+    def failed_check(self) -> str:
+        """The check that fails on the sender, if the sender reports nothing worse; "" for none."""
+        return self.problem if self.file_digest == CANNOT_START and self.problem.startswith("check#") else ""
+
 
 Table = tuple[Entry, ...]  # entries sorted by service name
 

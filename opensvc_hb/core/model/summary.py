@@ -44,6 +44,7 @@ class Summary:
     being_probed: tuple[str, ...] = ()  # instances with a running action of `PROBING_ACTIONS`
     offering: tuple[str, ...] = ()  # instances with an open offer
     handing: tuple[str, ...] = ()  # instances that are being switched to another node
+    moving: tuple[str, ...] = ()  # instances that wait for an automatic move
     moved: tuple[str, ...] = ()  # those that the monitor of this node has moved lately
     requesting: tuple[str, ...] = ()  # instances with an open request to a peer for a switch
     paused: tuple[str, ...] = ()  # instances whose start is postponed, or whose disks were just taken

@@ -157,6 +157,7 @@ def _groups(state: NodeState, instance: Instance) -> dict[str, Any]:
         "requesting": instance.switchover.request is not None,
         "paused": start.paused_until or instance.disk_loss.unsure_until or start.waits_for,
         "pausing": instance.monitored.paused_until is not None,
+        "moving": instance.move is not None and instance.move.to,
         "moved": instance.monitored.moves,
         "watched": runs and service is not None and service.monitoring.resources,
         "idle": instance.state in IDLE,
@@ -201,7 +202,7 @@ def _entry(node: NodeState, instance: Instance, hides_stopped: bool) -> Entry:
 
 def announces_switchover(service: Optional[Service], instance: Instance) -> bool:
     """Tell whether beats must name the node to which a service was switched."""
-    return instance.switchover.until is not None and service is not None and len(service.nodes) > 2
+    return instance.switchover.until is not None and service is not None and service.has_start_order
 
 
 def _file_digest(service: Optional[Service], instance: Instance) -> str:

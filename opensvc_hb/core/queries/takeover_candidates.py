@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import enum
 from dataclasses import dataclass
-from typing import Mapping
+from typing import Callable, Mapping
 
 from opensvc_hb.core.model.config import Config, Service
 from opensvc_hb.core.model.instance import Instance, obstacle
@@ -24,6 +24,8 @@ class TakeoverReadiness(enum.Enum):
 
     # The node is heard, hears us, has the service stopped and not frozen, and reports no obstacle to a start.
     READY = "ready"
+    UNFIT = "unfit"  # as READY, but a check fails there: the node starts the service only as a last resort
+    EXCLUDED = "excluded"  # see `exclusion`
     BUSY = "busy"  # the node reports a state from which it cannot take over, or none
     FROZEN = "frozen"
     FAILED = "failed"  # the service's start or stop failed on the node
@@ -55,14 +57,33 @@ _UNHEARD_TEXTS: Mapping[Liveness, str] = {
 }
 
 
+# Each takes a service's name and a node, and returns why the service must not start there, or "".
+_EXCLUSIONS: tuple[Callable[[NodeState, str, str], str], ...] = ()
+
+
+def exclusion(state: NodeState, name: str, node: str) -> str:
+    """Return why a service must not start on a node, this one or a peer; "" if it may."""
+    return next(filter(None, (why_not(state, name, node) for why_not in _EXCLUSIONS)), "")
+
+
+def failed_check(state: NodeState, name: str, node: str) -> str:
+    """Return the check of a service that fails on a node, this one or a peer; "" for none."""
+    if node == state.config.node:
+        return state.instances[name].health.failed_check
+    entry = state.peers[node].table.get(name) if node in state.peers else None
+    return "" if entry is None else entry.failed_check
+
+
 def candidates(state: NodeState, name: str) -> tuple[Candidate, ...]:
     """Return the service's other nodes in their configured order, each with its readiness to take over."""
     service = state.config.services[name]
-    return tuple(_candidate(service, state.peers[node]) for node in service.nodes if node in state.peers)
+    return tuple(_candidate(state, service, node) for node in service.nodes if node in state.peers)
 
 
-def could_take(peer: Peer, service: Service) -> bool:
-    return _candidate(service, peer).readiness is TakeoverReadiness.READY
+def could_take(state: NodeState, name: str, node: str, even_unfit: bool = False) -> bool:
+    """Tell whether a peer can take a service now; with `even_unfit` its checks do not matter."""
+    readiness = _candidate(state, state.config.services[name], node).readiness
+    return readiness is TakeoverReadiness.READY or (even_unfit and readiness is TakeoverReadiness.UNFIT)
 
 
 def why_no_candidate(state: NodeState, name: str) -> str:
@@ -91,7 +112,7 @@ def start_obstacles(state: NodeState, instance: Instance) -> dict[str, str]:
     """Return for each node, this one first, why it could not start the service now; "" if it could."""
     service = state.config.services[instance.service]
     own = obstacle(service, instance) or instance.health.missing_prerequisite or lease_block(state, instance)
-    local = refusal(state, instance.service) or own
+    local = refusal(state, instance.service) or own or exclusion(state, instance.service, state.config.node)
     return {state.config.node: local, **{c.node: c.text for c in candidates(state, instance.service)}}
 
 
@@ -123,8 +144,8 @@ def refusal(state: NodeState, name: str) -> str:
     return ""
 
 
-def _candidate(service: Service, peer: Peer) -> Candidate:
-    node = peer.node
+def _candidate(state: NodeState, service: Service, node: str) -> Candidate:
+    peer = state.peers[node]
     if peer.liveness is not Liveness.ALIVE:
         return Candidate(
             node, TakeoverReadiness.UNHEARD, f"{node} {_UNHEARD_TEXTS.get(peer.liveness, 'is not heard')}"
@@ -140,6 +161,10 @@ def _candidate(service: Service, peer: Peer) -> Candidate:
         )
     if entry.state in FROZEN:
         return Candidate(node, TakeoverReadiness.FROZEN, f"it is frozen on {node}", remedy)
+    if entry.state is State.STOPPED and (why := exclusion(state, service.name, node)):
+        return Candidate(node, TakeoverReadiness.EXCLUDED, why)
+    if entry.state is State.STOPPED and entry.failed_check:
+        return Candidate(node, TakeoverReadiness.UNFIT, f"on {node} {entry.failed_check}")
     if _cannot_start(entry) and entry.state not in _OWNING:
         cmd = "hbmgr check" if entry.file_digest in UNABLE_MARKS else f"hbmgr status {service.name}"
         return Candidate(node, TakeoverReadiness.UNABLE, f"{node} cannot start it: {reason_of(entry)}", cmd)

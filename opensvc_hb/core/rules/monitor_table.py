@@ -173,7 +173,14 @@ MONITOR_RULES: tuple[MonitorRule, ...] = (
         MonitorVerdict.HOLD,
         "the monitored resource is down, and no other node can start the service, or reports it "
         "as stopped: repair the resource, or what is wrong there",
-        taker=frozenset({TakeoverReadiness.BUSY, TakeoverReadiness.UNABLE}),
+        taker=frozenset(
+            {
+                TakeoverReadiness.BUSY,
+                TakeoverReadiness.UNABLE,
+                TakeoverReadiness.UNFIT,
+                TakeoverReadiness.EXCLUDED,
+            }
+        ),
         alarm=True,
     ),
     MonitorRule(

@@ -37,7 +37,7 @@ def recover(turn: Turn, instance: Instance, action: RunningAction, event: Action
     """Apply the first rule that fits a stop which left something active; return False if none fits."""
     state, name, service = turn.current(), instance.service, turn.config.services[instance.service]
     may_stay = state.shutdown.may_stay and action.success_state is State.STOPPED
-    is_switch = action.purpose is Purpose.SWITCHOVER and instance.since not in instance.monitored.moves
+    is_switch = action.purpose is Purpose.SWITCHOVER and instance.switchover.rule_id != "M15"
     is_planned = is_switch or (action.purpose is Purpose.LEAVE and may_stay)
     if not is_planned or (instance.next_start.guardian_killed_at or -1.0) >= instance.since:
         return False

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Optional
 
 from opensvc_hb.core.model.events import CommandGiven
-from opensvc_hb.core.model.instance import Instance, Purpose, SwitchRequest
+from opensvc_hb.core.model.instance import Instance, SwitchRequest
 from opensvc_hb.core.model.journal_entry import Facts
 from opensvc_hb.core.model.messages import PROBING, STAYED
 from opensvc_hb.core.model.node_state import Liveness, Peer
@@ -19,7 +19,7 @@ from opensvc_hb.core.model.states import State, Verb
 from opensvc_hb.core.model.target import TargetState, one_line
 from opensvc_hb.core.queries.takeover_candidates import refusal, start_obstacles, why_not_on
 from opensvc_hb.core.services import switchover
-from opensvc_hb.core.turn import Turn, begin_stop
+from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
 
 
@@ -73,10 +73,7 @@ def _handle_request(turn: Turn, instance: Instance, peer: Peer) -> None:
     why = why or ("its target is not on" if is_blocked else "")
     turn.journal(name, "operator", text, why and f"refused: {why}", facts=Facts(part="switch", who=who))
     if not why:
-        switching = turn.put(switchover.direct_to(instance, to))
-        begin_stop(
-            turn, switching, Purpose.SWITCHOVER, State.STOPPED, text, kind="operator", checks_first=True
-        )
+        switchover.begin_move(turn, instance, to, text, kind="operator")
 
 
 def _track_request(turn: Turn, instance: Instance, request: SwitchRequest) -> None:

@@ -92,13 +92,13 @@ def best_readiness(state: NodeState, service: str, now: float) -> TakeoverReadin
     # A node that has just acknowledged our beat is alive. A node that is merely not yet timed out may be
     # dead, and a service that we froze here for it would run nowhere.
     matches = [
-        candidate.readiness if _is_fresh(state.peers[candidate.node], now) else TakeoverReadiness.UNHEARD
+        candidate.readiness if is_fresh(state.peers[candidate.node], now) else TakeoverReadiness.UNHEARD
         for candidate in candidates(state, service)
     ]
     return next((level for level in TakeoverReadiness if level in matches), TakeoverReadiness.NOBODY)
 
 
-def _is_fresh(peer: Peer, now: float) -> bool:
+def is_fresh(peer: Peer, now: float) -> bool:
     return peer.is_openha or now < peer.trusted_until  # the C program acknowledges nothing
 
 
@@ -116,7 +116,7 @@ def monitor_situation(
         tries=_restart_budget(instance, record, resource, monitoring, now),
         confirmed=record.downs_count >= 2,
         taker=best_readiness(state, instance.service, now),
-        moved_often=_moves_count(state, instance, now) >= monitoring.moves_max,
+        moved_often=moves_count(state, instance, now) >= monitoring.moves_max,
         action=monitoring.action if resource.moves else MonitorAction.NONE,
         unprepared=monitoring.prepares and not records.is_prepared,
     )
@@ -193,11 +193,11 @@ def has_old_move(state: NodeState, instance: Instance, now: float) -> bool:
     return now - instance.monitored.moves[0] >= window_s
 
 
-def _count_move(turn: Turn, instance: Instance) -> Instance:
+def count_move(turn: Turn, instance: Instance) -> Instance:
     return turn.announce(replace(instance, monitored=record_move(instance.monitored, turn.now)))
 
 
-def _moves_count(state: NodeState, instance: Instance, now: float) -> int:
+def moves_count(state: NodeState, instance: Instance, now: float) -> int:
     """Return how often the monitors of this node and of its live peers have moved a service lately."""
     # A silent peer's count would never expire. The node that would take the service is always alive.
     name = instance.service
@@ -238,7 +238,7 @@ def _journal(
     monitoring = turn.config.services[instance.service].monitoring
     record = instance.monitored.resource(resource.rid)
     restarts = len(within_window(record.restarts, monitoring.restart_window_s, turn.now))
-    moves = _moves_count(turn.current(), instance, turn.now)
+    moves = moves_count(turn.current(), instance, turn.now)
     inputs = (
         ("resource", resource.rid),
         ("restarts", f"{restarts} of {resource.restart_count_max} in {monitoring.restart_window_s:g} s"),
@@ -310,14 +310,13 @@ def _log_alarm(turn: Turn, instance: Instance, resource: Monitored, rule: Monito
 def _freeze_stop(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
     _log_alarm(turn, instance, resource, rule, "freeze-stop")
     reason = f"{resource.rid} was down here{_detail_suffix(instance.monitored.resource(resource.rid))}"
-    instance = pending_stop.then_freeze(_count_move(turn, instance), Freeze(BY_MONITOR, reason, ""))
+    instance = pending_stop.then_freeze(count_move(turn, instance), Freeze(BY_MONITOR, reason, ""))
     begin_stop(turn, instance, Purpose.MONITOR, State.FROZEN_STOP, rule.sentence, rule.id, "alarm")
 
 
 def _switch(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
     _log_alarm(turn, instance, resource, rule, "switch")
-    instance = switchover.direct_to(_count_move(turn, instance), "")
-    begin_stop(turn, instance, Purpose.SWITCHOVER, State.STOPPED, rule.sentence, rule.id, "alarm")
+    switchover.begin_move(turn, count_move(turn, instance), "", rule.sentence, rule.id, "alarm", force=True)
 
 
 def _reset(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
@@ -325,7 +324,7 @@ def _reset(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRul
     crashes = rule.verdict is MonitorVerdict.CRASH
     _log_alarm(turn, instance, resource, rule, "crash" if crashes else "reboot")
     record = replace(instance.monitored.resource(resource.rid), status=None, downs_count=0)
-    _count_move(turn, replace(instance, monitored=instance.monitored.with_resource(record)))
+    count_move(turn, replace(instance, monitored=instance.monitored.with_resource(record)))
     reason = f"{instance.service}: monitored resource {resource.rid} is down"
     turn.effects.append(fx.ResetNode(instance.service, crashes, reason))
 

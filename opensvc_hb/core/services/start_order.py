@@ -1,19 +1,19 @@
-"""More than two nodes may run a service: which one goes first?
+"""Several nodes could start a service: which one goes first?
 
-The first node of its list that is heard and can start it, or the one to which it was switched. The others
-wait for the timeout at most. This only saves time: whatever the order, a node starts a service only with the
-others' permission, or after their leases have expired.
+The node to which it was switched, or else the best one (`ranking`) that is heard and can start it. The others
+wait for the timeout at most. Whatever the order, a node starts a service only with the others' permission, or
+after their leases have expired.
 """
 
 from __future__ import annotations
 
 from typing import Optional
 
-from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.queries.owners import listed_peers
+from opensvc_hb.core.queries.ranking import ranked_nodes
 from opensvc_hb.core.queries.takeover_candidates import could_take
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.core.writers import next_start
@@ -22,28 +22,29 @@ from opensvc_hb.core.writers import next_start
 def preceding_peer(state: NodeState, instance: Instance, now: float) -> Optional[Peer]:
     """Return the node that should start a service before this one does; None if it is this one's turn."""
     service = state.config.services[instance.service]
-    if len(service.nodes) <= 2:
+    if not service.has_start_order:
         return None
     peers = listed_peers(state, instance.service)
     heard = (peer for peer in peers if peer.liveness is Liveness.ALIVE)
     switch_targets = {peer.table[service.name].switchover_to for peer in heard if service.name in peer.table}
     if state.config.node in switch_targets:
         return None
-    own_index = service.nodes.index(state.config.node)
+    nodes = ranked_nodes(state, service.name)
+    better = [peer for node in nodes[: nodes.index(state.config.node)] for peer in peers if peer.node == node]
     timed_out = {node for node, until in instance.next_start.waits_for if until <= now}
     first = [peer for peer in peers if peer.node in switch_targets]
-    for peer in (*first, *(peer for peer in peers if service.nodes.index(peer.node) < own_index)):
-        if peer.node not in timed_out and _will_start(peer, service):
+    for peer in (*first, *better):
+        if peer.node not in timed_out and _will_start(state, service.name, peer):
             return peer
     return None
 
 
-def _will_start(peer: Peer, service: Service) -> bool:
+def _will_start(state: NodeState, name: str, peer: Peer) -> bool:
     """Tell whether a peer is about to start a service, or could; False if it has switched it away."""
-    entry = peer.table.get(service.name)
+    entry = peer.table.get(name)
     if entry is None or peer.liveness is not Liveness.ALIVE or entry.switchover_to:
         return False
-    return entry.state is State.START_READY or could_take(peer, service)
+    return entry.state is State.START_READY or could_take(state, name, peer.node, even_unfit=True)
 
 
 def wait_turn(turn: Turn, instance: Instance) -> Instance:

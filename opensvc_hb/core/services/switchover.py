@@ -1,6 +1,6 @@
-"""An operator switches a service: it stops here, and another node gets the first chance to start it.
+"""A service is switched: it stops here, and another node gets the first chance to start it.
 
-That is the named node, or the next one in the service's list that can take it. It starts the service by its
+That is the named node, or the best one (`ranking`) after this one in the list. It starts the service by its
 own rules. This node only waits until the service runs there, that node fails, or time is up; then the
 ordinary rules apply again. If that node dies, the next one goes first.
 """
@@ -9,13 +9,14 @@ from __future__ import annotations
 
 from typing import Optional, Sequence
 
-from opensvc_hb.core.model.instance import Instance, SwitchRequest, has_released
+from opensvc_hb.core.model.instance import Instance, Purpose, SwitchRequest, has_released
 from opensvc_hb.core.model.node_state import Liveness, Peer
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import PERMISSIVE, State, Verb
+from opensvc_hb.core.queries.ranking import ranked_nodes
 from opensvc_hb.core.queries.summarise import announces_switchover
 from opensvc_hb.core.queries.takeover_candidates import candidates, could_take
-from opensvc_hb.core.turn import Turn
+from opensvc_hb.core.turn import Turn, begin_stop
 from opensvc_hb.errors import ExitCode
 
 
@@ -32,6 +33,21 @@ def holds_nothing(peer: Peer, service: str) -> bool:
     # report does not count.
     entry = peer.table.get(service)
     return entry is not None and not entry.resources_up and peer.follows_targets
+
+
+def begin_move(
+    turn: Turn,
+    instance: Instance,
+    to: str,
+    reason: str,
+    rule: str = "",
+    kind: str = "state",
+    force: bool = False,
+) -> None:
+    """Stop a service here for the node `to`, or for the best one. Every switch begins here."""
+    # `force`: do not ask first whether something would keep the service busy.
+    instance = replace(instance, switchover=replace(instance.switchover, to=to, rule_id=rule))
+    begin_stop(turn, instance, Purpose.SWITCHOVER, State.STOPPED, reason, rule, kind, not force)
 
 
 def direct_to(instance: Instance, node: str) -> Instance:
@@ -59,11 +75,10 @@ def begin_switchover(turn: Turn, instance: Instance) -> Instance:
 
 def _next_node(turn: Turn, name: str, wanted: str = "") -> str:
     """Return the target of a switch: `wanted` if it can take the service, else the next node that can."""
-    service = turn.config.services[name]
-    own_index = service.nodes.index(turn.config.node) + 1
-    nodes = (wanted, *service.nodes[own_index:], *service.nodes[:own_index])
+    state, first = turn.current(), turn.config.services[name].nodes.index(turn.config.node) + 1
+    nodes = (wanted, *ranked_nodes(state, name, first))
     heard = [peer for peer in map(turn.peers.get, nodes) if peer is not None and _reports_service(peer, name)]
-    able = (peer.node for peer in heard if could_take(peer, service))
+    able = (peer.node for peer in heard if could_take(state, name, peer.node, even_unfit=True))
     return next(able, heard[0].node if heard else "")
 
 
@@ -103,7 +118,9 @@ def progress(turn: Turn, name: str) -> None:
         else:
             text += "; something of it may still be up there, so that it does not come back by itself"
         _finish(turn, instance, ExitCode.FAILED, text)
-    elif successor.table[name].state in PERMISSIVE and not could_take(successor, turn.config.services[name]):
+    elif successor.table[name].state in PERMISSIVE and not could_take(
+        turn.current(), name, successor.node, even_unfit=True
+    ):
         why = "; ".join(candidate.text for candidate in candidates(turn.current(), name))
         _finish(turn, instance, ExitCode.FAILED, f"{why}; it comes back here")
     elif is_overdue and successor.table[name].state is not State.STARTING:

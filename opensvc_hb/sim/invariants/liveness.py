@@ -181,6 +181,8 @@ class LivenessPhase:
                 is_acting = action is not None and action.purpose is not Purpose.PROBE
                 if is_acting or instance.state in UNDER_WAY:
                     return f"{name} is {instance.state.name} on {node}, for ever"
+                if instance.move is not None and instance.move.to:
+                    return f"the moves of {name} do not end: {instance.move.text}"
         for name in self._spec.service_names:
             problem = self._down_problem(name, after_operators)
             if problem is not None:

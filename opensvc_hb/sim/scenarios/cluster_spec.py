@@ -10,7 +10,6 @@ from dataclasses import dataclass, fields, replace
 from typing import Mapping
 
 from opensvc_hb.core.model.config import (
-    NO_MONITORING,
     Config,
     HealPolicy,
     LeasePolicy,
@@ -120,11 +119,9 @@ class Spec:
         return services
 
     def _monitoring(self) -> Monitoring:
-        if not self.monitor:
-            return NO_MONITORING
         return Monitoring(
-            resources=(Monitored("app#1", self.restarts),),
-            action=MonitorAction(self.monitor),
+            resources=(Monitored("app#1", self.restarts),) if self.monitor else (),
+            action=MonitorAction(self.monitor or "freezestop"),
             restart_window_s=self.move_window_s / 2,
             moves_max=self.max_moves,
             move_window_s=self.move_window_s,

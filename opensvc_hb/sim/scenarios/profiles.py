@@ -13,7 +13,7 @@ from random import Random
 from typing import Callable, Mapping, Sequence
 
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
-from opensvc_hb.sim.scenarios.near_timeout import NearTimeoutScenarios
+from opensvc_hb.sim.scenarios.placement import PlacementScenarios, with_placement
 from opensvc_hb.sim.scenarios.reloads import LONGEST_SHARE, SHORTEST_SHARE, split_delay
 from opensvc_hb.sim.scenarios.script import ScriptLine
 
@@ -58,6 +58,7 @@ class Profile(enum.Enum):
     COPIES = "copies"
     # Silences of about the timeout, with any other fault in their last moment.
     SILENCES = "silences"
+    PLACEMENT = "placement"  # checks, failback, standby and relations; plus cuts, crashes and pauses
 
 
 # Returns a scenario's lines for a node; `+S line` is due S seconds later.
@@ -81,6 +82,7 @@ _UNLEASED_SHARES: Mapping[Profile, float] = {
     Profile.RESERVED: 0.9,
     Profile.COPIES: 0.0,
     Profile.SILENCES: 0.1,
+    Profile.PLACEMENT: 0.2,
 }
 
 
@@ -150,6 +152,8 @@ def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
         return replace(spec, watch_s=round(longest_s * random.choice([0.05, 0.1]), 3))
     if profile is Profile.COPIES:
         return replace(spec, copies_s=round(longest_s * random.choice([0.02, 0.1]), 3))
+    if profile is Profile.PLACEMENT:
+        return with_placement(spec, random)
     return _with_monitoring(spec, random) if profile is Profile.RESOURCES else spec
 
 
@@ -181,7 +185,7 @@ def draw_script(profile: Profile, spec: Spec, random: Random, only: Sequence[str
     schedule = _opening_lines(spec, random)
     now = schedule[-1].at + random.uniform(0.2, 2.0) * t
     end = now + random.uniform(*HORIZON_SHARES) * t
-    cases = NearTimeoutScenarios(random, spec)
+    cases = PlacementScenarios(random, spec)
     choices = _weighted_scenarios(profile, cases)
     if only:
         choices = [(cases.operator, 1.0), *((getattr(cases, name), 4.0 / len(only)) for name in only)]
@@ -229,7 +233,7 @@ def _opening_lines(spec: Spec, random: Random) -> list[ScriptLine]:
     return schedule
 
 
-def _weighted_scenarios(profile: Profile, cases: NearTimeoutScenarios) -> list[tuple[Scenario, float]]:
+def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tuple[Scenario, float]]:
     """Return the plots that a run may use, with weights; most runs get only a subset."""
     spec, random = cases.spec, cases.random
     leased, judged = spec.is_leased, spec.judged
@@ -297,6 +301,9 @@ def _weighted_scenarios(profile: Profile, cases: NearTimeoutScenarios) -> list[t
         if leased:
             pool += [(cases.keeps_something, 1.0), (cases.half_started, 0.5)]
         return pool
+    if profile is Profile.PLACEMENT:
+        pool += [(cases.cut, 1.0), (cases.isolated, 1.0), (cases.crash, 1.0)] if may_cut else []
+        return [*pool, *cases.placement_pool()]
     if profile is Profile.TARGETS:
         pool += [(cases.targets_apart, 2.0), (cases.target_while_away, 2.0), (cases.switched_in_vain, 1.5)]
         pool += [(cases.cut, 1.5), (cases.isolated, 1.5), (cases.crash, 1.5)] if may_cut else []

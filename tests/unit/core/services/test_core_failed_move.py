@@ -168,5 +168,5 @@ def test_any_stop_whose_worker_was_killed_is_repeated_once():
 def test_a_move_of_the_resource_monitor_is_not_planned():
     """The service has failed here, so it does not come back."""
     state = switching()
-    state = with_own(state, replace(own(state), monitored=replace(own(state).monitored, moves=(NOW,))))
+    state = with_own(state, replace(own(state), switchover=replace(own(state).switchover, rule_id="M15")))
     assert own(end(state, BUSY)[0]).state is State.STOP_FAILED

@@ -1,0 +1,37 @@
+"""Which node is the best for a service? The one order of nodes for starts, switches and automatic moves.
+
+`takeover_candidates.exclusion` rules nodes out. Among the others an operator's named node comes first, and
+then `Rank` decides. A rank only chooses a node: it never permits a start. Pure.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.queries.takeover_candidates import could_take, failed_check
+
+
+class Rank(NamedTuple):
+    """A node's rank for a service; the smallest is the best. The fields are in their order of precedence."""
+
+    is_unfit: bool  # a check of the service fails on the node
+    position: int  # the node's place in `nodes`
+
+
+def rank(state: NodeState, name: str, node: str, first: int = 0) -> Rank:
+    """Return a node's rank; the list of nodes is read as a circle that begins at the index `first`."""
+    nodes = state.config.services[name].nodes
+    return Rank(bool(failed_check(state, name, node)), (nodes.index(node) - first) % len(nodes))
+
+
+def ranked_nodes(state: NodeState, name: str, first: int = 0) -> list[str]:
+    """Return all nodes of a service, the best first, whether they can take the service or not."""
+    return sorted(state.config.services[name].nodes, key=lambda node: rank(state, name, node, first))
+
+
+def better_nodes(state: NodeState, name: str) -> list[str]:
+    """Return the peers that rank before this node and can take a service now, the best first."""
+    nodes = ranked_nodes(state, name)
+    before = nodes[: nodes.index(state.config.node)]
+    return [node for node in before if node in state.peers and could_take(state, name, node)]

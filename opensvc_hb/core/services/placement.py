@@ -1,0 +1,63 @@
+"""Should a running service move to another node? The one place that begins such a move by itself.
+
+Each planner looks at one reason, and may return a `Move`. The first answer counts, so two reasons never pull
+a service in two directions. A move is an ordinary switch: the other node starts the service by its own rules.
+"""
+
+from __future__ import annotations
+
+from typing import Callable, Optional
+
+from opensvc_hb.core.model.instance import Instance, Move
+from opensvc_hb.core.model.node_state import NodeState, Phase
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import State
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.queries.takeover_candidates import refusal
+from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
+from opensvc_hb.core.services import resource_monitor, switchover
+from opensvc_hb.core.services.negotiation import matching_rule
+from opensvc_hb.core.turn import Turn, decision_inputs
+
+# In the order of precedence: standby, hard relations, checks, failback. Each is pure, and is asked at every
+# evaluation of a running service.
+_PLANNERS: tuple[Callable[[NodeState, Instance], Optional[Move]], ...] = ()
+
+
+def wanted_move(state: NodeState, instance: Instance, now: float) -> Optional[Move]:
+    """Return the move or the wait that applies to an instance now; None if there is none."""
+    name = instance.service
+    if instance.state is not State.STARTED or instance.action is not None or not instance.verified:
+        return None
+    move = next(filter(None, (plan(state, instance) for plan in _PLANNERS)), None)
+    if move is None or state.phase is not Phase.RUNNING or refusal(state, name):
+        return None
+    is_on = instance.target is None or instance.target.state is TargetState.ON
+    if not is_on or matching_rule(state, instance, now).id not in resource_monitor.RUNNING_RULE_IDS:
+        return None
+    moves_max = state.config.services[name].monitoring.moves_max
+    if move.to and move.is_counted and resource_monitor.moves_count(state, instance, now) >= moves_max:
+        return Move("A1", f"{move.text}: it stays, because max_moves is used up", is_alarm=True)
+    return move
+
+
+def progress(turn: Turn, name: str) -> None:
+    """Record the wanted move of a service, and begin the move once it has been wanted for its delay."""
+    instance = turn.instances[name]
+    move, old = wanted_move(turn.current(), instance, turn.now), instance.move
+    if move is None:
+        if old is not None:
+            turn.put_quiet(replace(instance, move=None))
+        return
+    is_same = old is not None and (old.rule_id, old.to) == (move.rule_id, move.to)
+    move = replace(move, since=old.since if old is not None and is_same else turn.now)
+    if move != old:
+        instance = turn.put_quiet(replace(instance, move=move))
+    # A node that is merely not timed out yet may be dead.
+    if turn.now >= move.due_at and resource_monitor.is_fresh(turn.peers[move.to], turn.now):
+        instance = resource_monitor.count_move(turn, instance) if move.is_counted else instance
+        switchover.begin_move(turn, instance, move.to, f"{move.text}: switch to {move.to}", move.rule_id)
+    elif not is_same:
+        text = f"{move.text}: it moves to {move.to} in {move.delay_s:g} s" if move.to else move.text
+        kind, inputs = "alarm" if move.is_alarm else "hold", decision_inputs(turn, instance)
+        turn.journal(name, kind, text, PLACEMENT_RULES[move.rule_id], move.rule_id, inputs)
