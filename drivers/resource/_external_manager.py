@@ -10,16 +10,7 @@ import contextlib
 import os
 from typing import ClassVar, Iterator, Optional
 
-from opensvc_hb.agent.resource import (
-    ActionError,
-    Concern,
-    Kind,
-    PersonNeededError,
-    Resource,
-    Status,
-    command,
-    scoped,
-)
+from opensvc_hb.agent.resource import ActionError, Concern, PersonNeededError, Resource, Status
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import external_manager
 from opensvc_hb.linux.managers.external_manager import (
@@ -31,23 +22,6 @@ from opensvc_hb.linux.managers.external_manager import (
 
 CHECK_LIMIT_S = 10.0
 HUNG_STOP_S = 30.0  # how long a hung application may take to end before it is started again
-
-
-def check_command(text: str) -> tuple[str, ...]:
-    argv = command(text)
-    if not argv[0].startswith("/"):
-        example = "/usr/bin/curl -fsm 5 http://localhost/"
-        raise ValueError(f"'{text}' is no command: write its program with the whole path, such as {example}")
-    return argv
-
-
-CHECK = scoped(
-    "check",
-    "Command that exits with 0 within 10 s if the application answers. Otherwise it is down, "
-    "and a start ends it first. Without check it is up while it runs.",
-    convert=check_command,
-    kind=Kind.COMMAND,
-)
 _STATUSES = {ReportedState.UP: Status.UP, ReportedState.DOWN: Status.DOWN, ReportedState.UNKNOWN: Status.WARN}
 
 

@@ -4,33 +4,28 @@ from __future__ import annotations
 
 from typing import Callable, Iterator
 
-from opensvc_hb.agent.resource import ActionError, Holding, Kind, Resource, Status, scoped, words
+from opensvc_hb.agent.resource import ActionError, Holding, Resource, Status
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.tracking.belongings import Application, Belongings, container_list, unit_list
 
+from .._keywords import word_list
+
 KEYWORDS = (
-    scoped(
+    word_list(
         "containers",
         "Containers that the application starts, and that stop with it: NAME, docker:NAME, podman:NAME or "
         "compose:PROJECT.",
         convert=container_list,
-        default=(),
-        kind=Kind.WORDS,
     ),
-    scoped(
+    word_list(
         "node_units",
         "Units that the application needs, but that are the node's own: the cluster leaves them alone.",
         convert=unit_list,
-        default=(),
-        kind=Kind.WORDS,
     ),
-    scoped(
+    word_list(
         "untracked",
         "Programs such as su or tmux, through which it starts work that only its own stop ends. If that stop "
         "does not succeed in time on an isolated node, the node is reset.",
-        convert=words,
-        default=(),
-        kind=Kind.WORDS,
     ),
 )
 

@@ -13,9 +13,10 @@ import re
 from pathlib import Path
 from typing import Any, ClassVar, Iterator, Mapping, Optional, Union
 
-from opensvc_hb.agent.resource import ActionError, Concern, Kind, ResourceContext, Status, scoped, seconds
+from opensvc_hb.agent.resource import ActionError, Concern, ResourceContext, Status, scoped, seconds
 from opensvc_hb.linux.kernel_files import text_of
 
+from .._keywords import required_word
 from ._positions import LAST, POSITIONS, start_key, stop_key
 from .simple import CHECK_TIMEOUT_S, SimpleApp
 
@@ -31,22 +32,11 @@ _ATTRIBUTE = re.compile(r"""(\w+)\s*=\s*["']([\w.-]+)["']""")
 _TIME = re.compile(r"(\d+)\s*(ms|m|min|h|)s?(?:ec)?\Z")
 _UNITS = {"ms": 0.001, "": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0}
 # Agents that need Pacemaker: they read or write its node attributes, or have roles that it assigns.
-_PACEMAKER_ONLY = frozenset(
-    {
-        *(
-            "ClusterMon",
-            "NodeUtilization",
-            "SysInfo",
-            "Stateful",
-            "azure-events",
-            "azure-events-az",
-            "conntrackd",
-        ),
-        *("ethmonitor", "galera", "lxd-info", "machine-info", "mariadb", "mpathpersist"),
-        *("openstack-cinder-volume", "openstack-floating-ip", "openstack-info", "openstack-virtual-ip"),
-        *("ovsmonitor", "pingd", "rabbitmq-cluster", "rabbitmq-server-ha", "sg_persist", "storage-mon"),
-    }
-)
+_PACEMAKER_ONLY = """
+    ClusterMon NodeUtilization SysInfo Stateful azure-events azure-events-az conntrackd ethmonitor galera
+    lxd-info machine-info mariadb mpathpersist openstack-cinder-volume openstack-floating-ip openstack-info
+    openstack-virtual-ip ovsmonitor pingd rabbitmq-cluster rabbitmq-server-ha sg_persist storage-mon
+"""
 
 
 def agent_name(text: str) -> str:
@@ -56,7 +46,7 @@ def agent_name(text: str) -> str:
     if match is None:
         raise ValueError(f"'{text}' is no agent: write PROVIDER:TYPE, such as heartbeat:pgsql")
     provider, kind = match.groups()
-    if kind in _PACEMAKER_ONLY or provider == "pacemaker":
+    if kind in _PACEMAKER_ONLY.split() or provider == "pacemaker":
         raise ValueError(f"{name} works in a cluster of Pacemaker's only")
     return name
 
@@ -72,13 +62,7 @@ class OcfApp(SimpleApp):
     takes_more = True
     not_running = (7, 5)  # OCF_NOT_RUNNING, OCF_ERR_INSTALLED
     keywords = (
-        scoped(
-            "ocf",
-            "The agent, PROVIDER:TYPE, such as heartbeat:pgsql.",
-            convert=agent_name,
-            required=True,
-            kind=Kind.WORD,
-        ),
+        required_word("ocf", "The agent, PROVIDER:TYPE, such as heartbeat:pgsql.", agent_name),
         *POSITIONS,
         scoped(
             "timeout",

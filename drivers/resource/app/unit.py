@@ -12,16 +12,7 @@ import os
 from pathlib import Path
 from typing import ClassVar, Iterator, Mapping, Union
 
-from opensvc_hb.agent.resource import (
-    ActionError,
-    Concern,
-    Holding,
-    HoldingKind,
-    Kind,
-    Status,
-    scoped,
-    seconds,
-)
+from opensvc_hb.agent.resource import ActionError, Concern, Holding, HoldingKind, Status
 from opensvc_hb.linux.managers import unit_groups
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import (
@@ -35,7 +26,8 @@ from opensvc_hb.linux.managers.systemd_unit import (
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.tracking.belongings import Belongings
 
-from .._external_manager import CHECK, ExternallyManagedResource
+from .._external_manager import ExternallyManagedResource
+from .._keywords import CHECK, TIMEOUT, required_word
 from ._belongings import KEYWORDS, active_of, belongings_of, dangers_of, service_holdings, with_containers
 from ._positions import POSITIONS, start_key, stop_key
 
@@ -62,21 +54,14 @@ class UnitApp(ExternallyManagedResource):
     tells_elsewhere = True
     query_limit_s = QUERIES_S
     keywords = (
-        scoped(
+        required_word(
             "unit",
             "The unit, such as nginx or postgresql@15-main; also a .socket, .timer or .path.",
-            convert=parse_unit,
-            required=True,
-            kind=Kind.WORD,
+            parse_unit,
         ),
         CHECK,
         *POSITIONS,
-        scoped(
-            "timeout",
-            "Seconds for its start, and for its stop; then it is killed. By default the service's "
-            "start_timeout and stop_timeout. The unit's own limits also apply.",
-            convert=seconds,
-        ),
+        TIMEOUT._replace(text=f"{TIMEOUT.text} The unit's own limits also apply."),
         *KEYWORDS,
     )
 

@@ -24,8 +24,6 @@ from opensvc_hb.agent.resource import (
     Status,
     absolute_path,
     scoped,
-    seconds,
-    words,
 )
 from opensvc_hb.linux.containers.compose import LIMIT_S, Compose, paths_of
 from opensvc_hb.linux.containers.declared import (
@@ -41,17 +39,14 @@ from opensvc_hb.linux.managers.external_manager import ManagerError
 from opensvc_hb.linux.managers.package_manager import busy_packager
 
 from .._commands import check_status, run_logged
-from .._external_manager import CHECK, ExternallyManagedResource
+from .._external_manager import ExternallyManagedResource
+from .._keywords import CHECK, TIMEOUT, matching, optional_word, required_path, word_list
 from .._places import file_error
 
 _BAD_CHARS = re.compile(r"[^a-z0-9_-]+")
-_NAME = re.compile(r"[a-z0-9][a-z0-9_-]*\Z")
-
-
-def project_name(text: str) -> str:
-    if text and not _NAME.match(text):
-        raise ValueError(f"'{text}' is no name of a project: small letters, digits, '-' and '_'")
-    return text
+project_name = matching(
+    r"([a-z0-9][a-z0-9_-]*)?", "is no name of a project: small letters, digits, '-' and '_'"
+)
 
 
 class Project(Containers):
@@ -112,26 +107,14 @@ class ComposeProject(ExternallyManagedResource):
     query_limit_s = 5 * QUERY_S + LIMIT_S
     keywords = (
         scoped("type", "The kind of container.", required=True, candidates=("compose",)),
-        scoped(
-            "file",
-            "The compose file; it may be on a file system of the service.",
-            convert=absolute_path,
-            required=True,
-            kind=Kind.PATH,
+        required_path("file", "The compose file; it may be on a file system of the service.", absolute_path),
+        optional_word(
+            "project", "The name of the project in docker compose ls; by default SVC-N.", project_name
         ),
-        scoped(
-            "project",
-            "The name of the project in docker compose ls; by default SVC-N.",
-            convert=project_name,
-            default="",
-            kind=Kind.WORD,
-        ),
-        scoped(
+        word_list(
             "overrides",
             "Further compose files, or none. By default those that compose finds by itself: "
             "compose.override.yaml, or COMPOSE_FILE in .env.",
-            convert=words,
-            default=(),
             kind=Kind.PATHS,
         ),
         scoped(
@@ -140,22 +123,12 @@ class ComposeProject(ExternallyManagedResource):
             convert=absolute_path,
             default="",
         ),
-        scoped(
-            "env_files",
-            "Files with the variables of the compose files; by default .env.",
-            convert=words,
-            default=(),
-            kind=Kind.PATHS,
+        word_list(
+            "env_files", "Files with the variables of the compose files; by default .env.", kind=Kind.PATHS
         ),
-        scoped("profiles", "The profiles that a start enables.", convert=words, default=(), kind=Kind.WORDS),
+        word_list("profiles", "The profiles that a start enables."),
         CHECK,
-        scoped(
-            "timeout",
-            "Seconds for its start, and for its stop; then it is killed. By default the service's "
-            "start_timeout and stop_timeout.",
-            convert=seconds,
-            kind=Kind.NUMBER,
-        ),
+        TIMEOUT,
     )
 
     socket: ClassVar[str] = SYSTEM_SOCKET

@@ -25,11 +25,9 @@ from opensvc_hb.agent.resource import (
     Concern,
     Holding,
     HoldingKind,
-    Kind,
     ResourceContext,
     container_notes,
     scoped,
-    seconds,
 )
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers.external_manager import (
@@ -42,7 +40,8 @@ from opensvc_hb.linux.managers.external_manager import (
 from opensvc_hb.linux.managers.libvirt_files import disk_files, firmware_files, machine_processes
 from opensvc_hb.linux.process.table import Process
 
-from .._external_manager import CHECK, ExternallyManagedResource
+from .._external_manager import ExternallyManagedResource
+from .._keywords import CHECK, TIMEOUT, matching, optional_word
 from .._places import file_error
 from ._firmware import FirmwareCopies
 
@@ -61,12 +60,7 @@ _MAY_RUN_ELSEWHERE = ("migrated", "unknown", "")
 _LIST_ARGS = ("list", "--all", "--uuid", "--name")
 _NO_MACHINE = "00000000-0000-0000-0000-000000000000"
 _UUID = re.compile(r"<uuid>\s*([0-9A-Fa-f-]{32,36})\s*</uuid>")
-
-
-def machine_name(text: str) -> str:
-    if "/" in text or text.startswith("-"):
-        raise ValueError(f"'{text}' is not the name of a machine, as `virsh list --all` has it")
-    return text
+machine_name = matching(r"(?!-)[^/]*", "is not the name of a machine, as `virsh list --all` has it")
 
 
 class Machine(ExternallyManaged):
@@ -170,21 +164,9 @@ class KvmMachine(ExternallyManagedResource):
     query_limit_s = 4 * QUERY_LIMIT_S + 2.5
     keywords = (
         scoped("type", "The kind of container.", required=True, candidates=("kvm",)),
-        scoped(
-            "name",
-            "The machine's name in virsh; by default the service's name.",
-            convert=machine_name,
-            default="",
-            kind=Kind.WORD,
-        ),
+        optional_word("name", "The machine's name in virsh; by default the service's name.", machine_name),
         CHECK,
-        scoped(
-            "timeout",
-            "Seconds for its start, and for its stop; then it is killed. By default the service's "
-            "start_timeout and stop_timeout.",
-            convert=seconds,
-            kind=Kind.NUMBER,
-        ),
+        TIMEOUT,
     )
     top: ClassVar[Path] = Path("/")
 

@@ -41,7 +41,8 @@ from opensvc_hb.linux.managers.external_manager import (
 from opensvc_hb.linux.process.table import Process
 
 from .._commands import run_ok
-from .._external_manager import CHECK, ExternallyManagedResource
+from .._external_manager import ExternallyManagedResource
+from .._keywords import CHECK, argument_list, optional_word, required_word
 from ._making import LABEL
 from ._places import forget_container
 from ._processes import EngineProcesses
@@ -231,34 +232,15 @@ class PodmanContainer(ExternallyManagedResource):
     query_limit_s = 4 * QUERY_LIMIT_S + 2.5
     keywords = (
         scoped("type", "The kind of container.", required=True, candidates=("podman",)),
-        scoped(
-            "image",
-            "The image: name:tag, or the first digits of its id.",
-            convert=image_name,
-            required=True,
-            aliases=("run_image",),
-            kind=Kind.WORD,
+        required_word(
+            "image", "The image: name:tag, or the first digits of its id.", image_name, aliases=("run_image",)
         ),
-        scoped(
-            "name",
-            "The container's name in podman ps; by default SVC.container.N.",
-            default="",
-            kind=Kind.WORD,
+        optional_word("name", "The container's name in podman ps; by default SVC.container.N."),
+        argument_list(
+            "command", "The command in the container; by default the image's.", aliases=("run_command",)
         ),
-        scoped(
-            "command",
-            "The command in the container; by default the image's.",
-            convert=arguments,
-            default=(),
-            aliases=("run_command",),
-            kind=Kind.COMMAND,
-        ),
-        scoped(
-            "run_args",
-            "Further options of podman run. A restart policy has no effect.",
-            convert=run_options,
-            default=(),
-            kind=Kind.COMMAND,
+        argument_list(
+            "run_args", "Further options of podman run. A restart policy has no effect.", convert=run_options
         ),
         scoped("rm", "Each start replaces the container.", convert=boolean, default=False),
         scoped(
@@ -274,13 +256,7 @@ class PodmanContainer(ExternallyManagedResource):
         ),
         *(scoped(name, text, convert=boolean) for name, text in _SWITCH_OPTIONS.items()),
         *(
-            scoped(
-                name,
-                text,
-                convert=variable_list if name == "environment" else mount_list,
-                default=(),
-                kind=Kind.COMMAND,
-            )
+            argument_list(name, text, convert=variable_list if name == "environment" else mount_list)
             for name, (_, text) in _LISTS.items()
         ),
         CHECK,
@@ -289,11 +265,7 @@ class PodmanContainer(ExternallyManagedResource):
             "Seconds for its start, and again for its creation; by default the service's.",
             convert=seconds,
         ),
-        scoped(
-            "stop_timeout",
-            "Seconds for its stop; then it is killed. By default the service's.",
-            convert=seconds,
-        ),
+        scoped("stop_timeout", "Seconds for its stop; then it is killed. By default the service's.", seconds),
         scoped("pull_timeout", "Not used: start_timeout also applies to fetching the image."),
     )
 

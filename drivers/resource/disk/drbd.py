@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 import time
 from pathlib import Path
 from typing import ClassVar, Iterator, Optional
@@ -19,7 +18,6 @@ from opensvc_hb.agent.resource import (
     Concern,
     Holding,
     HoldingKind,
-    Kind,
     PersonNeededError,
     Resource,
     Status,
@@ -28,6 +26,7 @@ from opensvc_hb.agent.resource import (
 from opensvc_hb.linux.tracking.holdings import drbd_primaries
 
 from .._commands import run_logged
+from .._keywords import matching, required_word
 from .._needs import is_installed
 from ._drbd import QUERY_TIMEOUT_S, UP_TO_DATE, DrbdStatus, parse
 from ._drbd_settings import config_problems, unit_problems, units_argv
@@ -42,13 +41,7 @@ TAKE_UP_AGAIN_S = 30.0  # retry interval, for a boot in which the backing disk c
 DEMOTE_ATTEMPTS = 5
 NO_DATA = 17  # `drbdadm primary` found no up-to-date copy: a retry is useless
 _PROVISION_KEYS = ("disk", "addr", "port", "network", "max_peers")
-_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
-
-
-def resource_name(text: str) -> str:
-    if not _NAME.fullmatch(text):
-        raise ValueError(f"'{text}' is not the name of a DRBD resource")
-    return text
+resource_name = matching(r"[A-Za-z0-9_][A-Za-z0-9_.-]*", "is not the name of a DRBD resource")
 
 
 class DiskDrbd(Resource):
@@ -61,12 +54,8 @@ class DiskDrbd(Resource):
     replicates = True
     keywords = (
         scoped("type", "Chooses this driver in a [disk#N] section: drbd.", candidates=types),
-        scoped(
-            "res",
-            "The resource's name in DRBD's configuration, /etc/drbd.d/NAME.res.",
-            convert=resource_name,
-            required=True,
-            kind=Kind.WORD,
+        required_word(
+            "res", "The resource's name in DRBD's configuration, /etc/drbd.d/NAME.res.", resource_name
         ),
         scoped("scsireserv", "Not used: each node has its own disk.", aliases=("scsi_reserve",)),
         *(scoped(name, "Not used here; the agents create the resource with it.") for name in _PROVISION_KEYS),

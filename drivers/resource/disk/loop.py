@@ -20,16 +20,13 @@ from opensvc_hb.agent.resource import (
 )
 
 from .._commands import run_ok, wait_for_release
+from .._keywords import matching, required_path
 from .._loop_devices import loop_devices_of, loop_number
 from .._places import locate, other_mnts
 from .._reserved import require_reservation
 from ..fs._unmounting import Unmounter
 
-
-def image_file(text: str) -> str:
-    if not text.startswith("/"):
-        raise ValueError(f"'{text}' is not an absolute path")
-    return text
+image_file = matching("/.*", "is not an absolute path")
 
 
 class DiskLoop(Resource):
@@ -41,9 +38,7 @@ class DiskLoop(Resource):
     sections = ("loop", "disk")
     keywords = (
         scoped("type", "Chooses this driver in a [disk#N] section: loop.", candidates=types),
-        scoped(
-            "file", "The file that becomes a block device.", convert=image_file, required=True, kind=Kind.PATH
-        ),
+        required_path("file", "The file that becomes a block device.", image_file),
         scoped("size", "Not used here; the agents create the file with it.", kind=Kind.WORD),
     )
 

@@ -14,19 +14,11 @@ import time
 from pathlib import Path
 from typing import ClassVar
 
-from opensvc_hb.agent.resource import (
-    ActionError,
-    Concern,
-    Holding,
-    HoldingKind,
-    Kind,
-    Resource,
-    Status,
-    scoped,
-)
+from opensvc_hb.agent.resource import ActionError, Concern, Holding, HoldingKind, Resource, Status, scoped
 from opensvc_hb.linux.kernel_files import text_of
 
 from .._commands import check_status, run_ok, run_retrying
+from .._keywords import required_word
 from .._needs import is_installed
 from .._reserved import require_reservation
 
@@ -56,13 +48,7 @@ class DiskMd(Resource):
     sections = ("disk",)
     keywords = (
         scoped("type", "Chooses this driver: md.", required=True, candidates=types),
-        scoped(
-            "uuid",
-            "The array's UUID in mdadm --detail. The device is /dev/md/UUID.",
-            convert=array_uuid,
-            required=True,
-            kind=Kind.WORD,
-        ),
+        required_word("uuid", "The array's UUID in mdadm --detail. The device is /dev/md/UUID.", array_uuid),
         *(
             scoped(name, "Not used here; the agents create the array with it.")
             for name in ("devs", "level", "layout", "chunk", "spares", "shared")

@@ -14,30 +14,16 @@ import shutil
 from pathlib import Path
 from typing import ClassVar
 
-from opensvc_hb.agent.resource import (
-    ActionError,
-    Concern,
-    Holding,
-    HoldingKind,
-    Kind,
-    Resource,
-    Status,
-    scoped,
-)
+from opensvc_hb.agent.resource import ActionError, Concern, Holding, HoldingKind, Resource, Status, scoped
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 
 from .._commands import run_logged, run_ok, run_retrying
+from .._keywords import matching, required_word
 from .._reserved import disks_of_arrays, require_reservation
 from . import _lvm as lvm
 
-_NAME_LETTERS = frozenset("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789+_.-")
-
-
-def group_name(text: str) -> str:
-    """Validate the name of a volume group by the rules in lvm(8)."""
-    if not 0 < len(text) < 128 or text[0] == "-" or text in (".", "..") or not _NAME_LETTERS.issuperset(text):
-        raise ValueError(f"'{text}' is not the name of a volume group")
-    return text
+# The rules are those of lvm(8).
+group_name = matching(r"(?!-|\.\.?\Z)[A-Za-z0-9+_.-]{1,127}", "is not the name of a volume group")
 
 
 class DiskVg(Resource):
@@ -50,13 +36,11 @@ class DiskVg(Resource):
     sections = ("vg", "disk")
     keywords = (
         scoped("type", "Chooses this driver in a [disk#N] section: lvm.", candidates=types),
-        scoped(
+        required_word(
             "vgname",
             "The volume group; all its logical volumes are activated.",
-            convert=group_name,
-            required=True,
+            group_name,
             aliases=("name",),
-            kind=Kind.WORD,
         ),
     )
 

@@ -14,31 +14,19 @@ import re
 from pathlib import Path
 from typing import ClassVar
 
-from opensvc_hb.agent.resource import (
-    ActionError,
-    Concern,
-    Holding,
-    HoldingKind,
-    Kind,
-    Resource,
-    Status,
-    scoped,
-)
+from opensvc_hb.agent.resource import ActionError, Concern, Holding, HoldingKind, Resource, Status, scoped
 
 from .._commands import check_status, run_logged, run_retrying
+from .._keywords import matching, required_word
 from .._needs import is_installed
 from .._reserved import require_reservation
 
 QUERY_TIMEOUT_S = 30.0
 ONLINE = "ONLINE"
-_NAME = re.compile(r"(?!(?:mirror|raidz|draid|spare|log$))[A-Za-z][A-Za-z0-9_.:-]*")
-
-
-def pool_name(text: str) -> str:
-    """Validate the name of a pool by the rules in zpool-create(8)."""
-    if not _NAME.fullmatch(text):
-        raise ValueError(f"'{text}' is not the name of a pool")
-    return text
+# The rules are those of zpool-create(8).
+pool_name = matching(
+    r"(?!mirror|raidz|draid|spare|log$)[A-Za-z][A-Za-z0-9_.:-]*", "is not the name of a pool"
+)
 
 
 class DiskZpool(Resource):
@@ -51,13 +39,11 @@ class DiskZpool(Resource):
     sections = ("pool", "disk")
     keywords = (
         scoped("type", "Chooses this driver in a [disk#N] section: zpool.", candidates=types),
-        scoped(
+        required_word(
             "name",
             "The pool; its file systems are mounted where their property mountpoint says.",
             convert=pool_name,
-            required=True,
             aliases=("poolname",),
-            kind=Kind.WORD,
         ),
     )
 

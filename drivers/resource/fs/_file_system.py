@@ -37,6 +37,7 @@ from opensvc_hb.linux.storage.mounts import (
 from opensvc_hb.linux.storage.writable import is_given_up
 
 from .._commands import run_logged, run_ok, start_logged, wait_checked
+from .._keywords import required_path
 from .._needs import is_installed
 from .._places import locate, other_mnts
 from .._reserved import require_reservation
@@ -91,15 +92,13 @@ def mount_options(text: str) -> str:
     return ",".join(item.strip("\"'") if item[0] in "\"'" else item for item in items)
 
 
-def fs_keywords(types: Sequence[str], device: Callable[[str], str] = str) -> tuple[Keyword, ...]:
+def fs_keywords(
+    types: Sequence[str], device: Callable[[str], str] = str, default_type: Optional[str] = None
+) -> tuple[Keyword, ...]:
     """Return the keywords of an [fs#N] section; `device` converts its `dev`."""
+    type_help = "Type of the file system, as mount takes it with -t."
     return (
-        scoped(
-            "type",
-            "Type of the file system, as mount takes it with -t.",
-            required=True,
-            candidates=tuple(types),
-        ),
+        scoped("type", type_help, required=not default_type, default=default_type, candidates=tuple(types)),
         scoped(
             "dev",
             "The device (also LABEL=... or UUID=...), image file or, for a bind mount, directory; "
@@ -108,13 +107,7 @@ def fs_keywords(types: Sequence[str], device: Callable[[str], str] = str) -> tup
             required=True,
             kind=Kind.DEVICE,
         ),
-        scoped(
-            "mnt",
-            "The mount point; created if it is missing.",
-            convert=mount_point,
-            required=True,
-            kind=Kind.PATH,
-        ),
+        required_path("mnt", "The mount point; created if it is missing.", mount_point),
         scoped(
             "mnt_opt",
             "Mount options, separated by commas. An image file also gets loop.",

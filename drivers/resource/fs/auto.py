@@ -16,10 +16,7 @@ class FsAuto(FsExt):
     required_programs = ()
     table_shows_shutdown = False
     types = ("auto",)
-    keywords = tuple(
-        keyword._replace(required=False, default="auto") if keyword.name == "type" else keyword
-        for keyword in fs_keywords(types, block_device)
-    )
+    keywords = fs_keywords(types, block_device, default_type="auto")
 
     def check_file_system(self) -> None:
         """Detect the type; check ext file systems, and refuse types that need their own driver."""

@@ -22,10 +22,7 @@ class FsBtrfs(DeviceFileSystem):
 
     is_one_disk = False  # btrfs may span disks, and the mount table shows no disk's number
     types = ("btrfs",)
-    keywords = tuple(
-        keyword._replace(required=False, default="btrfs") if keyword.name == "type" else keyword
-        for keyword in fs_keywords(types, block_device)
-    )
+    keywords = fs_keywords(types, block_device, default_type="btrfs")
 
     def own_mount_test(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
         """Return a function that recognises our mounts, whichever member disk the table names."""

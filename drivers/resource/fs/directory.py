@@ -17,18 +17,12 @@ from typing import Callable, ClassVar, NamedTuple, Optional
 from opensvc_hb.agent.resource import ActionError, Concern, Kind, Resource, Status, absolute_path, scoped
 
 from .._commands import run_ok
+from .._keywords import matching, required_path
 from .._places import locate
 
 PROBE_TIMEOUT_S = 5.0
-_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.@-]*\$?")
 _MODE = re.compile(r"0?[0-7]{3,4}")
-
-
-def owner(text: str) -> str:
-    """Validate a user or group, given by name or number."""
-    if not _NAME.fullmatch(text):
-        raise ValueError(f"'{text}' is neither a name nor a number")
-    return text
+owner = matching(r"[A-Za-z0-9_][A-Za-z0-9_.@-]*\$?", "is neither a name nor a number")
 
 
 def mode(text: str) -> int:
@@ -56,12 +50,7 @@ class FsDirectory(Resource):
     tells_activation = True
     keywords = (
         scoped("type", "A directory, not a file system.", required=True, candidates=("directory",)),
-        scoped(
-            "path",
-            "The directory; a start creates it if it is missing.",
-            convert=absolute_path,
-            required=True,
-        ),
+        required_path("path", "The directory; a start creates it if it is missing.", absolute_path),
         scoped("user", "Its owner, by name or number.", convert=owner, kind=Kind.WORD),
         scoped("group", "Its group, by name or number.", convert=owner, kind=Kind.WORD),
         scoped("perm", "Its permissions in octal, such as 1777.", convert=mode, kind=Kind.WORD),

@@ -4,22 +4,16 @@ from __future__ import annotations
 
 from opensvc_hb.linux.storage.mounts import Mount
 
+from .._keywords import matching
 from ._file_system import fs_keywords
 from ._network import NetworkFileSystem
-
-
-def export(text: str) -> str:
-    """Validate a source of the form HOST:/PATH."""
-    if ":" not in text:
-        raise ValueError(f"'{text}' is no directory of a server: write HOST:/PATH")
-    return text
 
 
 class FsNfs(NetworkFileSystem):
     """A mount from an NFS server: up when the mount table names this server and path."""
 
     types = ("nfs", "nfs4")
-    keywords = fs_keywords(types, export)
+    keywords = fs_keywords(types, matching(".*:.*", "is no directory of a server: write HOST:/PATH"))
     required_programs = (("mount.nfs", "the NFS client (nfs-common or nfs-utils)"),)
 
     def is_own(self, mount: Mount) -> bool:

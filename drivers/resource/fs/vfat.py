@@ -5,23 +5,13 @@ from __future__ import annotations
 from ._device import DeviceFileSystem
 from ._file_system import block_device, fs_keywords
 
+_WINDOWS_TYPES = ("vfat", "exfat", "ntfs", "ntfs3")
+_MEDIA_TYPES = ("udf", "iso9660", "squashfs", "erofs")  # of optical disks and read-only images
+
 
 class FsOther(DeviceFileSystem):
     """Only ext2 to ext4 are checked before the mount."""
 
     table_shows_shutdown = False
-    types = (
-        "vfat",
-        "exfat",
-        "ntfs",
-        "ntfs3",
-        "jfs",
-        "reiserfs",
-        "f2fs",
-        "nilfs2",
-        "udf",
-        "iso9660",
-        "squashfs",
-        "erofs",
-    )
+    types = (*_WINDOWS_TYPES, "jfs", "reiserfs", "f2fs", "nilfs2", *_MEDIA_TYPES)
     keywords = fs_keywords(types, block_device)

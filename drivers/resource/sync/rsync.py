@@ -28,6 +28,7 @@ from opensvc_hb.agent.resource import (
     synchronize,
 )
 
+from .._keywords import argument_list, word_list
 from ._replaced import AFTER_START, back_up
 from ._rsync import BACKUP_FOLDER, KINDS, VANISHED, RsyncCopy, transfer_summary
 
@@ -91,20 +92,14 @@ class Rsync(RsyncCopy):
             kind=Kind.PATHS,
         ),
         scoped("dst", "Directory for the copies on the other nodes.", absolute_path, required=True),
-        scoped(
-            "target",
-            "Who gets a copy: nodes, drpnodes, or both; by default nobody.",
-            convert=target_kinds,
-            default=(),
-            kind=Kind.WORDS,
+        word_list(
+            "target", "Who gets a copy: nodes, drpnodes, or both; by default nobody.", convert=target_kinds
         ),
-        scoped("options", "Further options of rsync.", convert=arguments, default=(), kind=Kind.COMMAND),
-        scoped(
+        argument_list("options", "Further options of rsync."),
+        argument_list(
             "exclude",
             "What is not copied: patterns of rsync, or its options --exclude=PATTERN.",
             convert=patterns,
-            default=(),
-            kind=Kind.COMMAND,
         ),
         scoped(
             "dstfs",

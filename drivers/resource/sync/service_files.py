@@ -15,17 +15,9 @@ import time
 from pathlib import Path
 from typing import Mapping
 
-from opensvc_hb.agent.resource import (
-    ActionError,
-    CommandResult,
-    Keyword,
-    Kind,
-    Peer,
-    arguments,
-    remote,
-    synchronize,
-)
+from opensvc_hb.agent.resource import ActionError, CommandResult, Peer, remote, synchronize
 
+from .._keywords import argument_list
 from ._rsync import BACKUP_FOLDER, RsyncCopy
 
 FOLDERS = (".dir", ".d")
@@ -55,9 +47,7 @@ class InternalSync(RsyncCopy):
 
     sections = ()
     keywords = (
-        Keyword(
-            "options", "Options of rsync for this transfer.", convert=arguments, default=(), kind=Kind.COMMAND
-        ),
+        argument_list("options", "Options of rsync for this transfer.", scopable=False),
         *synchronize.KEYWORDS,
     )
 
