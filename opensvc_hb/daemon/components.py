@@ -16,7 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Optional, cast
 
-from opensvc_hb.core.model.config import Config, Link
+from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.services.action_results import needs_processing
@@ -34,7 +34,7 @@ from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.daemon.executor import EffectExecutor
 from opensvc_hb.daemon.inbox import Inbox
 from opensvc_hb.daemon.journal.format import JOURNAL_NAME
-from opensvc_hb.daemon.journal.ran_elsewhere import ran_elsewhere
+from opensvc_hb.daemon.journal.reader import ran_elsewhere
 from opensvc_hb.daemon.journal.writer import JournalThread, JournalWriter
 from opensvc_hb.daemon.notifications.dispatch import EventDispatcher
 from opensvc_hb.daemon.openha.beside import OpenHaDetector
@@ -102,17 +102,13 @@ class Components:
         self._comparisons = Comparisons(self.board, str(root.run / "hb.comparison"), runner.compare)
         self._openha = OpenHaDetector(root, clock=boottime)
         self._openha.check()  # logs a running OpenHA
-        self._health = NodeHealth(
-            partial(folder_problem, root), self._start_risk, inbox.put, self._check_network
-        )
+        check_folders = partial(folder_problem, root)
+        self._health = NodeHealth(check_folders, self._start_risk, inbox.put, self._check_network)
         self._down_interfaces: frozenset[str] = frozenset()
         # components that act
+        board, history = self.board, FenceLog(root.var)
         self._fences = Fences(
-            (),
-            inbox.put,
-            heard_at=self.board.heard_at,
-            incarnation_of=self.board.incarnation_of,
-            history=FenceLog(root.var),
+            (), inbox.put, heard_at=board.heard_at, incarnation_of=board.incarnation_of, history=history
         )
         self._reservations = ReservationWatch(inbox.put, variables)
         self.guardian = inherited.make_guardian(loaded)  # the event loop's client of the guardian
@@ -238,9 +234,7 @@ class Components:
         self._statuses.set_services(services.values())
 
     def _make_links(self, config: Config, files: ClusterFiles) -> Links:
-        def link_veto(link: Link) -> str:
-            return objection(link, config.links, config.node, config.protocol)
-
+        veto = partial(objection, links=config.links, node=config.node, protocol=config.protocol)
         incarnations, keys = self.board.incarnations(), files.keyring
         carriers = {
             **CARRIERS,
@@ -249,9 +243,7 @@ class Components:
         }
         self._former = former_links(self._root.var / "hb.links", config, keys.cluster_tag.hex())
         put, documents = self._inbox.put, self._comparisons.documents
-        return Links(
-            config, keys, incarnations, put, boottime, carriers, None, link_veto, self._former, documents
-        )
+        return Links(config, keys, incarnations, put, boottime, carriers, None, veto, self._former, documents)
 
     # -- callbacks between the components --------------------------------------------------------
 
@@ -293,6 +285,8 @@ class Components:
 
     def _problems(self) -> DaemonProblems:
         found = self._comparisons.findings(self.board.state) if self.board.state else {}
+        journal = self._journal.statistics()
+        backlog = f"{journal.unwritten} entries wait for space, {journal.lost} were lost"
         return DaemonProblems(
             store=self._store.problem,
             memory_only=self._store.memory_only,
@@ -303,7 +297,7 @@ class Components:
             services=tuple(dict.fromkeys((*self.board.loaded.problems, *self._file_check.errors))),
             former_links=self._former,
             processes=self._health.processes,
-            journal=_journal_problem(self._journal),
+            journal=backlog if journal.is_in_trouble else "",
             realtime=self.board.realtime,
             keys=self.board.loaded.files.keyring.fingerprints,
             reset=self._inherited.reset.text if self._inherited.reset is not None else "",
@@ -322,10 +316,3 @@ class Components:
             differences=found.get("errors", ()),
             conf_files=frozenset(path.stem for path in self._root.etc.glob("*.conf")),
         )
-
-
-def _journal_problem(journal: JournalThread) -> str:
-    statistics = journal.statistics()
-    if not statistics.is_in_trouble:
-        return ""
-    return f"{statistics.unwritten} entries wait for space, {statistics.lost} were lost"

@@ -90,27 +90,24 @@ class EventLoop:
         if isinstance(item, Reconfigured):
             if item.links is not None:
                 self.executor.links = item.links
-            self.executor.make_room(len(item.event.config.services))
+            self.executor.store.make_room(len(item.event.config.services))
             return item.event
-        if isinstance(item, StoreDue):
-            self.executor.store_again(make_record(self.state))
-            return None
-        if isinstance(item, JournalDue):
-            self.executor.when_journalled(item.written)
-            return None
         if isinstance(item, GuardianUp):
             if self.guardian is not None:
                 self.guardian.on_connected(item.connection)
             return item.event
-        if isinstance(item, GuardianUpdate):
+        if isinstance(item, StoreDue):
+            self.executor.store_again(make_record(self.state))
+        elif isinstance(item, JournalDue):
+            self.executor.when_journalled(item.written)
+        elif isinstance(item, GuardianUpdate):
             if self.guardian is not None:
                 self.guardian.configure(item.config)
-            return None
-        if isinstance(item, ev.ActionFinished):
+        elif isinstance(item, ev.ActionFinished):
             self.executor.action_ended(item.action_id)
         elif isinstance(item, ev.StartWaits):
             self.executor.action_pending(item.action_id)
-        return item
+        return None if isinstance(item, (StoreDue, JournalDue, GuardianUpdate)) else item
 
 
 def _is_start_result(item: Item) -> bool:

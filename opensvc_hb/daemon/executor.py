@@ -1,7 +1,7 @@
 """Carries out the core's effects.
 
 The event loop waits only briefly: for the store, and for the guardian's confirmation. Other threads do the
-rest. A state that is not stored is never announced (`core.write_barrier`).
+rest. A state that is not stored is never announced (`core/lifecycle/write_barrier`).
 
 A turn over a thousand services has thousands of effects. Those for other nodes come first (a beat, and what
 must precede it), then the actions. Messages for people follow in slices, so that the next turn is not
@@ -42,6 +42,7 @@ SLICE = 50  # deferred effects that run in a row: a few milliseconds
 QUIET_S = 0.01
 # Each start adds this much, its duration on two slow processors. A reader of the journal ends the wait.
 QUIET_PER_START_S, QUIET_MAX_S = 0.008, 0.8
+_Fencing = Union[fx.FenceNode, fx.CancelFencing]
 _PEER_EFFECTS = (fx.Persist, fx.ArmGuardian, fx.SendNow, fx.SendNameQuery, fx.DrainLinks, fx.ArmTimer)
 # All other effects come later and keep their order, so a node is not reset before the journal has the reason.
 # The exception is a node whose services were taken over (`_is_urgent`).
@@ -72,9 +73,7 @@ class EffectExecutor:
     # kills the program that a service's stop waits for; if there is none, calls the fallback
     kill_program: Callable[[str, Callable[[], None]], None] = lambda _svcname, otherwise: otherwise()
     on_record: Callable[[JournalRecord], None] = log_entry  # gets each journal entry; must not block
-    fence: Callable[[Union[fx.FenceNode, fx.CancelFencing]], None] = lambda effect: log.error(
-        "%s is not", effect.node
-    )
+    fence: Callable[[_Fencing], None] = lambda effect: log.error("%s is not fenced", effect.node)
 
     def __post_init__(self) -> None:
         self.timer_at = 0.0  # when the next `Ticked` is due, seconds of the daemon's clock
@@ -103,10 +102,6 @@ class EffectExecutor:
 
     def expect_reply(self, command_id: int, reply: Callable[[fx.Reply], None]) -> None:
         self._replies[command_id] = reply
-
-    def make_room(self, services: int) -> None:
-        """Enlarge the store for this number of services."""
-        self.store.make_room(services)
 
     def store_again(self, stored: Stored) -> None:
         """Write the current state again although it is unchanged, without waiting for the write."""
@@ -177,7 +172,8 @@ class EffectExecutor:
         if isinstance(effect, fx.Persist):
             self._persist(effect.stored)
         elif isinstance(effect, fx.SendNow):
-            self._send(effect)
+            if (allowed := self._barrier.beat_to_send(effect)) is not None:
+                self.links.send(allowed.beat, allowed.with_table)
         elif isinstance(effect, fx.SendNameQuery):
             self.links.send_name_query(effect.beat)
         elif isinstance(effect, fx.DrainLinks):
@@ -224,11 +220,6 @@ class EffectExecutor:
                 self._execute(effect.reply)
             self.exit_reason = effect.reason
 
-    def _send(self, effect: fx.SendNow) -> None:
-        allowed = self._barrier.beat_to_send(effect)
-        if allowed is not None:
-            self.links.send(allowed.beat, allowed.with_table)
-
     def _persist(self, stored: Stored) -> None:
         self._latest_stored = stored
         self.store.write(self._barrier.next_record(), stored)
@@ -247,10 +238,8 @@ class EffectExecutor:
         self._reject(action, ActionResult.UNSTORED, detail)
 
     def _run_action(self, action: fx.RunAction) -> None:
-        refusal = ""
-        if action.verb is ActionVerb.START and self.guardian is not None:
-            refusal = self.guardian.start_refusal(action.service)
-        if refusal:
+        is_start = action.verb is ActionVerb.START
+        if is_start and self.guardian and (refusal := self.guardian.start_refusal(action.service)):
             self._reject(action, ActionResult.NOT_RUN, f"not begun: {refusal}")
             return
         self.runner.run(action)  # first, because a woken statuses thread competes for the interpreter
@@ -259,9 +248,8 @@ class EffectExecutor:
             self.statuses.action_began(action.svcname)
 
     def _reject(self, action: fx.RunAction, outcome: ActionResult, detail: str) -> None:
-        self.inbox.put(
-            ActionFinished(action.service, action.action_id, action.verb, outcome, Avail.UNKNOWN, 1, detail)
-        )
+        result = (outcome, Avail.UNKNOWN, 1, detail)
+        self.inbox.put(ActionFinished(action.service, action.action_id, action.verb, *result))
 
     def _write_journal(self, record: JournalRecord) -> None:
         self.journal.put(record)
@@ -278,6 +266,5 @@ def _is_urgent(effect: fx.Effect) -> bool:
 
 
 def _wants_quiet(effect: fx.Effect) -> bool:
-    return isinstance(effect, fx.DrainLinks) or (
-        isinstance(effect, fx.RunAction) and effect.verb is ActionVerb.START
-    )
+    is_start = isinstance(effect, fx.RunAction) and effect.verb is ActionVerb.START
+    return is_start or isinstance(effect, fx.DrainLinks)

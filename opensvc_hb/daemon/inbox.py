@@ -53,10 +53,6 @@ _LINK_EVENTS = (
 )
 
 
-def _cannot_wait(_item: Item) -> bool:
-    return False
-
-
 class Inbox:
     """Many threads put, the event loop takes.
 
@@ -66,11 +62,12 @@ class Inbox:
     def __init__(self) -> None:
         self._items: deque[Item] = deque()
         self._wakeup = Wakeup()
-        self._can_wait: Callable[[Item], bool] = _cannot_wait  # true for items that wake nobody
+        self._can_wait: Optional[Callable[[Item], bool]] = None  # true for items that wake nobody
 
     def put(self, item: Item, /) -> None:
         self._items.append(item)
-        if not self._can_wait(item):
+        can_wait = self._can_wait  # the event loop may reset it meanwhile
+        if can_wait is None or not can_wait(item):
             self._wakeup.notify()
 
     def take(self, timeout_s: float) -> list[Item]:
@@ -86,7 +83,7 @@ class Inbox:
         """Collect items for `wait_s` seconds; return at once if `can_wait` is false for a new item."""
         self._can_wait = can_wait
         self._wakeup.wait(wait_s)
-        self._can_wait = _cannot_wait  # before the items are taken, so that a later `put` wakes us
+        self._can_wait = None  # before the items are taken, so that a later `put` wakes us
         return self._take_all()
 
     def _take_all(self) -> list[Item]:

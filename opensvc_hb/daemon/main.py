@@ -11,23 +11,24 @@ from __future__ import annotations
 import gc
 import logging
 import os
+import signal
 import sys
+import threading
 from dataclasses import replace
 
+from opensvc_hb.core.model.events import DaemonStopping, StopKind
 from opensvc_hb.core.model.node_state import NodeState, new_node
 from opensvc_hb.daemon.components import Components
 from opensvc_hb.daemon.configuration.composing import Loaded, combine, protocol_errors
 from opensvc_hb.daemon.configuration.directories import make_folders, separate_from_agent
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
-from opensvc_hb.daemon.configuration.reloading import declare_now
+from opensvc_hb.daemon.configuration.reloading import Configuration, declare_now
 from opensvc_hb.daemon.event_loop import EventLoop
 from opensvc_hb.daemon.inbox import Inbox
-from opensvc_hb.daemon.notifications.journald import Journald
-from opensvc_hb.daemon.process import daemon_lock, logging_setup
+from opensvc_hb.daemon.process import boot_detection, daemon_lock, logging_setup
 from opensvc_hb.daemon.process.inherited_state import inherit
-from opensvc_hb.daemon.process.sd_notify import Notifier
-from opensvc_hb.daemon.process.signals import install_signals
-from opensvc_hb.daemon.process.systemd_status import SystemdStatus
+from opensvc_hb.daemon.process.logging_setup import Journald
+from opensvc_hb.daemon.process.sd_notify import Notifier, SystemdStatus
 from opensvc_hb.daemon.process.thread_priority import become_realtime
 from opensvc_hb.daemon.published_state import has_run
 from opensvc_hb.daemon.store.spare import STORE_NAME, read_newest
@@ -49,7 +50,7 @@ SWITCH_INTERVAL_S = 0.001
 
 def run(root: Root, node: str, thread_grant: realtime.Grant) -> None:
     """Run the daemon for a root directory until it is told to stop."""
-    # `thread_grant`: the result of `linux/process/priority.hurry_threads`. Raises HbError if another daemon
+    # `thread_grant`: the result of `linux/process/priority.renice_threads`. Raises HbError if another daemon
     # runs, or the configuration is wrong.
     logging_setup.set_up_logging(journald=Journald())
     notifier = Notifier.from_environment()
@@ -69,11 +70,7 @@ def run(root: Root, node: str, thread_grant: realtime.Grant) -> None:
 
 
 def _run_daemon(
-    root: Root,
-    node: str,
-    files: ClusterFiles,
-    notifier: Notifier,
-    thread_grant: realtime.Grant,
+    root: Root, node: str, files: ClusterFiles, notifier: Notifier, thread_grant: realtime.Grant
 ) -> None:
     """Create the daemon's components, run the event loop, then shut the components down."""
     sys.setswitchinterval(SWITCH_INTERVAL_S)
@@ -89,7 +86,7 @@ def _run_daemon(
         inbox.put(event)
     parts = Components(root, runner, agent, inbox, loaded, inherited)
     systemd = SystemdStatus(notifier)
-    install_signals(inbox, parts.configuration, systemd)
+    _install_signals(inbox, parts.configuration, systemd)
     parts.start()
     parts.board.realtime = become_realtime(grants)
     gc.freeze()
@@ -106,14 +103,38 @@ def _run_daemon(
     parts.close()
 
 
+def _install_signals(inbox: Inbox, configuration: Configuration, systemd: SystemdStatus) -> None:
+    """Let signals end the daemon, reload the files, and change the log level; no handler waits."""
+
+    def request_stop() -> None:
+        """On a system shutdown stop the services first; otherwise stop only the daemon."""
+        kind = StopKind.LEAVE if boot_detection.shutdown_in_progress() else StopKind.RESTART
+        inbox.put(DaemonStopping(kind))
+
+    def on_stop(_number: int, _frame: object) -> None:
+        threading.Thread(target=request_stop, name="stop", daemon=True).start()
+
+    def on_reload(_number: int, _frame: object) -> None:
+        if not systemd.is_ready:  # `ready` would tell systemd too early that the start is complete
+            configuration.reload()
+            return
+        systemd.notifier.reloading()
+        configuration.reload(lambda _loaded: systemd.notifier.ready())
+
+    signal.signal(signal.SIGTERM, on_stop)
+    signal.signal(signal.SIGINT, on_stop)
+    signal.signal(signal.SIGHUP, on_reload)
+    signal.signal(signal.SIGUSR1, lambda *_: logging_setup.change_level(1))
+    signal.signal(signal.SIGUSR2, lambda *_: logging_setup.change_level(-1))
+
+
 def _first_configuration(root: Root, node: str, files: ClusterFiles, runner: Runner) -> Loaded:
     """Ask the agent which services there are, and join them with the cluster's files."""
     listing = directory_state(root)
     records = read_newest(root.var / STORE_NAME, root.run / STORE_NAME).instances
     run_history.record_runs(root, {name for name, record in records.items() if has_run(record)})
     loaded = replace(combine(root, node, files, declare_now(runner, at_once=True)), listing=listing)
-    errors = protocol_errors(root, files, loaded.config)
-    if errors:
+    if errors := protocol_errors(root, files, loaded.config):
         runner.close()
         raise ConfigurationErrors(errors)
     return loaded

@@ -70,7 +70,7 @@ def combine(
         return Loaded(config, files, (answer.reason,), answered=False, complete=False, holdings=old_holdings)
     errors = _errors_by_name(answer)
     facts = FileFacts(
-        error_of=lambda svcname: errors.get(svcname) or next(map(str, _line_errors(files, svcname)), ""),
+        error_of=lambda svcname: errors.get(svcname) or _line_error(files, svcname),
         exists=lambda svcname: _has_file(root, svcname) or _in_services_file(node, files, svcname),
         disabled=answer.disabled,
         nodes=files.nodes,
@@ -96,8 +96,7 @@ _ERROR_FILE_PREFIX = re.compile(r"(?:[^:\s]*/)?(?P<svcname>[^/\s:]+?)(?:\.env|\.
 def _errors_by_name(answer: Declared) -> dict[str, str]:
     errors: dict[str, str] = {}
     for line in answer.errors:
-        match = _ERROR_FILE_PREFIX.match(line)
-        if match is not None:
+        if match := _ERROR_FILE_PREFIX.match(line):
             errors.setdefault(match["svcname"], line)
     return errors
 
@@ -111,8 +110,8 @@ def _in_services_file(node: str, files: ClusterFiles, svcname: str) -> bool:
     return is_named or files.services.may_name(svcname)
 
 
-def _line_errors(files: ClusterFiles, svcname: str) -> tuple[ConfigurationError, ...]:
-    return files.services.errors if files.services.may_name(svcname) else ()
+def _line_error(files: ClusterFiles, svcname: str) -> str:
+    return next(map(str, files.services.errors), "") if files.services.may_name(svcname) else ""
 
 
 def protocol_errors(root: Root, files: ClusterFiles, config: Config) -> tuple[ConfigurationError, ...]:
@@ -149,19 +148,19 @@ def _line_digest(service: Service) -> str:
 
 def _digest(files: ClusterFiles, services: Mapping[str, Service]) -> bytes:
     """Return the digest that all nodes must agree on; it includes protocol, fencing and `lease = no`."""
+    settings, lines = files.settings, []
+    if settings.protocol is not Protocol.NATIVE:
+        lines.append(f"protocol {settings.protocol.value}\n")
+    # Nodes must agree on fencing: a node that can be powered off, but cannot do the same, is not safe
+    # from a start of its services here.
+    if fenced := sorted({device.node for device in settings.fences}):
+        lines.append(f"fenced {' '.join(fenced)}\n")
+    if settings.policies.lease is LeasePolicy.NO:
+        lines.append("lease no\n")
     digest = shared_digest(files.nodes, files.links, services)
-    if files.settings.protocol is not Protocol.NATIVE:
-        protocol = f"protocol {files.settings.protocol.value}\n".encode()
-        digest = hashlib.blake2b(protocol + digest, digest_size=len(digest)).digest()
-    fenced = sorted({device.node for device in files.settings.fences})
-    if fenced:
-        # Nodes must agree on fencing: a node that can be powered off, but cannot do the same, is not safe
-        # from a start of its services here.
-        fenced_line = f"fenced {' '.join(fenced)}\n".encode()
-        digest = hashlib.blake2b(fenced_line + digest, digest_size=len(digest)).digest()
-    if files.settings.policies.lease is not LeasePolicy.NO:
-        return digest
-    return hashlib.blake2b(b"lease no\n" + digest, digest_size=len(digest)).digest()
+    for line in lines:
+        digest = hashlib.blake2b(line.encode() + digest, digest_size=len(digest)).digest()
+    return digest
 
 
 def unmanaged_service_notes(files: ClusterFiles, services: tuple[Service, ...]) -> tuple[str, ...]:

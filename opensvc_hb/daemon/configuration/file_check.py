@@ -38,10 +38,8 @@ class FileCheck(threading.Thread):
             files = read_cluster_files(root, node, with_machine=False, may_be_late=lambda _link: True)
             if files.links != loaded.files.links:  # only then are disks opened
                 read_cluster_files(root, node, may_be_late=lambda _link: True)
-            lost = lost_protections(
-                loaded.config, compose(node, files, services), loaded.files.keyring, files.keyring
-            )
-            if lost:
+            config = compose(node, files, services)
+            if lost := lost_protections(loaded.config, config, loaded.files.keyring, files.keyring):
                 raise LostProtectionError(lost)
         except HbError as error:
             errors = tuple(limit_per_file(error.each_line()))

@@ -43,10 +43,7 @@ class ClusterFiles:
 
 
 def read_cluster_files(
-    root: Root,
-    node: str,
-    with_machine: bool = True,
-    may_be_late: Optional[Callable[[Link], bool]] = None,
+    root: Root, node: str, with_machine: bool = True, may_be_late: Optional[Callable[[Link], bool]] = None
 ) -> ClusterFiles:
     """Read nodes, monitor, key, hb.conf and services, and check them against this machine."""
     # `may_be_late`: tells whether a link's disk or interface may be missing now; with None, nothing may be

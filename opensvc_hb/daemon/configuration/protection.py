@@ -40,8 +40,6 @@ def lost_protections(
     if keys_before.cluster_id != keys_after.cluster_id or keys_before.sealing_key not in keys_after.keys:
         lost.append("the key that seals the beats now would be lost: no node would hear the other (key)")
     elif without_key:
-        nodes = ", ".join(without_key)
-        lost.append(
-            f"{nodes} would not hear this node: copy the key file there, and reload there, first (key)"
-        )
+        remedy = "copy the key file there, and reload there, first (key)"
+        lost.append(f"{', '.join(without_key)} would not hear this node: {remedy}")
     return tuple(lost)

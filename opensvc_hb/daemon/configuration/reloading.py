@@ -12,9 +12,10 @@ import logging
 import queue
 import threading
 from dataclasses import dataclass, replace
+from functools import partial
 from operator import attrgetter
 from pathlib import Path
-from typing import Callable, NamedTuple, Optional, Sequence
+from typing import Callable, Optional, Sequence
 
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.events import ConfigurationChanged
@@ -84,15 +85,6 @@ class RefusedFenceError(HbError):
     """A fence agent is missing, or rejects its settings in hb.conf; detected now, not at a takeover."""
 
 
-class _Request(NamedTuple):
-    """A request to reload the configuration."""
-
-    reply: Callable[[Loaded], None]
-    is_final: bool
-    forget: tuple[str, ...]
-    only_services: bool = False  # reread only the services; the cluster's files stay as they are
-
-
 @dataclass(eq=False)
 class Configuration:
     """Reads the configuration again on request (`reload`), and hands it to the event loop."""
@@ -115,7 +107,7 @@ class Configuration:
         self._initial = self.loaded.files.settings
         self._has_reloaded = False
         self._compared: dict[str, tuple[list[str], list[str]]] = {}  # used by the statuses thread
-        self._requests: TimedQueue[Optional[_Request]] = TimedQueue()
+        self._requests: TimedQueue[Optional[Callable[[], None]]] = TimedQueue()  # None: the thread ends
         self._thread = threading.Thread(target=self._run, name="configuration", daemon=True)
 
     def start(self) -> None:
@@ -130,8 +122,9 @@ class Configuration:
     ) -> None:
         """Request a reload of the whole configuration; safe in a signal handler."""
         # `is_final`: accept the files even if protection is lost, or services are forgotten. `forget`: hb
-        # names of services that were removed, and are not waited for.
-        self._requests.put(_Request(on_done, is_final, forget, only_services))
+        # names of services that were removed, and are not waited for. `only_services`: the cluster's files
+        # are not read again.
+        self._requests.put(partial(self._serve, on_done, is_final, forget, only_services))
 
     def compare_holdings(self, svcname: str, found: list[str]) -> None:
         """Read the services again if a status has found other holdings than the guardian knows."""
@@ -168,12 +161,17 @@ class Configuration:
                 continue
             if request is None:
                 return
-            try:
-                self._reload(request.is_final, request.forget, request.only_services)
-                request.reply(self.loaded)
-            except Exception:
-                log.exception("the configuration could not be read again; the last one stays in force")
-                request.reply(replace(self.loaded, problems=("failed, see the daemon's log",), refused=True))
+            request()
+
+    def _serve(
+        self, on_done: Callable[[Loaded], None], is_final: bool, forget: tuple[str, ...], only_services: bool
+    ) -> None:
+        try:
+            self._reload(is_final, forget, only_services)
+            on_done(self.loaded)
+        except Exception:
+            log.exception("the configuration could not be read again; the last one stays in force")
+            on_done(replace(self.loaded, problems=("failed, see the daemon's log",), refused=True))
 
     def _next_reload_s(self) -> Optional[float]:
         """Return the seconds until the next automatic reload; None for never."""
@@ -202,8 +200,7 @@ class Configuration:
         answer = declare_now(self.runner)
         node, now = old.config.node, self.clock()
         loaded = combine(self.root, node, files, answer, old, now, self.forget_s, is_final)
-        errors = protocol_errors(self.root, files, loaded.config)
-        if errors:
+        if errors := protocol_errors(self.root, files, loaded.config):
             self._refuse(ConfigurationErrors(errors))
             return
         without_key = self.peers_lacking_key(files.keyring.sealing_key.fingerprint)
@@ -211,16 +208,15 @@ class Configuration:
         if lost and not is_final:
             self._refuse(LostProtectionError(lost), lost)
             return
-        loaded = replace(
-            loaded, needs_restart=waiting_for_restart(files.settings, self._initial), listing=listing
-        )
+        needs_restart = waiting_for_restart(files.settings, self._initial)
+        loaded = replace(loaded, needs_restart=needs_restart, listing=listing)
         if only_services and old.refused:
             loaded = replace(loaded, problems=old.problems, refused=True, losses=old.losses)
         links: Optional[Links] = None
         if _LINK_SETTINGS(files) != _LINK_SETTINGS(old.files):
             # No beat leaves until the new links exist, so wait only briefly for a thread on a hung disk.
             shortest_s = min((link.timeout_s for link in old.files.links), default=LINKS_CLOSE_S)
-            self.links.erase_later({link.id for link in old.files.links} - {link.id for link in files.links})
+            self.links.erase_later(known - {link.id for link in files.links})
             self.links.close(min(LINKS_CLOSE_S, shortest_s / 5))
             self.links = links = self.make_links(loaded.config, files)
         self.links.order_services(loaded.config.services)

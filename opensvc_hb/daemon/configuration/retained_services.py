@@ -85,10 +85,9 @@ def merge_services(
             reason = "its file is gone: put it back"
         # a service that is forgotten while it runs has no lease, so another node would start it too
         remedy = _FORCE_HINT if forget_s(name) < math.inf else f"{TO_REMOVE} hbmgr off {name}"
-        problems.append(
-            f"{old.svcname}: {reason}; until then it stays as it was, and is not started; {remedy}"
-        )
-        services[name] = replace(old, obstacle=f"{old.svcname}: {reason}")
+        obstacle = f"{old.svcname}: {reason}"
+        problems.append(f"{obstacle}; until then it stays as it was, and is not started; {remedy}")
+        services[name] = replace(old, obstacle=obstacle)
     return ManagedServices(tuple(services.values()), tuple(problems), missing_since)
 
 

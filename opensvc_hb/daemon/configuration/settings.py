@@ -70,10 +70,8 @@ class Settings:
         """Settings that are accepted but may not be intended."""
         if not self.control_group or self.control_admin_group:
             return ()
-        return (
-            f"hb.conf: members of {self.control_group} may act, not only look: name a control_admin_group to "
-            "part the two",
-        )
+        remedy = "name a control_admin_group to part the two"
+        return (f"hb.conf: members of {self.control_group} may act, not only look: {remedy}",)
 
 
 # Keywords that a running daemon cannot apply, because its threads and its socket were made from them.
@@ -128,26 +126,22 @@ class _UnknownAccountError(ValueError):
     """The group or user does not exist, or the name service cannot be reached."""
 
 
+def _account(kind: str, name: str) -> str:
+    """Return the name of a user or a group, if it is empty or the name service knows it."""
+    look_up, database = (gid_of, "group") if kind == "group" else (uid_of, "passwd")
+    if_late = "has no rights yet" if kind == "group" else "is not known yet"
+    try:
+        if name:
+            look_up(name)
+    except KeyError:
+        raise _UnknownAccountError(f"there is no {kind} '{name}': see getent {database}") from None
+    except LookupTimedOutError as error:
+        raise _UnknownAccountError(f"{kind} '{name}' {if_late}: {error}") from None
+    return name
+
+
 def _group(text: str) -> Optional[str]:
-    if text:
-        try:
-            gid_of(text)
-        except KeyError:
-            raise _UnknownAccountError(f"there is no group '{text}': see getent group") from None
-        except LookupTimedOutError as error:
-            raise _UnknownAccountError(f"group '{text}' has no rights yet: {error}") from None
-    return text or None
-
-
-def _user(text: str) -> str:
-    if text:
-        try:
-            uid_of(text)
-        except KeyError:
-            raise _UnknownAccountError(f"there is no user '{text}': see getent passwd") from None
-        except LookupTimedOutError as error:
-            raise _UnknownAccountError(f"user '{text}' is not known yet: {error}") from None
-    return text
+    return _account("group", text) or None
 
 
 def _device(text: str) -> str:
@@ -283,12 +277,9 @@ OPTIONS: tuple[Option, ...] = (
         "Directory with OpenHA's layout whose state files are kept up to date; set by hbmgr compat install.",
     ),
     Option(
-        "notify",
-        _path,
-        "",
-        "Command that is run at each change of a service's state, takeover and alarm.",
+        "notify", _path, "", "Command that is run at each change of a service's state, takeover and alarm."
     ),
-    Option("notify_user", _user, "", "User as whom that command runs; empty: root."),
+    Option("notify_user", partial(_account, "user"), "", "User as whom that command runs; empty: root."),
     Option(
         "metrics_directory",
         _path,

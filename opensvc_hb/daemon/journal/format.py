@@ -13,10 +13,8 @@ from opensvc_hb.core.model.replace import replace
 from opensvc_hb.daemon.journal.old_entries import facts_from_text
 
 JOURNAL_NAME = "hb.journal"
-ROTATE_BYTES = 4 * 1024 * 1024
-# The most that is read of one file; an earlier release may have let it grow beyond `ROTATE_BYTES`.
+# The most that is read of one file; an earlier release may have let it grow beyond `writer.ROTATE_BYTES`.
 FILE_BYTES_MAX = 64 << 20
-ROTATED_FILES = 4
 ROTATED_FILES_READ = 16  # more than are kept now, because the number kept may have been larger
 
 
@@ -53,5 +51,6 @@ def decode_record(line: bytes) -> Optional[JournalRecord]:
         return None
 
 
-def rotated_path(path: Path, number: int) -> Path:
-    return path.with_name(f"{path.name}.{number}")
+def journal_files(path: Path) -> list[Path]:
+    """Return the names that the files of a journal may have, newest first."""
+    return [path, *(path.with_name(f"{path.name}.{number}") for number in range(1, ROTATED_FILES_READ + 1))]

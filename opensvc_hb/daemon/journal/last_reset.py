@@ -3,7 +3,7 @@
 Before a reset the guardian gives notice (`guardian/notice`) in its own log, and to the daemon, which journals
 it. If either file ends with such a notice, the reset came.
 
-Runs in: main thread, before there is a monitor.
+Runs in: main thread, before the event loop exists.
 """
 
 from __future__ import annotations

@@ -53,47 +53,29 @@ def _link_facts(record: JournalRecord, match: Match[str]) -> Facts:
     return Facts(match[2], match[1], after=match[3], seconds=_age_s(record.reason))
 
 
-_Reader = Callable[[JournalRecord, Match[str]], Facts]
-_Form = tuple["re.Pattern[str]", _Reader]
-_CHANGES: tuple[_Form, ...] = ((re.compile(r"([A-Z_]+) -> ([A-Z_]+)"), _state_change_facts),)
-_RESOURCE_FORM: _Form = (
-    re.compile(r"(\S+) is (up|down|unknown)(?: .*|:.*)?", re.DOTALL),
-    lambda _r, m: Facts(part=m[1], after=m[2]),
-)
-_FORMS: Mapping[str, tuple[_Form, ...]] = {
-    "adopt": (*_CHANGES, (re.compile(r"([A-Z_]+)"), lambda _record, m: Facts(before=m[1], after=m[1]))),
-    "peer state": (
-        (re.compile(r"(\S+): ([A-Z_]+) -> ([A-Z_]+)"), lambda _r, m: Facts(m[1], before=m[2], after=m[3])),
-    ),
-    "node": ((re.compile(r"daemon started, incarnation (\d+)"), _daemon_start_facts),),
-    "peer": (
-        (re.compile(r"(\S+) heard"), _peer_heard_facts),
-        (re.compile(r"(\S+) is (.+)"), _liveness_facts),
-    ),
-    "link": (
-        (re.compile(r"(\S+) from (\S+) is (UP|DOWN)"), _link_facts),
-        (
-            re.compile(r"(\S+) from (\S+) was silent for ([\d.]+) s"),
-            lambda _record, m: Facts(m[2], m[1], seconds=float(m[3])),
-        ),
-    ),
-    "action": (
-        (
-            re.compile(r"(\w+) (.+) in ([\d.]+) s"),
-            lambda _record, m: Facts(part=m[1], after=m[2], seconds=float(m[3])),
-        ),
-    ),
-    "operator": (*_CHANGES, (re.compile(r"(\S+) by (.+)"), lambda _record, m: Facts(part=m[1], who=m[2]))),
-    "wish": ((re.compile(r".*"), lambda r, _m: Facts(who=m[1] if (m := _WHO.fullmatch(r.reason)) else "")),),
-    "monitor": (_RESOURCE_FORM,),
-    "alarm": (*_CHANGES, _RESOURCE_FORM),
+_Form = tuple[str, Callable[[JournalRecord, Match[str]], Facts]]  # the pattern of a text, and its reader
+_CHANGE: _Form = (r"([A-Z_]+) -> ([A-Z_]+)", _state_change_facts)
+_RESOURCE: _Form = (r"(?s)(\S+) is (up|down|unknown)(?: .*|:.*)?", lambda _, m: Facts(part=m[1], after=m[2]))
+_FORMS: Mapping[str, list[_Form]] = {
+    "adopt": [_CHANGE, (r"([A-Z_]+)", lambda _, m: Facts(before=m[1], after=m[1]))],
+    "peer state": [(r"(\S+): ([A-Z_]+) -> ([A-Z_]+)", lambda _, m: Facts(m[1], before=m[2], after=m[3]))],
+    "node": [(r"daemon started, incarnation (\d+)", _daemon_start_facts)],
+    "peer": [(r"(\S+) heard", _peer_heard_facts), (r"(\S+) is (.+)", _liveness_facts)],
+    "link": [
+        (r"(\S+) from (\S+) is (UP|DOWN)", _link_facts),
+        (r"(\S+) from (\S+) was silent for ([\d.]+) s", lambda _, m: Facts(m[2], m[1], seconds=float(m[3]))),
+    ],
+    "action": [(r"(\w+) (.+) in ([\d.]+) s", lambda _, m: Facts(part=m[1], after=m[2], seconds=float(m[3])))],
+    "operator": [_CHANGE, (r"(\S+) by (.+)", lambda _, m: Facts(part=m[1], who=m[2]))],
+    "wish": [(r".*", lambda r, _m: Facts(who=m[1] if (m := _WHO.fullmatch(r.reason)) else ""))],
+    "monitor": [_RESOURCE],
+    "alarm": [_CHANGE, _RESOURCE],
 }
 
 
 def facts_from_text(record: JournalRecord) -> Facts:
     """Return the facts of an entry of an earlier release, read from its text."""
-    for form, read in _FORMS.get(record.kind, _CHANGES if record.service else ()):
-        match = form.fullmatch(record.text)
-        if match is not None:
+    for pattern, read in _FORMS.get(record.kind, [_CHANGE] if record.service else []):
+        if match := re.fullmatch(pattern, record.text):
             return read(record, match)
     return NO_FACTS

@@ -1,4 +1,4 @@
-"""Reads the entries of the event journal and of its rotated files, for the commands."""
+"""Reads the entries of the event journal and of its rotated files."""
 
 from __future__ import annotations
 
@@ -7,15 +7,11 @@ import errno
 import os
 import re
 from pathlib import Path
-from typing import BinaryIO, Iterator
+from typing import BinaryIO, Iterator, Optional
 
 from opensvc_hb.core.model.journal_entry import JournalRecord
-from opensvc_hb.daemon.journal.format import (
-    FILE_BYTES_MAX,
-    ROTATED_FILES_READ,
-    decode_record,
-    rotated_path,
-)
+from opensvc_hb.core.reporting.history import histories
+from opensvc_hb.daemon.journal.format import FILE_BYTES_MAX, decode_record, journal_files
 from opensvc_hb.errors import HbError
 
 
@@ -43,7 +39,7 @@ def _open_files(path: Path, stack: contextlib.ExitStack) -> list[BinaryIO]:
     while True:
         newest = _identity(path)
         files: list[BinaryIO] = []
-        for name in (path, *(rotated_path(path, number) for number in range(1, ROTATED_FILES_READ + 1))):
+        for name in journal_files(path):
             with contextlib.suppress(FileNotFoundError):
                 files.append(stack.enter_context(name.open("rb")))
         if len({os.fstat(file.fileno())[1:3] for file in files}) == len(files) and _identity(path) == newest:
@@ -77,3 +73,15 @@ def read_entries(
     except OSError as error:
         raise JournalUnreadable(path, error) from error
     return records
+
+
+def ran_elsewhere(journal: Path, node: str, service: str) -> Optional[float]:
+    """Return when the service last ran on another node, in seconds since 1970; None if unknown."""
+    # A timer that is started here makes up for what was due since then, and for nothing before.
+    pattern = rf'"service":"(?:{re.escape(service)})?"'
+    try:
+        history = histories([read_entries(journal, pattern=pattern.encode())]).get(service)
+    except HbError:
+        return None
+    runs = () if history is None else history.runs
+    return max((run.end.at_s for run in runs if run.node != node and run.end is not None), default=None)

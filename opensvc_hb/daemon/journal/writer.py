@@ -6,7 +6,7 @@ Each `Journal` effect of the core becomes one line of JSON in `var/log/opensvc/h
      "service": "svc1", "kind": "...", "rule": "...", "text": "...", "reason": "...",
      "inputs": {"name": "value", ...}, "facts": {...}}
 
-`facts` is for programs, all else for people (`core.journal_entry`). `at` is CLOCK_BOOTTIME in seconds, by
+`facts` is for programs, all else for people (`JournalRecord`). `at` is CLOCK_BOOTTIME in seconds, by
 which entries of one boot compare; `wall` is for people. A line is one write, so that a reader sees it whole
 or, after a power cut or on a full disk, torn: readers skip a line that is no entry. Files rotate by size and
 rename.
@@ -17,8 +17,8 @@ power cut it shows when the node went down.
 Writing never fails for the caller: what cannot be written waits in memory (the last
 `UNWRITTEN_MAX` entries) and is written first once there is space again.
 
-Runs in: `JournalThread.put` in the monitor thread, the writing in the journal thread, so
-that a slow disk delays no decision; `read_entries` anywhere, also in other processes.
+Runs in: `JournalThread.put` in the event loop, the writing in the journal thread, so
+that a slow disk delays no decision.
 """
 
 from __future__ import annotations
@@ -36,19 +36,13 @@ from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.core.reporting.history import ALIVE, ALIVE_EVERY_S
 from opensvc_hb.daemon.access.rights import READ, restrict_access
-from opensvc_hb.daemon.journal.format import (
-    ROTATE_BYTES,
-    ROTATED_FILES,
-    ROTATED_FILES_READ,
-    decode_record,
-    encode_record,
-    rotated_path,
-    wall_text,
-)
+from opensvc_hb.daemon.journal.format import decode_record, encode_record, journal_files, wall_text
 from opensvc_hb.linux.clock import boottime
 
 log = logging.getLogger(__name__)
 
+ROTATE_BYTES = 4 * 1024 * 1024
+ROTATED_FILES = 4
 UNWRITTEN_MAX = 1000
 QUEUE_MAX = 10_000
 RETRY_S = 10.0  # retry interval for entries that wait for space, even if nothing new happens
@@ -105,7 +99,8 @@ class JournalWriter:
     def _write(self, lines: Iterable[bytes]) -> None:
         self._unwritten.extend(lines)
         try:
-            self._append_unwritten()
+            while self._unwritten and self._fill_file():
+                self._rotate()
         except OSError as error:
             if not self._failing:
                 log.error("event journal %s: %s; entries wait in memory", self.path, error.strerror)
@@ -134,11 +129,6 @@ class JournalWriter:
     def statistics(self) -> JournalStatistics:
         """Return how many entries wait, and how many were lost."""
         return JournalStatistics(len(self._unwritten), self._lost)
-
-    def _append_unwritten(self) -> None:
-        """Write the queued records, oldest first; raises OSError if any remain."""
-        while self._unwritten and self._fill_file():
-            self._rotate()
 
     def _fill_file(self) -> bool:
         """Write queued records to the newest file as long as they fit; tell whether the file is full."""
@@ -171,8 +161,7 @@ class JournalWriter:
 
     def _grant_read_access(self) -> None:
         """Give only the configured groups read access to the journal, including its rotated files."""
-        older = [rotated_path(self.path, number) for number in range(1, ROTATED_FILES_READ + 1)]
-        for path in (self.path, *(() if self._is_shared else older)):
+        for path in [self.path] if self._is_shared else journal_files(self.path):
             try:
                 restrict_access(path, self.readers, READ)
             except FileNotFoundError:
@@ -190,10 +179,10 @@ class JournalWriter:
     def _rotate(self) -> None:
         """Rename each file to the next older name, the oldest first; the last one is deleted."""
         # In this order a reader that opens the newest name first meets every file at least once.
+        names = journal_files(self.path)
         for number in range(self.rotated_files, 0, -1):
-            newer = self.path if number == 1 else rotated_path(self.path, number - 1)
             with contextlib.suppress(FileNotFoundError):
-                newer.replace(rotated_path(self.path, number))
+                names[number - 1].replace(names[number])
 
 
 class JournalThread:

@@ -27,9 +27,7 @@ _RETRY_STATES = frozenset({"STOPPED", "START_READY", "STARTING", "START_FAILED"}
 _HISTORY_LENGTH = 16  # this many runs and failures of a service are enough to find its last outage
 
 Event = dict[str, Any]  # the object that the command reads from its standard input
-_Key = tuple[
-    str, str, str, int
-]  # an alarm's ID, service and subject, and a number among alarms that share them
+_Key = tuple[str, str, str, int]  # an alarm's ID, service and subject, and a number among equal ones
 
 
 def make_event(

@@ -110,16 +110,12 @@ class Observer:
         alarms = [alarm for alarm in document["alarms"] if alarm["id"] != "notify-fails"]
         for event in self._alarms.update(alarms, boottime(), wall_text()):
             self.notifications.put(event)
-        directory = self.directory
-        if directory is None:
-            self.problem = ""
-            return
         try:
-            text = metrics_text(document, wall_s())
-            replace_file(directory / FILE_NAME, text.encode("utf-8", "backslashreplace"), mode=0o644)
+            if (directory := self.directory) is not None:
+                text = metrics_text(document, wall_s())
+                replace_file(directory / FILE_NAME, text.encode("utf-8", "backslashreplace"), mode=0o644)
+            self.problem = ""
         except WriteError as error:
             if not self.problem:
                 log.warning("metrics: %s", error)
             self.problem = str(error)
-        else:
-            self.problem = ""

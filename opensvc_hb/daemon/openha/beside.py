@@ -25,21 +25,12 @@ log = logging.getLogger("daemon")
 Programs = Sequence[tuple[int, str]]  # pid and name of each running OpenHA daemon
 
 # OpenHA's daemons, by the name the kernel knows them by.
-PROGRAMS = frozenset(
-    {
-        "nmond",
-        *(f"heart{end}{kind}" for end in "dc" for kind in ("", "_unicast", "_dio", "_raw")),
-    }
-)
+PROGRAMS = {"nmond", *(f"heart{end}{kind}" for end in "dc" for kind in ("", "_unicast", "_dio", "_raw"))}
 # The directories of OpenHA's programs, below the root: the later layout, then the legacy one.
 PROGRAM_DIRECTORIES = ("usr/lib/openha/bin", "usr/local/cluster/bin")
 # The program that starts services; our own tree with OpenHA's layout has none of that name.
 MONITOR = "nmond"
-START_LINKS = (
-    "etc/systemd/system/*.wants/*openha.service",
-    "etc/rc[2-5].d/S*openha",
-    "etc/rc[2-5].d/S*ezha",
-)
+START_LINKS = ("etc/systemd/system/*.wants/*openha.service", "etc/rc[2-5].d/S*openha", "etc/rc[2-5].d/S*ezha")
 CACHE_S = 10.0  # how long a scan of all processes is cached
 
 
@@ -82,17 +73,15 @@ def openha_warnings(root: Root, programs: Programs, daemon_runs: bool = True) ->
         pid, name = programs[0]
         pids = " ".join(str(process_id) for process_id, _ in programs)
         text = f"OpenHA runs here ({name}, process {pid}), and starts services a second time"
-        warnings.append(
-            Alarm("openha-runs", f"{text}: end its daemons, which stops no service:", f"kill {pids}")
-        )
+        remedy = "end its daemons, which stops no service:"
+        warnings.append(Alarm("openha-runs", f"{text}: {remedy}", f"kill {pids}"))
     links = [path for pattern in START_LINKS for path in sorted(root.top.glob(pattern))]
     directories = program_directories(root)
     executable = [directory for directory in directories if is_executable(directory)]
     if links and executable:
         text = f"OpenHA starts at boot ({links[0]}), and would start services a second time: switch it off:"
-        warnings.append(
-            Alarm("openha-starts-at-boot", text, f"cd {executable[0]} && chmod a-x hb service nmond heart*")
-        )
+        command = f"cd {executable[0]} && chmod a-x hb service nmond heart*"
+        warnings.append(Alarm("openha-starts-at-boot", text, command))
     elif links and not directories:
         text = (
             f"OpenHA starts at boot ({links[0]}), and would start services a second time: remove that link; "

@@ -3,7 +3,7 @@
 Used if hb.conf names a tree (`openha_tree`). The daemon never reads these files. A file that cannot be
 written is an alarm, and delays nothing.
 
-Runs in: state-files thread; `offer` in the monitor thread, `use` in the configuration thread.
+Runs in: state-files thread; `offer` in the event loop, `use` in the configuration thread.
 """
 
 from __future__ import annotations
@@ -22,7 +22,6 @@ from opensvc_hb.linux.clock import boottime
 
 log = logging.getLogger("state-files")
 
-THREAD_NAME = "state-files"
 REPEAT_S = 60.0  # all files are rewritten this often: somebody may have removed or overwritten a file
 RETRY_S = 5.0  # the interval of the rewrite after a failure
 CLOSE_S = 2.0
@@ -57,7 +56,7 @@ class StateFiles:
         self._condition = threading.Condition()
         # Held while files are written: once `use` has returned, nothing is written to the old tree.
         self._write_lock = threading.Lock()
-        self._thread = threading.Thread(target=self._run, name=THREAD_NAME, daemon=True)
+        self._thread = threading.Thread(target=self._run, name="state-files", daemon=True)
 
     def start(self) -> None:
         self._thread.start()
@@ -96,22 +95,18 @@ class StateFiles:
             self._thread.join(CLOSE_S)
 
     def _run(self) -> None:
+        closing = False
         try:
-            while not self._turn():
-                pass
+            while not closing:
+                with self._condition:
+                    self._condition.wait_for(lambda: self._is_changed or self._closing, self._wait_s())
+                    self._is_changed = False
+                    tree, state, closing = self._tree, self._state, self._closing
+                if tree is not None and state is not None:
+                    self._write(tree, states_to_write(state))
         except Exception:  # the top of the thread: the only harm is that scripts read old states
             log.exception("the state files are no longer kept up to date")
             self.problem = "the thread failed, see the daemon's log"
-
-    def _turn(self) -> bool:
-        """Wait until a write is due, and write; return True if the thread is to stop."""
-        with self._condition:
-            self._condition.wait_for(lambda: self._is_changed or self._closing, self._wait_s())
-            self._is_changed = False
-            tree, state, closing = self._tree, self._state, self._closing
-        if tree is not None and state is not None:
-            self._write(tree, states_to_write(state))
-        return closing
 
     def _wait_s(self) -> Optional[float]:
         """Return the seconds until the files are rewritten even without a change; None for never."""
@@ -150,8 +145,7 @@ class StateFiles:
         for service in self._services - current:
             with contextlib.suppress(OSError):  # a directory with foreign files stays
                 remove_state_files(tree, service)
-        for key in [key for key in self._written if key[0] not in current]:
-            del self._written[key]
+        self._written = {key: state for key, state in self._written.items() if key[0] in current}
         self._services = current
 
 

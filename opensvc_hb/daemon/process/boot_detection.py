@@ -1,7 +1,5 @@
-"""Is this the only daemon of its root? Has the node booted, or does it shut down?
+"""Has the node booted, or does it shut down?
 
-- A lock (flock) excludes other daemons, and lets commands wait for a daemon that starts. Its file is never
-  removed, because two daemons could then each lock one.
 - The kernel's boot ID and the start time of process 1 distinguish a boot from a restart, in a PID namespace
   as well.
 - A stop of the daemon means "the node leaves" only while the system shuts down.

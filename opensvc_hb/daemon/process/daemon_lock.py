@@ -1,4 +1,7 @@
-"""The lock that lets only one daemon run on a node."""
+"""The lock (flock) that lets only one daemon run on a node, and lets commands wait for a daemon that starts.
+
+Its file is never removed, because two daemons could then each lock one.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +9,6 @@ import contextlib
 import fcntl
 import os
 import time
-import weakref
 from pathlib import Path
 from typing import Optional
 
@@ -38,19 +40,13 @@ class DaemonLock:
         self._descriptors = descriptors
         # A child shares the lock, and would hold it after the daemon's death: a runner in a long start must
         # not keep the next daemon out. Closing the child's copy unlocks nothing.
-        self_ref = weakref.ref(self)
-        os.register_at_fork(after_in_child=lambda: _close_in_child(self_ref()))
+        os.register_at_fork(after_in_child=self.release)
 
     def release(self) -> None:
         """Release the lock, so that another daemon can start; process exit also releases it."""
         descriptors, self._descriptors = self._descriptors, ()
         for descriptor in descriptors:
             os.close(descriptor)
-
-
-def _close_in_child(lock: Optional[DaemonLock]) -> None:
-    if lock is not None:
-        lock.release()
 
 
 def _try_lock(descriptor: int) -> bool:

@@ -55,18 +55,15 @@ class Inherited:
         """Return the events that the event loop gets before all others."""
         found = self.found_guardian if isinstance(self.found_guardian, FoundGuardian) else None
         lease = (None, 0.0, ()) if found is None else found.lease
-        booted = bool(self.new_boot)
-        started = DaemonStarted(
-            loaded.config, self.stored, booted, *lease, loaded.complete, first_start=booted
-        )
+        booted, config = bool(self.new_boot), loaded.config
+        started = DaemonStarted(config, self.stored, booted, *lease, loaded.complete, first_start=booted)
         reports = () if found is None else found.reports
         reset = () if self.reset is None else (self.reset,)
         return (started, *reset, *(GuardianActed(r.services, r.what, r.alarm) for r in reports))
 
     def make_guardian(self, loaded: Loaded) -> Guardian:
-        guardian = Guardian(
-            guard_config(loaded), self.supervisor.confirmations, self.supervisor.respawn, boottime
-        )
+        supervisor = self.supervisor
+        guardian = Guardian(guard_config(loaded), supervisor.confirmations, supervisor.respawn, boottime)
         if isinstance(self.found_guardian, FoundGuardian):
             guardian.on_connected(self.found_guardian.connection)
         return guardian
@@ -84,7 +81,8 @@ def inherit(root: Root, loaded: Loaded, inbox: Inbox) -> Inherited:
     if store.damaged:
         log.error("%s", store.damaged)
     stored = store.read()
-    supervisor = _make_supervisor(root, inbox)
+    enter_scope = _enter_guardian_scope if under_systemd() else None
+    supervisor = GuardianSupervisor(root, environment_for_actions(os.environ), inbox, enter_scope)
     found = supervisor.connect_or_start(guard_config(loaded))
     if isinstance(found, FoundGuardian):
         found = supervisor.await_idle(found)
@@ -113,14 +111,9 @@ def remember_boot(root: Root, identity: str) -> None:
         log.error("a restart of the daemon will look like a boot of the node: %s", error)
 
 
-def _make_supervisor(root: Root, inbox: Inbox) -> GuardianSupervisor:
-    """Return the guardian's supervisor; under systemd it moves the guardian out of the daemon's cgroup."""
-
-    def enter_guardians_scope(pid: int) -> str:
-        return move_to_scope(f"opensvc_guardian-{pid}.scope", "OpenSVC guardian", pid)
-
-    enter = enter_guardians_scope if under_systemd() else None
-    return GuardianSupervisor(root, environment_for_actions(os.environ), inbox, enter)
+def _enter_guardian_scope(pid: int) -> str:
+    """Move the guardian out of the daemon's control group; return "" or why that failed."""
+    return move_to_scope(f"opensvc_guardian-{pid}.scope", "OpenSVC guardian", pid)
 
 
 def _new_boot(root: Root) -> str:

@@ -14,36 +14,61 @@ from __future__ import annotations
 import logging
 import os
 import select
+import socket
+import struct
 import sys
-from typing import Mapping, Optional, TextIO
+from typing import Iterable, Mapping, Optional, TextIO
 
 from opensvc_hb.daemon.notifications.entry_log import journald_fields
-from opensvc_hb.daemon.notifications.journald import Journald
 from opensvc_hb.parsing.printable import sanitize
 
+SOCKET = "/run/systemd/journal/socket"
 WRITE_WAIT_S = 0.02
 LINE_BYTES_MAX = 4096  # PIPE_BUF: a write up to this size to a pipe with room is atomic and does not block
 TEXT_MAX = 32_768  # characters in an entry with fields, so that its datagram fits journald's limit
 IDENTIFIER = "hbmgr"  # the program's name, which journald also gives to our lines on stderr
 # From quiet to verbose; the daemon starts at INFO.
 LEVELS = (logging.ERROR, logging.WARNING, logging.INFO, logging.DEBUG)
-_SYSLOG_LEVELS = {
-    logging.CRITICAL: 2,
-    logging.ERROR: 3,
-    logging.WARNING: 4,
-    logging.INFO: 6,
-    logging.DEBUG: 7,
-}
+_SYSLOG_LEVELS = {"CRITICAL": 2, "ERROR": 3, "WARNING": 4, "INFO": 6, "DEBUG": 7}
+_JOURNALD_FORMAT = "%(name)s: %(message)s"
+
+
+def encode_fields(fields: Iterable[tuple[str, str]]) -> bytes:
+    """Return the datagram of one entry; a field name may be repeated."""
+    # Source: systemd's "Native Journal Protocol". A value of several lines has its length in front.
+    parts = []
+    for name, value in fields:
+        encoded = value.encode("utf-8", "backslashreplace")
+        if b"\n" in encoded:
+            parts.append(name.encode() + b"\n" + struct.pack("<Q", len(encoded)) + encoded + b"\n")
+        else:
+            parts.append(name.encode() + b"=" + encoded + b"\n")
+    return b"".join(parts)
+
+
+class Journald:
+    """Sends to journald's socket, which may be unavailable at times."""
+
+    def __init__(self, address: str = SOCKET) -> None:
+        self._address = address
+
+    def send(self, fields: Iterable[tuple[str, str]]) -> bool:
+        """Send an entry without waiting; tell whether journald has accepted it."""
+        datagram = encode_fields(fields)
+        try:
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
+                sender.setblocking(False)
+                sender.sendto(datagram, self._address)
+        except OSError:
+            return False
+        return True
 
 
 class JournaldFormatter(logging.Formatter):
     """Lines for journald: `<N>name: text`, `<N>` on each line of a traceback too."""
 
-    def __init__(self) -> None:
-        super().__init__("%(name)s: %(message)s")
-
     def format(self, record: logging.LogRecord) -> str:
-        prefix = f"<{_SYSLOG_LEVELS.get(record.levelno, 6)}>"
+        prefix = f"<{_SYSLOG_LEVELS.get(record.levelname, 6)}>"
         return "\n".join(prefix + line for line in sanitize(super().format(record)).split("\n"))
 
 
@@ -78,7 +103,7 @@ class FieldsHandler(logging.Handler):
         text = sanitize(self.format(record))[:TEXT_MAX]
         fields = [
             ("MESSAGE", text),
-            ("PRIORITY", str(_SYSLOG_LEVELS.get(record.levelno, 6))),
+            ("PRIORITY", str(_SYSLOG_LEVELS.get(record.levelname, 6))),
             ("SYSLOG_IDENTIFIER", IDENTIFIER),
             *((name, sanitize(value)) for name, value in journald_fields(record)),
         ]
@@ -119,14 +144,11 @@ class NonBlockingHandler(logging.Handler):
 
 def is_journald(descriptor: int, environment: Mapping[str, str]) -> bool:
     # Source: systemd.exec(5), JOURNAL_STREAM: device and inode of the stream it was given.
-    stream = environment.get("JOURNAL_STREAM")
-    if not stream:
-        return False
     try:
         status = os.fstat(descriptor)
     except OSError:
         return False
-    return stream == f"{status.st_dev}:{status.st_ino}"
+    return environment.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
 
 
 def set_up_logging(
@@ -140,11 +162,11 @@ def set_up_logging(
     descriptor = (sys.stderr if stream is None else stream).fileno()
     variables = os.environ if environment is None else environment
     handler: logging.Handler = NonBlockingHandler(descriptor)
-    is_read_by_journald = is_journald(descriptor, variables)
-    handler.setFormatter(JournaldFormatter() if is_read_by_journald else ConsoleFormatter())
-    if is_read_by_journald and journald is not None:
+    to_journald = is_journald(descriptor, variables)
+    handler.setFormatter(JournaldFormatter(_JOURNALD_FORMAT) if to_journald else ConsoleFormatter())
+    if to_journald and journald is not None:
         handler = FieldsHandler(journald, handler)
-        handler.setFormatter(logging.Formatter("%(name)s: %(message)s"))
+        handler.setFormatter(logging.Formatter(_JOURNALD_FORMAT))
     # Our lines name no thread and no source line; looking these up costs as much as the line itself.
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
     logging._srcfile = None

@@ -3,18 +3,30 @@
 The protocol of sd_notify(3): `NAME=value` lines in a datagram to the socket in NOTIFY_SOCKET. Without that
 variable nothing happens. The variables are removed from the environment, so that no child can use them.
 
-Only the deciding loop feeds the watchdog. A message that systemd cannot take at once is dropped.
+Only the event loop feeds the watchdog. A message that systemd cannot take at once is dropped.
 
-Runs in: main thread, then monitor thread.
+Runs in: main thread, then event loop.
 """
 
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import socket
 import time
 from typing import MutableMapping, Optional
+
+from opensvc_hb.core.model.node_state import NodeState, Phase
+from opensvc_hb.daemon.alarms import alarms
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
+from opensvc_hb.linux.clock import boottime
+
+log = logging.getLogger("daemon")
+
+STATUS_PERIOD_S = 5.0
+# The interval of the status line while no instance and no peer changes: making it reads every service.
+STATUS_REFRESH_S = 60.0
 
 
 class Notifier:
@@ -81,3 +93,47 @@ class Notifier:
 def _status_line(status: str) -> list[str]:
     """Return a STATUS line with the text joined into one line; nothing for an empty text."""
     return [f"STATUS={' '.join(status.split())}"] if status else []
+
+
+class SystemdStatus:
+    """Reports readiness and status after every turn; the services are counted only after a change."""
+
+    def __init__(self, notifier: Notifier) -> None:
+        self.notifier = notifier
+        self.is_ready = False  # READY=1 has been sent
+        self._fed_at = 0.0
+        self._reported_at = 0.0
+        self._reported_state: tuple[object, ...] = ()
+
+    def report(self, state: NodeState) -> None:
+        """Report to systemd that the daemon is ready, and its status from time to time."""
+        now = boottime()
+        if state.phase is Phase.LEAVING:  # `leave_within` may be longer than the unit's TimeoutStopSec
+            self.notifier.extend_timeout(STATUS_REFRESH_S)
+        if not self.is_ready and state.phase is Phase.RUNNING:
+            self.is_ready = True
+            self.notifier.ready(_summary(state, now))
+            log.info("ready: %s", _summary(state, now))
+            return
+        if now - self._reported_at <= STATUS_PERIOD_S:
+            return
+        current = (state.instances, *(peer.liveness for peer in state.peers.values()))
+        if current != self._reported_state or now - self._reported_at > STATUS_REFRESH_S:
+            self._reported_at = now
+            self._reported_state = current
+            self.notifier.status(_summary(state, now))
+
+    def feed(self) -> None:
+        """Feed systemd's watchdog if that is due."""
+        period_s = self.notifier.feed_interval_s
+        now = boottime()
+        if period_s is not None and now - self._fed_at >= period_s / 2:
+            self._fed_at = now
+            self.notifier.feed_watchdog()
+
+
+def _summary(state: NodeState, now: float) -> str:
+    peers = ", ".join(f"{node} {peer.liveness.value}" for node, peer in state.peers.items()) or "no peers"
+    running = sum(i.state.name in ("STARTED", "FROZEN_START") for i in state.instances.values())
+    alarm_count = len(alarms(AlarmInput(state, now)))
+    return f"{running} of {len(state.instances)} services run here; {peers}; {alarm_count} alarms"

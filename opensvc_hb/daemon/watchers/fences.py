@@ -74,12 +74,8 @@ def devices_of(node: str, devices: Iterable[Device], services: Iterable[Service]
     found = [device for device in devices if device.node != node]
     fencing = [service for service in services if service.fences]
     for level, service in enumerate(sorted(fencing, key=lambda service: service.name), SERVICE_LEVEL):
-        for other in service.nodes:
-            found.extend(
-                device_of_service(other, arguments, service.svcname, level)
-                for arguments in service.fences
-                if other != node
-            )
+        for other in (other for other in service.nodes if other != node):
+            found += [device_of_service(other, fence, service.svcname, level) for fence in service.fences]
     return tuple(found)
 
 
@@ -161,8 +157,7 @@ class Fences:
     def request(self, effect: Union[fx.FenceNode, fx.CancelFencing]) -> None:
         """Begin or cancel a power-off or a power query; `FenceResult` reports the result. Never blocks."""
         if isinstance(effect, fx.CancelFencing):
-            cancel = self._cancel_tokens.get(effect.token)
-            if cancel is not None:
+            if (cancel := self._cancel_tokens.get(effect.token)) is not None:
                 cancel.cancel()
             return
         cancel = self._cancel_tokens[effect.token] = CancelToken(terminate)
@@ -182,10 +177,8 @@ class Fences:
             power = PowerState(False, f"{type(error).__name__}: {error}", is_known=False)
         finally:
             self._cancel_tokens.pop(effect.token, None)
-            event = FenceResult(
-                effect.token, effect.node, power.is_off, power.detail, power.is_on, power.taken_by
-            )
-            self.put_event(event)
+            result = (power.is_off, power.detail, power.is_on, power.taken_by)
+            self.put_event(FenceResult(effect.token, effect.node, *result))
 
     def _run_operation(self, verb: str, node: str, cancel: Optional[CancelToken] = None) -> PowerState:
         devices = self._devices_for(node)

@@ -13,9 +13,11 @@ import logging
 import os
 import select
 import threading
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Sequence
 
+from opensvc_hb.linux.libc import libc
 from opensvc_hb.node.paths import Root
 
 log = logging.getLogger("configuration")
@@ -29,7 +31,7 @@ _MASK = _IN_CLOSE_WRITE | _IN_MOVED | _IN_CREATE | _IN_DELETE
 _UNNOTICED = "changes of services are not noticed by themselves, type hbmgr reload after each: %s"
 
 
-# Path, size and mtime of each of the services' files at one moment.
+# Path, size and ctime of each of the services' files at one moment.
 DirectoryState = frozenset[tuple[str, int, int]]
 
 
@@ -45,20 +47,16 @@ def directory_state(root: Root) -> DirectoryState:
     return frozenset(files)
 
 
+@dataclass(eq=False)
 class DirectoryWatch:
     """Watches directories (not below them) from `start` to `close`."""
 
-    def __init__(
-        self,
-        directories: Sequence[Path],
-        on_change: Callable[[], None],  # called on the watch thread after a burst of changes; must not wait
-        on_ready: Callable[[], None] = lambda: None,  # called on that thread once all watches are set
-        extra_directories: Callable[[], Sequence[Path]] = tuple,  # returns directories that come and go
-    ) -> None:
-        self._directories = tuple(directories)
-        self._on_change = on_change
-        self._on_ready = on_ready
-        self._extra_directories = extra_directories
+    directories: Sequence[Path]
+    on_change: Callable[[], None]  # called on the watch thread after a burst of changes; must not wait
+    on_ready: Callable[[], None] = lambda: None  # called on that thread once all watches are set
+    extra_directories: Callable[[], Sequence[Path]] = tuple  # returns directories that come and go
+
+    def __post_init__(self) -> None:
         self._wake_reader, self._wake_writer = os.pipe()
         self._thread = threading.Thread(target=self._run, name="watch", daemon=True)
 
@@ -78,12 +76,12 @@ class DirectoryWatch:
 
     def _report_changes(self) -> None:
         """Call `on_change` after each burst of changes, until closed."""
-        descriptor = int(ctypes.CDLL(None, use_errno=True).inotify_init1(os.O_CLOEXEC))
+        descriptor = int(libc().inotify_init1(os.O_CLOEXEC))
         if descriptor < 0:
             log.warning(_UNNOTICED, os.strerror(ctypes.get_errno()))
             return
         self._watch_all(descriptor)
-        self._on_ready()
+        self.on_ready()
         poll = select.poll()
         poll.register(descriptor, select.POLLIN)
         poll.register(self._wake_reader, select.POLLIN | select.POLLHUP)
@@ -98,15 +96,11 @@ class DirectoryWatch:
             elif pending:
                 pending = False
                 self._watch_all(descriptor)
-                self._on_change()
+                self.on_change()
         os.close(descriptor)
         os.close(self._wake_reader)
 
     def _watch_all(self, descriptor: int) -> None:
-        libc = ctypes.CDLL(None, use_errno=True)
-        for directory in (
-            *self._directories,
-            *self._extra_directories(),
-        ):  # watching a directory twice is harmless
-            if libc.inotify_add_watch(descriptor, os.fsencode(directory), _MASK) < 0 and directory.is_dir():
+        for directory in (*self.directories, *self.extra_directories()):  # a second watch is harmless
+            if libc().inotify_add_watch(descriptor, os.fsencode(directory), _MASK) < 0 and directory.is_dir():
                 log.warning(_UNNOTICED, f"{directory}: {os.strerror(ctypes.get_errno())}")

@@ -4,7 +4,7 @@ A process (`agent/disk_watch`) checks that while services with such disks run he
 another node has their disks. The core stops a service whose disks were taken. An unknown result is only an
 alarm.
 
-Runs in: `follow` in the monitor thread; the thread that keeps the process (`linux/process/child.Child`).
+Runs in: `follow` in the event loop; the thread that keeps the process (`linux/process/child.Child`).
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class ReservationWatch:
     ) -> None:
         self._put_event = put_event
         self._last_input: tuple[Optional[Config], Mapping[str, Instance]] = (None, {})
-        self._names: tuple[str, ...] = ()
+        self._names: list[str] = []
         self._wanted = WatchedDisks()
         self._last_sent: Optional[WatchedDisks] = None  # the last order to the watcher process
         self._problems: Mapping[str, str] = {}
@@ -97,9 +97,7 @@ class ReservationWatch:
             return
         if state.config is not config:
             services = sorted(state.config.services.items())
-            self._names = tuple(
-                name for name, svc in services if svc.replicates or (svc.reserves and len(svc.nodes) > 1)
-            )
+            self._names = [name for name, s in services if s.replicates or (s.reserves and len(s.nodes) > 1)]
         self._last_input = (state.config, state.instances)
         wanted = disks_to_watch(state, self._names) if self._names else WatchedDisks()
         if wanted != self._wanted:
@@ -148,9 +146,8 @@ class ReservationWatch:
             self._put_event(ReplicaReported(name, wall=wall, **json.loads(detail)))
             return  # an unreadable replica keeps its last known state: DRBD is queried before each use
         if result["is_news"]:
-            self._put_event(
-                DisksReleased(name, epoch) if result["how"] == "away" else DisksTaken(name, epoch, detail)
-            )
+            is_away = result["how"] == "away"
+            self._put_event(DisksReleased(name, epoch) if is_away else DisksTaken(name, epoch, detail))
             return
         if detail:
             log.warning("%s: %s", name, detail)

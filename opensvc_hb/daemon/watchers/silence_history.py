@@ -4,7 +4,7 @@
 beyond the usual pause; restarts, lost nodes and sleeping machines do not count. For the disk it is the time
 from the beginning of a write until it was read back.
 
-Runs in: monitor thread (`Silences`); a thread of its own writes once an hour; `hbmgr check` reads.
+Runs in: event loop (`Silences`); a thread of its own writes once an hour; `hbmgr check` reads.
 """
 
 from __future__ import annotations

@@ -21,7 +21,7 @@ from opensvc_hb.core.model.events import ResourcesReported
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.daemon.alarms.alarm_input import Alarm
 from opensvc_hb.daemon.alarms.services import resource_alarms
-from opensvc_hb.daemon.watchers.status_schedule import MONITOR_INTERVAL_S, PARALLEL, StatusSchedule
+from opensvc_hb.daemon.watchers.status_schedule import GROUP_MAX, MONITOR_INTERVAL_S, PARALLEL, StatusSchedule
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.wakeup import TimedQueue
 from opensvc_hb.runner.client.api import STATUS_LIMIT_S, NotEvaluated, StatusAnswer
@@ -41,14 +41,11 @@ class FreshStatus:
     age_s: float
 
 
-OnReport = Callable[[ResourcesReported], None]  # gets the result of each evaluation
-
-
 @dataclass(frozen=True)
 class _Document:
     """The result of a service's last evaluation, and when that began."""
 
-    # the two lines of `monitoring_wire.status_text`: as text they take a fifth of the decoded size
+    # the two lines of `status_codec.status_text`: as text they take a fifth of the decoded size
     content: str
     timestamps: str
     began_at: float
@@ -66,7 +63,7 @@ class Statuses:
 
     # `parallel`, `limit_s`: evaluations at once, and the time limit of each.
     request_status: RequestStatus  # `Runner.status`; must not block
-    on_report: OnReport  # gets the result of each evaluation, on the statuses thread
+    on_report: Callable[[ResourcesReported], None]  # gets each evaluation's result, on the statuses thread
     # gets one line when a service's evaluation begins to fail, and one when it works again
     log: logging.Logger
     interval_s: float = DEFAULT_INTERVAL_S  # `status_interval`
@@ -78,9 +75,7 @@ class Statuses:
 
     def __post_init__(self) -> None:
         self.common_error = ""  # if no service at all can be evaluated, the first one's error
-        self._schedule = StatusSchedule(
-            self.interval_s, self.parallel, watch_interval_s=self.watch_interval_s
-        )
+        self._schedule = StatusSchedule(self.interval_s, self.parallel, GROUP_MAX, self.watch_interval_s)
         self._names: Mapping[str, str] = {}
         self._failing: dict[str, str] = {}  # why a service could not be evaluated, by svcname
         self._documents: dict[str, _Document] = {}
@@ -140,10 +135,8 @@ class Statuses:
 
     def _turn(self) -> bool:
         """Start the due checks, then wait for results and process them; return False to stop."""
-        at = self._schedule.next_at()
-        while at is not None and at <= self.clock():
+        while (at := self._schedule.next_at()) is not None and at <= self.clock():
             self.request_status(self._schedule.take_due(self.clock()), self._on_answer, self.limit_s)
-            at = self._schedule.next_at()
         with contextlib.suppress(queue.Empty):
             task = self._tasks.get(timeout=None if at is None else max(0.0, at - self.clock()))
             while task is not None:
@@ -177,8 +170,7 @@ class Statuses:
             self._update_common_error()
             self._pending_reports.append(ResourcesReported(name, Avail.UNKNOWN))
             return
-        if answer.svcname in self._failing:
-            del self._failing[answer.svcname]
+        if self._failing.pop(answer.svcname, None) is not None:
             self._update_common_error()
             self.log.info("%s is evaluated again", answer.svcname)
         old, (content, _, timestamps) = self._documents.get(answer.svcname), answer.text.partition("\n")

@@ -1,6 +1,6 @@
 """Schedules the background status checks of services, and groups them.
 
-Pure. Called by the statuses thread (`statuses`).
+Pure. Called by the statuses thread (`status_cache`).
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class _Group:
 class StatusSchedule:
     """Which services are evaluated when, and which of them together.
 
-    Each evaluation is a process, whose beginning costs as much as several looks. So the services of a group
+    Each evaluation is a process, whose beginning costs as much as several checks. So the services of a group
     share one: they have the same place in the interval, and those that are watched have one place in theirs.
     Slow services have their own, smaller groups, so that they do not delay quick ones. A check after an
     action does not wait for others, and a service that may have kept its group from finishing is checked

@@ -28,7 +28,7 @@ import os
 from opensvc_hb.daemon.journal.writer import JournalRecord
 from opensvc_hb.daemon.process.logging_setup import set_up_logging
 from opensvc_hb.daemon.notifications.entry_log import log_entry
-from opensvc_hb.daemon.notifications.journald import Journald
+from opensvc_hb.daemon.process.logging_setup import Journald
 
 stream = os.fstat(2)
 set_up_logging(None, {"JOURNAL_STREAM": f"{stream.st_dev}:{stream.st_ino}"}, journald=Journald())

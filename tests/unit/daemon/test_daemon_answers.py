@@ -16,7 +16,7 @@ from opensvc_hb.core.reporting.journal_merge import parse_wall_s
 from opensvc_hb.daemon.access.connection import PeerCredentials
 from opensvc_hb.daemon.control.answers import RequestHandler, Sources
 from opensvc_hb.daemon.journal.format import encode_record
-from opensvc_hb.daemon.journal.ran_elsewhere import ran_elsewhere
+from opensvc_hb.daemon.journal.reader import ran_elsewhere
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.threads.base import LinkCounters

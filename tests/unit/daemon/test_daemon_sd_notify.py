@@ -12,8 +12,7 @@ from waiting import LIMIT_S
 from opensvc_hb.core.model.node_state import Phase
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.daemon.process.logging_setup import LEVELS, change_level, is_journald, set_up_logging
-from opensvc_hb.daemon.process.sd_notify import Notifier
-from opensvc_hb.daemon.process.systemd_status import SystemdStatus
+from opensvc_hb.daemon.process.sd_notify import Notifier, SystemdStatus
 
 
 @pytest.fixture(params=["path", "abstract"])

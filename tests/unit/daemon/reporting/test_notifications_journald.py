@@ -12,8 +12,7 @@ from waiting import LIMIT_S
 
 from opensvc_hb.daemon.journal.writer import JournalRecord
 from opensvc_hb.daemon.notifications import entry_log
-from opensvc_hb.daemon.notifications.journald import Journald
-from opensvc_hb.daemon.process.logging_setup import set_up_logging
+from opensvc_hb.daemon.process.logging_setup import Journald, set_up_logging
 
 
 def fields(datagram):
