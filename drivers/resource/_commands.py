@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
-from typing import Any, Callable, Mapping, Optional, Sequence, TypeVar
+from typing import Any, Callable, Iterator, Mapping, Optional, Sequence, TypeVar
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, PersonNeededError, ResourceContext
 from opensvc_hb.linux.clock import boottime
@@ -17,7 +18,7 @@ Held = TypeVar("Held")
 
 def run_logged(context: ResourceContext, argv: Sequence[str], timeout_s: float) -> CommandResult:
     """Run a command, and log its command line and output; the caller checks the exit status."""
-    return _log_output(context, start_logged(context, argv, timeout_s)())
+    return log_output(context, start_logged(context, argv, timeout_s)())
 
 
 def start_logged(
@@ -34,7 +35,7 @@ def start_logged(
     return context.begin(list(argv), timeout_s, **extra)
 
 
-def _log_output(context: ResourceContext, result: CommandResult) -> CommandResult:
+def log_output(context: ResourceContext, result: CommandResult) -> CommandResult:
     if result.stdout.strip():
         context.info(f"output:\n{result.stdout}")
     if result.stderr.strip():
@@ -55,16 +56,8 @@ def run_ok(
 
     The error omits the command's arguments, because read-only users can see it.
     """
-    return wait_checked(context, start_logged(context, argv, timeout_s, environment), accepted, fatal)
-
-
-def wait_checked(
-    context: ResourceContext,
-    wait: Callable[[], CommandResult],
-    accepted: Sequence[int] = (0,),
-    permanent: Sequence[int] = (),
-) -> CommandResult:
-    return check_status(_log_output(context, wait()), accepted, permanent)
+    wait = start_logged(context, argv, timeout_s, environment)
+    return check_status(log_output(context, wait()), accepted, fatal)
 
 
 def run_retrying(
@@ -89,11 +82,21 @@ def wait_for_release(find: Callable[[], Held]) -> Held:
 
 
 def check_status(
-    result: CommandResult, accepted: Sequence[int] = (0,), permanent: Sequence[int] = ()
+    result: CommandResult, accepted: Sequence[int] = (0,), fatal: Sequence[int] = ()
 ) -> CommandResult:
     if result.status not in accepted:
         reason = " ".join((result.stderr or result.stdout).split())[-REASON_CHARS_MAX:]
-        error = PersonNeededError if result.status in permanent else ActionError
+        error = PersonNeededError if result.status in fatal else ActionError
         problem = f"{result.argv[0]} failed with status {result.status}"
         raise error(f"{problem}: {reason}" if reason else problem)
     return result
+
+
+@contextlib.contextmanager
+def os_errors_as(problem: str, ignored_errnos: Sequence[int] = ()) -> Iterator[None]:
+    """Turn an OSError into the ActionError `PROBLEM: REASON`."""
+    try:
+        yield
+    except OSError as error:
+        if error.errno not in ignored_errnos:
+            raise ActionError(f"{problem}: {error.strerror}") from error

@@ -73,13 +73,11 @@ class ExternallyManagedResource(Resource):
         if check is None or status is not Status.UP or self.is_elsewhere:
             return status
         if not os.access(check[0], os.X_OK):
-            self.say(f"check: {check[0]} cannot be run")
-            return Status.WARN
+            return self.report(Status.WARN, f"check: {check[0]} cannot be run")
         try:
             result = self.context.run(check, CHECK_LIMIT_S)
         except ActionError as error:
-            self.say(f"it runs, and does not answer: {error}")
-            return Status.DOWN
+            return self.report(Status.DOWN, f"it runs, and does not answer: {error}")
         if result.status != 0:
             last = " ".join((result.stderr or result.stdout).split())[-160:]
             self.say(f"it runs, and its check ends with {result.status}{f': {last}' if last else ''}")

@@ -44,8 +44,7 @@ def with_containers(resource: Resource, belongings: Belongings, must_run: bool) 
     try:
         reason, was_stopped = belongings.crash_report(resource.context.svcname, must_run)
     except ActionError as error:
-        resource.say(str(error))
-        return Status.WARN
+        return resource.report(Status.WARN, str(error))
     if not reason:
         return Status.UP
     resource.say(reason)

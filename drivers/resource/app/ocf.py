@@ -13,14 +13,14 @@ import re
 from pathlib import Path
 from typing import Any, ClassVar, Iterator, Mapping, Optional, Union
 
-from opensvc_hb.agent.resource import ActionError, Concern, ResourceContext, Status, scoped, seconds
+from opensvc_hb.agent.resource import Concern, ResourceContext, Status, scoped, seconds
 from opensvc_hb.linux.kernel_files import text_of
 
+from .._commands import os_errors_as
 from .._keywords import required_word
 from ._positions import LAST, POSITIONS, start_key, stop_key
 from .simple import CHECK_TIMEOUT_S, SimpleApp
 
-ROOT = Path("/usr/lib/ocf")
 METADATA_LIMIT_S = 20.0
 DEFAULT_LIMIT_S = 600.0
 # An interval of 0 would mean a probe for whether the resource runs at all, in which agents check less.
@@ -72,7 +72,7 @@ class OcfApp(SimpleApp):
             convert=seconds,
         ),
     )
-    root: ClassVar[Path] = ROOT
+    root: ClassVar[Path] = Path("/usr/lib/ocf")
     state_folder: ClassVar[Path] = Path("/run/resource-agents")  # where agents keep their state files
 
     def __init__(self, rid: str, options: Mapping[str, Any], context: ResourceContext) -> None:
@@ -107,10 +107,8 @@ class OcfApp(SimpleApp):
 
     def start(self) -> None:
         """Create the directory for the agent's state files, then start the resource."""
-        try:
+        with os_errors_as(str(self.state_folder)):
             self.state_folder.mkdir(mode=0o755, parents=True, exist_ok=True)
-        except OSError as error:
-            raise ActionError(f"{self.state_folder}: {error.strerror}") from error
         super().start()
 
     def programs(self) -> tuple[tuple[str, str], ...]:

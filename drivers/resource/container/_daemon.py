@@ -16,25 +16,23 @@ import os
 import shutil
 import subprocess
 import time
+from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Iterator, Mapping, Optional, Sequence
+from typing import Callable, ContextManager, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, Resource, ResourceContext
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.containers.docker_api import (
-    SOCKET_PATH_BYTES_MAX,
-    EngineDownError,
-    is_listening,
-    socket_path_excess,
-)
+from opensvc_hb.linux.containers import docker_api
+from opensvc_hb.linux.containers.docker_api import EngineDownError, is_listening
 from opensvc_hb.linux.containers.docker_engine import Engine, Snapshot
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.linux.locks import open_lock_in_new_folder, try_lock
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.linux.tracking.holdings import describe
 
+from .._commands import os_errors_as
+from . import _network as network
 from ._containerd import PROGRAM, configuration_path, socket_path, write_configuration
-from ._network import PACKET_FILTER, filter_environment, has_remains, make_bridge, net_names, remove_network
 from ._places import DaemonPaths, forget_container, recorded_containers
 from ._processes import EngineProcess, EngineProcesses, Role, kill_all, terminate_in_order
 from ._settings import DaemonSettings, daemon_settings, pop_option
@@ -52,36 +50,31 @@ POLL_S = 1.0
 LOG_BYTES_MAX = 5 << 20  # the size at which the log is rotated, like the services' logs
 
 
+@dataclass
 class PrivateDaemon:
-    """The docker daemon of one service; `node_file` configures the node's own, and `context` logs."""
+    """The docker daemon of one service."""
 
-    def __init__(
-        self,
-        context: ResourceContext,
-        paths: DaemonPaths,
-        program: str,
-        arguments: Sequence[str],
-        engine: Engine,
-        node_file: str,
-    ) -> None:
-        self.context = context
-        self.paths = paths
-        self.engine = engine
-        self.program = program
-        self._arguments = tuple(arguments)
-        self._node_file = node_file
-        self._names = net_names(context.svcname, context.runtime)
+    context: ResourceContext
+    paths: DaemonPaths
+    program: str
+    arguments: tuple[str, ...]  # `docker_daemon_args`
+    engine: Engine
+    node_file: str  # the configuration of the node's own daemon
+
+    @property
+    def _names(self) -> network.NetworkNames:
+        return network.net_names(self.context.svcname, self.context.runtime)
 
     @property
     def settings(self) -> DaemonSettings:
         """Return the daemon's settings except its paths; raises ActionError if they cannot be used."""
         try:
-            return daemon_settings(self._arguments, self._names, self._node_file)
+            return daemon_settings(self.arguments, self._names, self.node_file)
         except ValueError as error:
             raise ActionError(f"docker daemon: {error}") from None
 
     def option(self, name: str) -> str:
-        return pop_option(self._arguments, name)[0]
+        return pop_option(self.arguments, name)[0]
 
     def argv(self, arguments: Sequence[str]) -> tuple[str, ...]:
         paths = self.paths
@@ -94,20 +87,19 @@ class PrivateDaemon:
 
     @property
     def processes(self) -> EngineProcesses:
-        return EngineProcesses(
-            self.paths.exec_root, self.paths.pid_file, recorded_containers(self.paths.records)
-        )
+        paths = self.paths
+        return EngineProcesses(paths.exec_root, paths.pid_file, recorded_containers(paths.records))
 
     def leftovers(self) -> tuple[EngineProcess, ...]:
         """Return the living processes of the daemon and its containers, without asking the daemon."""
         return self.processes.find()
 
     def start_obstacle(self) -> str:
-        excess = socket_path_excess(self.paths.socket)
+        excess = docker_api.socket_path_excess(self.paths.socket)
         if excess:
             return (
                 f"the path of the docker daemon's socket, {self.paths.socket}, is {excess} bytes longer "
-                f"than the {SOCKET_PATH_BYTES_MAX} of a socket: give the service a shorter name"
+                f"than the {docker_api.SOCKET_PATH_BYTES_MAX} of a socket: give the service a shorter name"
             )
         try:
             uses_packet_filter = self.settings.uses_packet_filter
@@ -119,8 +111,8 @@ class PrivateDaemon:
             return "containerd executable not found: apt install containerd"
         if uses_packet_filter and not program_path("iptables"):
             return "iptables executable not found, without it no port is published: apt install iptables"
-        if uses_packet_filter and not os.access(PACKET_FILTER, os.X_OK):
-            return f"{PACKET_FILTER} cannot be run: chmod 755 {PACKET_FILTER}"
+        if uses_packet_filter and not os.access(network.PACKET_FILTER, os.X_OK):
+            return f"{network.PACKET_FILTER} cannot be run: chmod 755 {network.PACKET_FILTER}"
         return ""
 
     def concerns(self) -> tuple[str, ...]:
@@ -148,7 +140,8 @@ class PrivateDaemon:
         with self._locked(self.paths.start_lock):
             if self._is_responding():
                 if not self.has_containerd():
-                    self._start_containerd(quietly)  # the daemon reconnects by itself
+                    self._spawn_containerd(quietly)  # the daemon reconnects by itself
+                    self._wait_for("containerd", Role.CONTAINERD, self.has_containerd)
                 return False  # another container's start has started the daemon
             self.clean_up("by a docker daemon that is gone")
             try:
@@ -160,8 +153,8 @@ class PrivateDaemon:
 
     def stop_if_idle(self, query: Callable[[], Snapshot]) -> None:
         """End the daemon unless a container of the service runs in it, or is just being started."""
-        with self._locked(self.paths.start_lock), self._try_exclusive() as unused:
-            if not unused:
+        with self._locked(self.paths.start_lock), _lock_file(self.paths.use_lock) as use_lock:
+            if not try_lock(use_lock):  # a container is being started; our lock blocks further starts
                 return
             try:
                 alive = [container for container in query().containers if container.is_alive]
@@ -188,7 +181,7 @@ class PrivateDaemon:
     def clean_up_leftovers(self) -> bool:
         """Remove a dead daemon's processes and mounts; tell whether there were any."""
         has_leftovers = bool(self.leftovers() or self._leftover_mounts())
-        if has_leftovers or has_remains(self.paths.packet_filter, self._names):
+        if has_leftovers or network.has_remains(self.paths.packet_filter, self._names):
             with self._locked(self.paths.start_lock):
                 self.clean_up("by a docker daemon that is gone")
         return has_leftovers
@@ -206,18 +199,22 @@ class PrivateDaemon:
             raise ActionError(f"of the docker daemon these survive SIGKILL: {describe(survivors)}")
         for container_id in recorded_containers(self.paths.records):
             forget_container(self.paths.records, container_id)
-        self._unmount_leftovers()
-        remove_network(self.context, self.paths.packet_filter, self._names)
+        for point in self._leftover_mounts():
+            result = self.context.run(["umount", point], self.context.limit_s("stop"))
+            if result.status != 0:
+                self.context.warning(result.error_text)
+        network.remove_network(self.context, self.paths.packet_filter, self._names)
         for path in (self.paths.pid_file, self.paths.socket):
             with contextlib.suppress(OSError):  # a read-only disk: the stale socket has no listener
                 Path(path).unlink(missing_ok=True)
         # the folder has pids of dead processes, which may have been reused
         shutil.rmtree(self.paths.exec_root, ignore_errors=True)
 
-    @contextlib.contextmanager
-    def in_use(self) -> Iterator[None]:
-        with self._locked(self.paths.use_lock, fcntl.LOCK_SH):
-            yield
+    def _leftover_mounts(self) -> tuple[str, ...]:
+        return leftover_mounts(self.context.service_resources(), self.paths)
+
+    def in_use(self) -> ContextManager[None]:
+        return self._locked(self.paths.use_lock, fcntl.LOCK_SH)
 
     # -- start -----------------------------------------------------------------------------------
 
@@ -232,19 +229,15 @@ class PrivateDaemon:
             self.paths.settings.write_text(json.dumps(settings.file, indent=1), encoding="utf-8")
             if settings.uses_packet_filter:
                 folder = self.paths.packet_filter
-                environment.update(filter_environment(folder, self._names, environment["PATH"]))
+                environment.update(network.filter_environment(folder, self._names, environment["PATH"]))
         except OSError as error:
             raise ActionError(f"cannot write {error.filename}: {error.strerror}") from error
         if settings.bridge:
             with self._locked(self.paths.network_lock, limit_s=NETWORK_LIMIT_S):
-                make_bridge(self.context, self._names, settings.bridge, settings.address)
+                network.make_bridge(self.context, self._names, settings.bridge, settings.address)
         self._spawn(self.argv(settings.arguments), quietly, environment)  # dockerd waits for containerd
         self._wait_for("containerd", Role.CONTAINERD, self.has_containerd)
         self._wait_for("the docker daemon", Role.DAEMON, self._is_ready)
-
-    def _start_containerd(self, quietly: bool) -> None:
-        self._spawn_containerd(quietly)
-        self._wait_for("containerd", Role.CONTAINERD, self.has_containerd)
 
     def _spawn_containerd(self, quietly: bool) -> None:
         paths = self.paths
@@ -315,10 +308,8 @@ class PrivateDaemon:
             time.sleep(RETRY_S)  # no event tells when the daemon listens
 
     def _make_folder(self, path: Path, mode: int) -> None:
-        try:
+        with os_errors_as(f"cannot create {path}"):
             path.mkdir(mode=mode, parents=True, exist_ok=True)
-        except OSError as error:
-            raise ActionError(f"cannot create {path}: {error.strerror}") from error
 
     def _open_log(self) -> int:
         """Open the log; if that fails, the daemon runs without one."""
@@ -343,46 +334,28 @@ class PrivateDaemon:
         reasons = [line for line in lines if _is_reason(line)]
         return f"{(reasons or lines or ['no reason given'])[-1]} ({self.paths.log})"
 
-    # -- leftovers -------------------------------------------------------------------------------
-
-    def _unmount_leftovers(self) -> None:
-        for point in self._leftover_mounts():
-            result = self.context.run(["umount", point], self.context.limit_s("stop"))
-            if result.status != 0:
-                self.context.warning(" ".join(result.stderr.split()))
-
-    def _leftover_mounts(self) -> tuple[str, ...]:
-        return leftover_mounts(self.context.service_resources(), self.paths)
-
     # -- locks -----------------------------------------------------------------------------------
 
     @contextlib.contextmanager
     def _locked(self, path: str, kind: int = fcntl.LOCK_EX, limit_s: float = 0.0) -> Iterator[None]:
-        descriptor = self._open_lock(path)
-        deadline = boottime() + (limit_s or max(map(self.context.limit_s, ("start", "stop"))))
-        try:
+        with _lock_file(path) as descriptor:
+            deadline = boottime() + (limit_s or max(map(self.context.limit_s, ("start", "stop"))))
             while not try_lock(descriptor, kind):
                 if boottime() >= deadline:
                     raise ActionError(f"another starts or ends a docker daemon: {path} is locked")
                 time.sleep(RETRY_S)  # flock has no time limit
             yield
-        finally:
-            os.close(descriptor)
 
-    @contextlib.contextmanager
-    def _try_exclusive(self) -> Iterator[bool]:
-        """Yield True if no container is being started, and block such starts inside the block."""
-        descriptor = self._open_lock(self.paths.use_lock)
-        try:
-            yield try_lock(descriptor)
-        finally:
-            os.close(descriptor)
 
-    def _open_lock(self, path: str) -> int:
-        try:
-            return open_lock_in_new_folder(Path(path))
-        except OSError as error:
-            raise ActionError(f"cannot open the lock {path}: {error.strerror}") from error
+@contextlib.contextmanager
+def _lock_file(path: str) -> Iterator[int]:
+    """Yield the descriptor of a lock file; a lock on it ends with the block."""
+    with os_errors_as(f"cannot open the lock {path}"):
+        descriptor = open_lock_in_new_folder(Path(path))
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
 
 
 def container_names(context: ResourceContext) -> Mapping[str, str]:

@@ -110,7 +110,7 @@ def make_bridge(context: ResourceContext, names: NetworkNames, bridge: str, addr
     ):
         result = context.run(["ip", *args], LIMIT_S)
         if result.status != 0:
-            raise ActionError(f"ip {' '.join(args)}: {' '.join(result.stderr.split())}")
+            raise ActionError(f"ip {' '.join(args)}: {result.error_text}")
     for name, value in NEIGHBOUR_SETTINGS.items():
         with contextlib.suppress(OSError):  # otherwise a container is reached a second later
             (NEIGHBOURS / bridge / name).write_text(value)

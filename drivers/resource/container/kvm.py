@@ -115,7 +115,7 @@ class Machine(ExternallyManaged):
                 _STATES.get(state, ReportedState.UNKNOWN), detail, is_stopping=state == "in shutdown"
             )
         return ManagerReply(
-            ReportedState.UNKNOWN if self.processes() else ReportedState.DOWN, " ".join(result.stderr.split())
+            ReportedState.UNKNOWN if self.processes() else ReportedState.DOWN, result.error_text
         )
 
     @property
@@ -141,13 +141,13 @@ class Machine(ExternallyManaged):
     def order_start(self, limit_s: float) -> None:
         result = self.virsh("start", self.virsh_id, "--force-boot", limit_s=limit_s)
         if result.status != 0:
-            raise ManagerError(f"virsh start {self.name}: {' '.join(result.stderr.split())}")
+            raise ManagerError(f"virsh start {self.name}: {result.error_text}")
 
     def order_stop(self) -> None:
         """Ask the guest to shut down."""
         result = self.virsh("shutdown", self.virsh_id, limit_s=ORDER_LIMIT_S)
         if result.status != 0:
-            raise ManagerError(f"virsh shutdown {self.name}: {' '.join(result.stderr.split())}")
+            raise ManagerError(f"virsh shutdown {self.name}: {result.error_text}")
 
 
 class KvmMachine(ExternallyManagedResource):
@@ -197,7 +197,7 @@ class KvmMachine(ExternallyManagedResource):
             self.context.info(f"virsh define {self._xml_copy}")
             result = machine.virsh("define", str(self._xml_copy), limit_s=ORDER_LIMIT_S)
             if result.status != 0:
-                raise CannotStartError(f"virsh define {self._xml_copy}: {' '.join(result.stderr.split())}")
+                raise CannotStartError(f"virsh define {self._xml_copy}: {result.error_text}")
         if machine.autostart_link.is_symlink():
             self.context.info(f"virsh autostart --disable {machine.name}")
             machine.virsh("autostart", "--disable", machine.virsh_id)
@@ -291,7 +291,7 @@ class KvmMachine(ExternallyManagedResource):
         try:
             result = self.managed.virsh("version")
             if result.status != 0:
-                concerns.append(Concern(" ".join(result.stderr.split()), prevents=True))
+                concerns.append(Concern(result.error_text, prevents=True))
         except ActionError as error:
             concerns.append(Concern(f"libvirt does not answer: {error}", prevents=True))
         missing = (self.lacks(), *(file_error(self.context, path) for path in disk_files(self._definition())))

@@ -114,9 +114,7 @@ class ManagedContainer(ExternallyManaged):
             self._id = str(info["Id"])
             self.restart_warning = _restart_warning(info)
         except (LookupError, TypeError, ValueError):
-            raise ActionError(
-                f"podman does not tell of {self.name}: {' '.join(result.stderr.split())}"
-            ) from None
+            raise ActionError(f"podman does not tell of {self.name}: {result.error_text}") from None
         return info
 
     def query(self) -> ManagerReply:
@@ -172,7 +170,7 @@ class ManagedContainer(ExternallyManaged):
         args = ("stop", "--time", str(STOP_GRACE_S)) if self.restart_warning else ("kill", "--signal", signal)
         result = self._context.run(["podman", *args, self.name], ORDER_LIMIT_S)
         if result.status != 0:
-            raise ManagerError(f"podman {args[0]} {self.name}: {' '.join(result.stderr.split())}")
+            raise ManagerError(f"podman {args[0]} {self.name}: {result.error_text}")
 
     def record(self) -> None:
         """Record the container's id, so that its processes can be found without podman."""

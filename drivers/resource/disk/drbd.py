@@ -83,11 +83,9 @@ class DiskDrbd(Resource):
         try:
             state = self.look()
         except ActionError as error:
-            self.say(str(error))
-            return Status.WARN
+            return self.report(Status.WARN, str(error))
         if state is None:
-            self.say(self.absent)
-            return Status.DOWN
+            return self.report(Status.DOWN, self.absent)
         problem = state.lacks() or state.resync_text
         if not problem and not state.is_connected:
             problem = "not replicated: the other node is not connected"
@@ -116,7 +114,7 @@ class DiskDrbd(Resource):
             return (Concern("drbdadm is not installed: install drbd-utils", "type", prevents=True),)
         dump = self.context.run(["drbdadm", "dump", self.name], QUERY_TIMEOUT_S)
         if dump.status != 0:
-            return (Concern(" ".join(dump.stderr.split()) or "drbdadm dump fails", "res", prevents=True),)
+            return (Concern(dump.error_text or "drbdadm dump fails", "res", prevents=True),)
         concerns = [Concern(text, "res", prevents) for text, prevents in self._config_problems(dump.stdout)]
         if self.look() is None:
             concerns.append(
@@ -150,7 +148,7 @@ class DiskDrbd(Resource):
             res = run_logged(self.context, ["drbdadm", "primary", self.name], self.context.limit_s("start"))
             if res.status == 0:
                 return
-            reason = " ".join(res.stderr.split())
+            reason = res.error_text
             if res.status == NO_DATA:
                 raise PersonNeededError(f"{self.name} does not become primary: {self._obstacle() or reason}")
             if time.monotonic() >= deadline:
@@ -168,7 +166,7 @@ class DiskDrbd(Resource):
                 return
             if remaining:
                 time.sleep(2 * self.retry_s)  # there is no event when the last user closes the device
-        raise ActionError(f"{self.name} stays primary: {' '.join(res.stderr.split())}")
+        raise ActionError(f"{self.name} stays primary: {res.error_text}")
 
     def take_up(self) -> None:
         """Bring the resource up if the boot did not; once it has been up, leave it to the operator."""

@@ -74,8 +74,7 @@ class DiskMd(Resource):
         if state in _ABSENT_STATES:
             return Status.DOWN
         if state not in _RUNNING_STATES:
-            self.say(f"{state}: see mdadm --detail /dev/{name}")
-            return Status.WARN
+            return self.report(Status.WARN, f"{state}: see mdadm --detail /dev/{name}")
         if self._sysfs(name, "degraded") not in ("", "0"):
             self.say(f"lacks {self._sysfs(name, 'degraded')} of its disks: see mdadm --detail /dev/{name}")
         return Status.UP

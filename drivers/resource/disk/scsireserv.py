@@ -67,13 +67,11 @@ class DiskScsireserv(Resource):
 
     def status(self) -> Status:
         if not self._has_tool(TOOL):
-            self.say(NO_TOOL)
-            return Status.NA
+            return self.report(Status.NA, NO_TOOL)
         try:
             found = self._find_disks()
         except ActionError as error:
-            self.say(str(error))
-            return Status.WARN
+            return self.report(Status.WARN, str(error))
         for other in found.unsupported:
             self.say(f"{other} takes no reservations")
         statuses = [self._status_of(disk) for disk in found.disks]
@@ -257,8 +255,7 @@ class DiskScsireserv(Resource):
             return Status.DOWN
         if not view.has_registration:
             warning = f"{disk.device} may refuse this node's writes"
-            self.say(f"{warning}: it is reserved for {FORMER_PORT}: {RESTART}")
-            return Status.DOWN
+            return self.report(Status.DOWN, f"{warning}: it is reserved for {FORMER_PORT}: {RESTART}")
         for path in view.unregistered:
             warning = f"{path.path} may refuse this node's writes"
             self.say(f"{warning}: it is not registered on this path: {RESTART}")

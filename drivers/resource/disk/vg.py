@@ -68,11 +68,9 @@ class DiskVg(Resource):
             group = lvm.volume_group(self.context, self.name)
             settings = lvm.lvm_settings(self.context) if group is not None else {}
         except ActionError as error:
-            self.say(str(error))
-            return Status.WARN
+            return self.report(Status.WARN, str(error))
         if group is None:
-            self.say(self._not_found_text())
-            return Status.DOWN
+            return self.report(Status.DOWN, self._not_found_text())
         status = Status.UP if group.is_up else Status.DOWN
         if group.missing_count:
             self.say(self._missing(group))
@@ -261,7 +259,7 @@ class DiskVg(Resource):
         argv = ["vgchange", "-a", "n", self.name]
         result = run_retrying(self.context, argv, self.context.limit_s("stop"), self.retry_s)
         if result.status != 0:
-            raise ActionError(f"{self.name} cannot be deactivated: {' '.join(result.stderr.split())}")
+            raise ActionError(f"{self.name} cannot be deactivated: {result.error_text}")
 
     def _remove_orphans(self) -> None:
         """Remove active volumes whose disks are lost with dmsetup, because LVM cannot."""
@@ -275,7 +273,7 @@ class DiskVg(Resource):
             ]
             before, left = left, lvm.active_devices(self.name, self.sys_path)
             if len(left) == len(before):  # a volume below another one is removed in the next round
-                reason = " ".join(" ".join(result.stderr.split()) for result in results)
+                reason = " ".join(result.error_text for result in results)
                 raise ActionError(f"{problem}: {', '.join(left)}: {reason}")
 
     def _remove_tag(self) -> None:

@@ -108,7 +108,7 @@ class DiskZpool(Resource):
         result = run_logged(self.context, argv, self.context.limit_s("start"))
         self.activated = bool(self._state())
         if result.status != 0:
-            reason = " ".join(result.stderr.split())
+            reason = result.error_text
             hint = "" if forced else ". use --force to override this safety net"
             raise ActionError(f"{reason or 'zpool import failed'}{hint if 'import -f' in reason else ''}")
         if not self.activated:

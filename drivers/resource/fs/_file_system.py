@@ -36,7 +36,7 @@ from opensvc_hb.linux.storage.mounts import (
 )
 from opensvc_hb.linux.storage.writable import is_given_up
 
-from .._commands import run_logged, run_ok, start_logged, wait_checked
+from .._commands import check_status, log_output, os_errors_as, run_logged, run_ok, start_logged
 from .._keywords import required_path
 from .._needs import is_installed
 from .._places import locate, other_mnts
@@ -172,8 +172,7 @@ class FileSystem(Resource):
         top = mounted[-1]
         covering = hidden_by(table, top) if is_own(top) else top
         if covering is not None:
-            self.say(f"{covering.source} is mounted over it")
-            return Status.WARN
+            return self.report(Status.WARN, f"{covering.source} is mounted over it")
         status, reason = self.health(top)
         if not reason and "ro" in top.options and "ro" not in self.mount_options:
             status, reason = Status.WARN, "fs is not writable"
@@ -262,7 +261,7 @@ class FileSystem(Resource):
         option_args = ["-o", options] if options else []
         argv = ["mount", "-t", self.type_to_mount(), *option_args, self.dev, self.mnt]
         wait = start_logged(self.context, argv, self.context.limit_s("start"))
-        return lambda: wait_checked(self.context, wait) and None
+        return lambda: check_status(log_output(self.context, wait())) and None
 
     def stop(self) -> None:
         """Unmount the file system everywhere; as a last resort, end the processes that use it."""
@@ -340,11 +339,9 @@ class FileSystem(Resource):
         if path.exists():
             return
         self.context.info(f"create missing mountpoint {self.mnt}")
-        try:
+        with os_errors_as(f"cannot create the mount point {self.mnt}"):
             # if the mount point is a symbolic link, create the link's target
             Path(os.path.realpath(path)).mkdir(parents=True, exist_ok=True)
-        except OSError as error:
-            raise ActionError(f"cannot create the mount point {self.mnt}: {error.strerror}") from error
 
     def _kernel_supports(self) -> bool:
         kind = self.type_to_mount()

@@ -36,7 +36,7 @@ class NetworkFileSystem(FileSystem):
             return Status.WARN, f"{mount.source} does not answer within {PROBE_TIMEOUT_S:g} s"
         if result.status == 0:
             return Status.UP, ""
-        return Status.WARN, f"{mount.source}: {' '.join(result.stderr.split())}"
+        return Status.WARN, f"{mount.source}: {result.error_text}"
 
     def run_umount(self, place: str) -> CommandResult:
         """Run umount; if the server does not answer, force it, which loses unwritten data."""

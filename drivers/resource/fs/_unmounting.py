@@ -142,7 +142,7 @@ class Unmounter:
         if result.status == 0 or not self._is_mounted(mount, namespace):
             return True
         if "busy" not in result.stderr and namespace is None:
-            raise ActionError(f"umount {mount.mount_point} failed: {' '.join(result.stderr.split())}")
+            raise ActionError(f"umount {mount.mount_point} failed: {result.error_text}")
         return False
 
     def _is_mounted(self, mount: Mount, ns: Optional[Namespace]) -> bool:

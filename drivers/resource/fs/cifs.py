@@ -12,8 +12,7 @@ import os
 from pathlib import Path
 from typing import Callable, Mapping
 
-from opensvc_hb.agent.resource import ActionError
-
+from .._commands import os_errors_as
 from ._file_system import fs_keywords
 from ._network import NetworkFileSystem
 
@@ -55,14 +54,12 @@ class FsCifs(NetworkFileSystem):
             return super().mount()
         with contextlib.ExitStack() as cleanup:
             cleanup.callback(self._secret_file.unlink, missing_ok=True)
-            try:
+            with os_errors_as(f"{self._secret_file}: cannot be written"):
                 self._secret_file.parent.mkdir(parents=True, exist_ok=True)
                 self._secret_file.unlink(missing_ok=True)
                 descriptor = os.open(self._secret_file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
                 with os.fdopen(descriptor, "w", encoding="utf-8") as file:
                     file.writelines(lines)
-            except OSError as error:
-                raise ActionError(f"{self._secret_file}: cannot be written: {error.strerror}") from error
             wait = super().mount()
             deferred = cleanup.pop_all()
 

@@ -16,7 +16,7 @@ from typing import Callable, ClassVar, NamedTuple, Optional
 
 from opensvc_hb.agent.resource import ActionError, Concern, Kind, Resource, Status, absolute_path, scoped
 
-from .._commands import run_ok
+from .._commands import os_errors_as, run_ok
 from .._keywords import matching, required_path
 from .._places import locate
 
@@ -77,8 +77,7 @@ class FsDirectory(Resource):
         try:
             info = self._stat()
         except ActionError as error:
-            self.say(str(error))
-            return Status.WARN
+            return self.report(Status.WARN, str(error))
         if info is None:
             return Status.DOWN
         for difference in self._differences(info):
@@ -101,10 +100,8 @@ class FsDirectory(Resource):
         info = self._stat()
         if info is None:
             self.context.info(f"create directory {self.path}")
-            try:
+            with os_errors_as(f"cannot create {self.path}"):
                 Path(self.path).mkdir(parents=True, exist_ok=True)
-            except OSError as error:
-                raise ActionError(f"cannot create {self.path}: {error.strerror}") from error
             info = self._stat()
         if info is None or not stat.S_ISDIR(info.mode):
             raise ActionError(f"{self.path} is no directory: move it away")

@@ -55,8 +55,7 @@ class HbOpenHa(Resource):
         reply = self.context.ask_daemon({"request": "instance", "service": self.hb_name})
         if not reply.get("ok"):
             self.passive = bool(reply.get("running", True))
-            self.say(UNDETERMINED if self.passive else NOT_RUNNING)
-            return Status.WARN
+            return self.report(Status.WARN, UNDETERMINED if self.passive else NOT_RUNNING)
         for note in reply.get("notes", ()):
             self.say(str(note))
         state = str(reply.get("state") or "UNKNOWN").lower()

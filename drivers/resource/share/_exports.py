@@ -19,6 +19,8 @@ from opensvc_hb.agent.resource import ActionError, ResourceContext
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.storage.mounts import unescaped
 
+from .._commands import os_errors_as
+
 ETAB = Path("/var/lib/nfs/etab")
 LOCK_NAME = ".etab.lock"  # next to etab; the tools take it with lockf while they read or write etab
 LOCK_WAIT_S = 10.0
@@ -119,7 +121,7 @@ def exportfs(context: ResourceContext, *args: str) -> None:
     result = context.run([*FAST_RESOLVER, "exportfs", *args], limit_s)
     if result.status == NOT_FOUND:
         raise NotInstalledError
-    reason = " ".join(result.stderr.split())
+    reason = result.error_text
     if result.status != 0:
         raise ActionError(f"{line} failed with status {result.status}" + (f": {reason}" if reason else ""))
     if reason:
@@ -136,11 +138,9 @@ def unexport(context: ResourceContext, etab: Path, exports: Sequence[Export]) ->
     left = frozenset(exports).intersection(read_etab(etab))
     if not left:
         return
-    try:
+    names = ", ".join(sorted(export.target for export in left))
+    with os_errors_as(f"still exported: {names}: {etab}"):
         _delete_from_etab(etab, left)
-    except OSError as error:
-        names = ", ".join(sorted(export.target for export in left))
-        raise ActionError(f"still exported: {names}: {etab}: {error.strerror}") from error
     with contextlib.suppress(NotInstalledError):  # without an NFS server nothing is exported
         exportfs(context, "-f")
 

@@ -58,23 +58,18 @@ class RsyncCopy(SyncResource):
         targets = self._all_targets()
         others = [node for node in targets if node != context.node]
         if not others:
-            self.say("no destination nodes")
-            return Status.NA
+            return self.report(Status.NA, "no destination nodes")
         if self.rest is not Status.UP:
             if context.node not in targets:
-                self.say("passive node not in sync destination nodes")
-                return Status.NA
+                return self.report(Status.NA, "passive node not in sync destination nodes")
             if self._is_late(context.node):
-                self.say("passive node needs update")
-                return Status.WARN
+                return self.report(Status.WARN, "passive node needs update")
             return Status.UP
         if context.node in context.drpnodes:
-            self.say("service up on drp node, sync disabled")
-            return Status.NA
+            return self.report(Status.NA, "service up on drp node, sync disabled")
         late = [node for node in others if self._is_late(node)]
         if late:
-            self.say(f"{', '.join(late)} need update")
-            return Status.DOWN
+            return self.report(Status.DOWN, f"{', '.join(late)} need update")
         return Status.UP
 
     def _is_late(self, node: str) -> bool:

@@ -44,8 +44,7 @@ class DockerImages(Rsync):
         """Return the status of the copies; n/a if no container uses the node's own docker engine."""
         if self._containers():
             return super().status()
-        self.say("no container here has an image of the node's own docker engine")
-        return Status.NA
+        return self.report(Status.NA, "no container here has an image of the node's own docker engine")
 
     def send(self, peer: Peer) -> str:
         sent = []

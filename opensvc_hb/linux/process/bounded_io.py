@@ -35,6 +35,11 @@ class CommandResult(NamedTuple):
     stdout: str
     stderr: str
 
+    @property
+    def error_text(self) -> str:
+        """The error output as one line."""
+        return " ".join(self.stderr.split())
+
 
 class TooLongError(OSError):
     """An answer exceeds its size limit."""
