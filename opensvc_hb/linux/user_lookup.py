@@ -38,7 +38,7 @@ class _Lookup(threading.Thread):
             self._result = error
 
     def result(self) -> Any:
-        """Return the result; raises KeyError for an unknown name, NotToldError if still pending."""
+        """Return the result; raises KeyError for an unknown name, LookupTimedOutError if still pending."""
         if isinstance(self._result, Exception):
             raise self._result
         return self._result
@@ -50,12 +50,12 @@ _finished: dict[tuple[str, object], _Lookup] = {}
 
 
 def gid_of(name: str) -> int:
-    """Return a group's gid; raises KeyError if it is unknown, NotToldError on timeout."""
+    """Return a group's gid; raises KeyError if it is unknown, LookupTimedOutError on timeout."""
     return int(_look_up("group", name, lambda: grp.getgrnam(name).gr_gid))
 
 
 def uid_of(name: str) -> int:
-    """Return a user's uid; raises KeyError if the user is unknown, NotToldError on timeout."""
+    """Return a user's uid; raises KeyError if the user is unknown, LookupTimedOutError on timeout."""
     return int(_look_up("user", name, lambda: pwd.getpwnam(name).pw_uid))
 
 

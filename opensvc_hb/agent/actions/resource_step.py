@@ -57,7 +57,7 @@ class ResourceStep(NamedTuple):
         """Run one verb on one resource, with its triggers.
 
         A resource that a start brought up, or that failed and left something, is added to `activated`.
-        Raises StoppedError if it failed and is not optional; the reason is logged.
+        Raises ActionAbortedError if it failed and is not optional; the reason is logged.
         """
         _tag(member)
         context = member.resource.context

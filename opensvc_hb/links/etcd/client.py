@@ -190,7 +190,7 @@ class EtcdClient:
         self._connection.sock = sock
 
     def _count_members(self, deadline: float) -> None:
-        """Raise StrayError unless this etcd has a member for each URL, or most URLs lead to it."""
+        """Raise ClusterError unless this etcd has a member for each URL, or most URLs lead to it."""
         try:
             reply = self._request_as_user("cluster/member/list", {}, deadline)
         except RefusedError as error:

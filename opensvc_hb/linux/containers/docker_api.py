@@ -42,7 +42,7 @@ class EngineRefusedError(ActionError):
 class Conversation:
     """A series of requests to a docker daemon, beginning with a ping.
 
-    The constructor and each request may raise EngineDownError, EngineSilentError or EngineRefusedError.
+    The constructor and each request may raise EngineDownError, EngineTimeout or EngineRefusedError.
     """
 
     def __init__(self, path: str, limit_s: Optional[float], clock: Callable[[], float] = boottime) -> None:

@@ -112,7 +112,7 @@ def start(item: ExternallyManaged, limit_s: float, log: LogLine) -> None:
 
 
 def stop(item: ExternallyManaged, deadline: float, log: LogLine) -> None:
-    """Stop `item`, and kill it at the deadline `deadline`; raises NotDoneError if it still runs."""
+    """Stop `item`, and kill it at `deadline`; raises ManagerError if it still runs."""
     item.begin_stop(deadline)
     problem = ""
     order_at, pause_s = 0.0, _PAUSE_S

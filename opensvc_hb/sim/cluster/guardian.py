@@ -1,6 +1,6 @@
 """The guardian of one machine: the process that outlives the daemon, around the pure deadlines.
 
-Carries out `core.guardian.next_deeds`: runs stop actions, kills, resets the machine. It has the
+Carries out `guardian_schedule.next_actions`: runs stop actions, kills, resets the machine. It has the
 machine's clock, is paused only with the whole machine, and is new after a boot.
 """
 

@@ -160,11 +160,22 @@ def busy_file_system(lab):
     return ProbeService("web", fs_image=str(lab.workdir / "web.img"), fs_mount="/srv/web")
 
 
+HOLD_IN_FLIGHT = """
+import os, socket, sys, time
+ours, unread = socket.socketpair()
+folder = os.open("/srv/web", os.O_RDONLY)
+socket.send_fds(ours, [b"x"], [folder])
+os.close(folder)
+open(sys.argv[1], "w").close()
+time.sleep(600)
+"""
+
+
 def make_it_busy(lab, node):
-    """Hold web's file system by a program that no stop ends: one of ours, as it seems."""
-    holder = node.spawn(["bash", "-c", "cd /srv/web && exec -a hbmgr sleep 600"])
-    look = ["sh", "-c", f"readlink /proc/{holder.pid}/cwd; head -c 6 /proc/{holder.pid}/cmdline"]
-    lab.wait(lambda: node.run(look).out == "/srv/web\nhbmgr\0", "the program holds the file system")
+    """Hold web's file system by a descriptor that waits in a socket, so that no stop finds its holder."""
+    is_held = lab.workdir / f"held-on-{node.name}"
+    node.spawn([sys.executable, "-c", HOLD_IN_FLIGHT, str(is_held)])
+    lab.wait(is_held.exists, "the program holds the file system")
 
 
 def test_node_that_cannot_unmount_resets_itself_in_time(lab):

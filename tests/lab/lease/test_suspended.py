@@ -10,7 +10,7 @@ pytestmark = pytest.mark.lab
 
 TIMEOUT_S = 4.0
 CLOCK = "return time.clock_gettime(time.CLOCK_BOOTTIME)"
-"""All that the programs of a node know of the time, in `opensvc_hb/linux/process/table.py`."""
+"""All that the programs of a node know of the time, in `opensvc_hb/linux/clock.py`."""
 
 
 def with_a_clock_of_its_own(lab, node):
@@ -18,7 +18,7 @@ def with_a_clock_of_its_own(lab, node):
     place = released.install(released.TOP, lab.workdir / "with-its-clock")
     stood_still = lab.workdir / "stood-still"
     stood_still.write_text("0")
-    module = place / "opensvc_hb/linux/process/table.py"
+    module = place / "opensvc_hb/linux/clock.py"
     text = module.read_text()
     assert text.count(CLOCK) == 1
     module.write_text(text.replace(CLOCK, f"{CLOCK} - float(open({str(stood_still)!r}).read())"))

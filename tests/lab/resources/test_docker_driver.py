@@ -282,7 +282,7 @@ def test_guardian_finds_and_kills_every_container_process(site):
             node.machine.signal(pid, signal.SIGKILL)
     site.lab.wait(lambda: set(site.processes(node)) == {"work"}, "only the containers' work is left")
     assert "work" in guardian("find"), "neither its parent nor its environment tells whose it is"
-    guardian("end")
+    guardian("kill")
     site.lab.wait(lambda: site.processes(node) == {}, "all of it is dead")
     node.svcmgr("-s", SVC, "stop").check()
     site.expect_nothing(node)

@@ -298,7 +298,7 @@ def scenario_a_hung_node_answers_on(work):
             made.start()
             parse_arp, announce = module("ip._frames").parse_arp, module("ip._announce")
             told = 0
-            while told <= (1 + len(announce.AGAIN_AFTER_S)) * announce.ANNOUNCE_COUNT:
+            while told <= (1 + len(announce.REPEAT_AFTER_S)) * announce.ANNOUNCE_COUNT:
                 frame = sniffer.recv(2048)
                 arp = parse_arp(frame)
                 told += str(arp.sender) == str(arp.target) == "10.9.0.50" and frame[21] == 1

@@ -154,7 +154,7 @@ def _silent_peers(status: NodeStatus) -> list[str]:
 
 
 def _refuse_if_unsafe(job: Migration, status: NodeStatus, local_states: Mapping[str, str]) -> None:
-    """Raise MoveRefused if a service could run twice, or on no node, during the migration."""
+    """Raise MigrationRefused if a service could run twice, or on no node, during the migration."""
     silent = _silent_peers(status)
     if silent:
         raise MigrationRefused(f"{', '.join(silent)} is not heard: what it would do is unknown: hbmgr links")
