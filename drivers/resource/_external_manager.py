@@ -13,16 +13,17 @@ from typing import ClassVar, Iterator, Optional
 from opensvc_hb.agent.resource import ActionError, Concern, PersonNeededError, Resource, Status
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import external_manager
-from opensvc_hb.linux.managers.external_manager import (
-    CannotStartError,
-    ExternallyManaged,
-    ManagerError,
-    ReportedState,
-)
+from opensvc_hb.linux.managers.external_manager import ExternallyManaged, ManagerError, ReportedState
 
 CHECK_LIMIT_S = 10.0
 HUNG_STOP_S = 30.0  # how long a hung application may take to end before it is started again
 _STATUSES = {ReportedState.UP: Status.UP, ReportedState.DOWN: Status.DOWN, ReportedState.UNKNOWN: Status.WARN}
+
+
+def reply_without_manager(managed: ExternallyManaged, reason: str) -> external_manager.ManagerReply:
+    """Return the state if the managing daemon does not answer: down without processes, otherwise unknown."""
+    state = ReportedState.UNKNOWN if managed.processes() else ReportedState.DOWN
+    return external_manager.ManagerReply(state, reason)
 
 
 class ExternallyManagedResource(Resource):
@@ -93,25 +94,23 @@ class ExternallyManagedResource(Resource):
 
     def start(self) -> None:
         self.activated = False
-        name = self.managed.name
+        name, warn = self.managed.name, self.context.warning
         with _as_action_errors():
             status = self.before_start or self.ask_before_start()
             may_hang = self.programs() or self.belongings is not None  # failed check or crashed container
             if status is Status.UP and self.idle_since is not None:
-                self.context.warning(f"somebody has started {name} before its data were here: started again")
-                external_manager.stop(
-                    self.managed, boottime() + external_manager.GRACE_S, self.context.warning
-                )
+                warn(f"somebody has started {name} before its data were here: started again")
+                external_manager.stop(self.managed, boottime() + external_manager.GRACE_S, warn)
                 status = Status.DOWN
             elif status is Status.DOWN and may_hang and self.managed.query().state is ReportedState.UP:
-                self.context.warning(f"{name} runs, and does not answer: it is stopped and started again")
-                external_manager.stop(self.managed, boottime() + HUNG_STOP_S, self.context.warning)
+                warn(f"{name} runs, and does not answer: it is stopped and started again")
+                external_manager.stop(self.managed, boottime() + HUNG_STOP_S, warn)
             self.prepare()
             if status is Status.UP:
                 self.context.info(f"{name} is already started")
                 return
             started_at = boottime()
-            external_manager.start(self.managed, self._limit_s("start"), self.context.warning)
+            external_manager.start(self.managed, self._limit_s("start"), warn)
             self.activated = True
             self.context.info(f"{name} started in {boottime() - started_at:.1f} s")
 
@@ -148,7 +147,7 @@ def _as_action_errors() -> Iterator[None]:
     """Convert errors of the external manager, and OSError, into errors of the action."""
     try:
         yield
-    except CannotStartError as error:
+    except external_manager.CannotStartError as error:
         raise PersonNeededError(str(error)) from error
     except ManagerError as error:
         raise ActionError(str(error)) from error

@@ -50,19 +50,19 @@ def _mount_points_of(
 ) -> frozenset[str]:
     """Return the service's resolved mount points; cached, because thousands of resources ask."""
     resolver = _RealPaths(mount_points)
-    return frozenset(resolver.real(mnt) for mnt, _rid in _fs_mounts(service_resources()))
+    return frozenset(resolver.real(mnt) for _, mnt in fs_mounts(service_resources()))
 
 
 def other_mnts(context: ResourceContext, rid: str, mounts: Sequence[Mount]) -> dict[str, str]:
     paths = _RealPaths(frozenset(mount.mount_point for mount in mounts))
-    return {paths.real(mnt): other for mnt, other in _fs_mounts(context.service_resources()) if other != rid}
+    return {paths.real(mnt): fs.rid for fs, mnt in fs_mounts(context.service_resources()) if fs.rid != rid}
 
 
-def _fs_mounts(resources: Sequence[Resource]) -> Iterator[tuple[str, str]]:
-    """Yield the configured mount point and the resource id of each file system."""
-    for other in resources:
-        if other.group == "fs" and other.options.get("mnt") is not None:
-            yield str(other.options["mnt"]), other.rid
+def fs_mounts(resources: Sequence[Resource]) -> Iterator[tuple[Resource, str]]:
+    """Yield each file system with its configured mount point."""
+    for resource in resources:
+        if resource.group == "fs" and resource.options.get("mnt"):
+            yield resource, str(resource.options["mnt"])
 
 
 class _RealPaths:
@@ -96,9 +96,7 @@ class _RealPaths:
 
 def unmounted_points(context: ResourceContext) -> tuple[str, ...]:
     mounts = read_mounts()
-    file_systems = (other for other in context.service_resources() if other.group == "fs")
-    wanted = [str(other.options["mnt"]) for other in file_systems if "mnt" in other.options]
-    return tuple(mnt for mnt in wanted if not mounts_at(mounts, mnt))
+    return tuple(mnt for _, mnt in fs_mounts(context.service_resources()) if not mounts_at(mounts, mnt))
 
 
 def hidden_files_warning(mnt: str) -> str:

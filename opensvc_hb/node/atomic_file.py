@@ -2,7 +2,7 @@
 
 Every file that must survive `kill -9`, a power cut or a full disk is written by
 `replace_file`. The store is the one exception: it writes in place, since a replacement
-needs free space (see `store/store_file.py`, which uses this module only to make its file).
+needs free space (see `daemon/store/store_file.py`, which uses this module only to make its file).
 Nothing here reads, creates directories or takes locks.
 """
 

@@ -42,8 +42,7 @@ class HoldingKind(enum.Enum):
     ADDRESS = "address"
     VOLUME_GROUP = "volume group"
     POOL = "pool"  # a ZFS pool
-    REPLICATED_DISK = "replicated disk"
-    # REPLICATED_DISK: a DRBD resource, by its name, while this node may write to it.
+    REPLICATED_DISK = "replicated disk"  # a DRBD resource, by its name, while this node may write to it
     ARRAY = "array"  # an md array, by its UUID: a node that has assembled it writes to its disks
     LOOP_FILE = "loop device of"
     GROUP = "control group"  # processes with the service's tag, such as those of its docker daemon

@@ -69,7 +69,7 @@ def update(
     root: Root, free: Mapping[str, RunRecord], held: AbstractSet[str], has_run: Callable[[str], bool]
 ) -> None:
     """Update the record from the current services, and drop those that no longer exist."""
-    # `free`: the services that may be started from their files, by hb name. `blocked`: the others, whose
+    # `free`: the services that may be started from their files, by hb name. `held`: the others, whose
     # files are invalid, or claim what another service has.
     known = read(root)
     newest = max((run.generation for run in known.values()), default=1)

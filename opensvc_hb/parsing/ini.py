@@ -36,8 +36,8 @@ _HEADER = re.compile(r"\[\s*[A-Za-z_]+(#[^\]\s\"',]+)?\s*\]\s*([#;].*)?\Z")
 _ASSIGNMENT = re.compile(
     r"(?P<name>[A-Za-z_][A-Za-z0-9_]*)(@[^\s=:]+)?(?P<before>\s*)(?P<sign>[=:])(?P<after>\s*)"
 )
-_CONTINUATION_ENDS = (",", "\\")
 # A value with one of these endings continues on the next line, whatever that line looks like.
+_CONTINUATION_ENDS = (",", "\\")
 LINES_MAX = 20_000  # a longer file takes a minute to read, and is no configuration
 _COMMENT = re.compile(r"\s[#;]")
 
@@ -156,9 +156,8 @@ class Configuration:
     @functools.cached_property
     def scoped(self) -> frozenset[str]:
         """Return the keywords that appear with a scope in the file; usually none."""
-        return frozenset(
-            key.partition("@")[0] for entries in self.sections.values() for key in entries if "@" in key
-        )
+        keys = (key for entries in self.sections.values() for key in entries)
+        return frozenset(key.partition("@")[0] for key in keys if "@" in key)
 
     def own(self, section: str, key: str) -> Optional[Entry]:
         """Return the section's own entry for a key, ignoring scopes and inheritance."""
@@ -167,7 +166,7 @@ class Configuration:
     def lookup(self, section: str, keyword: str, scopes: Sequence[str] = ()) -> Optional[Entry]:
         """Return the entry that applies for a keyword, considering scopes and [DEFAULT]; else None."""
         # As with the agents, an inherited key with a more specific scope beats the section's own key with a
-        # less specific one. `scopes`: the possible `key@...`, in the order tried (see `service_file.scopes`);
+        # less specific one. `scopes`: the possible `key@...`, in the order tried (`agent/config/scopes`);
         # () for a keyword that cannot be scoped.
         if keyword not in self.keywords:
             return None
@@ -310,17 +309,15 @@ class _Parser:
         self.errors: list[ConfigurationError] = []
         # The lines of multi-line values, by section and key.
         self.parts: dict[tuple[str, str], list[str]] = {}
-        self.previous_key = ""  # the previous key
+        self.previous_key = ""
 
     def parse(self, text: str) -> tuple[Configuration, tuple[ConfigurationError, ...]]:
         for line in classify_lines(text, self.known):
             self._add_line(line)
         for (section, key), parts in self.parts.items():
             self.sections[section][key] = self.sections[section][key]._replace(value="\n".join(parts))
-        notices, repeated = tuple(self.notices), tuple(self.repeated)
-        return Configuration(self.path, self.sections, self.section_lines, notices, repeated), tuple(
-            self.errors
-        )
+        notices, repeated, errors = tuple(self.notices), tuple(self.repeated), tuple(self.errors)
+        return Configuration(self.path, self.sections, self.section_lines, notices, repeated), errors
 
     def _add_line(self, line: Line) -> None:
         if line.kind is LineKind.INVALID:

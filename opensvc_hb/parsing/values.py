@@ -110,10 +110,9 @@ def parse_value(written: str, kind: Optional[Kind]) -> Parsed:
         if text and _BRACKETS.get(text[0]) == text[-1]:
             text = text[1:-1].strip()
         return Parsed(" ".join(_unquoted(word) for word in _SEPARATORS[kind].split(text) if word), notice)
-    if kind is Kind.OPTIONS:
-        return Parsed(re.sub(r"\s*,\s*", ",", text).replace("\n", " "), notice)
     if kind is Kind.ITEMS:
         text = re.sub(f"[{_ANY_QUOTE}]", '"', text)
+    if kind in (Kind.OPTIONS, Kind.ITEMS):
         return Parsed(re.sub(r"\s*,\s*", ",", text).replace("\n", " "), notice)
     if kind in _PATH_KINDS and not is_quoted:
         text = text.replace("\\ ", " ")  # an escaped blank, as in a shell
@@ -145,7 +144,7 @@ def _may_be_value(comment_text: str, kind: Optional[Kind]) -> bool:
 @functools.lru_cache(_CACHE_SIZE)
 def value_error(text: str, kind: Optional[Kind], is_quoted: bool = False) -> str:
     """Return why a value from `parse_value` is invalid for its kind; "" if it is valid."""
-    # `is_quoted`: the field of `ParsedValue`.
+    # `is_quoted`: the field of `Parsed`.
     kind = _call_kind(text) if kind is Kind.CALL else kind
     if kind in (None, Kind.TEXT):
         return ""
@@ -166,9 +165,8 @@ def value_error(text: str, kind: Optional[Kind], is_quoted: bool = False) -> str
 def _word_error(text: str, kind: Optional[Kind]) -> str:
     if text and (text[0] in _ANY_QUOTE or text[-1] in _ANY_QUOTE):
         if kind in _LIST_KINDS:
-            return (
-                f"'{text}': a quote is missing, or a blank stands between quotes: no word of a list has one"
-            )
+            problem = "a quote is missing, or a blank stands between quotes"
+            return f"'{text}': {problem}: no word of a list has one"
         return f"'{text}': a quote is missing at one end, or one too many"
     if kind in (*_PATH_KINDS, Kind.PATHS) and _is_too_long(text):
         return f"'{text}' is longer than a path can be"

@@ -13,16 +13,9 @@ from pathlib import Path
 from typing import ClassVar, Iterator, Mapping, Union
 
 from opensvc_hb.agent.resource import ActionError, Concern, Holding, HoldingKind, Status
-from opensvc_hb.linux.managers import unit_groups
+from opensvc_hb.linux.managers import systemd_unit, unit_groups
 from opensvc_hb.linux.managers.package_manager import busy_packager
-from opensvc_hb.linux.managers.systemd_unit import (
-    QUERIES_S,
-    Unit,
-    file_error,
-    load_error,
-    timespan_s,
-    unit_name,
-)
+from opensvc_hb.linux.managers.systemd_unit import QUERIES_S, Unit, timespan_s, unit_name
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.tracking.belongings import Belongings
 
@@ -140,7 +133,7 @@ class UnitApp(ExternallyManagedResource):
         return tuple(Holding(HoldingKind.UNIT, name) for name in self.managed.names)
 
     def lacks(self) -> str:
-        return file_error(self.managed.name)
+        return systemd_unit.file_error(self.managed.name)
 
     def dangers(self) -> tuple[str, ...]:
         return (*self._stray_warnings(), *dangers_of(self, self.belongings))
@@ -158,14 +151,15 @@ class UnitApp(ExternallyManagedResource):
 
     def concerns(self) -> tuple[str, ...]:
         properties = self.managed.properties()
-        problem = load_error(self.managed.name, properties)
+        problem = systemd_unit.load_error(self.managed.name, properties)
         if problem:
             return (Concern(problem, "unit", prevents=True),)
         return (*self._check_concerns(), *(Concern(text, "unit") for text in self._advice(properties)))
 
     def _advice(self, props: Mapping[str, str]) -> Iterator[str]:
         name = self.managed.name
-        if self._is_managed and str(self._drop_ins.path_of(name)) not in props.get("DropInPaths", "").split():
+        drop_in = DropIns(self.context.runtime, self.context.run).path_of(name)
+        if self._is_managed and str(drop_in) not in props.get("DropInPaths", "").split():
             yield f"others than the cluster may start {name}: hbmgr reload"
         for other in props.get("TriggeredBy", "").split():
             yield f"{other} starts {name}, too: systemctl disable --now {other}"
@@ -186,7 +180,3 @@ class UnitApp(ExternallyManagedResource):
         """Whether the cluster controls the unit, and not a person who calls svcmgr."""
         has_heartbeat = any(other.group == "hb" for other in self.context.service_resources())
         return has_heartbeat and self.context.runtime == SYSTEM_RUNTIME
-
-    @property
-    def _drop_ins(self) -> DropIns:
-        return DropIns(self.context.runtime, self.context.run)

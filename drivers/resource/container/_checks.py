@@ -71,7 +71,7 @@ def container_concerns(
 
 
 def published_ports(args: Sequence[str], default_address: str) -> Iterator[Port]:
-    """Yield the ports that `docker run` options publish; `default_address` is the default address."""
+    """Yield the ports that `docker run` options publish; those without an address get `default_address`."""
     for arg in args:
         match = _PUBLISHED.fullmatch(arg[len("--publish=") :]) if arg.startswith("--publish=") else None
         if match is not None:
@@ -87,14 +87,9 @@ def port_conflicts(ports: Sequence[Port]) -> Iterator[str]:
     import psutil
 
     listening = [
-        (
-            listener.laddr[0],
-            listener.laddr[1],
-            "tcp" if listener.type == socket.SOCK_STREAM else "udp",
-            listener.pid,
-        )
-        for listener in psutil.net_connections("inet")
-        if listener.laddr and not listener.raddr and listener.status in ("LISTEN", "NONE")
+        (each.laddr[0], each.laddr[1], "tcp" if each.type == socket.SOCK_STREAM else "udp", each.pid)
+        for each in psutil.net_connections("inet")
+        if each.laddr and not each.raddr and each.status in ("LISTEN", "NONE")
     ]
     for port in ports:
         for address, number, protocol, pid in listening:

@@ -22,6 +22,7 @@ from opensvc_hb.linux.storage.mounts import read_mounts
 from .._places import locate
 from ..sync._rsync import BACKUP_FOLDER, FLAGS
 
+_RSYNC = ("rsync", *FLAGS, "--relative", "--no-implied-dirs", "--checksum", "--delay-updates", "--backup")
 _SHARED_FS_TYPES = ("nfs", "nfs4", "cifs", "smb3", "ceph", "fuse.glusterfs", "gfs2", "ocfs2")
 
 
@@ -77,15 +78,7 @@ class FirmwareCopies:
         """Return why a transfer has failed, or "". The first one may replace state that only `node` has."""
         pid_file = shlex.quote(f"/run/libvirt/qemu/{self._name}.pid")
         argv = [
-            *(
-                "rsync",
-                *FLAGS,
-                "--relative",
-                "--no-implied-dirs",
-                "--checksum",
-                "--delay-updates",
-                "--backup",
-            ),
+            *_RSYNC,
             *(f"--backup-dir=/{BACKUP_FOLDER}", f"--suffix=.{'first' if is_first else 'previous'}"),
             f"--rsync-path=if test -e {pid_file}; then echo the machine runs there >&2; exit 1; fi; rsync",
             *("-e", shlex.join(remote.SSH), "--", *map(str, paths), f"{node}:/"),

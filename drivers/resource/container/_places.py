@@ -13,6 +13,7 @@ from pathlib import Path
 
 from opensvc_hb.agent.resource import ResourceContext, container_notes
 from opensvc_hb.linux.containers.docker_api import is_listening, socket_path_excess
+from opensvc_hb.linux.kernel_files import names_in
 
 _SOCKET = "docker.sock"
 _LONGEST_SOCKET = "/containerd/containerd-debug.sock"  # the longest socket path below the exec root
@@ -81,16 +82,7 @@ def _exec_root(runtime: str, svcname: str) -> str:
 
 def recorded_containers(records: Path) -> frozenset[str]:
     """Return the ids of the containers that were started for the service since the node booted."""
-    try:
-        return frozenset(os.listdir(records))  # noqa: PTH208  # names only
-    except OSError:
-        return frozenset()
-
-
-def record_container(records: Path, container_id: str) -> None:
-    """Record the container, so that its processes can be found without its daemon."""
-    records.mkdir(parents=True, exist_ok=True)
-    (records / container_id).touch()
+    return frozenset(names_in(records))
 
 
 def forget_container(records: Path, container_id: str) -> None:

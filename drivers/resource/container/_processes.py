@@ -60,11 +60,7 @@ class EngineProcesses:
     def find(self) -> tuple[EngineProcess, ...]:
         """Return the living processes in the order in which they are to be killed."""
         living = {pid: found for pid, found in list_processes().items() if found.alive and pid != os.getpid()}
-        roles: dict[int, Role] = {}
-        for pid in living:
-            role = self._role(pid)
-            if role is not None:
-                roles[pid] = role
+        roles = {pid: role for pid in living if (role := self._role(pid)) is not None}
         children: dict[int, list[int]] = {}
         for process in living.values():
             children.setdefault(process.parent, []).append(process.pid)
@@ -82,9 +78,8 @@ class EngineProcesses:
         if self._exec_root and self._exec_root in arguments and self._pid_file in arguments:
             return Role.DAEMON  # checked first: its arguments also name containerd's socket
         for argument in arguments:
-            role = self._role_by_argument.get(argument)
-            if role is not None:
-                return role
+            if argument in self._role_by_argument:
+                return self._role_by_argument[argument]
         if self._container_ids:
             group = bytes_of(PROC / str(pid) / "cgroup").decode(errors="replace")
             if any(container_id in self._container_ids for container_id in _CONTAINER_ID.findall(group)):

@@ -116,12 +116,16 @@ def commas_to_blanks(text: str, before: str = r"\s+-|\Z") -> str:
     return commas.sub(lambda match: match[1] or " ", text)
 
 
-def run_options(text: str) -> RunOptions:
-    """Parse `run_args`; refuse options that are unknown or reserved for the agent."""
+def split_options(text: str) -> list[str]:
     try:
-        pending = shlex.split(commas_to_blanks(text))
+        return shlex.split(commas_to_blanks(text))
     except ValueError as error:
         raise ValueError(f"'{text}' cannot be split into words: {str(error).lower()}") from None
+
+
+def run_options(text: str) -> RunOptions:
+    """Parse `run_args`; refuse options that are unknown or reserved for the agent."""
+    pending = split_options(text)
     args: list[str] = []
     policy = ""
     while pending:

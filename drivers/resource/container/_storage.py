@@ -5,11 +5,12 @@ The daemon may live only where its data are mounted, and must leave nothing moun
 
 from __future__ import annotations
 
-from typing import Iterator, Sequence
+from typing import Sequence
 
 from opensvc_hb.agent.resource import Resource, Status
 from opensvc_hb.linux.storage.mounts import read_mounts
 
+from .._places import fs_mounts
 from ._places import DaemonPaths
 
 # The folders of the data directory in which a docker daemon mounts for its containers, with any storage
@@ -21,7 +22,13 @@ FOLDERS_WITH_MOUNTS = (
 
 
 def missing_file_system(resources: Sequence[Resource], data_root: str) -> str:
-    for resource, status in _file_systems_of(resources, data_root):
+    """Return a message if a file system above or below `data_root` is not up; the innermost counts first."""
+    for resource, mnt in sorted(fs_mounts(resources), key=lambda pair: (pair[1] != data_root, -len(pair[1]))):
+        if not _contains(mnt, data_root) and not _is_below(mnt, data_root):
+            continue
+        saved = list(resource.messages)
+        status = resource.status()
+        resource.messages[:] = saved
         if status not in (Status.UP, Status.STDBY_UP):
             return (
                 f"the docker daemon data dir is handled by the {resource.rid} resource in {status.text} "
@@ -31,7 +38,7 @@ def missing_file_system(resources: Sequence[Resource], data_root: str) -> str:
 
 
 def moves_with_service(resources: Sequence[Resource], data_root: str) -> bool:
-    return any(_contains(mnt, data_root) for _, mnt in _mount_points(resources))
+    return any(_contains(mnt, data_root) for _, mnt in fs_mounts(resources))
 
 
 def leftover_mounts(resources: Sequence[Resource], paths: DaemonPaths) -> tuple[str, ...]:
@@ -39,30 +46,9 @@ def leftover_mounts(resources: Sequence[Resource], paths: DaemonPaths) -> tuple[
     folders = (paths.exec_root, *(f"{paths.data_root}/{name}" for name in FOLDERS_WITH_MOUNTS))
     points = [mount.mount_point for mount in read_mounts()]
     stale = [point for point in points if any(_is_below(point, folder) for folder in folders)]
-    mounts = [mnt for _, mnt in _mount_points(resources) if _is_below(mnt, paths.data_root)]
+    mounts = [mnt for _, mnt in fs_mounts(resources) if _is_below(mnt, paths.data_root)]
     stale = [point for point in stale if not any(point == mnt or _is_below(point, mnt) for mnt in mounts)]
     return tuple(sorted(stale, key=len, reverse=True))
-
-
-def _file_systems_of(resources: Sequence[Resource], data_root: str) -> Iterator[tuple[Resource, Status]]:
-    """Yield the service's file systems above or below `data_root` with their status, innermost first."""
-    relevant: list[tuple[Resource, str]] = [
-        (resource, mnt)
-        for resource, mnt in _mount_points(resources)
-        if _contains(mnt, data_root) or _is_below(mnt, data_root)
-    ]
-    for resource, _mnt in sorted(relevant, key=lambda pair: (pair[1] != data_root, -len(pair[1]))):
-        saved = list(resource.messages)
-        status = resource.status()
-        resource.messages[:] = saved
-        yield resource, status
-
-
-def _mount_points(resources: Sequence[Resource]) -> Iterator[tuple[Resource, str]]:
-    for resource in resources:
-        mnt = resource.options.get("mnt") if resource.group == "fs" else None
-        if mnt:
-            yield resource, str(mnt)
 
 
 def _contains(mnt: str, data_root: str) -> bool:

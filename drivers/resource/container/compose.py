@@ -25,14 +25,9 @@ from opensvc_hb.agent.resource import (
     absolute_path,
     scoped,
 )
+from opensvc_hb.linux.containers import declared
 from opensvc_hb.linux.containers.compose import LIMIT_S, Compose, paths_of
-from opensvc_hb.linux.containers.declared import (
-    DEFAULT_GRACE_S,
-    PROJECT,
-    SYSTEM_SOCKET,
-    Containers,
-    service_of,
-)
+from opensvc_hb.linux.containers.declared import PROJECT, SYSTEM_SOCKET, Containers, service_of
 from opensvc_hb.linux.containers.docker_api import EngineDownError
 from opensvc_hb.linux.containers.docker_engine import QUERY_S, Container, Engine, restart_warnings
 from opensvc_hb.linux.managers.external_manager import ManagerError
@@ -43,6 +38,7 @@ from .._external_manager import ExternallyManagedResource
 from .._keywords import CHECK, TIMEOUT, matching, optional_word, required_path, word_list
 from .._places import file_error
 
+_SETTINGS = ("file", "directory", "overrides", "env_files", "profiles")  # the keywords that `Compose` takes
 _BAD_CHARS = re.compile(r"[^a-z0-9_-]+")
 project_name = matching(
     r"([a-z0-9][a-z0-9_-]*)?", "is no name of a project: small letters, digits, '-' and '_'"
@@ -60,9 +56,8 @@ class Project(Containers):
         self._context = context
 
     def _affects_state(self, container: Container) -> bool:
-        return super()._affects_state(container) and (
-            self.services is None or service_of(container) in self.services
-        )
+        is_listed = self.services is None or service_of(container) in self.services
+        return is_listed and super()._affects_state(container)
 
     def read_services(self) -> None:
         self.services = self.compose.config()["services"].keys()
@@ -90,7 +85,7 @@ class Project(Containers):
             if service_of(each) not in known and files <= own_files:
                 self._context.info(f"docker rm {each.name}: {self.compose.file} no longer has its service")
                 if each.is_alive:
-                    self._docker.stop(each, DEFAULT_GRACE_S)
+                    self._docker.stop(each, declared.DEFAULT_GRACE_S)
                 self._docker.remove(each.id)
 
 
@@ -135,13 +130,10 @@ class ComposeProject(ExternallyManagedResource):
 
     @functools.cached_property
     def managed(self) -> Project:
-        default = _BAD_CHARS.sub("-", f"{self.context.svcname}-{self.rid.partition('#')[2]}".lower()).strip(
-            "-_"
-        )
-        settings = {
-            key: self.options[key] for key in ("file", "directory", "overrides", "env_files", "profiles")
-        }
-        name, docker = self.options["project"] or default, self.context.default("docker_exe") or "docker"
+        default = _BAD_CHARS.sub("-", f"{self.context.svcname}-{self.rid.partition('#')[2]}".lower())
+        name = self.options["project"] or default.strip("-_")
+        docker = self.context.default("docker_exe") or "docker"
+        settings = {key: self.options[key] for key in _SETTINGS}
         compose = Compose(self.context.run, project=name, docker=docker, socket=self.socket, **settings)
         return Project(compose, self.context)
 
@@ -162,11 +154,8 @@ class ComposeProject(ExternallyManagedResource):
                 self.managed.read_services()
                 self.messages.clear()
                 status = super().status()
-        manager = (
-            busy_packager()
-            if status is Status.DOWN and self.managed.was_stopped and not self.is_elsewhere
-            else ""
-        )
+        was_stopped = status is Status.DOWN and self.managed.was_stopped and not self.is_elsewhere
+        manager = busy_packager() if was_stopped else ""
         if manager:
             self.say_stopped(manager)
         return status
@@ -205,10 +194,8 @@ class ComposeProject(ExternallyManagedResource):
         concerns, file = [*self._check_concerns(), *self._missing_files()], Path(self.options["file"])
         try:
             containers = Engine(self.socket).select(lambda _name, labels: PROJECT in labels)
-            others = {each.labels[PROJECT] for each in containers if str(file) in paths_of(each)} - {
-                self.managed.name
-            }
-            for other in sorted(others) if not self.options["project"] else ():
+            projects = {each.labels[PROJECT] for each in containers if str(file) in paths_of(each)}
+            for other in sorted(projects - {self.managed.name}) if not self.options["project"] else ():
                 text = f"the project {other} was also made from {file}, and the service has other volumes"
                 concerns.append(Concern(f"{text}: write project = {other} or project = {self.managed.name}"))
             if file.exists() and not any(self._missing_files()):

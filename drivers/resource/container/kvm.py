@@ -40,7 +40,7 @@ from opensvc_hb.linux.managers.external_manager import (
 from opensvc_hb.linux.managers.libvirt_files import disk_files, firmware_files, machine_processes
 from opensvc_hb.linux.process.table import Process
 
-from .._external_manager import ExternallyManagedResource
+from .._external_manager import ExternallyManagedResource, reply_without_manager
 from .._keywords import CHECK, TIMEOUT, matching, optional_word
 from .._places import file_error
 from ._firmware import FirmwareCopies
@@ -99,7 +99,7 @@ class Machine(ExternallyManaged):
         try:
             result = self.virsh("domstate", self.virsh_id, "--reason")
         except ActionError as error:
-            return ManagerReply(ReportedState.UNKNOWN if self.processes() else ReportedState.DOWN, str(error))
+            return reply_without_manager(self, str(error))
         match = _DOMSTATE.fullmatch(result.stdout.strip())
         state, self.reason = match.groups("") if match is not None else (result.stdout.strip(), "")
         self.is_off = state == "shut off"
@@ -108,15 +108,12 @@ class Machine(ExternallyManaged):
             # restarted.
             with contextlib.suppress(OSError):
                 self.set_started(started=False)
-        if result.status == 0:
-            detail = "" if state in ("running", "shut off") else f"libvirt calls it {state}"
-            detail = "it may have been moved to another node" if self.may_have_moved else detail
-            return ManagerReply(
-                _STATES.get(state, ReportedState.UNKNOWN), detail, is_stopping=state == "in shutdown"
-            )
-        return ManagerReply(
-            ReportedState.UNKNOWN if self.processes() else ReportedState.DOWN, result.error_text
-        )
+        if result.status != 0:
+            return reply_without_manager(self, result.error_text)
+        detail = "" if state in ("running", "shut off") else f"libvirt calls it {state}"
+        detail = "it may have been moved to another node" if self.may_have_moved else detail
+        is_stopping = state == "in shutdown"
+        return ManagerReply(_STATES.get(state, ReportedState.UNKNOWN), detail, is_stopping)
 
     @property
     def _started_flag(self) -> Path:

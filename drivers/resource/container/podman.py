@@ -14,7 +14,6 @@ import functools
 import hashlib
 import json
 import re
-import shlex
 import shutil
 from typing import Any, Iterator, Mapping, Sequence
 
@@ -41,12 +40,12 @@ from opensvc_hb.linux.managers.external_manager import (
 from opensvc_hb.linux.process.table import Process
 
 from .._commands import run_ok
-from .._external_manager import ExternallyManagedResource
+from .._external_manager import ExternallyManagedResource, reply_without_manager
 from .._keywords import CHECK, argument_list, optional_word, required_word
 from ._making import LABEL
 from ._places import forget_container
 from ._processes import EngineProcesses
-from ._run_options import commas_to_blanks, image_name, split_env_values
+from ._run_options import commas_to_blanks, image_name, split_env_values, split_options
 
 QUERY_LIMIT_S = 5.0
 ORDER_LIMIT_S = 60.0
@@ -59,10 +58,7 @@ _ANONYMOUS_VOLUME = re.compile(r"[0-9a-f]{64}")
 
 def run_options(text: str) -> tuple[str, ...]:
     """Parse options of `podman run`; drop `--detach` and refuse `--cgroups`."""
-    try:
-        args = shlex.split(commas_to_blanks(text))
-    except ValueError as error:
-        raise ValueError(f"'{text}' cannot be split into words: {str(error).lower()}") from None
+    args = split_options(text)
     if any(arg.partition("=")[0] == "--cgroups" for arg in args):
         raise ValueError("option --cgroups: the container is found by its control group")
     args = [arg.replace("d", "") if _SWITCHES.fullmatch(arg) else arg for arg in args]
@@ -122,13 +118,12 @@ class ManagedContainer(ExternallyManaged):
         try:
             info = self.inspect()
         except ActionError as error:
-            return ManagerReply(ReportedState.UNKNOWN if self.processes() else ReportedState.DOWN, str(error))
+            return reply_without_manager(self, str(error))
         state, is_alive = _state(info), bool(self.processes())
         if state in _RUNNING_STATES:
             reason = "" if is_alive else f"podman calls it {state}, and nothing of it runs"
-            return ManagerReply(
-                ReportedState.UP if is_alive else ReportedState.DOWN, reason, is_stopping=state == "stopping"
-            )
+            reported = ReportedState.UP if is_alive else ReportedState.DOWN
+            return ManagerReply(reported, reason, is_stopping=state == "stopping")
         if info and is_alive:
             return ManagerReply(ReportedState.UNKNOWN, "podman clears up behind it", is_stopping=True)
         code = info["State"].get("ExitCode") if info else 0
@@ -191,12 +186,14 @@ class ManagedContainer(ExternallyManaged):
         return frozenset(ids)
 
 
-_NETWORK_HELP = "Its network: host, none, or container#N to share another one's; by default podman's."
 # By keyword: podman's option, and the help text.
 _OPTIONS: Mapping[str, tuple[str, str]] = {
     "hostname": ("hostname", "The host name in the container."),
     "entrypoint": ("entrypoint", "The program in the container; command has its arguments."),
-    "netns": ("network", _NETWORK_HELP),
+    "netns": (
+        "network",
+        "Its network: host, none, or container#N to share another one's; by default podman's.",
+    ),
     "userns": ("userns", "Its users: host for the node's."),
     "pidns": ("pid", "Its processes: host, or container#N to share another one's."),
     "ipcns": ("ipc", "Its shared memory: host, private, or container#N to share another one's."),
@@ -270,9 +267,8 @@ class PodmanContainer(ExternallyManagedResource):
     @functools.cached_property
     def managed(self) -> ManagedContainer:
         args = (str(self.options["image"]), *self.options["command"])
-        return ManagedContainer(
-            self.container_name, tuple(self._create_options()), args, bool(self.options["rm"]), self.context
-        )
+        options = tuple(self._create_options())
+        return ManagedContainer(self.container_name, options, args, bool(self.options["rm"]), self.context)
 
     @property
     def container_name(self) -> str:
@@ -282,14 +278,12 @@ class PodmanContainer(ExternallyManagedResource):
         """Yield the options for `podman create`; of a repeated option the last one counts."""
         options = self.options
         yield from options["run_args"]
-        yield from (
-            f"--{option}={self._resolve(options[key])}"
-            for key, (option, _) in _OPTIONS.items()
-            if options[key]
-        )
-        yield from (
-            f"--{key}={str(options[key]).lower()}" for key in _SWITCH_OPTIONS if options[key] is not None
-        )
+        for key, (option, _) in _OPTIONS.items():
+            if options[key]:
+                yield f"--{option}={self._resolve(options[key])}"
+        for key in _SWITCH_OPTIONS:
+            if options[key] is not None:
+                yield f"--{key}={str(options[key]).lower()}"
         for key, (option, _) in _LISTS.items():
             for value in options[key]:
                 name, equals, rest = value.partition("=")

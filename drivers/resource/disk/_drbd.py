@@ -25,7 +25,7 @@ class Volume(NamedTuple):
     """A volume of a resource, seen from this node.
 
     `disk` is the state of this node's copy, `peer_disk` that of the other node's, and `replication` the state
-    of the replication between them. `out_of_sync` is the fraction of the disk that only one copy has; None if
+    of the replication between them. `unsynced` is the fraction of the disk that only one copy has; None if
     it is not reported.
     """
 
@@ -115,15 +115,9 @@ def parse(text: str) -> Optional[DrbdStatus]:
     volumes = []
     for device in objects.get("device", []):
         peer = peer_devices.get(device.get("volume", ""), {})
-        volumes.append(
-            Volume(
-                device.get("disk", "unknown"),
-                peer.get("peer-disk", DISK_UNKNOWN),
-                peer.get("replication", ""),
-                _fraction(peer.get("out-of-sync", ""), device.get("size", "")),
-            )
-        )
-    connections = [each.get("connection", "") for each in objects.get("connection", [])]
+        disks = device.get("disk", "unknown"), peer.get("peer-disk", DISK_UNKNOWN)
+        unsynced = _fraction(peer.get("out-of-sync", ""), device.get("size", ""))
+        volumes.append(Volume(*disks, peer.get("replication", ""), unsynced))
     resource = objects["resource"][0]
-    connection = connections[0] if connections else ""
+    connection = objects.get("connection", [{}])[0].get("connection", "")
     return DrbdStatus(resource.get("name", ""), resource.get("role", ""), connection, tuple(volumes))

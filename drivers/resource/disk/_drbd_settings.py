@@ -79,10 +79,8 @@ def config_problems(name: str, dump: str, nodes: Collection[str]) -> Iterator[tu
     if unknown_hosts:
         yield f"{where}: {' and '.join(unknown_hosts)} is no node of the service ({', '.join(nodes)})", False
     if conf["auto-promote"] == "yes":
-        yield (
-            f"{where}: opening the device is enough to get it (auto-promote): options {{ auto-promote no; }}",
-            False,
-        )
+        problem = "opening the device is enough to get it (auto-promote)"
+        yield f"{where}: {problem}: options {{ auto-promote no; }}", False
     if conf["ping-int"].isdecimal() and int(conf["ping-int"]) > 1:
         problem = "writes wait for ten seconds when the other node dies, and for one with"
         yield f"{where}: {problem} net {{ ping-int 1; timeout 9; }}", False

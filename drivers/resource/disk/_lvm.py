@@ -89,8 +89,7 @@ def volume_group(context: ResourceContext, name: str) -> Optional[VolumeGroup]:
         raise ActionError(f"{len(groups)} volume groups have the name {name}: rename all but one (vgrename)")
     if groups[0].get("vg_exported"):
         return parse_group(groups[0], ())  # LVM reports no volume of such a group
-    fields = "lv_name,lv_path,lv_active,lv_attr"
-    rows = _report(context, "lvs", ["-o", fields, name], "lv")
+    rows = _report(context, "lvs", ["-o", "lv_name,lv_path,lv_active,lv_attr", name], "lv")
     return parse_group(groups[0], rows)
 
 

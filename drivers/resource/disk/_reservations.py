@@ -13,6 +13,7 @@ Commands are `sg_persist`, and `mpathpersist`, which speaks to all paths. Source
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import re
 from dataclasses import dataclass, replace
@@ -30,7 +31,7 @@ CONFLICT = 24  # exit status: refused to a port that is not registered, or not u
 # The limit of retries after a Unit Attention, which a healthy disk reports once, or when its two answers
 # disagree.
 ATTENTION_COUNT = 5
-OUR_TYPE = "5"
+OUR_TYPE_OPTION = "--prout-type=5"
 OUR_TYPE_TEXT = "write exclusive, registrants only"
 _KEY_PREFIX = b"oh"
 
@@ -90,9 +91,8 @@ class DiskView:
 
     def is_held_by(self, key: int) -> bool:
         """Tell whether at least one path answers, and all that do show this key as the holder's."""
-        return bool(self.answering) and all(
-            path.holder == key and path.is_our_type for path in self.answering
-        )
+        paths = self.answering
+        return bool(paths) and all(path.holder == key and path.is_our_type for path in paths)
 
     def is_exclusive(self, key: int) -> bool:
         """Tell whether this node can write on every path, and no other node can."""
@@ -166,9 +166,7 @@ class Reservations:
             self._register(disk)
         try:
             if before.holder is None:
-                self._change(
-                    disk, "--reserve", f"--param-rk={key_text(self.key)}", f"--prout-type={OUR_TYPE}"
-                )
+                self._change(disk, "--reserve", f"--param-rk={key_text(self.key)}", OUR_TYPE_OPTION)
             elif before.holder == self.key and not (before.is_registered and before.is_held_by(self.key)):
                 self._preempt_former_ports(disk)
             for other in before.other_keys(self.key):
@@ -186,7 +184,7 @@ class Reservations:
         key = key_text(self.key)
         try:
             if before.is_held_by(self.key):
-                self._change(disk, "--release", f"--param-rk={key}", f"--prout-type={OUR_TYPE}")
+                self._change(disk, "--release", f"--param-rk={key}", OUR_TYPE_OPTION)
             self._change(disk, "--register", f"--param-rk={key}", "--param-sark=0")
         except ActionError:
             after = self.view(disk)
@@ -228,13 +226,8 @@ class Reservations:
 
     def _preempt(self, disk: ScsiDisk, other: int, abort: bool) -> None:
         action = "--preempt-abort" if abort else "--preempt"
-        self._change(
-            disk,
-            action,
-            f"--param-rk={key_text(self.key)}",
-            f"--param-sark={key_text(other)}",
-            f"--prout-type={OUR_TYPE}",
-        )
+        keys = f"--param-rk={key_text(self.key)}", f"--param-sark={key_text(other)}"
+        self._change(disk, action, *keys, OUR_TYPE_OPTION)
 
     def try_release(self, disk: ScsiDisk) -> None:
         try:
@@ -246,10 +239,7 @@ class Reservations:
         """Run a PERSISTENT RESERVE OUT command; repeat it after a Unit Attention."""
         tool = ["mpathpersist"] if disk.is_multipath else ["sg_persist", "--no-inquiry"]
         argv = [*tool, "--out", action, *parameters, disk.device]
-        for _ in range(ATTENTION_COUNT):
-            result = run_logged(self.context, argv, COMMAND_TIMEOUT_S)
-            if result.status != UNIT_ATTENTION:
-                break
+        result = self._run_retry(argv, logged=True)
         if result.status != 0:
             hint = "; try no_preempt_abort = true" if action == "--preempt-abort" else ""
             raise ActionError(f"{' '.join(argv)} failed: {_reason(result)}{hint}")
@@ -287,9 +277,10 @@ class Reservations:
             raise ActionError(f"{view.path} does not answer: {_reason(result)}")
         return replace(view, is_registered=result.status == 0)
 
-    def _run_retry(self, argv: list[str]) -> CommandResult:
+    def _run_retry(self, argv: list[str], logged: bool = False) -> CommandResult:
+        run = functools.partial(run_logged, self.context) if logged else self.context.run
         for _ in range(ATTENTION_COUNT):
-            result = self.context.run(argv, COMMAND_TIMEOUT_S)
+            result = run(argv, COMMAND_TIMEOUT_S)
             if result.status != UNIT_ATTENTION:
                 break
         return result

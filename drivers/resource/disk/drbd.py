@@ -89,9 +89,8 @@ class DiskDrbd(Resource):
         problem = state.lacks() or state.resync_text
         if not problem and not state.is_connected:
             problem = "not replicated: the other node is not connected"
-            problem += (
-                ", and writes wait until it is known to be gone" if state.is_primary and state.is_cut else ""
-            )
+            if state.is_primary and state.is_cut:
+                problem += ", and writes wait until it is known to be gone"
         if problem:
             self.say(problem)
         if not state.is_primary:
@@ -117,9 +116,8 @@ class DiskDrbd(Resource):
             return (Concern(dump.error_text or "drbdadm dump fails", "res", prevents=True),)
         concerns = [Concern(text, "res", prevents) for text, prevents in self._config_problems(dump.stdout)]
         if self.look() is None:
-            concerns.append(
-                Concern(f"{self.absent}; at each boot: systemctl enable drbd@{self.name}.target", "res", True)
-            )
+            remedy = f"at each boot: systemctl enable drbd@{self.name}.target"
+            concerns.append(Concern(f"{self.absent}; {remedy}", "res", prevents=True))
         return tuple(concerns)
 
     def _config_problems(self, dump: str) -> Iterator[tuple[str, bool]]:
@@ -148,11 +146,14 @@ class DiskDrbd(Resource):
             res = run_logged(self.context, ["drbdadm", "primary", self.name], self.context.limit_s("start"))
             if res.status == 0:
                 return
-            reason = res.error_text
             if res.status == NO_DATA:
-                raise PersonNeededError(f"{self.name} does not become primary: {self._obstacle() or reason}")
+                raise PersonNeededError(
+                    f"{self.name} does not become primary: {self._obstacle() or res.error_text}"
+                )
             if time.monotonic() >= deadline:
-                raise ActionError(f"{self.name} does not become primary: {reason or f'status {res.status}'}")
+                raise ActionError(
+                    f"{self.name} does not become primary: {res.error_text or f'status {res.status}'}"
+                )
             time.sleep(self.retry_s)  # DRBD refuses while it changes another state
 
     def stop(self) -> None:

@@ -18,7 +18,7 @@ from opensvc_hb.linux.process.table import SYSTEM_PATH
 
 from ._keeping import Poll, ReservationPoller
 from ._reservations import OUR_TYPE_TEXT, DiskView, Reservations, key_of_node, key_text
-from ._reserved_in import DiskState, read_reservation
+from ._reserved_in import read_reservation
 from ._scsi_disks import FoundDisks, ScsiDisk, claimed_above, disks_below, is_claimed
 
 NO_DISK = "preserv 0 scsi disk"
@@ -47,10 +47,8 @@ class DiskScsireserv(Resource):
 
     found_none: bool = False  # no disk existed at the start: `require_reservation` retries
     _disks: Optional[FoundDisks] = None
-
-    @staticmethod
-    def read_disk(path: str) -> DiskState:
-        return read_reservation(path)
+    read_disk = staticmethod(read_reservation)
+    is_in_use = staticmethod(is_claimed)
 
     @property
     def label(self) -> str:
@@ -173,7 +171,7 @@ class DiskScsireserv(Resource):
         searched_at = float("-inf")
 
         def check() -> Poll:
-            nonlocal searched_at
+            nonlocal searched_at, sysfs_paths
             # after a new login another disk may have the name
             if any(self._sysfs_path(name) != path for name, path in sysfs_paths.items()):
                 disks.clear()
@@ -184,10 +182,8 @@ class DiskScsireserv(Resource):
                     disks[:] = self._find_disks().disks
                 except ActionError as error:
                     return Poll(False, str(error))
-                sysfs_paths.clear()
-                sysfs_paths.update(
-                    {name: self._sysfs_path(name) for disk in disks for name in (disk.name, *disk.paths)}
-                )
+                names = (name for disk in disks for name in (disk.name, *disk.paths))
+                sysfs_paths = {name: self._sysfs_path(name) for name in names}
             return poll(disks) if disks else Poll(False, f"no disk of {self._protected.rid} is found")
 
         return check
@@ -195,9 +191,6 @@ class DiskScsireserv(Resource):
     def _sysfs_path(self, device: str) -> Path:
         """Return a device's resolved path in sysfs, which names its bus, session and LUN."""
         return (self.sys_path / "class/block" / Path(device).name).resolve()
-
-    def is_in_use(self, device: str) -> bool:
-        return is_claimed(device)
 
     def _has_tool(self, name: str) -> bool:
         return shutil.which(name, path=self.tools_path) is not None
@@ -229,13 +222,6 @@ class DiskScsireserv(Resource):
         names[self.key] = self.context.node
         return Reservations(self.context, self.key, names, abort=not self.options["no_preempt_abort"])
 
-    def _require_view(self, reservations: Reservations, disk: ScsiDisk) -> DiskView:
-        """Query all paths of a disk; raises ActionError if none answers."""
-        view = reservations.view(disk)
-        if not view.answering:
-            raise ActionError("; ".join(path.problem for path in view.paths))
-        return view
-
     def _status_of(self, disk: ScsiDisk) -> Status:
         reservations = self._reservations()
         view = reservations.view(disk)
@@ -266,7 +252,9 @@ class DiskScsireserv(Resource):
 
     def _reserve(self, reservations: Reservations, disk: ScsiDisk) -> bool:
         """Reserve one disk; False if it is ours already."""
-        view = self._require_view(reservations, disk)
+        view = reservations.view(disk)
+        if not view.answering:
+            raise ActionError("; ".join(path.problem for path in view.paths))
         if view.is_exclusive(self.key):
             self.context.info(f"{disk.device} is already reserved for {self.context.node}")
             return False

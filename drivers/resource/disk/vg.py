@@ -97,10 +97,9 @@ class DiskVg(Resource):
             self._exported_text() if group.is_exported else "",
             lvm.volume_list_warning(group, settings, self.tag),
         )
+        is_foreign = group.active and self._foreign_tags(group)
         advice = (
-            f"{self._foreign_active_text(group)}: run vgchange -a n {self.name}"
-            if group.active and self._foreign_tags(group)
-            else "",
+            f"{self._foreign_active_text(group)}: run vgchange -a n {self.name}" if is_foreign else "",
             lvm.boot_warning(group, settings, self.tag, self._has_generator()),
             *self._unknown_tags(group),
         )
@@ -266,10 +265,10 @@ class DiskVg(Resource):
         problem = f"{self.name} cannot be found on any disk, and is active"
         left = lvm.active_devices(self.name, self.sys_path)
         self.context.warning(f"{problem}: its volumes are removed from the kernel")
+        limit_s = self.context.limit_s("stop")
         while left:
             results = [
-                run_logged(self.context, ["dmsetup", "remove", "--retry", name], self.context.limit_s("stop"))
-                for name in left
+                run_logged(self.context, ["dmsetup", "remove", "--retry", name], limit_s) for name in left
             ]
             before, left = left, lvm.active_devices(self.name, self.sys_path)
             if len(left) == len(before):  # a volume below another one is removed in the next round

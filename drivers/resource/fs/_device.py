@@ -64,7 +64,6 @@ class DeviceFileSystem(FileSystem):
     _cache: tuple[float, tuple[str, ...]] = (0.0, ())
 
     def own_mount_test(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
-        del table
         path = self.device_path()
         number = device_number(path)
         if path is None or number is None:
@@ -90,13 +89,11 @@ class DeviceFileSystem(FileSystem):
         return (*(mount for mount in elsewhere if self.is_part(mount, local)), *local)
 
     def is_part(self, mount: Mount, local: Sequence[Mount]) -> bool:
-        del mount, local
         return True
 
     def held(self) -> tuple[str, ...]:
         """Return every mount of the device, and the device itself while the kernel reports it as in use."""
-        found = super().held()
-        return found or self._usage_messages()
+        return super().held() or self._usage_messages()
 
     def stop(self) -> None:
         """Unmount the file system everywhere, and verify that the kernel has released the device.

@@ -24,16 +24,8 @@ from opensvc_hb.agent.resource import (
     Status,
     scoped,
 )
-from opensvc_hb.linux.storage.mounts import (
-    READ_ONLY_TYPES,
-    Mount,
-    hidden_by,
-    mount_points_of,
-    mounts_at,
-    read_mounts,
-    real_path,
-    unmount_order,
-)
+from opensvc_hb.linux.storage import mounts as mount_table
+from opensvc_hb.linux.storage.mounts import READ_ONLY_TYPES, Mount, mount_points_of, mounts_at, real_path
 from opensvc_hb.linux.storage.writable import is_given_up
 
 from .._commands import check_status, log_output, os_errors_as, run_logged, run_ok, start_logged
@@ -170,7 +162,7 @@ class FileSystem(Resource):
                 self.say(f"{mounted[-1].source} is mounted there instead")
             return Status.DOWN
         top = mounted[-1]
-        covering = hidden_by(table, top) if is_own(top) else top
+        covering = mount_table.hidden_by(table, top) if is_own(top) else top
         if covering is not None:
             return self.report(Status.WARN, f"{covering.source} is mounted over it")
         status, reason = self.health(top)
@@ -187,9 +179,8 @@ class FileSystem(Resource):
         return tuple(Holding(HoldingKind.MOUNT_POINT, name) for name in names)
 
     def held(self) -> tuple[str, ...]:
-        return tuple(
-            f"{mount.source} mounted on {mount.mount_point}" for mount in self.own_mounts(self.mounts())
-        )
+        own = self.own_mounts(self.mounts())
+        return tuple(f"{mount.source} mounted on {mount.mount_point}" for mount in own)
 
     def concerns(self) -> tuple[str, ...]:
         concerns: list[str] = [
@@ -275,7 +266,7 @@ class FileSystem(Resource):
             for mount in own:
                 if mount.mount_point != own[-1].mount_point:
                     self.context.warning(f"{self.dev} is mounted on {mount.mount_point}, too")
-            if self.is_shared and len(unmount_order(table, own)) > len(own):
+            if self.is_shared and len(mount_table.unmount_order(table, own)) > len(own):
                 # its submounts propagate to the other mount points, and must stay there
                 argv = ["mount", "--make-rprivate", own[-1].mount_point]
                 run_ok(self.context, argv, self.context.limit_s("stop"))
@@ -288,7 +279,6 @@ class FileSystem(Resource):
 
     def own_mount_test(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
         """Return a function that recognises mounts of this file system."""
-        del table
         return self.is_own
 
     def is_own(self, mount: Mount) -> bool:
@@ -329,7 +319,7 @@ class FileSystem(Resource):
         return run_logged(self.context, ["umount", place], self.context.limit_s("stop"))
 
     def mounts(self) -> tuple[Mount, ...]:
-        return read_mounts(self.proc_path)
+        return mount_table.read_mounts(self.proc_path)
 
     def unmounter(self) -> Unmounter:
         return Unmounter(self.context, self.proc_path, self.grace_s, self.run_umount, self.etab)

@@ -54,9 +54,8 @@ def on_mounts(mount_ids: frozenset[int], device: str) -> HolderTest:
             return True
         if any(_mount_of_descriptor(folder / "fdinfo" / n) in mount_ids for n in names_in(folder / "fdinfo")):
             return True
-        return any(
-            _mount_of_link(folder / "map_files" / span) in mount_ids for span in _mapped(folder, device)
-        )
+        links = (folder / "map_files" / span for span in _mapped(folder, device))
+        return any(_mount_of_link(link) in mount_ids for link in links)
 
     return is_holder
 
@@ -81,10 +80,8 @@ def find_holders(is_holder: HolderTest, proc: Path) -> list[Holder]:
         if folder.name.isdigit() and is_holder(folder):
             pid = int(folder.name)
             argv = command_line(pid) or [text_of(folder / "comm") or "?"]
-            is_daemon = is_our_cmd(argv) and any(
-                it == "daemon" or it.startswith("opensvc_hb.") for it in argv
-            )
-            may_kill = pid not in spared and not is_daemon
+            names_daemon = any(arg == "daemon" or arg.startswith("opensvc_hb.") for arg in argv)
+            may_kill = pid not in spared and not (names_daemon and is_our_cmd(argv))
             holders.append(Holder(pid, program_name(argv), may_kill))
     return sorted(holders, key=lambda holder: holder.pid)
 

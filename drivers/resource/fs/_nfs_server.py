@@ -58,8 +58,7 @@ class NfsServer:
 
     def _write(self, path: Path, text: str) -> None:
         try:
-            with path.open("w") as file:
-                file.write(text)
+            path.write_text(text)
         except OSError as error:
             self._context.warning(f"{path}: {error.strerror}")
 

@@ -22,8 +22,7 @@ from ._namespaces import Namespace, namespace_of, other_namespaces, read_inside,
 from ._nfs_server import NfsServer
 
 SYNC_TIMEOUT_S = 30.0
-# The signals that are sent in turn to the processes that keep a mount busy; the last one is for new
-# processes.
+# Sent in turn to the processes that keep a mount busy; the last signal is for new processes.
 SIGNAL_SEQUENCE = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)
 
 
@@ -41,9 +40,7 @@ class Unmounter:
         self._context = context
         self._proc = proc_path
         self._grace_s = grace_s
-        self._umount = umount or (
-            lambda mount_point: run_logged(context, ["umount", mount_point], context.limit_s("stop"))
-        )
+        self._umount = umount or (lambda mnt: run_logged(context, ["umount", mnt], context.limit_s("stop")))
         self._server = NfsServer(context, proc_path, etab)
 
     def mounts(self) -> tuple[Mount, ...]:

@@ -26,7 +26,6 @@ class FsBtrfs(DeviceFileSystem):
 
     def own_mount_test(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
         """Return a function that recognises our mounts, whichever member disk the table names."""
-        del table
         path = self.device_path()
         if path is None or not os.path.exists(path):  # noqa: PTH110 - a device node
             return lambda mount: mount.fs_type == "btrfs" and mount.source == self.dev

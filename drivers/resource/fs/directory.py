@@ -12,7 +12,7 @@ import pwd
 import re
 import stat
 from pathlib import Path
-from typing import Callable, ClassVar, NamedTuple, Optional
+from typing import ClassVar, Iterator, NamedTuple, Optional
 
 from opensvc_hb.agent.resource import ActionError, Concern, Kind, Resource, Status, absolute_path, scoped
 
@@ -21,6 +21,7 @@ from .._keywords import matching, required_path
 from .._places import locate
 
 PROBE_TIMEOUT_S = 5.0
+_SETTERS = {"user": "chown", "group": "chgrp", "perm": "chmod"}  # the program that applies each keyword
 _MODE = re.compile(r"0?[0-7]{3,4}")
 owner = matching(r"[A-Za-z0-9_][A-Za-z0-9_.@-]*\$?", "is neither a name nor a number")
 
@@ -80,8 +81,10 @@ class FsDirectory(Resource):
             return self.report(Status.WARN, str(error))
         if info is None:
             return Status.DOWN
-        for difference in self._differences(info):
-            self.say(difference)
+        if not stat.S_ISDIR(info.mode):
+            return self.report(Status.WARN, f"{self.path} is no directory")
+        for keyword, wanted, actual in self._differences(info):
+            self.say(f"{keyword} should be {wanted} but is {actual}")
         return Status.WARN if self.messages else Status.NA
 
     def held(self) -> tuple[str, ...]:
@@ -105,21 +108,13 @@ class FsDirectory(Resource):
             info = self._stat()
         if info is None or not stat.S_ISDIR(info.mode):
             raise ActionError(f"{self.path} is no directory: move it away")
-        for program, wanted, matches in (
-            ("chown", self.options.get("user"), self._has_user(info)),
-            ("chgrp", self.options.get("group"), self._has_group(info)),
-            ("chmod", self._mode_text().zfill(5), self._has_mode(info)),  # with fewer digits, setgid stays
-        ):
-            if not matches:
-                run_ok(self.context, [program, str(wanted), self.path], self.context.limit_s("start"))
+        for keyword, wanted, _ in self._differences(info):
+            value = wanted.zfill(5) if keyword == "perm" else wanted  # with fewer digits, setgid stays
+            run_ok(self.context, [_SETTERS[keyword], value, self.path], self.context.limit_s("start"))
 
     def concerns(self) -> tuple[str, ...]:
         concerns: list[str] = []
-        lookups: tuple[tuple[str, Callable[[str], object]], ...] = (
-            ("user", pwd.getpwnam),
-            ("group", grp.getgrnam),
-        )
-        for keyword, look_up in lookups:
+        for keyword, look_up in (("user", pwd.getpwnam), ("group", grp.getgrnam)):
             name = str(self.options.get(keyword) or "")
             try:
                 if name and not name.isdigit():
@@ -136,27 +131,11 @@ class FsDirectory(Resource):
             return None
         return _PathInfo(int(fields[0], 16), tuple(fields[1:3]), tuple(fields[3:5]))
 
-    def _differences(self, info: _PathInfo) -> list[str]:
-        if not stat.S_ISDIR(info.mode):
-            return [f"{self.path} is no directory"]
-        differences = []
-        if not self._has_user(info):
-            differences.append(f"user should be {self.options['user']} but is {info.users[1]}")
-        if not self._has_group(info):
-            differences.append(f"group should be {self.options['group']} but is {info.groups[1]}")
-        if not self._has_mode(info):
-            differences.append(f"perm should be {self._mode_text()} but is {stat.S_IMODE(info.mode):o}")
-        return differences
-
-    def _has_user(self, info: _PathInfo) -> bool:
-        return self.options.get("user") in (None, *info.users)
-
-    def _has_group(self, info: _PathInfo) -> bool:
-        return self.options.get("group") in (None, *info.groups)
-
-    def _has_mode(self, info: _PathInfo) -> bool:
-        return self.options.get("perm") in (None, stat.S_IMODE(info.mode))
-
-    def _mode_text(self) -> str:
-        wanted = self.options.get("perm")
-        return "" if wanted is None else f"{wanted:o}"
+    def _differences(self, info: _PathInfo) -> Iterator[tuple[str, str, str]]:
+        """Yield each keyword that the directory does not match, with the wanted and the actual value."""
+        for keyword, names in (("user", info.users), ("group", info.groups)):
+            if self.options.get(keyword) not in (None, *names):
+                yield keyword, str(self.options[keyword]), names[1]
+        wanted, actual = self.options.get("perm"), stat.S_IMODE(info.mode)
+        if wanted not in (None, actual):
+            yield "perm", f"{wanted:o}", f"{actual:o}"

@@ -46,14 +46,10 @@ class FsExt(DeviceFileSystem):
     def mount(self) -> Callable[[], None]:
         """Start the mount; if the journal replay reveals errors, unmount, check and mount again."""
         wait = super().mount()
+        return lambda: self._finish_mount(wait)
 
-        def finish() -> None:
-            wait()
-            self._mount_without_errors()
-
-        return finish
-
-    def _mount_without_errors(self) -> None:
+    def _finish_mount(self, wait: Callable[[], None]) -> None:
+        wait()
         superblock = self._superblock()
         if superblock is not None and superblock.has_errors:
             self.context.warning("the kernel had found errors in it, as its journal tells: it is checked")

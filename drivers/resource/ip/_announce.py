@@ -19,14 +19,8 @@ from typing import Iterable, Optional, Sequence
 
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import open_lock, try_lock
-from opensvc_hb.linux.network.addresses import (
-    Address,
-    Interface,
-    IpRecord,
-    NetState,
-    all_records,
-    read_network,
-)
+from opensvc_hb.linux.network import addresses
+from opensvc_hb.linux.network.addresses import Address, Interface, IpRecord, NetState, all_records
 from opensvc_hb.linux.process.detached import package_folder, spawn_detached
 
 from ._ears import ArpSocket
@@ -114,12 +108,11 @@ def main(runtime: str, lock_fd: str) -> None:
 
 def _announce_present(records: Sequence[IpRecord]) -> tuple[IpRecord, ...]:
     """Announce the addresses that this node has; return those that another host also answers for."""
-    contested: list[IpRecord] = []
     with contextlib.suppress(OSError):
-        network = read_network() if records else NetState((), ())
+        network = addresses.read_network() if records else NetState((), ())
         present = [rec for rec in records if network.entry_on(rec.address, rec.interface) is not None]
-        contested += _announce_and_listen(network, present) if present else []
-    return tuple(contested)
+        return tuple(_announce_and_listen(network, present)) if present else ()
+    return ()
 
 
 def _announce_and_listen(network: NetState, records: Sequence[IpRecord]) -> list[IpRecord]:

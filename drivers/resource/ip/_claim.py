@@ -12,16 +12,8 @@ from typing import Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.network.addresses import (
-    Address,
-    InterfaceAddress,
-    IpRecord,
-    NetState,
-    read_record,
-    record_path,
-    remove_record,
-    write_record,
-)
+from opensvc_hb.linux.network import addresses
+from opensvc_hb.linux.network.addresses import Address, InterfaceAddress, IpRecord, NetState
 
 from ._own import node_address_reason, parse_ip
 
@@ -38,7 +30,7 @@ class AddressClaim:
         self.literal = parse_ip(name.partition("%")[0])
         self._context = context
         self._hosts = hosts
-        self._record_path = record_path(context.runtime, context.svcname, rid)
+        self._record_path = addresses.record_path(context.runtime, context.svcname, rid)
         self._resolved: Optional[Address] = None
         self._queried_at: Optional[float] = None
 
@@ -88,7 +80,7 @@ class AddressClaim:
     # -- the record of the added address ------------------------------------------------------------
 
     def record(self) -> Optional[IpRecord]:
-        return read_record(self._record_path)
+        return addresses.read_record(self._record_path)
 
     def record_added(self, address: Address, is_new: bool = True) -> None:
         """Record that this resource has the address; unless `is_new`, a matching record is kept."""
@@ -101,7 +93,7 @@ class AddressClaim:
         """Record that the address was removed; the address of a name is remembered."""
         record = self.record()
         if self.literal is not None:
-            remove_record(self._record_path)
+            addresses.remove_record(self._record_path)
         elif record is not None and record.is_active:
             self._write(replace(record, is_active=False))
         elif removed:
@@ -109,7 +101,7 @@ class AddressClaim:
 
     def _write(self, rec: IpRecord) -> None:
         try:
-            write_record(self._record_path, rec)
+            addresses.write_record(self._record_path, rec)
         except OSError as error:
             reason = error.strerror or str(error)
             self._context.warning(f"{self._record_path}: {reason}: a stop must find {rec} without this note")
@@ -147,9 +139,8 @@ class AddressClaim:
         if entry in self.recorded_entries(network):
             return ""
         why = node_address_reason(entry, network, self._context.node, self._hosts, self._was_started)
-        return (
-            why and f"{entry} is this node's own address ({why}): the service needs one of its own in ipname"
-        )
+        remedy = "the service needs one of its own in ipname"
+        return why and f"{entry} is this node's own address ({why}): {remedy}"
 
     def any_node_address_error(self, network: NetState, address: Address) -> str:
         """Return a message if an address is the node's own on any interface, otherwise ""."""

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, Callable, Mapping, Optional, Sequence
+from typing import Optional, Sequence
 
-from opensvc_hb.agent.resource import Concern
+from opensvc_hb.agent.resource import Concern, ResourceContext
 from opensvc_hb.linux.kernel_files import names_in, text_of
 from opensvc_hb.linux.network.addresses import Address, Interface, NetState
 
@@ -45,12 +45,8 @@ def netmask_concerns(
     network: NetState, interface: Interface, address: Address, bits: Optional[int]
 ) -> tuple[str, ...]:
     if bits is not None:
-        is_too_long = bits > address.max_prefixlen
-        return (
-            (f"netmask {bits} is too long for {address}: 1 to {address.max_prefixlen}",)
-            if is_too_long
-            else ()
-        )
+        longest = address.max_prefixlen
+        return (f"netmask {bits} is too long for {address}: 1 to {longest}",) if bits > longest else ()
     existing = (entry for entry in network.addresses if entry.interface == interface.name)
     if interface.is_loopback or any(entry.address.version == address.version for entry in existing):
         return ()
@@ -64,9 +60,8 @@ def networkd_concerns(
     interface: Interface, address: Address, links: Path, folders: Sequence[str] = _NETWORKD_FOLDERS
 ) -> tuple[str, ...]:
     """Warn if a restart of systemd-networkd would remove the address; see systemd.network(5)."""
-    state = dict(
-        line.split("=", 1) for line in text_of(links / str(interface.index)).splitlines() if "=" in line
-    )
+    lines = text_of(links / str(interface.index)).splitlines()
+    state = dict(line.split("=", 1) for line in lines if "=" in line)
     file = Path(state.get("NETWORK_FILE", ""))
     if state.get("ADMIN_STATE", "unmanaged") in ("unmanaged", "initialized") or not file.name:
         return ()
@@ -97,16 +92,14 @@ def network_manager_concerns(interface: Interface, address: Address, devices: Pa
     return (Concern(f"{problem}, and nothing restores it: write monitor = true and restart = 2", "monitor"),)
 
 
-def runs_nowhere(
-    svcname: str, nodes: Sequence[str], send: Callable[[Mapping[str, Any]], Mapping[str, Any]]
-) -> bool:
-    if len(nodes) == 1:
+def runs_nowhere(context: ResourceContext) -> bool:
+    if len(context.nodes) == 1:
         return True
-    services = send({"request": "status"}).get("status", {}).get("services", {})
+    services = context.ask_daemon({"request": "status"}).get("status", {}).get("services", {})
     states = [
         instance.get("state")
         for service in services.values()
-        if service.get("service") == svcname
+        if service.get("service") == context.svcname
         for instance in service.get("instances", {}).values()
     ]
     return bool(states) and all(state in _NOT_RUNNING for state in states)

@@ -21,8 +21,6 @@ _INT = struct.Struct("@i")
 _GROUP = struct.Struct("@16sI")  # struct ipv6_mreq: group, interface
 _RCVBUF_BYTES = 4 << 20  # room for the packets that arrive between reads
 _SO_RCVBUFFORCE = getattr(socket, "SO_RCVBUFFORCE", 33)
-
-
 LATE_READS_MAX = 256  # a flood of unrelated frames must not prolong a probe for ever
 
 
@@ -81,11 +79,8 @@ class ArpSocket:
             solicitation = frames.neighbour_solicitation(interface.mac, address)
             _send(self._icmp, solicitation, (frames.solicited_group(address), 0, 0, interface.index))
         if pings:
-            _send(
-                self._icmp,
-                frames.echo_request(address.version, self._token),
-                _destination(address, interface),
-            )
+            ping = frames.echo_request(address.version, self._token)
+            _send(self._icmp, ping, _destination(address, interface))
 
     def receive(self, timeout_s: float) -> bool:
         """Wait up to `timeout_s` for packets and read them; tell whether any arrived."""
@@ -152,10 +147,8 @@ def _destination(address: Address, interface: Interface) -> tuple[object, ...]:
 
 
 def _send(sender: socket.socket, data: bytes, destination: tuple[object, ...]) -> None:
-    try:
+    with contextlib.suppress(OSError):  # no route, or the interface lost its carrier: no host can answer then
         sender.sendto(data, destination)
-    except OSError:
-        return  # no route, or the interface lost its carrier: no host can answer then
 
 
 def _receive(receiver: socket.socket) -> tuple[bytes, str, int]:

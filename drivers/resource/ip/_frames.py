@@ -133,10 +133,6 @@ def _mac_option(number: int, mac: bytes) -> bytes:
     return struct.pack("!BB6s", number, 1, mac)
 
 
-def mac_text(mac: bytes) -> str:
-    return ":".join(f"{byte:02x}" for byte in mac)
-
-
 def mac_bytes(text: str) -> bytes:
     return bytes.fromhex(text.replace(":", ""))
 

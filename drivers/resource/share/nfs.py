@@ -180,14 +180,13 @@ class ShareNfs(Resource):
         """Export the directory to one client; return the resulting entry of etab."""
         before = self._exports_of(location)
         options = ["-o", ",".join(wanted)] if wanted else []
-        exports.exportfs(self.context, "-i", *options, exports.target(client, location.path))
+        target = exports.target(client, location.path)
+        exports.exportfs(self.context, "-i", *options, target)
         after = self._exports_of(location)
         new = [export for export in after if export not in before]
         entry = new[0] if len(new) == 1 else self._by_client(after).get(client)
         if entry is None:
-            raise ActionError(
-                f"exportfs succeeded, but {self.etab} has no {exports.target(client, location.path)}"
-            )
+            raise ActionError(f"exportfs succeeded, but {self.etab} has no {target}")
         return entry
 
     def _own_exports(self) -> tuple[exports.Export, ...]:
@@ -227,9 +226,7 @@ class ShareNfs(Resource):
         by_client = {}
         unknown = []
         for client, _ in self.clients:
-            same = (
-                name for name in left if name == saved.get(client) or exports.is_same_client(name, client)
-            )
+            same = (key for key in left if key == saved.get(client) or exports.is_same_client(key, client))
             name = next(same, None)
             if name is None:
                 unknown.append(client)
@@ -282,9 +279,8 @@ class ShareNfs(Resource):
                 os.fsync(file.fileno())
             temporary.replace(self.file)
         except OSError as error:
-            self.context.warning(
-                f"a restart of the NFS server will end this export: {self.file}: {error.strerror}"
-            )
+            risk = "a restart of the NFS server will end this export"
+            self.context.warning(f"{risk}: {self.file}: {error.strerror}")
 
     def _is_served(self) -> bool:
         try:

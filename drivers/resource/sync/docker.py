@@ -10,7 +10,7 @@ from __future__ import annotations
 import subprocess
 from typing import TYPE_CHECKING, Sequence
 
-from opensvc_hb.agent.resource import ActionError, CommandResult, Peer, Status, remote, scoped
+from opensvc_hb.agent.resource import ActionError, Peer, Status, remote, scoped
 from opensvc_hb.linux.process.bounded_io import run_bounded
 
 from .rsync import Rsync
@@ -78,7 +78,8 @@ class DockerImages(Rsync):
         result = self.context.run(list(argv), remote.ANSWER_LIMIT_S)
         if result.status == remote.SSH_FAILED:
             raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
-        return _last_line(result)
+        words = result.stdout.split()
+        return words[-1] if result.status == 0 and words else ""
 
     def _pipe(self, save: Sequence[str], load: Sequence[str]) -> str:
         """Pipe `save` into `load`; return the error output of `load`."""
@@ -100,8 +101,3 @@ class DockerImages(Rsync):
 
 def _inspect_args(image: str) -> tuple[str, ...]:
     return ("image", "inspect", "--format", "{{.Id}}", image)
-
-
-def _last_line(result: CommandResult) -> str:
-    lines = result.stdout.split()
-    return lines[-1] if result.status == 0 and lines else ""

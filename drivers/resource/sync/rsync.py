@@ -181,9 +181,8 @@ class Rsync(RsyncCopy):
     def _back_up_replaced(self, peer: Peer, extra: Sequence[str], sources: Sequence[str]) -> str:
         context, dst = self.context, self.options["dst"]
         args = [arg for arg in extra if arg not in ("-q", "--quiet")]
-        dry_run = self.rsync(
-            [*args, "--dry-run", "--existing", "--out-format=%i %n"], sources, f"{peer.node}:{dst}"
-        )
+        args += ["--dry-run", "--existing", "--out-format=%i %n"]
+        dry_run = self.rsync(args, sources, f"{peer.node}:{dst}")
         name = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self.wall_clock()))
         with contextlib.suppress(OSError):
             started_s = Path(f"{context.runtime}/{context.svcname}.started").stat().st_mtime

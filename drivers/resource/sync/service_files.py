@@ -112,13 +112,8 @@ class InternalSync(RsyncCopy):
         peer_top = peer.top.rstrip("/")
         backup = f"{peer_top}/{BACKUP_FOLDER}"
         suffix = time.strftime(".%Y%m%d-%H%M%S", time.localtime(self.wall_clock()))
-        opts += (
-            "--checksum",
-            "--backup",
-            f"--backup-dir={backup}",
-            f"--suffix={suffix}",
-            "--out-format=%i %n",
-        )
+        opts += ("--checksum", "--backup", f"--backup-dir={backup}", f"--suffix={suffix}")
+        opts += ("--out-format=%i %n",)  # for `_backup_note`
         own, extra = self._own_files(), self._driver_files()
         if not self.top and not peer_top:
             return _backup_note(peer.node, backup, suffix, self.rsync(opts, [*own, *extra], f"{peer.node}:/"))
@@ -137,9 +132,8 @@ class InternalSync(RsyncCopy):
         return [f"{self.top}/./etc/opensvc/{name}" for name in existing]
 
     def _driver_files(self) -> list[str]:
-        paths = dict.fromkeys(
-            path for resource in self.context.service_resources() for path in resource.files_to_push()
-        )
+        resources = self.context.service_resources()
+        paths = dict.fromkeys(path for resource in resources for path in resource.files_to_push())
         return [f"/.{path}" for path in paths if path.startswith("/") and os.path.lexists(path)]
 
     def _make_folder(self, peer: Peer, folder: str) -> None:
