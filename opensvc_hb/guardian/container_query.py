@@ -9,6 +9,7 @@ import contextlib
 import json
 import os
 import selectors
+from dataclasses import dataclass
 from typing import Callable, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.guardian.stops import close_all, fork
@@ -26,63 +27,6 @@ class Found(NamedTuple):
     restarts: bool  # the container has a restart policy, so a kill does not end it
 
 
-class ContainerQuery:
-    """The newest answer of the engines. A declaration is missing in it if its engine did not answer."""
-
-    def __init__(
-        self,
-        selector: selectors.BaseSelector,
-        clock: Callable[[], float],
-        find: Optional[Callable[[Holding], Sequence[Found]]] = None,  # runs in the child
-    ) -> None:
-        self.answer: Mapping[Holding, Sequence[Found]] = {}
-        self.queried_at = 0.0  # when the query that gave `answer` began
-        self._selector = selector
-        self._clock = clock
-        self._find = find or _find_containers
-        self._began_at = 0.0
-        self._pid = 0
-
-    def begin(self, declared: Sequence[Holding]) -> None:
-        """Begin a query, unless one is running or has just begun."""
-        if not declared or self._pid or self._clock() < self._began_at + PAUSE_S:
-            return
-        self._began_at, buf = self._clock(), bytearray()
-        with contextlib.suppress(OSError):  # without an answer nothing counts as gone
-            reader, writer = os.pipe2(os.O_CLOEXEC)
-            try:
-                self._pid = fork(lambda: self._write_answer(declared, writer))
-            finally:
-                os.close(writer)
-                if not self._pid:
-                    os.close(reader)
-            self._selector.register(reader, selectors.EVENT_READ, lambda: self._read(reader, buf, declared))
-
-    def _write_answer(self, declared: Sequence[Holding], writer: int) -> None:
-        os.dup2(writer, 1)
-        close_all()
-        realtime.drop_priority()
-        found: list[Optional[Sequence[Found]]] = [None] * len(declared)
-        for index, holding in enumerate(declared):
-            with contextlib.suppress(Exception):  # the top of the child: that container stays unknown
-                found[index] = self._find(holding)
-        with open(1, "w", encoding="ascii", closefd=False) as output:
-            json.dump(found, output)
-
-    def _read(self, reader: int, buffer: bytearray, declared: Sequence[Holding]) -> None:
-        data = os.read(reader, 65536)
-        buffer += data
-        if not data:
-            self._selector.unregister(reader)
-            os.close(reader)
-            os.waitpid(self._pid, 0)  # does not block: the pipe closes only when the child exits
-            self._pid = 0
-            with contextlib.suppress(ValueError):  # the child was killed
-                found = zip(declared, json.loads(buffer))
-                self.answer = {key: [Found(*row) for row in rows] for key, rows in found if rows is not None}
-                self.queried_at = self._began_at
-
-
 def _find_containers(declared: Holding) -> Sequence[Found]:
     import subprocess  # only the child needs these
 
@@ -96,3 +40,57 @@ def _find_containers(declared: Holding) -> Sequence[Found]:
     os.environ["PATH"] = SYSTEM_PATH
     found = Containers([declared], run).existing()
     return [Found(c.id, c.engine == "docker" and c.restart_policy != "no") for c in found]
+
+
+@dataclass(eq=False)
+class ContainerQuery:
+    """The newest answer of the engines. A declaration is missing in it if its engine did not answer."""
+
+    selector: selectors.BaseSelector
+    clock: Callable[[], float]
+    find: Callable[[Holding], Sequence[Found]] = _find_containers  # runs in the child
+
+    def __post_init__(self) -> None:
+        self.answer: Mapping[Holding, Sequence[Found]] = {}
+        self.queried_at = 0.0  # when the query that gave `answer` began
+        self._began_at = 0.0
+        self._pid = 0
+
+    def begin(self, declared: Sequence[Holding]) -> None:
+        """Begin a query, unless one is running or has just begun."""
+        if not declared or self._pid or self.clock() < self._began_at + PAUSE_S:
+            return
+        self._began_at, buf = self.clock(), bytearray()
+        with contextlib.suppress(OSError):  # without an answer nothing counts as gone
+            reader, writer = os.pipe2(os.O_CLOEXEC)
+            try:
+                self._pid = fork(lambda: self._write_answer(declared, writer))
+            finally:
+                os.close(writer)
+                if not self._pid:
+                    os.close(reader)
+            self.selector.register(reader, selectors.EVENT_READ, lambda: self._read(reader, buf, declared))
+
+    def _write_answer(self, declared: Sequence[Holding], writer: int) -> None:
+        os.dup2(writer, 1)
+        close_all()
+        realtime.drop_priority()
+        found: list[Optional[Sequence[Found]]] = [None] * len(declared)
+        for index, holding in enumerate(declared):
+            with contextlib.suppress(Exception):  # the top of the child: that container stays unknown
+                found[index] = self.find(holding)
+        with open(1, "w", encoding="ascii", closefd=False) as output:
+            json.dump(found, output)
+
+    def _read(self, reader: int, buffer: bytearray, declared: Sequence[Holding]) -> None:
+        data = os.read(reader, 65536)
+        buffer += data
+        if not data:
+            self.selector.unregister(reader)
+            os.close(reader)
+            os.waitpid(self._pid, 0)  # does not block: the pipe closes only when the child exits
+            self._pid = 0
+            with contextlib.suppress(ValueError):  # the child was killed
+                found = zip(declared, json.loads(buffer))
+                self.answer = {key: [Found(*row) for row in rows] for key, rows in found if rows is not None}
+                self.queried_at = self._began_at

@@ -1,7 +1,7 @@
 """The guardian's loop: receives one daemon's orders, and acts when their deadlines pass.
 
-When something is due, and what counts as gone, is decided by `core.guardian`. This loop waits for nothing
-but its descriptors: no file system, no child, no daemon. All that the daemon has said is read before
+When something is due, and what counts as gone, is decided by `guardian_schedule`. This loop waits for
+nothing but its descriptors: no file system, no child, no daemon. All that the daemon has said is read before
 anything is done, so that a guardian that was paused acts on the newest order.
 
 On a node with one processor the guardian preempts all other processes, but a killed process needs CPU time to
@@ -18,29 +18,12 @@ import socket
 import time
 from collections import deque
 from dataclasses import dataclass
+from functools import partial
 from typing import Callable, Optional, Sequence
 
+from opensvc_hb.core.model import guardian_schedule as schedule
 from opensvc_hb.core.model.config import ResetKind
-from opensvc_hb.core.model.guardian_schedule import (
-    ABORT_SHARE,
-    KILL_SHARE,
-    POLL_MAX_S,
-    POLLS_PER_TIMEOUT,
-    RESET_SHARE,
-    SCAN_SHARE,
-    STOP_SHARE,
-    GuardianMemory,
-    GuardOrder,
-    KillInstance,
-    Level,
-    Observation,
-    ResetNode,
-    StopInstance,
-    apply_order,
-    hung_reset_at,
-    next_actions,
-    proven_stopped,
-)
+from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, STOP_SHARE, GuardOrder, Level, proven_stopped
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.container_query import ContainerQuery
 from opensvc_hb.guardian.log import Log
@@ -63,25 +46,18 @@ _STOP_AGAIN_S = 15.0
 
 @dataclass(frozen=True)
 class GuardianParts:
-    """What the loop works with.
-
-    Args:
-        release: the `installation` that this process runs from.
-        is_started: tells whether a service was started here; takes a svcname.
-        record_stopped: records for the daemon that a service was shown gone; takes a svcname, and
-            whether a stop has succeeded.
-        was_proven_stopped: tells whether an earlier guardian has recorded that.
-    """
+    """What the loop works with."""
 
     processes: ServiceProcesses
     holdings: NodeHoldings
     resetter: Resetter
     log: Log
     make_stops: Callable[[Callable[[StopResult], None]], Stops]
-    release: str
-    is_started: Callable[[str], bool]
+    release: str  # the `installation` that this process runs from
+    is_started: Callable[[str], bool]  # given a svcname, tells whether the service was started here
+    # given a svcname, and whether a stop has succeeded, records for the daemon that the service is gone
     record_stopped: Callable[[str, bool], None]
-    was_proven_stopped: Callable[[str], bool]
+    was_proven_stopped: Callable[[str], bool]  # tells whether an earlier guardian has recorded that
 
 
 class GuardianLoop:
@@ -97,9 +73,8 @@ class GuardianLoop:
     ) -> None:
         self._selector = selector
         self._processes = parts.processes
-        self._scanner = RemainsScanner(
-            parts.processes, parts.holdings, ContainerQuery(selector, clock), parts.is_started, clock
-        )
+        containers = ContainerQuery(selector, clock)
+        self._scanner = RemainsScanner(parts.processes, parts.holdings, containers, parts.is_started, clock)
         self._resetter = parts.resetter
         self._hung_reset = HungGuardianReset(parts.resetter, clock)
         self._log = parts.log
@@ -109,7 +84,7 @@ class GuardianLoop:
         self._record_stopped, self._was_proven_stopped = parts.record_stopped, parts.was_proven_stopped
         self._clock = clock
         self._sleep = sleep
-        self._memory = GuardianMemory()
+        self._memory = schedule.GuardianMemory()
         self._conf: Optional[wire.Know] = None
         self._daemon: Optional[DaemonConnection] = None
         self._idle_awaited = False
@@ -118,13 +93,13 @@ class GuardianLoop:
         # Services of the first order, until its renewal: a new daemon guards all stored services before
         # probing.
         self._inherited: dict[str, str] = {}
-        self._killing: dict[str, KillInstance] = {}
+        self._killing: dict[str, schedule.KillInstance] = {}
         self._kill_done_by = 0.0
         self._await_daemon_until = clock() + FIRST_DAEMON_WITHIN_S
         self._stop_again_at = 0.0
         self._still_active: dict[str, tuple[object, ...]] = {}
         self._remaining: frozenset[str] = frozenset()  # services that had remains at the last scan
-        self._notice = ResetNotice(parts.log.write, self._alarm, parts.resetter.refusal)
+        self._notice = ResetNotice(parts.log.write, partial(self._report, alarm=True), parts.resetter.refusal)
 
     def run(self) -> None:
         while True:
@@ -147,7 +122,7 @@ class GuardianLoop:
         self._log.flush()
         order = self._memory.order
         if order is not None and order.services and began_at >= order.at(STOP_SHARE):
-            poll_s = min(POLL_MAX_S, order.timeout_s / POLLS_PER_TIMEOUT)
+            poll_s = min(schedule.POLL_MAX_S, order.timeout_s / schedule.POLLS_PER_TIMEOUT)
             self._sleep(min(self._clock() - began_at, poll_s))
         wake_times = [at for at in (wake_at, self._log.next_at()) if at is not None]
         wait_s = max(0.0, min(wake_times) - self._clock()) if wake_times else None
@@ -180,10 +155,10 @@ class GuardianLoop:
         order = self._memory.order
         due_times: list[Optional[float]] = []
         dead_at: Optional[float] = None
-        self._hung_reset.schedule(hung_reset_at(self._memory, frozenset(), now))
+        self._hung_reset.schedule(schedule.hung_reset_at(self._memory, frozenset(), now))
         if order is not None and order.services:
-            if now < order.at(SCAN_SHARE) and not order.ending:
-                due_times.append(order.at(SCAN_SHARE))
+            if now < order.at(schedule.SCAN_SHARE) and not order.ending:
+                due_times.append(order.at(schedule.SCAN_SHARE))
                 self._scanner.forget_others(frozenset())  # by then somebody may have restarted a program
             else:
                 svcnames = frozenset(svcname for _, svcname in order.services)
@@ -192,19 +167,18 @@ class GuardianLoop:
                 if now < order.at(KILL_SHARE):  # later the kill itself finds them, and comes first
                     self._scanner.record_new(svcnames)
             if now >= order.at(STOP_SHARE):
-                self._stopped_cleanly.update(
-                    hb_name for hb_name, name in self._inherited.items() if self._was_proven_stopped(name)
-                )
+                ended = (name for name, svc in self._inherited.items() if self._was_proven_stopped(svc))
+                self._stopped_cleanly.update(ended)
                 self._inherited = {}
             observed = self._observe(order, now) if now >= order.at(STOP_SHARE) else {}
             gone = proven_stopped(self._memory, observed)
-            self._memory, actions, next_at = next_actions(self._memory, observed, now)
+            self._memory, actions, next_at = schedule.next_actions(self._memory, observed, now)
             self._begin_actions(order, actions, now)
             self._notice.update(order, self._still_active, len(gone) == len(order.services), now)
             for action in actions:
-                if isinstance(action, ResetNode):
+                if isinstance(action, schedule.ResetNode):
                     self._reset(action, order, now)
-            self._hung_reset.schedule(hung_reset_at(self._memory, gone, now))
+            self._hung_reset.schedule(schedule.hung_reset_at(self._memory, gone, now))
             remaining = [pair for pair in order.services if pair[0] not in gone]
             self._report_gone([pair for pair in order.services if pair[0] in self._remaining & gone])
             self._remaining = frozenset(service for service, _ in remaining)
@@ -230,8 +204,7 @@ class GuardianLoop:
         due_times += [self._stops.next_at(), self._resetter.feed_at, self._server.next_at]
         if not self._server.has_connections and now < self._await_daemon_until:
             due_times.append(self._await_daemon_until)
-        scheduled = [due_at for due_at in due_times if due_at is not None]
-        return min(scheduled) if scheduled else None
+        return min((due_at for due_at in due_times if due_at is not None), default=None)
 
     def _report_gone(self, services: Sequence[tuple[str, str]]) -> None:
         """Report services that ended without a successful stop, since the daemon distrusts a failed stop."""
@@ -242,8 +215,8 @@ class GuardianLoop:
             self._report(names, f"the guardian finds nothing left of {describe(names)}")
 
     def _begin_actions(self, order: GuardOrder, actions: Sequence[object], now: float) -> None:
-        stops = [action for action in actions if isinstance(action, StopInstance)]
-        kills = {action.service: action for action in actions if isinstance(action, KillInstance)}
+        stops = [action for action in actions if isinstance(action, schedule.StopInstance)]
+        kills = {action.service: action for action in actions if isinstance(action, schedule.KillInstance)}
         age_s = now - order.at(0.0)
         if stops:
             services = tuple(action.service for action in stops)
@@ -256,7 +229,7 @@ class GuardianLoop:
             self._report(tuple(kills), f"{text}kills the processes of {describe(kills)}", alarm=True)
             self._stops.drop_waiting({name for name, _ in order.services} - kills.keys())
             self._killing.update(kills)
-            self._kill_done_by = now + (RESET_SHARE - KILL_SHARE) * order.timeout_s / 3
+            self._kill_done_by = now + (schedule.RESET_SHARE - KILL_SHARE) * order.timeout_s / 3
 
     def _kill(self, now: float) -> None:
         """Kill the services' processes until none is left, then stop their other resources."""
@@ -292,7 +265,7 @@ class GuardianLoop:
         text = f"the guardian's stop action of {end.service} {how} after {end.took_s:.1f} s{output}"
         self._report((end.service,), text, alarm=True)
 
-    def _reset(self, action: ResetNode, order: GuardOrder, now: float) -> None:
+    def _reset(self, action: schedule.ResetNode, order: GuardOrder, now: float) -> None:
         previous = self._still_active  # the next scan omits services that are being killed
         gone = proven_stopped(self._memory, self._observe(order, now))
         held = {
@@ -308,7 +281,7 @@ class GuardianLoop:
 
     # -- what is left ---------------------------------------------------------------------------------
 
-    def _observe(self, order: GuardOrder, now: float) -> dict[str, Observation]:
+    def _observe(self, order: GuardOrder, now: float) -> dict[str, schedule.Observation]:
         to_scan = {
             service: svcname
             for service, svcname in order.services
@@ -320,13 +293,14 @@ class GuardianLoop:
             )
         }
         remains = self._scanner.scan(frozenset(to_scan.values()), order.at(KILL_SHARE)) if to_scan else {}
-        seen: dict[str, Observation] = {}
+        seen: dict[str, schedule.Observation] = {}
         self._still_active = {}
         for service, svcname in to_scan.items():
             scan, was_stopped = remains[svcname], service in self._stopped_cleanly
             busy = scan.has_stop_action or self._stops.is_stopping(service)
-            seen[service] = Observation(scan.alive, bool(scan.active), busy, was_stopped, not scan.unknown)
-            unseen = () if was_stopped or now < order.at(ABORT_SHARE) else scan.unknown
+            is_active, is_visible = bool(scan.active), not scan.unknown
+            seen[service] = schedule.Observation(scan.alive, is_active, busy, was_stopped, is_visible)
+            unseen = () if was_stopped or now < order.at(schedule.ABORT_SHARE) else scan.unknown
             if scan.active or unseen:
                 self._still_active[service] = (*scan.active, *unseen)
         return seen
@@ -385,7 +359,7 @@ class GuardianLoop:
 
     def _apply_order(self, order: GuardOrder) -> None:
         old, was_stopping = self._memory.order, bool(self._memory.levels)
-        self._memory = apply_order(self._memory, order)
+        self._memory = schedule.apply_order(self._memory, order)
         is_renewed = old is not None and old.services is order.services and order.until > old.until
         if is_renewed and not (was_stopping or self._stopped_cleanly or self._inherited or self._is_stopping):
             return  # the common case: each heartbeat of a node that runs a service
@@ -417,9 +391,6 @@ class GuardianLoop:
         self._unreported.append(acted)
         if self._daemon is not None:
             self._server.answer(self._daemon, acted)
-
-    def _alarm(self, services: tuple[str, ...], text: str) -> None:
-        self._report(services, text, alarm=True)
 
     def _on_closed(self, connection: DaemonConnection) -> None:
         if connection is self._daemon:

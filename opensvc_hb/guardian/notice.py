@@ -9,32 +9,23 @@ Runs in: the guardian process.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Callable, Mapping, Optional, Sequence
 
-from opensvc_hb.core.model.guardian_schedule import (
-    KILL_SHARE,
-    NOTICE_SHARE,
-    RESET_CANCELLED,
-    RESET_NOTICE,
-    RESET_SHARE,
-    RESET_WARNING,
-    GuardOrder,
-)
+from opensvc_hb.core.model import guardian_schedule as schedule
+from opensvc_hb.core.model.guardian_schedule import RESET_CANCELLED, RESET_NOTICE, RESET_WARNING, GuardOrder
 from opensvc_hb.linux.tracking.holdings import describe
 
 
+@dataclass(eq=False)
 class ResetNotice:
     """Announces a reset in advance."""
 
-    def __init__(
-        self,
-        log: Callable[[str], None],
-        report: Callable[[tuple[str, ...], str], None],
-        refusal: Callable[[], str],
-    ) -> None:
-        self._log = log
-        self._report = report
-        self._refusal = refusal
+    log: Callable[[str], None]
+    report: Callable[[tuple[str, ...], str], None]
+    refusal: Callable[[], str]
+
+    def __post_init__(self) -> None:
         self._is_logged = False
         self._reported_for: Optional[GuardOrder] = None
 
@@ -44,20 +35,20 @@ class ResetNotice:
         """Announce the reset if it is near; `held` lists the still active resources of each service."""
         if all_gone:
             self.cancel("nothing is held here any more")
-        if not held or now < order.at(KILL_SHARE) or self._refusal():
+        if not held or now < order.at(schedule.KILL_SHARE) or self.refusal():
             return
         reason = reset_reason(order, held, now)
         if not self._is_logged:
             self._is_logged = True
-            self._log(f"{RESET_WARNING} in {max(0.0, order.at(RESET_SHARE) - now):.1f} s: {reason}")
-        if now >= order.at(NOTICE_SHARE) and self._reported_for != order:
+            self.log(f"{RESET_WARNING} in {max(0.0, order.at(schedule.RESET_SHARE) - now):.1f} s: {reason}")
+        if now >= order.at(schedule.NOTICE_SHARE) and self._reported_for != order:
             self._reported_for = order
-            self._report(tuple(held), f"{RESET_NOTICE}: {reason}")
+            self.report(tuple(held), f"{RESET_NOTICE}: {reason}")
 
     def cancel(self, reason: str) -> None:
         if self._is_logged:
             self._is_logged = False
-            self._log(f"{reason}: {RESET_CANCELLED}")
+            self.log(f"{reason}: {RESET_CANCELLED}")
 
 
 def reset_reason(order: GuardOrder, held: Mapping[str, Sequence[object]], now: float) -> str:

@@ -17,7 +17,7 @@ import signal
 import socket
 import sys
 from pathlib import Path
-from typing import Callable, Optional, Sequence
+from typing import Optional, Sequence
 
 from opensvc_hb import __version__
 from opensvc_hb.client import with_address
@@ -26,8 +26,9 @@ from opensvc_hb.guardian.log import Log
 from opensvc_hb.guardian.loop import GuardianLoop, GuardianParts
 from opensvc_hb.guardian.processes import ServiceProcesses
 from opensvc_hb.guardian.reset import Machine, Resetter
-from opensvc_hb.guardian.stops import StopResult, Stops
+from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.locks import lock_singleton
 from opensvc_hb.linux.process import priority as realtime
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
@@ -79,21 +80,16 @@ def _build_parts(root: Root, log: Log, selector: selectors.BaseSelector) -> Guar
     under_root = root.top != Path("/")
     has_scopes = not under_root and Path("/run/systemd/system").is_dir()
 
-    def make_stops(on_finished: Callable[[StopResult], None]) -> Stops:
-        return Stops(root.top, selector, on_finished, boottime)
-
+    runtime = str(root.run)
+    processes = ServiceProcesses(
+        str(root.top), str(root.locks), has_scopes, runtime=runtime, earlier_locks=str(root.legacy_locks)
+    )
     return GuardianParts(
-        processes=ServiceProcesses(
-            str(root.top),
-            str(root.locks),
-            has_scopes,
-            runtime=str(root.run),
-            earlier_locks=str(root.legacy_locks),
-        ),
-        holdings=NodeHoldings(runtime=str(root.run)),
+        processes=processes,
+        holdings=NodeHoldings(runtime=runtime),
         resetter=Resetter(under_root, Machine()),
         log=log,
-        make_stops=make_stops,
+        make_stops=lambda on_finished: Stops(root.top, selector, on_finished, boottime),
         release=installation(),
         is_started=lambda svcname: is_started(root, svcname),
         record_stopped=lambda svcname, was_stopped: set_terminated(root, svcname, was_stopped),
@@ -112,10 +108,7 @@ def take_lock(root: Root) -> Optional[int]:
 
 
 def lock_holder(root: Root) -> int:
-    try:
-        text = root.guardian_lock.read_text().strip()
-    except OSError:
-        return 0
+    text = text_of(root.guardian_lock).strip()
     return int(text) if text.isdigit() else 0
 
 

@@ -23,26 +23,18 @@ import os
 import re
 import signal
 from dataclasses import dataclass, replace
-from typing import Callable, Iterator, Mapping, Optional, Sequence
+from typing import Callable, Iterable, Iterator, Mapping, Optional, Sequence
 
-from opensvc_hb.linux.kernel_files import bytes_of, names_in
+from opensvc_hb.linux.kernel_files import bytes_of, names_in, open_files
 from opensvc_hb.linux.managers.libvirt_files import machine_processes
 from opensvc_hb.linux.managers.unit_groups import owner_of, units_of, withdraw
 from opensvc_hb.linux.process.table import Process, Processes, list_processes, read_pid, signal_process
 from opensvc_hb.linux.tracking.process_tags import TagReader, node_helpers
-from opensvc_hb.node.ownership import (
-    ROOT_TAG,
-    STOP_ACTION,
-    UNIT_HOLDINGS,
-    WHOLE_SCRIPT,
-    Holding,
-    HoldingKind,
-    container_notes,
-    scope_part,
-)
+from opensvc_hb.node import ownership
+from opensvc_hb.node.ownership import UNIT_HOLDINGS, WHOLE_SCRIPT, Holding, HoldingKind, scope_part
 
 ROUNDS_MAX = 4  # searches for newly forked processes before the kill
-_ROOT_PREFIX = f"{ROOT_TAG}=".encode()
+_ROOT_PREFIX = f"{ownership.ROOT_TAG}=".encode()
 _USER_SLICE = "/user.slice/"  # any user can create groups there, with any name
 # How an engine's control groups name a container, with any cgroup manager.
 _CONTAINER = re.compile(r"[0-9a-f]{64}")
@@ -68,27 +60,22 @@ _Ownership = tuple[str, bool, Optional[str]]  # the fields of `ServiceProcess` a
 Members = Mapping[str, tuple[ServiceProcess, ...]]  # by svcname; services without a process are left out
 
 
+@dataclass(eq=False)
 class ServiceProcesses:
     """Finds and ends the processes of the services of one root."""
 
-    def __init__(
-        self,
-        top: str,  # the root directory, as process tags name it
-        lock_directory: str,
-        has_scopes: bool,  # systemd runs this node, and this is its only root
-        list_all: Callable[[], Processes] = list_processes,
-        send: Callable[[Process, int], None] = signal_process,
-        runtime: str = "",  # where the agent records the containers that it started; "" for nowhere
-        earlier_locks: str = "",  # where an agent of release 0.1.0 has its locks, "" for nowhere
-    ) -> None:
-        self._top = top
-        self._locks = tuple(folder.rstrip("/") for folder in (lock_directory, earlier_locks) if folder)
-        self._has_scopes = has_scopes
-        self._runtime = runtime
-        self._list_all = list_all
-        self._send = send
+    top: str  # the root directory, as process tags name it
+    lock_directory: str
+    has_scopes: bool  # systemd runs this node, and this is its only root
+    list_all: Callable[[], Processes] = list_processes
+    send: Callable[[Process, int], None] = signal_process
+    runtime: str = ""  # where the agent records the containers that it started; "" for nowhere
+    earlier_locks: str = ""  # where an agent of release 0.1.0 has its locks, "" for nowhere
+
+    def __post_init__(self) -> None:
+        self._locks = [folder.rstrip("/") for folder in (self.lock_directory, self.earlier_locks) if folder]
         self._spared: Optional[Process] = None
-        self._tags = TagReader(runtime)
+        self._tags = TagReader(self.runtime)
         self._declared: Mapping[str, Sequence[Holding]] = {}
         self._container_ids: Mapping[Holding, Sequence[str]] = {}
 
@@ -101,7 +88,7 @@ class ServiceProcesses:
         self._spared = read_pid(pid)
 
     def find(self, svcnames: frozenset[str]) -> Members:
-        processes = {pid: p for pid, p in self._list_all().items() if p.alive}
+        processes = {pid: p for pid, p in self.list_all().items() if p.alive}
         spared = {1, os.getpid()}
         daemon = self._spared
         current = processes.get(daemon.pid) if daemon is not None else None
@@ -116,25 +103,21 @@ class ServiceProcesses:
         helpers = node_helpers(processes)
         self._tags.reload()
         for pid in processes.keys() - spared:
-            ownership = None if pid in helpers else self._owner_by_tag(processes[pid], holders.get(pid))
-            if ownership is None and (self._has_scopes or containers or units):
-                ownership = self._owner_by_cgroup(pid, svcnames, containers, units, pid not in helpers)
-            if ownership is not None:
-                found[pid] = ServiceProcess(processes[pid], *ownership)
+            owner = None if pid in helpers else self._owner_by_tag(processes[pid], holders.get(pid))
+            if owner is None and (self.has_scopes or containers or units):
+                owner = self._owner_by_cgroup(pid, svcnames, containers, units, pid not in helpers)
+            if owner is not None:
+                found[pid] = ServiceProcess(processes[pid], *owner)
         for item, name in declared:
             for process in machine_processes(item.name) if item.kind is HoldingKind.MACHINE else ():
                 found.setdefault(process.pid, ServiceProcess(process, name, False, None))
         _add_descendants(found, processes, spared | helpers)
-        members: dict[str, list[ServiceProcess]] = {}
-        for member in found.values():
-            if member.svcname in svcnames:
-                members.setdefault(member.svcname, []).append(member)
-        return {svcname: tuple(group_members) for svcname, group_members in members.items()}
+        return _by_service(member for member in found.values() if member.svcname in svcnames)
 
     def kill(self, svcnames: frozenset[str], with_stops: bool = True) -> Members:
         """Kill all processes of these services; those of stop actions only if `with_stops` is set."""
         units = units_of(holding for name in svcnames for holding in self._declared.get(name, ()))
-        withdraw(self._runtime, units)
+        withdraw(self.runtime, units)
         stopped: dict[tuple[int, int], ServiceProcess] = {}
         for _ in range(ROUNDS_MAX):
             members = self.find(svcnames)
@@ -142,26 +125,24 @@ class ServiceProcesses:
             new = [member for member in targets if _identity(member) not in stopped]
             for member in new:
                 stopped[_identity(member)] = member
-                self._send(member.process, signal.SIGSTOP)
+                self.send(member.process, signal.SIGSTOP)
             if not new:
                 break
-        killed: dict[str, list[ServiceProcess]] = {}
         for member in stopped.values():
-            self._send(member.process, signal.SIGKILL)
-            killed.setdefault(member.svcname, []).append(member)
-        withdraw(self._runtime, units)  # a status may have permitted a unit whose processes still lived
-        return {svcname: tuple(group) for svcname, group in killed.items()}
+            self.send(member.process, signal.SIGKILL)
+        withdraw(self.runtime, units)  # a status may have permitted a unit whose processes still lived
+        return _by_service(stopped.values())
 
     # -- tags -------------------------------------------------------------------------------------
 
     def _owner_by_tag(self, process: Process, lock: Optional[str]) -> Optional[_Ownership]:
         """Return a process's service and resource, and whether it belongs to a stop action."""
         lines = bytes_of(f"/proc/{process.pid}/environ").split(b"\0")
-        tag = self._tags.from_environment(process.pid, lines, self._top)
+        tag = self._tags.from_environment(process.pid, lines, self.top)
         if tag is not None:
             return tag.svcname, tag.by_stop, tag.rid
         if lock is not None:
-            return lock, process.name.startswith(f"{STOP_ACTION}:"), None
+            return lock, process.name.startswith(f"{ownership.STOP_ACTION}:"), None
         is_foreign_root = any(line.startswith(_ROOT_PREFIX) for line in lines)
         lasting_tag = None if is_foreign_root else self._tags.from_timer_slack(process.pid)
         return None if lasting_tag is None else (lasting_tag.svcname, lasting_tag.by_stop, lasting_tag.rid)
@@ -178,7 +159,7 @@ class ServiceProcesses:
         group = bytes_of(f"/proc/{pid}/cgroup").decode(errors="replace")
         owner = next((found for line in group.splitlines() if (found := owner_of(line, units))), "")
         if not owner and _USER_SLICE not in group:
-            scope = _SCOPE.search(group) if self._has_scopes and with_scopes else None
+            scope = _SCOPE.search(group) if self.has_scopes and with_scopes else None
             if scope is not None:
                 return next((name for name in svcnames if scope_part(name) == scope.group(1)), "?"), False, ""
             owner = service_of_group(group, containers)
@@ -187,8 +168,8 @@ class ServiceProcesses:
     def _noted_containers(self, svcnames: frozenset[str]) -> Iterator[tuple[str, str]]:
         """Yield the containers that drivers have started, such as those of a private docker daemon."""
         # Release 0.2.0 also noted containers by guessing: with a rid as content, or for a whole script.
-        for name in svcnames if self._runtime else ():
-            folder = container_notes(self._runtime, name)
+        for name in svcnames if self.runtime else ():
+            folder = ownership.container_notes(self.runtime, name)
             for note in () if WHOLE_SCRIPT in self._declared.get(name, ()) else names_in(folder):
                 if b"#" not in bytes_of(folder / note):
                     yield note, name
@@ -196,20 +177,11 @@ class ServiceProcesses:
     def _lock_holders(self, processes: Processes) -> dict[int, str]:
         """Map pids to the services whose lock they hold, taken by them or by a possibly dead ancestor."""
         lock_pids = flock_holders(bytes_of("/proc/locks").decode(errors="replace"))
-        holders = {}
-        for pid, process in processes.items():
-            if pid in lock_pids or process.session in lock_pids:
-                svcname = self._locked_service(pid)
-                if svcname:
-                    holders[pid] = svcname
-        return holders
+        pids = [pid for pid, process in processes.items() if pid in lock_pids or process.session in lock_pids]
+        return {pid: svcname for pid in pids if (svcname := self._locked_service(pid))}
 
     def _locked_service(self, pid: int) -> str:
-        for name in names_in(f"/proc/{pid}/fd"):
-            try:
-                target = os.readlink(f"/proc/{pid}/fd/{name}")  # noqa: PTH115  # the text, nothing of it is touched
-            except OSError:
-                continue
+        for _link, target in open_files(pid):
             folder, _, file = target.rpartition("/")
             if folder in self._locks:
                 return file[1 : -len(".begun")] if file.startswith(".") and file.endswith(".begun") else file
@@ -223,12 +195,8 @@ def service_of_group(group: str, containers: Mapping[str, str]) -> str:
 
 def flock_holders(text: str) -> frozenset[int]:
     """Return the pids that hold a flock, not those waiting (`->`). Source: proc(5), /proc/locks."""
-    lock_pids = set()
-    for line in text.splitlines():
-        fields = line.split()
-        if len(fields) > 4 and fields[1] == "FLOCK" and fields[4].isdigit():
-            lock_pids.add(int(fields[4]))
-    return frozenset(lock_pids)
+    rows = (line.split() for line in text.splitlines())
+    return frozenset(int(row[4]) for row in rows if len(row) > 4 and row[1] == "FLOCK" and row[4].isdigit())
 
 
 def _add_descendants(found: dict[int, ServiceProcess], processes: Processes, spared: set[int]) -> None:
@@ -242,6 +210,13 @@ def _add_descendants(found: dict[int, ServiceProcess], processes: Processes, spa
             if child.pid not in found and child.pid not in spared:
                 found[child.pid] = member = replace(parent, process=child)
                 pending.append(member)
+
+
+def _by_service(members: Iterable[ServiceProcess]) -> Members:
+    groups: dict[str, list[ServiceProcess]] = {}
+    for member in members:
+        groups.setdefault(member.svcname, []).append(member)
+    return {svcname: tuple(group) for svcname, group in groups.items()}
 
 
 def _identity(member: ServiceProcess) -> tuple[int, int]:

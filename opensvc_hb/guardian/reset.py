@@ -29,6 +29,8 @@ from typing import Callable, Optional
 
 from opensvc_hb.core.model.config import ResetKind
 from opensvc_hb.guardian.watchdog import Message, Watchdog, WatchdogDevice
+from opensvc_hb.linux.kernel_files import write_to
+from opensvc_hb.linux.libc import last_error, libc
 
 # Inode of the machine's own PID namespace. Source: Linux, include/linux/proc_ns.h, PROC_PID_INIT_INO.
 MACHINE_PID_NAMESPACE = 0xEFFFFFFC
@@ -39,38 +41,21 @@ _REBOOT_RESTART = 0x01234567
 
 def _end_process_1() -> None:
     """End process 1 of this PID namespace. Source: reboot(2), pid_namespaces(7)."""
-    import ctypes  # imported late: modules that only read hb.conf do not need it
-
-    libc = ctypes.CDLL(None, use_errno=True)
-    libc.reboot(_REBOOT_RESTART)
-    error_number = ctypes.get_errno()
-    raise OSError(error_number, os.strerror(error_number))
-
-
-def _write(path: str, data: bytes) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
-    try:
-        os.write(descriptor, data)
-    finally:
-        os.close(descriptor)
+    libc().reboot(_REBOOT_RESTART)
+    raise last_error()
 
 
 @dataclass(frozen=True)
 class Machine:
-    """The operations of this module on the machine; tests replace them.
+    """The operations of this module on the machine; tests replace them."""
 
-    Args:
-        pid_namespace: returns the inode of this process's PID namespace.
-        sees_itself: tells whether /proc is that of this PID namespace.
-        process_1: returns the environment of process 1, as /proc has it.
-        end_process_1: never returns, or raises OSError.
-    """
-
+    # returns the inode of this process's PID namespace
     pid_namespace: Callable[[], int] = lambda: Path("/proc/self/ns/pid").stat().st_ino
+    # tells whether /proc is that of this PID namespace
     sees_itself: Callable[[], bool] = lambda: os.readlink("/proc/self") == str(os.getpid())  # noqa: PTH115
-    process_1: Callable[[], bytes] = Path("/proc/1/environ").read_bytes
-    write: Callable[[str, bytes], None] = _write
-    end_process_1: Callable[[], None] = _end_process_1
+    process_1: Callable[[], bytes] = Path("/proc/1/environ").read_bytes  # returns process 1's environment
+    write: Callable[[str, bytes], None] = write_to
+    end_process_1: Callable[[], None] = _end_process_1  # never returns, or raises OSError
     watchdog: WatchdogDevice = field(default_factory=WatchdogDevice)
 
 

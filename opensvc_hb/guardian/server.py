@@ -12,6 +12,7 @@ import os
 import selectors
 import socket
 import struct
+from dataclasses import dataclass
 from typing import Callable, Optional
 
 from opensvc_hb.guardian.wire import LINE_BYTES_MAX, Answer, Refusal, encode
@@ -32,40 +33,31 @@ class DaemonConnection(Channel):
         self.pid = pid
 
 
+@dataclass(eq=False)
 class GuardianServer:
     """All connections; the keys of the loop's selector have functions as data."""
 
-    def __init__(
-        self,
-        listener: socket.socket,
-        selector: selectors.BaseSelector,
-        on_line: Callable[[DaemonConnection, bytes], None],
-        on_closed: Callable[[DaemonConnection], None],
-        clock: Callable[[], float],
-    ) -> None:
-        self._listener = listener
-        self._selector = selector
-        self._on_line = on_line
-        self._on_closed = on_closed
-        self._clock = clock
+    listener: socket.socket
+    selector: selectors.BaseSelector
+    on_line: Callable[[DaemonConnection, bytes], None]
+    on_closed: Callable[[DaemonConnection], None]
+    clock: Callable[[], float]
+
+    def __post_init__(self) -> None:
         self._connections: list[DaemonConnection] = []
-        self._accept_again_at: Optional[float] = None
-        listener.setblocking(False)
-        selector.register(listener, selectors.EVENT_READ, self._accept)
+        self.next_at: Optional[float] = None  # when `resume_accepting` is due; None while we accept
+        self.listener.setblocking(False)
+        self.selector.register(self.listener, selectors.EVENT_READ, self._accept)
 
     @property
     def has_connections(self) -> bool:
         return bool(self._connections)
 
-    @property
-    def next_at(self) -> Optional[float]:
-        return self._accept_again_at
-
     def resume_accepting(self, now: float) -> None:
-        if self._accept_again_at is not None and now >= self._accept_again_at:
-            self._accept_again_at = now + ACCEPT_PAUSE_S  # in case `register` fails too
-            self._selector.register(self._listener, selectors.EVENT_READ, self._accept)
-            self._accept_again_at = None
+        if self.next_at is not None and now >= self.next_at:
+            self.next_at = now + ACCEPT_PAUSE_S  # in case `register` fails too
+            self.selector.register(self.listener, selectors.EVENT_READ, self._accept)
+            self.next_at = None
 
     def read_all(self) -> None:
         for connection in list(self._connections):
@@ -80,19 +72,19 @@ class GuardianServer:
         if connection not in self._connections:
             return
         self._connections.remove(connection)
-        self._selector.unregister(connection)
+        self.selector.unregister(connection)
         connection.close()
-        self._on_closed(connection)
+        self.on_closed(connection)
 
     def _accept(self) -> None:
         try:
-            sock, _ = self._listener.accept()
+            sock, _ = self.listener.accept()
         except (BlockingIOError, ConnectionError):
             return  # the client has disconnected already
         except OSError:
             # Out of descriptors or memory: the daemon waits in the queue. Trying at once would spin.
-            self._selector.unregister(self._listener)
-            self._accept_again_at = self._clock() + ACCEPT_PAUSE_S
+            self.selector.unregister(self.listener)
+            self.next_at = self.clock() + ACCEPT_PAUSE_S
             return
         credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
         pid, user, _group = _CREDENTIALS.unpack(credentials)
@@ -100,7 +92,7 @@ class GuardianServer:
             sock.close()
             return
         connection = DaemonConnection(sock, pid)
-        self._selector.register(connection, selectors.EVENT_READ, lambda: self._read(connection))
+        self.selector.register(connection, selectors.EVENT_READ, lambda: self._read(connection))
         self._connections.append(connection)  # last, so that a failed `register` leaves no entry
 
     def _read(self, connection: DaemonConnection) -> None:
@@ -108,7 +100,7 @@ class GuardianServer:
             unread_bytes, lines = connection.unread_bytes, connection.receive_lines()
             for line in lines:
                 if connection in self._connections:
-                    self._on_line(connection, line)
+                    self.on_line(connection, line)
             if connection.unread_bytes > LINE_BYTES_MAX:
                 self.answer(connection, Refusal(0, f"a line has at most {LINE_BYTES_MAX} bytes"))
                 self.close(connection)
@@ -125,8 +117,8 @@ class GuardianServer:
             self.close(connection)
             return
         events = selectors.EVENT_READ | (selectors.EVENT_WRITE if connection.queued_bytes else 0)
-        if events != self._selector.get_key(connection).events:
-            self._selector.modify(connection, events, lambda: self._on_ready(connection))
+        if events != self.selector.get_key(connection).events:
+            self.selector.modify(connection, events, lambda: self._on_ready(connection))
 
     def _on_ready(self, connection: DaemonConnection) -> None:
         self._read(connection)

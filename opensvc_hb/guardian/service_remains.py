@@ -10,6 +10,7 @@ Runs in: the guardian process.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Callable, Iterator, Mapping, NamedTuple
 
 from opensvc_hb.guardian.container_query import ContainerQuery
@@ -31,22 +32,17 @@ class Remains(NamedTuple):
     has_stop_action: bool = False
 
 
+@dataclass(eq=False)
 class RemainsScanner:
     """Looks for what is left of services, and kills their processes."""
 
-    def __init__(
-        self,
-        processes: ServiceProcesses,
-        holdings: NodeHoldings,
-        containers: ContainerQuery,
-        is_started: Callable[[str], bool],  # tells whether a service was started here
-        clock: Callable[[], float],
-    ) -> None:
-        self._processes = processes
-        self._holdings = holdings
-        self._containers = containers
-        self._is_started = is_started
-        self._clock = clock
+    processes: ServiceProcesses
+    holdings: NodeHoldings
+    containers: ContainerQuery
+    is_started: Callable[[str], bool]  # tells whether a service was started here
+    clock: Callable[[], float]
+
+    def __post_init__(self) -> None:
         self._declared: Declared = {}
         self._started_rids: dict[str, frozenset[str]] = {}  # by svcname: the resources that had processes
         self._killed_at: dict[str, float] = {}
@@ -60,7 +56,7 @@ class RemainsScanner:
             holding
             for name, items in declared.items()
             if name not in svcnames and any(each.kind is HoldingKind.PULLED_UNIT for each in items)
-            for holding in (items if self._is_started(name) else ())
+            for holding in (items if self.is_started(name) else ())
             if holding.kind in (HoldingKind.PULLED_UNIT, *CONTAINER_KINDS)
         }
         self._declared = {
@@ -68,24 +64,24 @@ class RemainsScanner:
             for name in svcnames
         }
         wanted = [item for items in self._declared.values() for item in items if item.kind in CONTAINER_KINDS]
-        self._containers.begin(wanted if query_engines else ())
-        ids = {holding: [each.id for each in found] for holding, found in self._containers.answer.items()}
-        self._processes.track(self._declared, ids)
+        self.containers.begin(wanted if query_engines else ())
+        ids = {holding: [each.id for each in found] for holding, found in self.containers.answer.items()}
+        self.processes.track(self._declared, ids)
 
     def record_new(self, svcnames: frozenset[str]) -> None:
         """For services that are not known yet, find out which resources have processes."""
         new = svcnames - self._started_rids.keys()
         if new:
             self._started_rids.update(dict.fromkeys(new, frozenset()))
-            self._record_rids(self._processes.find(new))
+            self._record_rids(self.processes.find(new))
 
     def kill(self, svcnames: frozenset[str], with_stops: bool = True) -> Members:
         """Kill the processes of these services, and return them."""
-        found = self._processes.kill(svcnames, with_stops)
+        found = self.processes.kill(svcnames, with_stops)
         self._record_rids(found)
         for svcname, members in found.items():
             if not all(member.is_stop for member in members):
-                self._killed_at[svcname] = self._clock()
+                self._killed_at[svcname] = self.clock()
         return found
 
     def _record_rids(self, found: Members) -> None:
@@ -99,11 +95,9 @@ class RemainsScanner:
 
     def scan(self, svcnames: frozenset[str], since: float) -> dict[str, Remains]:
         """Return what is left of these services; an engine's answer from before `since` does not count."""
-        found = self._processes.find(svcnames)
-        to_check = dict.fromkeys(
-            item for name in svcnames for item in self._holdings_of(name) if item.kind.endangers
-        )
-        held = frozenset(self._holdings.still_held(to_check))
+        found = self.processes.find(svcnames)
+        dangerous = (item for name in svcnames for item in self._holdings_of(name) if item.kind.endangers)
+        held = frozenset(self.holdings.still_held(dict.fromkeys(dangerous)))
         remains = {}
         for name in svcnames:
             members = found.get(name, ())
@@ -121,13 +115,12 @@ class RemainsScanner:
         for holding in self._holdings_of(svcname):
             if holding.kind is HoldingKind.UNSEEN:
                 yield f"perhaps what was started through {holding.name}"
-            elif holding.kind is HoldingKind.LAUNCHER and not rids & (
-                {holding.name, ""} if holding.name else rids
-            ):
-                yield f"perhaps what others began for {holding.name or 'its script'}"
+            elif holding.kind is HoldingKind.LAUNCHER:
+                if not (rids & {holding.name, ""} if holding.name else rids):
+                    yield f"perhaps what others began for {holding.name or 'its script'}"
             elif holding.kind in CONTAINER_KINDS:
-                found = self._containers.answer.get(holding)
-                if found is None or self._containers.queried_at < since:  # a new container may exist since
+                found = self.containers.answer.get(holding)
+                if found is None or self.containers.queried_at < since:  # a new container may exist since
                     yield f"perhaps {holding}, whose engine has not answered"
                 elif any(each.restarts for each in found):
                     yield f"{holding}, which its engine restarts"

@@ -1,8 +1,8 @@
-"""The guardian's children: its stop actions, and the writer of its log. None is ever waited for.
+"""The guardian's stop actions, and how it forks its other children. No child is ever waited for.
 
 A stop action is the command that the daemon named, run as an ordinary process in its own session. The child
 reads the program from disk, so a hung disk hangs only the child. Many services are stopped a few at a time,
-in the order of their deadlines. A child also writes the log.
+in the order of their deadlines.
 
 Runs in: the guardian process.
 """
@@ -38,36 +38,32 @@ class StopResult:
     last_line: str
 
 
+@dataclass(eq=False)
 class _Stop:
     """One stop action, from its request to its end. Owned by `Stops`."""
 
-    def __init__(self, service: str, svcname: str, limit_s: float) -> None:
-        self.service = service
-        self.svcname = svcname
-        self.limit_s = limit_s
-        self.pid = 0
-        self.pidfd = -1
-        self.output = -1
-        self.output_tail = b""
-        self.began_at = 0.0
-        self.kill_at = 0.0
-        self.is_cancelled = False
+    service: str
+    svcname: str
+    limit_s: float
+    pid: int = 0
+    pidfd: int = -1
+    output: int = -1
+    output_tail: bytes = b""
+    began_at: float = 0.0
+    kill_at: float = 0.0
+    is_cancelled: bool = False
 
 
+@dataclass(eq=False)
 class Stops:
-    """Runs stop actions; `top`, the root directory, is in the marks of what they start."""
+    """Runs stop actions."""
 
-    def __init__(
-        self,
-        top: Path,
-        selector: selectors.BaseSelector,
-        on_finished: Callable[[StopResult], None],
-        clock: Callable[[], float],
-    ) -> None:
-        self._top = top
-        self._selector = selector
-        self._on_done = on_finished
-        self._clock = clock
+    top: Path  # the root directory, for the tags of the processes that the actions start
+    selector: selectors.BaseSelector
+    on_finished: Callable[[StopResult], None]
+    clock: Callable[[], float]
+
+    def __post_init__(self) -> None:
         self._queue: deque[_Stop] = deque()
         self._running: dict[int, _Stop] = {}
         self._killed: list[int] = []
@@ -99,7 +95,7 @@ class Stops:
 
     def advance(self, config: Know) -> None:
         """Kill stop actions that have timed out, and start queued ones up to `STOPS_MAX`."""
-        now = self._clock()
+        now = self.clock()
         # Reap killed children whose exit nobody awaits. A child that hangs in the kernel is polled again
         # later.
         self._killed = [pid for pid in self._killed if not os.waitpid(pid, os.WNOHANG)[0]]
@@ -112,23 +108,23 @@ class Stops:
 
     def _begin(self, stop: _Stop, config: Know) -> None:
         argv = [stop.svcname if argument == SERVICE_PLACEHOLDER else argument for argument in config.stop]
-        environment = {**config.environment, **action_tags(self._top, stop.svcname, STOP_ACTION)}
+        environment = {**config.environment, **action_tags(self.top, stop.svcname, STOP_ACTION)}
         child_output = -1
         try:
             stop.output, child_output = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
             os.set_blocking(child_output, True)
             stop.pid = fork(lambda: _execute(argv, config.directory, environment, child_output))
             stop.pidfd = os.pidfd_open(stop.pid)
-            self._selector.register(stop.pidfd, selectors.EVENT_READ, lambda: self._on_exit(stop))
-            self._selector.register(stop.output, selectors.EVENT_READ, lambda: self._on_output(stop))
+            self.selector.register(stop.pidfd, selectors.EVENT_READ, lambda: self._on_exit(stop))
+            self.selector.register(stop.output, selectors.EVENT_READ, lambda: self._on_output(stop))
         except OSError as error:
             self._clean_up(stop)
-            self._on_done(StopResult(stop.service, stop.svcname, 1, 0.0, f"no process: {error.strerror}"))
+            self.on_finished(StopResult(stop.service, stop.svcname, 1, 0.0, f"no process: {error.strerror}"))
             return
         finally:
             if child_output >= 0:
                 os.close(child_output)
-        stop.began_at = self._clock()
+        stop.began_at = self.clock()
         stop.kill_at = stop.began_at + stop.limit_s
         self._running[stop.pid] = stop
 
@@ -137,7 +133,7 @@ class Stops:
         for descriptor in (stop.pidfd, stop.output):
             if descriptor >= 0:
                 with contextlib.suppress(KeyError):
-                    self._selector.unregister(descriptor)
+                    self.selector.unregister(descriptor)
                 os.close(descriptor)
         if stop.pid:
             _kill(stop.pid)
@@ -155,7 +151,7 @@ class Stops:
                 self._close_output(stop)
 
     def _close_output(self, stop: _Stop) -> None:
-        self._selector.unregister(stop.output)
+        self.selector.unregister(stop.output)
         os.close(stop.output)
         stop.output = -1
 
@@ -164,7 +160,7 @@ class Stops:
         self._on_output(stop)
         if stop.output >= 0:
             self._close_output(stop)  # a leftover process may keep the pipe open for ever
-        self._selector.unregister(stop.pidfd)
+        self.selector.unregister(stop.pidfd)
         os.close(stop.pidfd)
         del self._running[stop.pid]
         if stop.is_cancelled:
@@ -172,7 +168,7 @@ class Stops:
         status = os.waitstatus_to_exitcode(wait_status)
         lines = stop.output_tail.decode("utf-8", "replace").split("\n")
         tail = next((line.strip() for line in reversed(lines) if line.strip()), "")
-        self._on_done(StopResult(stop.service, stop.svcname, status, self._clock() - stop.began_at, tail))
+        self.on_finished(StopResult(stop.service, stop.svcname, status, self.clock() - stop.began_at, tail))
 
 
 def _kill(pid: int) -> None:

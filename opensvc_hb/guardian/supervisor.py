@@ -22,7 +22,7 @@ import struct
 import subprocess
 import sys
 import threading
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Callable, Mapping, Optional, Protocol, Union
 
@@ -34,7 +34,7 @@ from opensvc_hb.guardian.client import LOST, Confirmation, GuardianConnection, G
 from opensvc_hb.guardian.installation import installation
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.child import start_program
-from opensvc_hb.linux.wakeup import TimedQueue
+from opensvc_hb.linux.wakeup import TimedQueue, poll_one
 from opensvc_hb.node.paths import Root
 
 log = logging.getLogger("guardian")
@@ -73,27 +73,22 @@ class FoundGuardian:
 
     @property
     def lease(self) -> tuple[Optional[float], float, tuple[tuple[str, str], ...]]:
-        """What a new daemon inherits: deadline, its T, services; see `core.events.DaemonStarted`."""
+        """What a new daemon inherits: deadline, its T, services; see `DaemonStarted`."""
         order = self.order
         return (order.until, order.timeout_s, order.services) if order and order.services else (None, 0.0, ())
 
 
+@dataclass(eq=False)
 class GuardianSupervisor:
     """Keeps a guardian running and connected for this root directory."""
 
-    def __init__(
-        self,
-        root: Root,
-        environment: Mapping[str, str],  # variables for the guardian, without tags of services
-        inbox: EventSink,  # takes `GuardianUp` and `GuardianActed`
-        # moves the guardian's process into a scope of its own, and returns "" or why not; None without
-        # systemd
-        enter_scope: Optional[Callable[[int], str]] = None,
-    ) -> None:
-        self._root = root
-        self._environment = dict(environment)
-        self._inbox = inbox
-        self._enter_scope = enter_scope
+    root: Root
+    environment: Mapping[str, str] = field(repr=False)  # the guardian's variables, without tags of services
+    inbox: EventSink  # takes `GuardianUp` and `GuardianActed`
+    # moves the guardian's process into a scope of its own, and returns "" or why not; None without systemd
+    enter_scope: Optional[Callable[[int], str]] = None
+
+    def __post_init__(self) -> None:
         self._generation = 0
         self._buffer = bytearray()
         self._closing = threading.Event()
@@ -142,9 +137,9 @@ class GuardianSupervisor:
         if isinstance(found, FoundGuardian):
             if self._why_lost:
                 text = f"{self._why_lost}; process {found.connection.pid} is the guardian now"
-                self._inbox.put(GuardianUp(found.connection, GuardianActed((), text)))
+                self.inbox.put(GuardianUp(found.connection, GuardianActed((), text)))
                 for report in found.reports:
-                    self._inbox.put(GuardianActed(report.services, report.what, report.alarm))
+                    self.inbox.put(GuardianActed(report.services, report.what, report.alarm))
             self._pause_s = _PAUSE_FIRST_S
             # if `_listen` raises
             self._why_lost = f"the guardian, process {found.connection.pid}, was given up"
@@ -153,7 +148,7 @@ class GuardianSupervisor:
                 log.error("%s", self._why_lost)
         else:
             if not self._why_lost:
-                self._inbox.put(GuardianActed((), f"no guardian: {found}: nothing can start"))
+                self.inbox.put(GuardianActed((), f"no guardian: {found}: nothing can start"))
                 log.error("no guardian: %s", found)
             self._why_lost = self._why_lost or f"there was no guardian ({found})"
             self._closing.wait(self._pause_s)
@@ -164,10 +159,7 @@ class GuardianSupervisor:
         self._socket = connection.sock
         reason = "has ended"
         try:
-            while True:
-                line = self._read_line(connection.sock, None)
-                if line is None:
-                    break
+            while (line := self._read_line(connection.sock, None)) is not None:
                 self._handle_message(connection, wire.read_answer(line))
         except wire.WireError as error:
             reason = f"spoke no sense: {error}"
@@ -181,7 +173,7 @@ class GuardianSupervisor:
         if isinstance(answer, wire.Done):
             self.confirmations.put((connection.generation, answer.number))
         elif isinstance(answer, wire.Acted):
-            self._inbox.put(GuardianActed(answer.services, answer.what, answer.alarm))
+            self.inbox.put(GuardianActed(answer.services, answer.what, answer.alarm))
         elif isinstance(answer, wire.Refusal):
             log.error("the guardian refuses an order: %s", answer.reason)
 
@@ -257,7 +249,7 @@ class GuardianSupervisor:
         sock.settimeout(ANSWER_WITHIN_S)
         pid = 0
         try:
-            with_address(str(self._root.guardian_socket), sock.connect)
+            with_address(str(self.root.guardian_socket), sock.connect)
             credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
             pid = _CREDENTIALS.unpack(credentials)[0]
             sock.sendall(wire.encode(wire.Hello()))
@@ -265,7 +257,7 @@ class GuardianSupervisor:
             answer = None if line is None else wire.read_answer(line)
         except (OSError, wire.WireError) as error:
             sock.close()
-            return _Unanswered(pid, f"{self._root.guardian_socket}: {error}")
+            return _Unanswered(pid, f"{self.root.guardian_socket}: {error}")
         if not isinstance(answer, wire.Greeting):
             sock.close()
             return _Unanswered(pid, f"process {pid} gave no answer within {ANSWER_WITHIN_S:g} s")
@@ -303,17 +295,15 @@ class GuardianSupervisor:
         try:
             # -S -E: ignore site packages and PYTHON* variables, so the process is small and the same
             # everywhere.
-            arguments = [sys.executable, "-S", "-E", "-m", MODULE, str(self._root.top), str(pipe), ARGV_TAG]
-            starter = start_program(arguments, [pipe], self._environment)
+            arguments = [sys.executable, "-S", "-E", "-m", MODULE, str(self.root.top), str(pipe), ARGV_TAG]
+            starter = start_program(arguments, [pipe], self.environment)
         except OSError as error:
             os.close(read_fd)
             return f"cannot start the guardian: {error}"
         finally:
             os.close(pipe)
         try:
-            poll = select.poll()
-            poll.register(read_fd, select.POLLIN)
-            reply = os.read(read_fd, 4096) if poll.poll(START_WITHIN_S * 1000) else b""
+            reply = os.read(read_fd, 4096) if poll_one(read_fd, select.POLLIN, START_WITHIN_S) else b""
             starter.wait(EXIT_WITHIN_S)
         except subprocess.TimeoutExpired:
             starter.kill()
@@ -322,19 +312,13 @@ class GuardianSupervisor:
             os.close(read_fd)
         if reply != READY:
             return reply.decode(errors="replace") or f"no guardian came up within {START_WITHIN_S:g} s"
-        self._move_to_scope()
-        return ""
-
-    def _move_to_scope(self) -> None:
-        if self._enter_scope is None:
-            return
-        warning = self._enter_scope(self._lock_holder())
-        if warning:
+        if self.enter_scope is not None and (warning := self.enter_scope(self._lock_holder())):
             log.warning("%s", warning)
+        return ""
 
     def _lock_holder(self) -> int:
         try:
-            return int(self._root.guardian_lock.read_text())
+            return int(self.root.guardian_lock.read_text())
         except (OSError, ValueError):
             return 0
 
@@ -346,12 +330,10 @@ class GuardianSupervisor:
             return
         try:
             argv = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
-            if ARGV_TAG.encode() not in argv or str(self._root.top).encode() not in argv:
+            if ARGV_TAG.encode() not in argv or str(self.root.top).encode() not in argv:
                 return  # the guardian has exited, and its pid was reused
             signal.pidfd_send_signal(pidfd, signal.SIGKILL)
-            poll = select.poll()
-            poll.register(pidfd, select.POLLIN)
-            poll.poll(EXIT_WITHIN_S * 1000)
+            poll_one(pidfd, select.POLLIN, EXIT_WITHIN_S)
         except OSError:
             return
         finally:

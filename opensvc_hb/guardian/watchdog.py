@@ -38,6 +38,10 @@ _GET_TIMEOUT = 0x80045707
 _DISARM = b"V"
 _LEGACY_NUMBER = (10, 130)  # /dev/watchdog, another name of the first device
 MONITOR_FILE = "/etc/opensvc/hb/monitor"
+_NOWAYOUT_TEXT = (
+    "nowayout is set, so it would reset the node as soon as its services have stopped: "
+    "load its driver with nowayout=0"
+)
 
 
 class Facts(NamedTuple):
@@ -127,7 +131,7 @@ class Watchdog:
             return None
         facts = self._device.facts(self.path)
         if facts.nowayout:
-            raise OSError(errno.EPERM, _nowayout_text())
+            raise OSError(errno.EPERM, _NOWAYOUT_TEXT)
         try:
             if self._descriptor is None:
                 self._descriptor = self._device.open(self.path)
@@ -164,11 +168,8 @@ class Watchdog:
         if self._descriptor is None or self.feed_at is None or now < self.feed_at:
             return
         self.feed_at = now + self._period_s
-        if (
-            dead_at is not None
-            and now + self._device_timeout_s > dead_at
-            and _protects(self._device_timeout_s, self._timeout_s)
-        ):
+        would_fire_late = dead_at is not None and now + self._device_timeout_s > dead_at
+        if would_fire_late and _protects(self._device_timeout_s, self._timeout_s):
             return
         with contextlib.suppress(OSError):  # if the write fails, the device resets the node, as it should
             self._device.write(self._descriptor, b"\0")
@@ -192,36 +193,21 @@ def watchdog_notes(path: str, timeout_s: float, facts: Facts) -> tuple[str, ...]
     if not path:
         return ()
     if not facts.exists:
-        return (
-            f"watchdog = {path}: there is no such device: load its driver (softdog if the machine has none)",
-        )
+        remedy = "load its driver (softdog if the machine has none)"
+        return (f"watchdog = {path}: there is no such device: {remedy}",)
     if facts.nowayout:
-        return (f"watchdog = {path}: not used: {_nowayout_text()}",)
+        return (f"watchdog = {path}: not used: {_NOWAYOUT_TEXT}",)
     wanted_s = max(1, math.floor(PROTECTS_SHARE * timeout_s))
     message = _protection_message(path, max(wanted_s, facts.min_timeout_s), timeout_s)
-    caveat = (
-        ""
-        if facts.min_timeout_s or message.alarm
-        else "; if it takes that: guardian.log says what it granted"
-    )
-    return (message.text + caveat,)
+    if facts.min_timeout_s or message.alarm:
+        return (message.text,)
+    return (f"{message.text}; if it takes that: guardian.log says what it granted",)
 
 
 def resets_in_time(path: str, timeout_s: float, facts: Facts) -> bool:
     """Tell whether the device resets a node that hangs before the other node takes over."""
-    return (
-        bool(path)
-        and facts.exists
-        and not facts.nowayout
-        and _protects(max(1, facts.min_timeout_s), timeout_s)
-    )
-
-
-def _nowayout_text() -> str:
-    return (
-        "nowayout is set, so it would reset the node as soon as its services have stopped: "
-        "load its driver with nowayout=0"
-    )
+    is_usable = bool(path) and facts.exists and not facts.nowayout
+    return is_usable and _protects(max(1, facts.min_timeout_s), timeout_s)
 
 
 def _protects(device_s: float, timeout_s: float) -> bool:

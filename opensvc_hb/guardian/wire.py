@@ -66,7 +66,7 @@ Request = Union[Hello, Know, Ordered, Renewed]
 
 @dataclass(frozen=True)
 class Acted:
-    """The guardian did something; see `core.events.GuardianActed`."""
+    """The guardian did something; see `GuardianActed`."""
 
     services: tuple[str, ...]
     what: str

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import os
 from typing import Any
 
 
@@ -12,3 +13,10 @@ def libc() -> Any:
     import ctypes  # most commands never need it
 
     return ctypes.CDLL(None, use_errno=True)
+
+
+def last_error() -> OSError:
+    """Return the error of this thread's last call of the library."""
+    import ctypes
+
+    return OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))

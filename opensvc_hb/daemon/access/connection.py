@@ -17,7 +17,7 @@ from typing import Callable, Mapping, Optional, Union
 
 from opensvc_hb.client import VERSION
 from opensvc_hb.errors import ExitCode
-from opensvc_hb.linux.wakeup import TimedQueue
+from opensvc_hb.linux.wakeup import TimedQueue, poll_one
 
 log = logging.getLogger(__name__)
 
@@ -66,9 +66,8 @@ def encode_answer(answer: Mapping[str, object]) -> bytes:
         return _encode_in_pieces({"version": VERSION, **answer}, PIECES_DEPTH).encode() + b"\n"
     except (TypeError, ValueError):
         log.exception("an answer on the control socket is no JSON: %r", answer)
-        return encode_answer(
-            error_answer(ExitCode.FAILED, "the daemon's answer could not be written; see its log")
-        )
+        failure = error_answer(ExitCode.FAILED, "the daemon's answer could not be written; see its log")
+        return encode_answer(failure)
 
 
 def _encode_in_pieces(content: object, depth: int) -> str:
@@ -117,7 +116,7 @@ class ClientConnection:
         return lambda answer: self._answers.put((number, answer))
 
     def take_answer(self) -> Optional[Mapping[str, object]]:
-        """Wait for the first answer to the newest request; None if `end` is called first."""
+        """Wait for the first answer to the newest request; None if `shut_down` is called first."""
         while True:
             number, answer = self._answers.get()
             if number == self._request_count or answer is None:
@@ -131,12 +130,10 @@ class ClientConnection:
 
     def is_closed(self) -> bool:
         """Tell whether a client has closed its socket, and not only stopped writing."""
-        poll = select.poll()
         try:
-            poll.register(self.socket, 0)
+            return bool(poll_one(self.socket, 0, 0) & (select.POLLHUP | select.POLLERR))
         except ValueError:  # the client's thread has just closed the socket
             return True
-        return any(event & (select.POLLHUP | select.POLLERR) for _, event in poll.poll(0))
 
 
 def credentials_of(accepted: socket.socket) -> PeerCredentials:

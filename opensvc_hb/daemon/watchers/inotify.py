@@ -8,7 +8,6 @@ Runs in: watch thread.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import logging
 import os
 import select
@@ -17,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Sequence
 
-from opensvc_hb.linux.libc import libc
+from opensvc_hb.linux.libc import last_error, libc
 from opensvc_hb.node.paths import Root
 
 log = logging.getLogger("configuration")
@@ -78,7 +77,7 @@ class DirectoryWatch:
         """Call `on_change` after each burst of changes, until closed."""
         descriptor = int(libc().inotify_init1(os.O_CLOEXEC))
         if descriptor < 0:
-            log.warning(_UNNOTICED, os.strerror(ctypes.get_errno()))
+            log.warning(_UNNOTICED, last_error().strerror)
             return
         self._watch_all(descriptor)
         self.on_ready()
@@ -103,4 +102,4 @@ class DirectoryWatch:
     def _watch_all(self, descriptor: int) -> None:
         for directory in (*self.directories, *self.extra_directories()):  # a second watch is harmless
             if libc().inotify_add_watch(descriptor, os.fsencode(directory), _MASK) < 0 and directory.is_dir():
-                log.warning(_UNNOTICED, f"{directory}: {os.strerror(ctypes.get_errno())}")
+                log.warning(_UNNOTICED, f"{directory}: {last_error().strerror}")

@@ -10,13 +10,13 @@ Source: OpenHA heartd/heartc (SO_BINDTODEVICE, IP_MULTICAST_IF, TTL 6, source po
 
 from __future__ import annotations
 
-import os
 import socket
 import struct
 
 from opensvc_hb.core.model.messages import link_tag
 from opensvc_hb.links.carrier import LinkRole
 from opensvc_hb.links.network.datagram import REFRESH_MAX_S, DatagramCarrier
+from opensvc_hb.linux.libc import last_error, libc
 
 TTL = 6
 
@@ -53,7 +53,7 @@ class NetCarrier(DatagramCarrier):
             # Receive only the groups that this socket joined, not those of every socket on the machine.
             sock.setsockopt(socket.IPPROTO_IP, _IP_MULTICAST_ALL, 0)
         sock.bind(self.address())
-        self._join(sock, interface_index)
+        self._set_membership(sock, is_member=True)
 
     def _bind_to_port(self, sock: socket.socket) -> None:
         """Use the destination port as source port, as OpenHA does.
@@ -78,33 +78,24 @@ class NetCarrier(DatagramCarrier):
         assert self.refresh_every_s is not None, "set by the constructor"
         if self._socket is not None and self._refreshes * self.refresh_every_s >= REFRESH_MAX_S:
             self._refreshes = 0
-            self._leave(self._socket, self._interface_index)
-            self._join(self._socket, self._interface_index)
+            self._set_membership(self._socket, is_member=False)
+            self._set_membership(self._socket, is_member=True)
 
-    def _join(self, sock: socket.socket, interface_index: int) -> None:
-        option = socket.IPV6_JOIN_GROUP if self.is_ipv6 else socket.IP_ADD_MEMBERSHIP
-        _setsockopt_without_gil(sock, option, self._membership(interface_index))
-
-    def _leave(self, sock: socket.socket, interface_index: int) -> None:
-        option = socket.IPV6_LEAVE_GROUP if self.is_ipv6 else socket.IP_DROP_MEMBERSHIP
-        _setsockopt_without_gil(sock, option, self._membership(interface_index))
+    def _set_membership(self, sock: socket.socket, is_member: bool) -> None:
+        """Join or leave the group, and release the GIL during the call."""
+        # For a multicast group the kernel takes the lock that protects all interfaces of the machine. On a
+        # busy machine the lock's holder may be descheduled, and `socket.setsockopt` would then block every
+        # thread of this daemon, including the senders.
+        if self.is_ipv6:
+            level, join, leave = socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, socket.IPV6_LEAVE_GROUP
+        else:
+            level, join, leave = socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, socket.IP_DROP_MEMBERSHIP
+        value = self._membership(self._interface_index)
+        if libc().setsockopt(sock.fileno(), level, join if is_member else leave, value, len(value)) != 0:
+            raise last_error()
 
     def _membership(self, interface_index: int) -> bytes:
         """Return the kernel's ip_mreqn or ipv6_mreq: a group and an interface, by number."""
         if self.is_ipv6:
             return struct.pack("@16sI", socket.inet_pton(socket.AF_INET6, self.link.address), interface_index)
         return struct.pack("@4s4si", socket.inet_aton(self.link.address), bytes(4), interface_index)
-
-
-def _setsockopt_without_gil(sock: socket.socket, option: int, value: bytes) -> None:
-    """Set a socket option like `setsockopt`, but release the GIL during the call."""
-    # For a multicast group the kernel takes the lock that protects all interfaces of the machine. On a busy
-    # machine the lock's holder may be descheduled, and `socket.setsockopt` would then block every thread of
-    # this daemon, including the senders.
-    import ctypes
-
-    level = socket.IPPROTO_IPV6 if sock.family == socket.AF_INET6 else socket.IPPROTO_IP
-    library = ctypes.CDLL(None, use_errno=True)
-    if library.setsockopt(sock.fileno(), level, option, value, len(value)) != 0:
-        error_number = ctypes.get_errno()
-        raise OSError(error_number, os.strerror(error_number))

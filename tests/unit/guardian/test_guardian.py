@@ -464,7 +464,7 @@ def test_a_guardian_that_does_not_answer_for_long_is_replaced(site, monkeypatch)
     daemon.order(boottime() + 61)
 
     def looks():
-        daemon.guardian.look()
+        daemon.guardian.poll()
         return not lives(daemon.pid)
 
     wait_for(looks, "the end of the guardian that hangs")

@@ -536,9 +536,9 @@ class Line:
 
     def order(self, *services, until=200.0):
         """Give an order while a quarter of a second passes at once."""
-        self.guardian._clock = iter_clock(self.now)
+        self.guardian.clock = iter_clock(self.now)
         self.guardian.order(fx.ArmGuardian(until, 2.0, tuple((name, name) for name in services)))
-        self.guardian._clock = self.clock
+        self.guardian.clock = self.clock
 
     def lines(self):
         """Return what was sent since the last look."""
@@ -631,7 +631,7 @@ def test_full_socket_counts_as_unresponsive_guardian(line):
 def test_a_guardian_that_reads_a_little_later_loses_no_order(line, monkeypatch):
     """While it looks for what is held, the end of many instances is many long orders at once."""
     monkeypatch.setattr(client, "CONFIRM_WAIT_S", LIMIT_S)  # a busy machine has its own idea of a little
-    line.guardian._clock = lambda: 1000.0 + time.monotonic()  # the orders have run out: no word is waited for
+    line.guardian.clock = lambda: 1000.0 + time.monotonic()  # the orders have run out: no word is waited for
     line.theirs.setblocking(True)
     line.theirs.settimeout(LIMIT_S)
     services = tuple((f"svc{number}", f"svc{number}.example.com") for number in range(1000))

@@ -847,9 +847,9 @@ def test_group_is_joined_again_and_heard_as_before():
     class Counting(CARRIERS[LinkType.NET]):
         joins = 0
 
-        def _join(self, *of):
-            self.joins += 1
-            super()._join(*of)
+        def _set_membership(self, sock, is_member):
+            self.joins += is_member
+            super()._set_membership(sock, is_member)
 
     link = real_link(LinkType.NET, None)
     listener, sender = Counting(link, b""), Counting(link, b"")
@@ -861,9 +861,9 @@ def test_group_is_joined_again_and_heard_as_before():
         assert listener.joins == 2
         sender.write(b"still there?")
         assert wait_for(listener.read, "a datagram").datagram == b"still there?"
-        listener._leave(listener._socket, listener._interface_index)
+        listener._set_membership(listener._socket, is_member=False)
         with pytest.raises(OSError, match="Cannot assign requested address"):
-            listener._leave(listener._socket, listener._interface_index)
+            listener._set_membership(listener._socket, is_member=False)
 
 
 @pytest.mark.parametrize("kind", DISKS)
