@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Callable, Optional, Sequence
 
 from opensvc_hb.cli.openha.console import FAILED, Console, Query, send_order
-from opensvc_hb.cli.openha.view import ServiceView, openha_state_name
+from opensvc_hb.cli.openha.view import ServiceView
 from opensvc_hb.client import DaemonError
 from opensvc_hb.core.model.states import State
 from opensvc_hb.errors import ExitCode
@@ -51,38 +51,30 @@ class ActionTarget:
     @property
     def names(self) -> tuple[str, str, str]:
         """The service's name, the peer's state and this node's state, in OpenHA's words."""
-        return (self.service.name, openha_state_name(self.peer), openha_state_name(self.own))
-
-
-def parse_action(word: str) -> Optional[Action]:
-    """Return the action that a word names, ignoring case; None if there is none."""
-    return next((action for action in Action if action.value == word.lower()), None)
+        return (self.service.name, self.peer.openha.name, self.own.openha.name)
 
 
 def refusal_text(action: Action, target: ActionTarget) -> str:
     """Return OpenHA's error message if the current states forbid the action, else ""."""
     own = target.own
     name, peer, own_name = target.names
-    if action in (Action.START, Action.STOP):
-        if action is Action.STOP:
-            is_allowed = own in (State.STARTED, State.UNKNOWN)
-        else:
-            is_allowed = own in (State.STOPPED, State.UNKNOWN) and target.peer in _PEER_ALLOWS_START
-        states = f"(partner node is {peer}, we are {own_name})"
-        return "" if is_allowed else f"Cannot {action.value} {name}: service not in correct state {states}"
-    if action is Action.FREEZE_STOP:
+    we_are, may_start = f"we are {own_name}", target.peer in _PEER_ALLOWS_START
+    refusal = f"Cannot {action.value} {name}: service not in correct state (partner node is {peer}, {we_are})"
+    if action is Action.START:
+        is_allowed = own in (State.STOPPED, State.UNKNOWN) and may_start
+    elif action is Action.STOP:
+        is_allowed = own in (State.STARTED, State.UNKNOWN)
+    elif action is Action.FREEZE_STOP:
         is_allowed = own in (State.STOPPED, State.STARTED, State.START_FAILED, State.STOP_FAILED)
-        refusal = f"Cannot FREEZE-STOP {name}: service not in STARTED/STOPPED state (we are {own_name})"
-        return "" if is_allowed else refusal
-    if action is Action.FREEZE_START:
-        is_allowed = own is State.STARTED or (own is State.STOPPED and target.peer in _PEER_ALLOWS_START)
-        refusal = f"Cannot FREEZE-START {name}: service not in STARTED/STOPPED state (we are {own_name}),"
-        return "" if is_allowed else refusal
-    if action is Action.UNFREEZE:
+        refusal = f"Cannot FREEZE-STOP {name}: service not in STARTED/STOPPED state ({we_are})"
+    elif action is Action.FREEZE_START:
+        is_allowed = own is State.STARTED or (own is State.STOPPED and may_start)
+        refusal = f"Cannot FREEZE-START {name}: service not in STARTED/STOPPED state ({we_are}),"
+    else:
         # A START_READY that is an offer to start is not frozen, which OpenHA cannot tell.
-        is_allowed = own in (State.FROZEN_STOP, State.FROZEN_START)
-        return "" if is_allowed else f"Cannot UNFREEZE {name}: not in FREEZE state (we are {own_name})"
-    return ""
+        is_allowed = action is not Action.UNFREEZE or own in (State.FROZEN_STOP, State.FROZEN_START)
+        refusal = f"Cannot UNFREEZE {name}: not in FREEZE state ({we_are})"
+    return "" if is_allowed else refusal
 
 
 def opening_lines(action: Action, target: ActionTarget) -> list[str]:
@@ -185,16 +177,13 @@ class ActionRunner:
     def _carry_out(self, action: Action, target: ActionTarget) -> int:
         service = target.service
         answer = send_order(self.query, action.value, service.name, service.is_script and action in _FORCED)
-        code = ExitCode(int(answer.get("code", 0 if answer.get("ok") else 1)))
-        if code is ExitCode.DONE:
+        if answer.get("code", 0 if answer.get("ok") else 1) == ExitCode.DONE:
             self._report_success(action, target)
             return 0
         return self._fail(action, target, str(answer.get("error") or answer.get("text") or "failed"))
 
     def _report_success(self, action: Action, target: ActionTarget) -> None:
-        console = self.console
-        service = target.service
-        name = service.name
+        console, service, name = self.console, target.service, target.service.name
         if _starts(action, target):
             if service.check_script:
                 console.info(f"Check script for service {name} OK")
@@ -247,12 +236,10 @@ class ActionRunner:
 
     def _report_rollback(self, action: Action, target: ActionTarget, current: ServiceView) -> int:
         """Report a start that was rolled back because the peer was first; `start` exits 0, as in OpenHA."""
-        before, after = openha_state_name(target.peer), openha_state_name(current.peer_state(self.node))
+        before, after = target.peer.openha.name, current.peer_state(self.node).openha.name
         if before != after:
-            self.console.info(
-                f"service {current.name} state has changed on partner node from {before} to {after} "
-                "during the grace period"
-            )
+            change = f"has changed on partner node from {before} to {after} during the grace period"
+            self.console.info(f"service {current.name} state {change}")
         self.console.info(f"rollback service {current.name} state to STOPPED")
         if action is Action.START:
             return 0
@@ -262,7 +249,6 @@ class ActionRunner:
     def _current_view(self, service: ServiceView) -> ServiceView:
         """Return the service's present state after an action; the previous one if it is unknown."""
         try:
-            matches = [view for view in self.list_services() if view.name == service.name]
+            return next((view for view in self.list_services() if view.name == service.name), service)
         except DaemonError:
             return service
-        return matches[0] if matches else service

@@ -31,12 +31,8 @@ RECORD_NAME = "openha_tree.json"
 SETTINGS_FILE = "openha_tree.conf"
 C_PROGRAM = "bin/nmond"  # only OpenHA's own installation has it
 _TEMPLATES = Path(opensvc_hb.__file__).parent / "conf_d" / "openha"
-_LAUNCHERS = (
-    ("bin/service", "openha_service"),
-    ("bin/hb", "openha_hb"),
-    ("bin/openha", "openha_command"),
-    ("ezha.init", "openha_init"),
-)
+# Each launcher runs the module `openha_NAME`.
+_LAUNCHERS = {"bin/service": "service", "bin/hb": "hb", "bin/openha": "command", "ezha.init": "init"}
 _DIRECTORIES = ("bin", "conf", "doc", "services")
 
 
@@ -96,20 +92,17 @@ def tree_entries(root: Root, prefix: Path) -> tuple[Entry, ...]:
             content = content.replace(f"@{key}@", value)
         return content.encode()
 
-    entries = [Entry("", EntryKind.DIRECTORY), *(Entry(name, EntryKind.DIRECTORY) for name in _DIRECTORIES)]
-    entries += [
-        Entry(path, EntryKind.FILE, render("launcher", MODULE=module), mode=0o755)
-        for path, module in _LAUNCHERS
-    ]
-    entries.append(Entry("ezha", EntryKind.LINK, target="ezha.init"))
-    entries += [
-        Entry(f"conf/{name}", EntryKind.LINK, target=str(root.hb / name))
-        for name in ("nodes", "monitor", "services")
-    ]
-    entries.append(Entry("doc/README", EntryKind.FILE, render("README")))
-    entries.append(Entry("env.sh", EntryKind.FILE, render("env.sh")))
-    entries.append(Entry("log", EntryKind.LINK, target=str(root.log)))
-    return tuple(entries)
+    launchers = {path: render("launcher", MODULE=f"openha_{name}") for path, name in _LAUNCHERS.items()}
+    cluster_files = ("nodes", "monitor", "services")
+    return (
+        *(Entry(name, EntryKind.DIRECTORY) for name in ("", *_DIRECTORIES)),
+        *(Entry(path, EntryKind.FILE, content, mode=0o755) for path, content in launchers.items()),
+        Entry("ezha", EntryKind.LINK, target="ezha.init"),
+        *(Entry(f"conf/{name}", EntryKind.LINK, target=str(root.hb / name)) for name in cluster_files),
+        Entry("doc/README", EntryKind.FILE, render("README")),
+        Entry("env.sh", EntryKind.FILE, render("env.sh")),
+        Entry("log", EntryKind.LINK, target=str(root.log)),
+    )
 
 
 def install(root: Root, prefix: Optional[Path] = None) -> TreeRecord:
@@ -119,23 +112,19 @@ def install(root: Root, prefix: Optional[Path] = None) -> TreeRecord:
     previous = read_record(root)
     prefix = (prefix or (previous.prefix if previous else root.top / PREFIX)).absolute()
     if previous is not None and previous.prefix != prefix:
-        raise CompatError(
-            f"{previous.prefix} is laid out already: take it away first with: hbmgr compat remove"
-        )
+        remedy = "take it away first with: hbmgr compat remove"
+        raise CompatError(f"{previous.prefix} is laid out already: {remedy}")
     entries = tree_entries(root, prefix)
     _refuse_foreign_files(prefix, entries, previous)
     made_before = [path for path, _, _ in previous.entries] if previous else []
     # A directory that was there before us, empty or not, is not ours to remove.
-    owned = [
-        entry
-        for entry in entries
-        if entry.path in made_before
-        or entry.kind is not EntryKind.DIRECTORY
-        or not (prefix / entry.path).is_dir()
-    ]
+    existing = {e.path for e in entries if e.kind is EntryKind.DIRECTORY and (prefix / e.path).is_dir()}
+    owned = [entry for entry in entries if entry.path in made_before or entry.path not in existing]
     record = TreeRecord(prefix, tuple((entry.path, entry.kind, entry.fingerprint) for entry in owned))
     root.var.mkdir(parents=True, exist_ok=True)
-    _write_record(root, record)
+    pieces = [[path, kind.value, fingerprint] for path, kind, fingerprint in record.entries]
+    text = json.dumps({"prefix": str(prefix), "pieces": pieces}, indent=1)
+    replace_file(root.var / RECORD_NAME, f"{text}\n".encode(), mode=0o644)
     for entry in entries:
         _create_entry(prefix, entry)
     settings = root.hb / "conf.d"
@@ -165,11 +154,9 @@ def remove(root: Root, record: TreeRecord) -> list[str]:
     # An entry that was changed since, or contains foreign files, stays; a line is returned for each.
     prefix = record.prefix
     skipped: list[str] = []
-    services = prefix / "services"
     with contextlib.suppress(OSError):
-        for directory in sorted(
-            path for path in services.iterdir() if path.is_dir() and not path.is_symlink()
-        ):
+        paths = sorted((prefix / "services").iterdir())
+        for directory in [path for path in paths if path.is_dir() and not path.is_symlink()]:
             with contextlib.suppress(OSError):
                 remove_state_files(prefix, directory.name)
     for path, kind, fingerprint in reversed(record.entries):
@@ -253,11 +240,3 @@ def read_record(root: Root) -> Optional[TreeRecord]:
         return None
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise CompatError(f"{path}: cannot be read: {error}: nobody can tell what was made") from error
-
-
-def _write_record(root: Root, record: TreeRecord) -> None:
-    fields = {
-        "prefix": str(record.prefix),
-        "pieces": [[path, kind.value, fingerprint] for path, kind, fingerprint in record.entries],
-    }
-    replace_file(root.var / RECORD_NAME, (json.dumps(fields, indent=1) + "\n").encode(), mode=0o644)

@@ -3,19 +3,19 @@
 OpenHA prints log messages only if standard *input* is a terminal: errors to standard error, the rest to
 standard output. Tables, usage texts and some answers are always printed. Failures that OpenHA does not report
 are printed on standard error.
-
-Runs in: the process of a command.
 """
 
 from __future__ import annotations
 
 import sys
 import threading
+import time
 from dataclasses import dataclass, field
-from typing import Any, Callable, Mapping, NoReturn, Optional, Sequence, TextIO
+from typing import Any, Callable, Mapping, NoReturn, Sequence, TextIO
 
 from opensvc_hb.cli.command_end import run_and_exit
 from opensvc_hb.client import DaemonDown, DaemonError, request
+from opensvc_hb.node import paths
 from opensvc_hb.node.paths import Root
 
 FAILED = 255  # OpenHA's exit code for every failure
@@ -41,25 +41,23 @@ class Console:
 
     def show(self, text: str) -> None:
         """Print a text on standard output, with or without a terminal."""
-        self._print(self.out, text)
+        with self._lock:  # actions on all services print from a thread each
+            print(text, file=self.out, flush=True)
 
     def complain(self, text: str) -> None:
         """Print an error, with or without a terminal."""
-        self._print(self.err, text)
+        with self._lock:
+            print(text, file=self.err, flush=True)
 
     def info(self, text: str) -> None:
         """Show a log message of level notice or info."""
         if self.has_terminal:
-            self._print(self.out, text)
+            self.show(text)
 
     def error(self, text: str) -> None:
         """Show a log message of level err or worse."""
         if self.has_terminal:
-            self._print(self.err, text)
-
-    def _print(self, stream: TextIO, text: str) -> None:
-        with self._lock:  # actions on all services print from a thread each
-            print(text, file=stream, flush=True)
+            self.complain(text)
 
 
 @dataclass(frozen=True)
@@ -84,8 +82,8 @@ class Command:
         """Reload the daemon's configuration if the daemon runs; print the error if it refuses."""
         # A service in `removed` is forgotten at once; for other missing ones, the daemon waits for the file
         # to come back.
+        extra = {"removed": list(removed)} if removed else {}
         try:
-            extra = {"removed": list(removed)} if removed else {}
             answer = self.query({"request": "reload", **extra}, RELOAD_LIMIT_S)
         except DaemonDown:
             return
@@ -96,13 +94,12 @@ class Command:
             self.complain(f"the daemon goes on with what it read before:\n{answer.get('error', '')}")
 
 
-def std_console() -> Console:
-    return Console(sys.stdout, sys.stderr, sys.stdin is not None and sys.stdin.isatty())
-
-
-def daemon_client(root: Root) -> Query:
-    """Return a function that sends a request to the daemon, and waits if the daemon is starting."""
-    return lambda message, timeout_s: request(str(root.socket), dict(message), timeout_s, str(root.lock))
+def real_dependencies() -> tuple[Root, Console, Query]:
+    """Return the first arguments of each `Command`; the query waits if the daemon is starting."""
+    root = paths.root()
+    console = Console(sys.stdout, sys.stderr, sys.stdin is not None and sys.stdin.isatty())
+    socket, lock = str(root.socket), str(root.lock)
+    return root, console, lambda message, timeout_s: request(socket, dict(message), timeout_s, lock)
 
 
 def send_order(
@@ -113,8 +110,16 @@ def send_order(
     return query(message, COMMAND_LIMIT_S)
 
 
-def run_command(
-    name: str, main: Callable[[list[str]], int], argv: Optional[Sequence[str]] = None
-) -> NoReturn:
-    """Run a command line and exit; an error becomes one line and code 255."""
-    run_and_exit(name, lambda: main(list(sys.argv[1:] if argv is None else argv)), FAILED)
+def wait_until(condition: Callable[[], bool], limit_s: float, poll_s: float = 0.1) -> bool:
+    """Wait until a condition is true; return False after the time limit."""
+    deadline = time.monotonic() + limit_s
+    while not condition():
+        if time.monotonic() >= deadline:
+            return False
+        time.sleep(poll_s)  # a command gets no events, and cannot wait for a lock without taking it
+    return True
+
+
+def run_command(name: str, main: Callable[[list[str]], int]) -> NoReturn:
+    """Run the process's command line and exit; an error becomes one line and code 255."""
+    run_and_exit(name, lambda: main(sys.argv[1:]), FAILED)

@@ -1,7 +1,4 @@
-"""How do OpenHA's commands edit a file of the heartbeat? Under a lock, replacing the whole file.
-
-Runs in: the process of a command.
-"""
+"""How do OpenHA's commands edit a file of the heartbeat? Under a lock, replacing the whole file."""
 
 from __future__ import annotations
 

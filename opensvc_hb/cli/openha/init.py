@@ -9,8 +9,6 @@ The later layout's script differs only in its texts; the name under which the co
 layout. Two tunables are read: HEARTBEAT_TALK_DELAY_ON_START is only printed, since nothing waits for a fixed
 time here, and FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START = yes freezes what has its primary elsewhere as soon
 as the daemon answers.
-
-Runs in: the process of a command.
 """
 
 from __future__ import annotations
@@ -31,10 +29,10 @@ from opensvc_hb.cli.openha.console import (
     COMMAND_LIMIT_S,
     Command,
     Query,
-    daemon_client,
+    real_dependencies,
     run_command,
     send_order,
-    std_console,
+    wait_until,
 )
 from opensvc_hb.cli.openha.ps import daemon_pid
 from opensvc_hb.cli.openha.view import services_view
@@ -44,7 +42,7 @@ from opensvc_hb.core.model.states import State
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.node.log_permissions import open_output
-from opensvc_hb.node.paths import Root, root
+from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
 
 ERROR = 1
@@ -122,8 +120,7 @@ def await_daemon(starter: DaemonStarter, query: Query) -> NodeStatus:
     # Raises NotStarted if the daemon exits, or does not answer in time.
     deadline = time.monotonic() + START_LIMIT_S
     while True:
-        problem = starter.problem()
-        if problem:
+        if problem := starter.problem():
             raise NotStarted(problem)
         try:
             answer = query({"request": "status"}, ANSWER_LIMIT_S)
@@ -172,12 +169,7 @@ class InitCommand(Command):
     stop_daemon: Callable[[Root], bool] = end_daemon
 
     def run(self, argv: Sequence[str]) -> int:
-        tasks: Mapping[str, Callable[[], int]] = {
-            "start": self._start,
-            "stop": self._stop,
-            "kill": self._kill,
-            "restart": self._restart,
-        }
+        tasks = {"start": self._start, "stop": self._stop, "kill": self._kill, "restart": self._restart}
         task = tasks.get(argv[0]) if len(argv) == 1 else None
         if task is None:
             self.console.show(f"Usage: {self.path} {{start|stop|kill|restart}}")
@@ -225,9 +217,7 @@ class InitCommand(Command):
             return self.complain(error, code=0)
         if not answer.get("ok"):
             return self.complain(answer.get("error") or answer.get("text"), code=ERROR)
-        deadline = time.monotonic() + ANSWER_LIMIT_S
-        while daemon_pid(self.root) is not None and time.monotonic() < deadline:
-            time.sleep(_POLL_S)  # a lock cannot be waited for without taking it
+        wait_until(lambda: daemon_pid(self.root) is None, ANSWER_LIMIT_S)
         return 0
 
     def _kill(self) -> int:
@@ -243,28 +233,19 @@ class InitCommand(Command):
 
     def _write_console(self, line: str) -> None:
         """Write a line to the machine's console, if there is one."""
-        if self.console_device is None:
-            return
-        with contextlib.suppress(OSError), self.console_device.open("w") as device:
-            device.write(f"{line}\n")
+        if self.console_device is not None:
+            with contextlib.suppress(OSError):
+                self.console_device.write_text(f"{line}\n")
 
 
 def init(argv: Sequence[str]) -> int:
-    node_root = root()
+    root, console, query = real_dependencies()
     path = os.environ.get(CALLED_AS) or sys.argv[0]
-    is_own_machine = node_root.top == Path("/")
-    command = InitCommand(
-        path=path,
-        root=node_root,
-        console=std_console(),
-        query=daemon_client(node_root),
-        starter=DaemonStarter(node_root),
-        texts=OPENHA if Path(path).name.startswith("openha.") or Path(path).name == "openha" else EZHA,
-        tunables=read_tunables(node_root.top),
-        console_device=Path("/dev/console") if is_own_machine else None,
-    )
-    return command.run(argv)
+    texts = OPENHA if Path(path).name.partition(".")[0] == "openha" else EZHA
+    device = Path("/dev/console") if root.top == Path("/") else None
+    starter, tunables = DaemonStarter(root), read_tunables(root.top)
+    return InitCommand(root, console, query, path, starter, texts, tunables, device).run(argv)
 
 
-def main(argv: Optional[list[str]] = None) -> NoReturn:
-    run_command("ezha", init, argv)
+def main() -> NoReturn:
+    run_command("ezha", init)

@@ -2,8 +2,6 @@
 
 The words are checked as OpenHA checks them, in its order and with its lines; then the new file is read as the
 daemon reads it, and refused if it is wrong.
-
-Runs in: the process of a command.
 """
 
 from __future__ import annotations
@@ -82,7 +80,7 @@ def add_link(root: Root, arguments: LinkArgs, machine: Machine) -> None:
     # Raises LinkRefused: the first check that failed. Raises ConfigurationErrors, WriteError: the files are
     # wrong already, or cannot be written.
     nodes = read_nodes(root.hb / "nodes")
-    columns = _link_columns(root, arguments, nodes, machine)
+    columns = _link_columns(arguments, nodes, machine)
     with locked_for_editing(root, root.hb / "monitor") as monitor:
         if any(_is_same_link(line, columns[:-1]) for line in monitor.lines):
             raise LinkRefused("", "Error: HeartBeat link already defined.")
@@ -95,7 +93,6 @@ def remove_link(root: Root, arguments: LinkArgs) -> None:
     """Remove the line of a link; if a timeout is given, it must match the line's timeout."""
     # Raises LinkRefused if no line matches, or more than one. Raises ConfigurationErrors or WriteError if the
     # file cannot be read or written.
-    failure = "Error: unable to remove HeartBeat link."
     if not root.hb.is_dir():
         raise ConfigurationError(str(root.hb), 0, "", "there is no such directory")
     with locked_for_editing(root, root.hb / "monitor") as monitor:
@@ -103,16 +100,15 @@ def remove_link(root: Root, arguments: LinkArgs) -> None:
         matches = [line for line in lines if _matches_arguments(line, arguments)]
         if len(matches) != 1:
             count = "no line" if not matches else f"{len(matches)} lines"
-            raise LinkRefused(
-                "", f"{monitor.path}: {count} for such a link: name it by -n, -t, -i, -d and -p.", failure
-            )
+            problem = f"{monitor.path}: {count} for such a link: name it by -n, -t, -i, -d and -p."
+            raise LinkRefused("", problem, "Error: unable to remove HeartBeat link.")
         monitor.save([line for line in lines if line is not matches[0]])
 
 
 # -- OpenHA's checks ----------------------------------------------------------------------
 
 
-def _link_columns(root: Root, args: LinkArgs, nodes: Sequence[str], machine: Machine) -> tuple[str, ...]:
+def _link_columns(args: LinkArgs, nodes: Sequence[str], machine: Machine) -> tuple[str, ...]:
     """Validate a new link, and return the columns of its line."""
     if args.node is None:
         raise LinkRefused("node", "Need the node that sends (-n).")
@@ -121,7 +117,11 @@ def _link_columns(root: Root, args: LinkArgs, nodes: Sequence[str], machine: Mac
         raise LinkRefused("node", f"Node {args.node} not found in EZ_NODES configuration file.")
     kind = _parse_type(args.type)
     location = _slot_columns(kind, args, machine) if kind.is_slot else _network_columns(kind, args, machine)
-    return (node, kind.value, *location, _checked_timeout(args.timeout))
+    timeout = args.timeout or ""
+    if not timeout.isdigit() or not TIMEOUT_MIN_S <= int(timeout) <= TIMEOUT_MAX_S:
+        message = f"BAD timeout value. Must be between {TIMEOUT_MIN_S} and {TIMEOUT_MAX_S} seconds."
+        raise LinkRefused("timeout", message)
+    return (node, kind.value, *location, timeout)
 
 
 def _parse_type(text: Optional[str]) -> LinkType:
@@ -166,14 +166,6 @@ def _slot_columns(kind: LinkType, arguments: LinkArgs, machine: Machine) -> tupl
     return (arguments.device, arguments.address)
 
 
-def _checked_timeout(text: Optional[str]) -> str:
-    if text is None or not text.isdigit() or not TIMEOUT_MIN_S <= int(text) <= TIMEOUT_MAX_S:
-        raise LinkRefused(
-            "timeout", f"BAD timeout value. Must be between {TIMEOUT_MIN_S} and {TIMEOUT_MAX_S} seconds."
-        )
-    return text
-
-
 # -- the file -----------------------------------------------------------------------------
 
 
@@ -205,10 +197,7 @@ def _check_resulting_file(path: Path, lines: Sequence[str], nodes: Sequence[str]
         try:
             read_monitor(draft, nodes)
         except ConfigurationErrors as errors:
-            messages = [
-                str(ConfigurationError(str(path), error.line, error.where, error.what))
-                for error in errors.errors
-                if error.line
-            ]
+            in_lines = [error for error in errors.errors if error.line]
+            messages = [str(ConfigurationError(str(path), e.line, e.where, e.what)) for e in in_lines]
             if messages:
                 raise LinkRefused("interface", *messages) from None

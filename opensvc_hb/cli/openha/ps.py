@@ -3,8 +3,6 @@
 OpenHA runs a process for each of them; here they are threads of one daemon. Each has the name that OpenHA's
 operators look for (heartd sends, heartc listens, nmond decides), with the thread's own ID, state and
 processor time.
-
-Runs in: the process of a command.
 """
 
 from __future__ import annotations
@@ -13,11 +11,13 @@ import os
 import time
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Mapping, Optional, Sequence
+from typing import Mapping, Optional, Sequence
 
+from opensvc_hb.cli.openha.console import Query
 from opensvc_hb.cli.openha.view import LinkView, links_view
 from opensvc_hb.client import DaemonError, is_locked
 from opensvc_hb.linux.clock import boottime
+from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.node.paths import Root
 
 HEADER = "UID          PID    PPID  C STIME TTY          TIME CMD"
@@ -59,12 +59,7 @@ class DaemonFacts:
 
 def daemon_pid(root: Root) -> Optional[int]:
     """Return the process of a root's daemon, None when none runs."""
-    if not is_locked(str(root.lock)):
-        return None
-    try:
-        text = root.lock.read_text(encoding="ascii", errors="replace").strip()
-    except OSError:
-        return None
+    text = bytes_of(root.lock).decode("ascii", "replace").strip() if is_locked(str(root.lock)) else ""
     return int(text) if text.isdigit() else None
 
 
@@ -185,14 +180,14 @@ def _start_text(thread: ThreadFacts, age_s: float) -> str:
     return time.strftime("%H:%M" if age_s < 86400 else "%b%d", started)
 
 
-def query_links(query: Any) -> tuple[LinkView, ...]:
+def query_links(query: Query) -> tuple[LinkView, ...]:
     """Return the daemon's links; () if the daemon does not answer in time."""
     try:
-        answer: Mapping[str, Any] = query({"request": "status"}, QUERY_LIMIT_S)
+        answer = query({"request": "status"}, QUERY_LIMIT_S)
     except DaemonError:
         return ()
     return links_view(answer["status"]) if answer.get("ok") else ()
 
 
-def binaries_directory(environment: Optional[Mapping[str, str]] = None) -> str:
-    return (os.environ if environment is None else environment).get("EZ_BIN") or BINARIES
+def binaries_directory(environment: Mapping[str, str] = os.environ) -> str:
+    return environment.get("EZ_BIN") or BINARIES

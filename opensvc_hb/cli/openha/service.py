@@ -16,20 +16,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, NoReturn, Optional, Sequence
 
-from opensvc_hb.cli.openha.actions import ActionRunner, parse_action
-from opensvc_hb.cli.openha.console import (
-    FAILED,
-    Command,
-    daemon_client,
-    run_command,
-    std_console,
-)
-from opensvc_hb.cli.openha.services_file import (
-    ServiceEditRefused,
-    ServiceNotFound,
-    add_service,
-    remove_service,
-)
+from opensvc_hb.cli.openha import services_file
+from opensvc_hb.cli.openha.actions import Action, ActionRunner
+from opensvc_hb.cli.openha.console import FAILED, Command, real_dependencies, run_command
+from opensvc_hb.cli.openha.services_file import ServiceEditRefused, ServiceNotFound
 from opensvc_hb.cli.openha.tables import column_table, info_lines, long_table
 from opensvc_hb.cli.openha.usage import service_usage
 from opensvc_hb.cli.openha.view import ServiceView, service_lines, services_view
@@ -37,7 +27,7 @@ from opensvc_hb.client import DaemonDown, DaemonError
 from opensvc_hb.core.model.states import RUNNING
 from opensvc_hb.daemon.openha.state_file_format import make_new_state_files, remove_state_files, state_file
 from opensvc_hb.errors import HbError
-from opensvc_hb.node.paths import Root, node_name, root
+from opensvc_hb.node.paths import node_name
 
 NO_DAEMON = 1  # exit code of `-s` without a daemon
 
@@ -48,8 +38,7 @@ class ServiceCommand(Command):
 
     node: str
     usage: str
-    # adds to the services file (`services_file.add_service`)
-    add: Callable[[Root, str, str, str, str, str], None] = add_service
+    add: Callable[..., None] = services_file.add_service  # adds a line to the services file
 
     def run(self, argv: Sequence[str]) -> int:
         option, rest = (argv[0], argv[1:]) if argv else ("", ())
@@ -62,8 +51,7 @@ class ServiceCommand(Command):
         if option == "-A" and len(rest) in (1, 2):
             return self._act(rest[0] if len(rest) == 2 else None, rest[-1])
         if option == "-a" and len(rest) == 5:
-            name, script, primary, secondary, check = rest
-            return self._add(name, script, primary, secondary, check)
+            return self._add(*rest)
         return self.complain(self.usage)
 
     # -- what is there -----------------------------------------------------------------
@@ -83,10 +71,8 @@ class ServiceCommand(Command):
             if all(line.name != name for line in service_lines(self.root)):
                 return None
             raise
-        for service in services:
-            if service.name == name:
-                return service
-        return next((service for service in services if service.svcname == name), None)
+        by_name = [service for service in services if service.name == name]
+        return next(iter(by_name or [service for service in services if service.svcname == name]), None)
 
     def _show(self, columns: bool) -> int:
         try:
@@ -106,7 +92,7 @@ class ServiceCommand(Command):
     # -- actions -----------------------------------------------------------------------
 
     def _act(self, name: Optional[str], action_name: str) -> int:
-        action = parse_action(action_name)
+        action = next((action for action in Action if action.value == action_name.lower()), None)
         service = None if name is None else self._find(name)
         if name is not None and service is None:
             self.console.error(f"service {name} not found")
@@ -127,10 +113,7 @@ class ServiceCommand(Command):
         except ServiceEditRefused as refusal:
             if not refusal.is_bare:
                 self.console.show(f"Creating service {name} :")
-            self._report_refusal(refusal)
-            if not refusal.is_bare:
-                self.console.show("Failed.")
-            return FAILED
+            return self._fail(refusal)
         self.console.show(f"Creating service {name} :")
         tree = self._tree()
         if tree is not None:
@@ -150,33 +133,29 @@ class ServiceCommand(Command):
         for path in created:
             self.console.info(f"State file {path} created with initial state FROZEN_STOP")
 
-    def _report_refusal(self, refusal: ServiceEditRefused) -> None:
+    def _fail(self, refusal: ServiceEditRefused) -> int:
         emit = self.console.show if refusal.is_on_stdout else self.console.complain
         emit(str(refusal))
+        if not refusal.is_bare:
+            self.console.show("Failed.")
+        return FAILED
 
     def _remove(self, name: str) -> int:
         try:
             service = self._find(name)
         except DaemonDown:
             service = None  # unknown whether the service runs; OpenHA does not check either
-        running = service is not None and service.is_ours and service.own_state(self.node) in RUNNING
         is_listed = any(line.name == name for line in service_lines(self.root))
-        if service is not None and running and is_listed:
+        if is_listed and service is not None and service.is_ours and service.own_state(self.node) in RUNNING:
             state = service.own_state(self.node).openha.name
-            self.console.complain(f"Service {name} is {state} here: freeze-stop it first")
-            self.console.show("Failed.")
-            return FAILED
+            return self._fail(ServiceEditRefused(f"Service {name} is {state} here: freeze-stop it first"))
         try:
-            remove_service(self.root, name)
+            services_file.remove_service(self.root, name)
         except ServiceNotFound as refusal:
-            if service is not None:
-                self.console.complain(
-                    f"Service {name} is declared in the file of {service.svcname}: remove its hb section"
-                )
-            else:
-                self._report_refusal(refusal)
-            self.console.show("Failed.")
-            return FAILED
+            if service is None:
+                return self._fail(refusal)
+            text = f"Service {name} is declared in the file of {service.svcname}: remove its hb section"
+            return self._fail(ServiceEditRefused(text))
         self.reload_daemon([name])
         tree = self._tree()
         if tree is not None:
@@ -197,10 +176,8 @@ class ServiceCommand(Command):
 
 
 def service(argv: Sequence[str]) -> int:
-    node_root = root()
-    command = ServiceCommand(node_root, std_console(), daemon_client(node_root), node_name(), service_usage())
-    return command.run(argv)
+    return ServiceCommand(*real_dependencies(), node_name(), service_usage()).run(argv)
 
 
-def main(argv: Optional[list[str]] = None) -> NoReturn:
-    run_command("service", service, argv)
+def main() -> NoReturn:
+    run_command("service", service)

@@ -2,8 +2,6 @@
 
 Each refusal has the words that OpenHA prints, and the stream. Checks and their order are those of the C
 program, except where a comment says otherwise.
-
-Runs in: the process of a command.
 """
 
 from __future__ import annotations
@@ -44,25 +42,18 @@ def _resolves(node: str) -> bool:
     return True
 
 
-def add_service(
-    root: Root,
-    name: str,
-    script: str,
-    primary: str,
-    secondary: str,
-    check_script: str,
-    resolves: Callable[[str], bool] = _resolves,
-) -> None:
+def add_service(root: Root, *columns: str, resolves: Callable[[str], bool] = _resolves) -> None:
     """Append a service to the services file, and create the file if it is missing."""
-    # `check_script`: called with `start` before each start. Raises ServiceEditRefused: the first check that
-    # failed, in OpenHA's order. Raises ConfigurationError, WriteError: the file cannot be read or written.
+    # `columns`: name, script, primary, secondary, and the check script, which is called with `start` before
+    # each start. Raises ServiceEditRefused: the first check that failed, in OpenHA's order. Raises
+    # ConfigurationError, WriteError: the file cannot be read or written.
     try:
         root.hb.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise ConfigurationError(str(root.hb), 0, "", f"cannot be made: {error.strerror}") from error
-    columns = (name, script, primary, secondary, check_script)
     with locked_for_editing(root, services_path(root)) as services:
-        _check(_names(services.file.text), columns, resolves)
+        names = {line[0] for _, line in split_columns(services.file.text)}  # of invalid lines, too
+        _check(names, columns, resolves)
         services.save([*services.lines, "\t".join(columns)])
 
 
@@ -77,7 +68,7 @@ def remove_service(root: Root, name: str) -> None:
         services.save([line for index, line in enumerate(services.lines, start=1) if index not in numbers])
 
 
-def _check(names: tuple[str, ...], columns: tuple[str, ...], resolves: Callable[[str], bool]) -> None:
+def _check(names: set[str], columns: tuple[str, ...], resolves: Callable[[str], bool]) -> None:
     """Validate a new service in OpenHA's order of checks; OpenHA's errors take precedence over ours."""
     name, script, primary, secondary, check_script = columns
     if len(names) >= SERVICES_MAX:
@@ -97,9 +88,8 @@ def _check(names: tuple[str, ...], columns: tuple[str, ...], resolves: Callable[
             raise ServiceEditRefused(f"Error: unable to open {kind} script file {text}")
         if not text.startswith("/") or any(c.isspace() or not c.isprintable() for c in text):
             # our own check: whether OpenHA's daemon finds a relative path depends on where it was started
-            raise ServiceEditRefused(
-                f"Error: {text} is not an absolute path: write it from / on, without blanks"
-            )
+            remedy = "write it from / on, without blanks"
+            raise ServiceEditRefused(f"Error: {text} is not an absolute path: {remedy}")
     for node in (primary, secondary):
         if not resolves(node):
             raise ServiceEditRefused(f"Error: unknown host {node}")
@@ -115,8 +105,3 @@ def _is_readable(script: str) -> bool:
             return True
     except (OSError, ValueError):
         return False
-
-
-def _names(text: str) -> tuple[str, ...]:
-    """Return the service names in these lines, including those of invalid lines."""
-    return tuple(dict.fromkeys(columns[0] for _, columns in split_columns(text)))

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from typing import Sequence
 
-from opensvc_hb.cli.openha.view import LinkView, ServiceView, openha_state_name
+from opensvc_hb.cli.openha.view import LinkView, ServiceView
 
 _COLUMNS = "{:<16} {:<16} {:<14} {:<16} {:<14}"
 
@@ -19,8 +19,8 @@ def long_table(services: Sequence[ServiceView]) -> str:
     lines = [f"{len(services)} service(s) defined:  "]
     for service in services:
         lines.append(f"Service: {service.name}")
-        lines.append(f"\tPrimary  : {service.primary}, {openha_state_name(service.states[0])}")
-        lines.append(f"\tSecondary: {service.secondary or '-'}, {openha_state_name(service.states[1])}")
+        lines.append(f"\tPrimary  : {service.primary}, {service.states[0].openha.name}")
+        lines.append(f"\tSecondary: {service.secondary or '-'}, {service.states[1].openha.name}")
     return "\n".join(lines)
 
 
@@ -28,10 +28,8 @@ def column_table(services: Sequence[ServiceView]) -> str:
     """Return what `service -s -c` prints."""
     lines = [_COLUMNS.format("service", "prinode", "pristate", "secnode", "secstate")]
     for service in services:
-        primary, secondary = (openha_state_name(state) for state in service.states)
-        lines.append(
-            _COLUMNS.format(service.name, service.primary, primary, service.secondary or "-", secondary)
-        )
+        first, second = (state.openha.name for state in service.states)
+        lines.append(_COLUMNS.format(service.name, service.primary, first, service.secondary or "-", second))
     return "\n".join(lines)
 
 
@@ -39,7 +37,7 @@ def info_lines(service: ServiceView, node: str) -> str:
     """Return what `service -i` prints."""
     role = {service.primary: "Primary", service.secondary: "Secondary"}.get(node)
     lines = [f"we are {role} for service {service.name}"] if role else []
-    states = " , ".join(openha_state_name(state) for state in service.states)
+    states = " , ".join(state.openha.name for state in service.states)
     lines.append(f"Service: {service.name}\t state: {states}")
     return "\n".join(lines)
 

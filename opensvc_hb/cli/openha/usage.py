@@ -7,7 +7,7 @@ the compatible tree's launchers say by which path they were called.
 from __future__ import annotations
 
 import os
-from typing import Mapping, Optional
+from typing import Mapping
 
 from opensvc_hb.cli.openha.console import CALLED_AS
 
@@ -75,12 +75,11 @@ Options: -s                                            show heartbeat status
             timeout   = timeout before declaring the node down"""  # noqa: W291  # as OpenHA prints it
 
 
-def service_usage(environment: Optional[Mapping[str, str]] = None) -> str:
+def service_usage(environment: Mapping[str, str] = os.environ) -> str:
     """Return the usage of `service`, without its last line end."""
-    path = (os.environ if environment is None else environment).get(CALLED_AS)
-    return _SERVICE_LEGACY.format(path=path) if path else _SERVICE
+    return _SERVICE_LEGACY.format(path=environment[CALLED_AS]) if environment.get(CALLED_AS) else _SERVICE
 
 
-def hb_usage(environment: Optional[Mapping[str, str]] = None) -> str:
+def hb_usage(environment: Mapping[str, str] = os.environ) -> str:
     """Return the usage of `hb`, without its last line end."""
-    return _HB_LEGACY if (os.environ if environment is None else environment).get(CALLED_AS) else _HB
+    return _HB_LEGACY if environment.get(CALLED_AS) else _HB

@@ -2,8 +2,6 @@
 
 A service that the daemon does not manage here (it runs on other nodes, or was just added) is shown as
 FROZEN_STOP, as OpenHA shows a new one.
-
-Runs in: the process of a command.
 """
 
 from __future__ import annotations
@@ -15,6 +13,8 @@ from opensvc_hb.core.model.states import State
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import ServiceLine, linked_service, read_services, services_path
 from opensvc_hb.node.status_types import NodeStatus
+
+_BOTH_FROZEN = (State.FROZEN_STOP, State.FROZEN_STOP)
 
 
 @dataclass(frozen=True)
@@ -56,10 +56,6 @@ class LinkView:
     pid: int  # the sender's process; 0 if the beats do not have it
 
 
-def openha_state_name(state: State) -> str:
-    return state.openha.name
-
-
 def service_lines(root: Root) -> tuple[ServiceLine, ...]:
     """Return the services file of a root; raises ConfigurationErrors."""
     return read_services(services_path(root))
@@ -71,17 +67,13 @@ def services_view(document: NodeStatus, root: Root) -> tuple[ServiceView, ...]:
     lines = service_lines(root)
     views: list[ServiceView] = []
     for line in lines:
-        view = _view_from_status(line.name, document) if line.name in managed else _unmanaged_view(line)
+        unmanaged = ServiceView(line.name, line.name, line.primary, line.secondary, _BOTH_FROZEN)
+        view = _view_from_status(line.name, document) if line.name in managed else unmanaged
         files = (root.etc / f"{view.svcname}{ext}" for ext in (".env", ".conf"))  # of an agent's service
         is_script = linked_service(line.script) is None and not any(file.exists() for file in files)
         views.append(replace(view, is_script=is_script, script=line.script, check_script=line.check_script))
     listed = {line.name for line in lines}
     return (*views, *(_view_from_status(name, document) for name in managed if name not in listed))
-
-
-def _unmanaged_view(line: ServiceLine) -> ServiceView:
-    states = (State.FROZEN_STOP, State.FROZEN_STOP)
-    return ServiceView(line.name, line.name, line.primary, line.secondary, states)
 
 
 def _view_from_status(name: str, document: NodeStatus) -> ServiceView:

@@ -5,8 +5,6 @@
 `openha kill` ends the daemon and leaves the services running, as OpenHA's does; unlike there, the
 other node is promised that the daemon comes back, and the services are ended when it does not.
 `openha ez-ps` is what the alias ez_ps runs.
-
-Runs in: the process of a command.
 """
 
 from __future__ import annotations
@@ -14,29 +12,14 @@ from __future__ import annotations
 import os
 import signal
 import sys
-import time
 from dataclasses import dataclass
-from typing import Callable, NoReturn, Optional, Sequence
+from typing import Callable, NoReturn, Sequence
 
-from opensvc_hb.cli.openha.console import (
-    CALLED_AS,
-    Command,
-    daemon_client,
-    run_command,
-    std_console,
-)
+from opensvc_hb.cli.openha import ps
+from opensvc_hb.cli.openha.console import CALLED_AS, Command, real_dependencies, run_command, wait_until
 from opensvc_hb.cli.openha.hb import hb
-from opensvc_hb.cli.openha.ps import (
-    HEADER,
-    binaries_directory,
-    daemon_facts,
-    daemon_pid,
-    full_lines,
-    query_links,
-    user_lines,
-)
 from opensvc_hb.cli.openha.service import service
-from opensvc_hb.node.paths import Root, root
+from opensvc_hb.node.paths import Root
 
 ERROR = 1  # for a wrong command line, and if no daemon runs
 EXIT_LIMIT_S = 30.0
@@ -44,19 +27,17 @@ _POLL_S = 0.05
 _RULE = "----------------"
 
 
-def end_daemon(root: Root, limit_s: float = EXIT_LIMIT_S, send: Callable[[int, int], None] = os.kill) -> bool:
+def end_daemon(root: Root, send: Callable[[int, int], None] = os.kill) -> bool:
     """End the daemon without stopping its services, and wait; tell whether a daemon was running."""
     # Raises PermissionError if the daemon is another user's.
-    pid = daemon_pid(root)
+    pid = ps.daemon_pid(root)
     if pid is None:
         return False
     try:
         send(pid, signal.SIGTERM)
     except ProcessLookupError:
         return False
-    deadline = time.monotonic() + limit_s
-    while daemon_pid(root) == pid and time.monotonic() < deadline:
-        time.sleep(_POLL_S)  # a lock cannot be waited for without taking it
+    wait_until(lambda: ps.daemon_pid(root) != pid, EXIT_LIMIT_S, _POLL_S)
     return True
 
 
@@ -74,10 +55,8 @@ class OpenhaCommand(Command):
             usages = ("hb|service [options]", "kill", "ps", "status")
             return self.complain(*(f"{self.path} {usage}" for usage in usages), code=ERROR)
         subcommand, rest = argv[0], argv[1:]
-        if subcommand == "hb":
-            return self.hb(rest)
-        if subcommand == "service":
-            return self.service(rest)
+        if subcommand in ("hb", "service"):
+            return self.hb(rest) if subcommand == "hb" else self.service(rest)
         if subcommand == "status":
             return self._status()
         if subcommand in ("ps", "ez-ps"):
@@ -97,13 +76,13 @@ class OpenhaCommand(Command):
     def _processes(self, with_header: bool) -> int:
         """Show the daemon's threads like `ps -ef` if `with_header`, otherwise like `ps auxww`."""
         if with_header:
-            self.console.show(HEADER)
-        pid = daemon_pid(self.root)
-        daemon = daemon_facts(pid) if pid is not None else None
+            self.console.show(ps.HEADER)
+        pid = ps.daemon_pid(self.root)
+        daemon = ps.daemon_facts(pid) if pid is not None else None
         if daemon is None:
             return 0 if with_header else ERROR
-        format_lines = full_lines if with_header else user_lines
-        for line in format_lines(daemon, query_links(self.query), binaries_directory()):
+        format_lines = ps.full_lines if with_header else ps.user_lines
+        for line in format_lines(daemon, ps.query_links(self.query), ps.binaries_directory()):
             self.console.show(line)
         return 0
 
@@ -116,11 +95,9 @@ class OpenhaCommand(Command):
 
 
 def openha(argv: Sequence[str]) -> int:
-    node_root = root()
     path = os.environ.pop(CALLED_AS, "") or sys.argv[0]  # `openha service` has the later layout's usage
-    command = OpenhaCommand(node_root, std_console(), daemon_client(node_root), path, hb, service)
-    return command.run(argv)
+    return OpenhaCommand(*real_dependencies(), path, hb, service).run(argv)
 
 
-def main(argv: Optional[list[str]] = None) -> NoReturn:
-    run_command("openha", openha, argv)
+def main() -> NoReturn:
+    run_command("openha", openha)
