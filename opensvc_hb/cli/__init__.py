@@ -1,1 +1,1 @@
-"""The commands: hbmgr, svcmgr, svcmon."""
+"""The commands: hbmgr, svcmgr, svcmon. Unless a module says otherwise, it runs in a command's main thread."""

@@ -1,7 +1,4 @@
-"""How does a command end? With an exit code, and one line when it failed, whatever failed.
-
-Runs in: the main thread of a command.
-"""
+"""How does a command end? With an exit code, and one line when it failed, whatever failed."""
 
 from __future__ import annotations
 

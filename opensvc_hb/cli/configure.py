@@ -6,6 +6,7 @@ judged. The words of a refusal are the agents'.
 
 from __future__ import annotations
 
+import shutil
 import sys
 from functools import partial
 from pathlib import Path
@@ -28,7 +29,6 @@ from opensvc_hb.parsing.values import parse_value, quote_for_file
 
 NO_PARAMETER = "no parameter. set --param"
 MALFORMED = "malformed parameter. format as 'section.key'"
-NOTHING_TO_DELETE = "no resource flagged for deletion"
 
 
 class _RefusedError(HbError):
@@ -115,10 +115,13 @@ class _Configure:
                     raise _RefusedError(f"{error} (--force adds it)") from None
             return text
 
+        self._change(svcname, edit, [f"set {section}.{key} = {value}" for section, key, value in assignments])
+
+    def _change(self, svcname: str, edit: Callable[[str], str], changes: list[str]) -> None:
+        """Edit the service's file; with --dry-run, only validate the result and log the `changes`."""
         file_change.change_file(self.loader, svcname, edit, self.dry_run)
-        if self.dry_run:
-            for section, key, value in assignments:
-                self.loader.log(svcname).info(f"set {section}.{key} = {value}")
+        for change in changes if self.dry_run else ():
+            self.loader.log(svcname).info(change)
 
     def _as_written(self, config: ResolvedConfig, section: str, key: str, value: str) -> str:
         """Return a value with quotes if the file needs them."""
@@ -133,17 +136,12 @@ class _Configure:
                 text = file_text.unset(text, section, key)
             return text
 
-        file_change.change_file(self.loader, svcname, edit, self.dry_run)
-        if self.dry_run:
-            for section, key in parameters:
-                self.loader.log(svcname).info(f"unset {section}.{key}")
+        self._change(svcname, edit, [f"unset {section}.{key}" for section, key in parameters])
 
     def enable(self, svcname: str) -> None:
-        """Write `disable = False`."""
         self._write_disable(svcname, "False")
 
     def disable(self, svcname: str) -> None:
-        """Write `disable = True`."""
         self._write_disable(svcname, "True")
 
     def _write_disable(self, svcname: str, value: str) -> None:
@@ -172,15 +170,11 @@ class _Configure:
     def delete(self, svcname: str) -> None:
         if not self.line.has("rid"):
             self.loader.file(svcname)
-            sys.stderr.write(f"{NOTHING_TO_DELETE}\n")
+            sys.stderr.write("no resource flagged for deletion\n")
             return
         sections = self._sections(svcname)
-        file_change.change_file(
-            self.loader, svcname, lambda text: file_text.delete_sections(text, sections), self.dry_run
-        )
-        if self.dry_run:
-            for section in sections:
-                self.loader.log(svcname).info(f"delete {section}")
+        changes = [f"delete {section}" for section in sections]
+        self._change(svcname, lambda text: file_text.delete_sections(text, sections), changes)
 
     def create(self, svcname: str) -> None:
         """Make the file of a new service, and the link that makes its name a command."""
@@ -251,8 +245,6 @@ class _Configure:
 
 def link_command(root: Root, svcname: str) -> None:
     """Create the link `etc/opensvc/SVC` to svcmgr, if svcmgr exists and the name is free."""
-    import shutil
-
     program = shutil.which("svcmgr")
     link = root.etc / svcname
     if program is not None and not link.exists() and not link.is_symlink():

@@ -8,6 +8,8 @@ are mounted.
 from __future__ import annotations
 
 import os
+import signal
+import subprocess
 import sys
 from typing import Callable, Mapping, Optional, Protocol, Sequence, cast
 
@@ -61,9 +63,16 @@ def handlers(
                 if str(error) != "docker daemon is not running":
                     log.warning(str(error))
         argv = resource.client_command(line.passthrough)
-        if has_several:
-            return _run(argv)
-        return _exec_client(argv, exec_program)
+        sys.stdout.flush()
+        sys.stderr.flush()
+        try:
+            if has_several:
+                return _run(argv)
+            exec_program(argv[0], list(argv))
+        except OSError as error:
+            sys.stderr.write(f"{argv[0]}: {error.strerror}: install docker's client, or set docker_exe\n")
+            return NOT_FOUND
+        return int(ExitCode.DONE)
 
     return {ACTION: docker}
 
@@ -76,32 +85,12 @@ def docker_resource(service: Service) -> Optional[DockerResource]:
     return None
 
 
-def _exec_client(argv: Sequence[str], exec_program: Callable[[str, list[str]], object]) -> int:
-    sys.stdout.flush()
-    sys.stderr.flush()
-    try:
-        exec_program(argv[0], list(argv))
-    except OSError as error:
-        return _report_no_client(argv, error)
-    return int(ExitCode.DONE)
-
-
 def _run(argv: Sequence[str]) -> int:
     """Run a program with our terminal and return its exit code, where more services follow."""
-    import signal
-    import subprocess
-
     # The client handles Ctrl-C. Unlike SIG_IGN, a handler function is not inherited by the client.
     old_handler = signal.signal(signal.SIGINT, lambda *_: None)
     try:
         status = subprocess.call(list(argv))
-    except OSError as error:
-        return _report_no_client(argv, error)
     finally:
         signal.signal(signal.SIGINT, old_handler)
     return 128 - status if status < 0 else status
-
-
-def _report_no_client(argv: Sequence[str], error: OSError) -> int:
-    sys.stderr.write(f"{argv[0]}: {error.strerror}: install docker's client, or set docker_exe\n")
-    return NOT_FOUND

@@ -7,17 +7,15 @@ discards it. Without a terminal it is kept, and its path is printed.
 from __future__ import annotations
 
 import os
+import shlex
+import subprocess
 import sys
+import tempfile
 from pathlib import Path
 from typing import Callable, Mapping
 
-from opensvc_hb.agent.service.change import (
-    ChangedMeanwhileError,
-    FileText,
-    RefusedTextError,
-    read_text,
-    replace_text,
-)
+from opensvc_hb.agent.service import change
+from opensvc_hb.agent.service.change import ChangedMeanwhileError, FileText, RefusedTextError
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.cli.command_end import print_error
 from opensvc_hb.cli.svcmgr_options import CommandLine
@@ -40,16 +38,13 @@ def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], 
 def editor_of(environment: Mapping[str, str]) -> list[str]:
     """Return the operator's editor and its arguments: VISUAL, EDITOR, else vi."""
     # Raises BadEditorError if a variable cannot be split as a shell would.
-    import shlex
-
     for name in ("VISUAL", "EDITOR"):
         text = environment.get(name, "")
         try:
             argv = shlex.split(text)
         except ValueError as error:
-            raise BadEditorError(
-                f"{name}: '{text}' cannot be split into words: {str(error).lower()}"
-            ) from None
+            problem = f"'{text}' cannot be split into words: {str(error).lower()}"
+            raise BadEditorError(f"{name}: {problem}") from None
         if argv:
             return argv
     return [DEFAULT_EDITOR]
@@ -58,11 +53,9 @@ def editor_of(environment: Mapping[str, str]) -> list[str]:
 def edit(loader: Loader, svcname: str, dry_run: bool) -> int:
     """Edit the file of one service."""
     # Raises HbError: there is no such service, the file cannot be read or replaced, or no editor is named.
-    original = read_text(loader, svcname)
+    original = change.read_text(loader, svcname)
     editor = editor_of(os.environ)
     if dry_run:
-        import shlex
-
         loader.log(svcname).info(f"exec {shlex.join([*editor, str(original.path)])}, on a copy")
         return int(ExitCode.DONE)
     copy = _make_copy(loader, svcname, original)
@@ -74,8 +67,6 @@ def edit(loader: Loader, svcname: str, dry_run: bool) -> int:
 
 
 def _edit_until_valid(loader: Loader, svcname: str, original: FileText, copy: Path, editor: list[str]) -> int:
-    import subprocess
-
     while True:
         try:
             status = subprocess.call([*editor, str(copy)])
@@ -93,7 +84,7 @@ def _edit_until_valid(loader: Loader, svcname: str, original: FileText, copy: Pa
             print_error(str(error))
         else:
             try:
-                changed = replace_text(loader, svcname, original, text)
+                changed = change.replace_text(loader, svcname, original, text)
             except ChangedMeanwhileError as error:
                 print_error(str(error))
                 return _abort_edit(copy, original.text)
@@ -109,8 +100,6 @@ def _edit_until_valid(loader: Loader, svcname: str, original: FileText, copy: Pa
 
 
 def _make_copy(loader: Loader, svcname: str, original: FileText) -> Path:
-    import tempfile
-
     folder = loader.root.outputs
     warning = own_folder(folder)
     if warning:

@@ -89,18 +89,11 @@ class Handover:
         if self.options.dry_run:
             log.info(f"ask the heartbeat: hbmgr {verb} {svcname}")
             return int(ExitCode.DONE)
-        message = {
-            "request": "command",
-            "verb": verb,
-            "services": [svcname],
-            "force": self.options.force,
-            "reason": f"svcmgr {verb}",
-            "to": self.destination or "",
-        }
+        order = {"request": "command", "verb": verb, "services": [svcname], "force": self.options.force}
         from opensvc_hb.cli.hbmgr.status.waiting import show_progress
 
         with show_progress(lambda: self._request({"request": "status"}).get("status"), [svcname], os.environ):
-            answer = self._request(message)
+            answer = self._request({**order, "reason": f"svcmgr {verb}", "to": self.destination or ""})
         text = str(answer.get("text") or answer.get("error") or "no answer")
         if not answer.get("ok"):
             log.error(text)

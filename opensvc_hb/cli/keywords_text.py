@@ -12,15 +12,8 @@ import textwrap
 from dataclasses import dataclass, is_dataclass
 from typing import Any, Sequence
 
+from opensvc_hb.agent.config import sections
 from opensvc_hb.agent.config.keywords import Keyword, boolean, kind_of
-from opensvc_hb.agent.config.sections import (
-    DEFAULT_KEYWORDS,
-    RESERVATION_KEYWORDS,
-    RESOURCE_KEYWORDS,
-    STONITH,
-    STONITH_KEYWORDS,
-    SUBSET_KEYWORDS,
-)
 from opensvc_hb.agent.drivers import DriverFinder, NoDriver, selecting_keyword
 from opensvc_hb.agent.resource import Resource
 
@@ -41,27 +34,15 @@ class Table:
 def all_tables(finder: DriverFinder) -> tuple[list[Table], list[str]]:
     """Return the keyword tables in display order, and the errors of drivers that cannot be loaded."""
     # Drivers of the same sections whose keywords differ in `type` alone share a table.
+    on_disks = "Keywords of resources on disks that can be reserved."
+    subset = "Settings of the resources with subset = NAME."
+    stonith = "How to power the other node off if it is silent: docs/fencing.md."
     tables = [
-        Table("[DEFAULT]", ("DEFAULT",), "Settings of the whole service.", DEFAULT_KEYWORDS),
-        Table("every resource", ("resource",), "Keywords of every resource.", RESOURCE_KEYWORDS),
-        Table(
-            "every resource on disks",
-            ("reservation",),
-            "Keywords of resources on disks that can be reserved.",
-            RESERVATION_KEYWORDS,
-        ),
-        Table(
-            "[subset#TYPE:NAME]",
-            ("subset",),
-            "Settings of the resources with subset = NAME.",
-            SUBSET_KEYWORDS,
-        ),
-        Table(
-            "[stonith#N]",
-            (STONITH,),
-            "How to power the other node off if it is silent: docs/fencing.md.",
-            STONITH_KEYWORDS,
-        ),
+        Table("[DEFAULT]", ("DEFAULT",), "Settings of the whole service.", sections.DEFAULT_KEYWORDS),
+        Table("every resource", ("resource",), "Keywords of every resource.", sections.RESOURCE_KEYWORDS),
+        Table("every resource on disks", ("reservation",), on_disks, sections.RESERVATION_KEYWORDS),
+        Table("[subset#TYPE:NAME]", ("subset",), subset, sections.SUBSET_KEYWORDS),
+        Table("[stonith#N]", (sections.STONITH,), stonith, sections.STONITH_KEYWORDS),
     ]
     problems: list[str] = []
     by_keywords: dict[tuple[Any, ...], list[type[Resource]]] = {}
@@ -112,9 +93,7 @@ def default_text(keyword: Keyword) -> str:
 
 def notes_of(keyword: Keyword) -> list[str]:
     """Return the notes that follow a keyword's description: kind, default, aliases."""
-    notes = [
-        name for name, applies in (("required", keyword.required), ("scopable", keyword.scopable)) if applies
-    ]
+    notes = ["required"] * keyword.required + ["scopable"] * keyword.scopable
     kind = kind_of(keyword)
     if kind is not None and not keyword.candidates and keyword.convert is not boolean:
         notes.append(kind.value)

@@ -17,22 +17,10 @@ from typing import Mapping, NoReturn, Optional, Sequence
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import NotAllowedHereError, NotManagedHereError, Service
-from opensvc_hb.cli import svcmgr
+from opensvc_hb.cli import svcmgr, svcmgr_options
 from opensvc_hb.cli.command_end import run_and_exit_fast
 from opensvc_hb.cli.other_agent import OtherAgentDrives, require_embedded_agent
-from opensvc_hb.cli.svcmgr_options import (
-    ACTION_HELP,
-    OPTIONS,
-    CommandLine,
-    OptionSpec,
-    UsageError,
-    check_common,
-    options_text,
-    print_help_or_version,
-    read_command_line,
-    run_command,
-    unsupported_action_error,
-)
+from opensvc_hb.cli.svcmgr_options import CommandLine, OptionSpec, UsageError, read_command_line, run_command
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node import paths
 
@@ -58,7 +46,7 @@ NO_SERVICES_TEXT: Mapping[str, str] = {
 SINGLE_SERVICE_ACTIONS = ("create", "edit_config", "print_node", "print_config_keywords", "logs", "docker")
 
 MASS_OPTIONS: tuple[OptionSpec, ...] = (
-    *(shape for shape in OPTIONS if shape.name != "service"),
+    *(shape for shape in svcmgr_options.OPTIONS if shape.name != "service"),
     OptionSpec(("-p", "--parallel"), "", "act on all of them at the same time"),
 )
 
@@ -68,16 +56,14 @@ def main(arguments: Optional[Sequence[str]] = None, command: Optional[str] = Non
     argv = list(sys.argv[1:] if arguments is None else arguments)
     if name not in DESCRIPTIONS and argv and argv[0] in DESCRIPTIONS:
         name = argv.pop(0)
-    return run_command(
-        name, f"{name} [options] command", lambda: _main(name, read_command_line(argv, MASS_OPTIONS))
-    )
+    return run_command(name, "[options] command", lambda: _main(name, read_command_line(argv, MASS_OPTIONS)))
 
 
 def usage(name: str) -> str:
     return (
         f"Usage: {name} [options] command\n\n"
         f"Does what svcmgr does with this command, on {DESCRIPTIONS[name]}, by name.\n\n"
-        f"Options:\n{options_text(MASS_OPTIONS)}\n"
+        f"Options:\n{svcmgr_options.options_text(MASS_OPTIONS)}\n"
         "Commands: see svcmgr --help.\n\n"
         "Exit status: the sum of those of svcmgr over the services; 0 when there is none,\n"
         "2 for an error of usage.\n"
@@ -87,11 +73,10 @@ def usage(name: str) -> str:
 def _main(name: str, line: CommandLine) -> int:
     if name not in DESCRIPTIONS:
         raise UsageError(f"called as '{name}', which is none of {', '.join(DESCRIPTIONS)}")
-    if print_help_or_version(line, name, lambda: usage(name)):
+    if svcmgr_options.print_help_or_version(line, name, lambda: usage(name)):
         return int(ExitCode.DONE)
-    check_common(line)
-    if line.action not in ACTION_HELP:
-        raise unsupported_action_error(line.action)
+    svcmgr_options.check_common(line)
+    svcmgr_options.check_action(line.action)
     if line.action in SINGLE_SERVICE_ACTIONS:
         raise UsageError("unsupported action")
     try:

@@ -30,7 +30,9 @@ def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], 
 
 def print_log(loader: Loader, svcname: str, line: CommandLine) -> int:
     # Raises NoSuchServiceError: there is neither such a service nor a log of it.
-    count = _parse_count(line.options.get("lines"))
+    count = line.options.get("lines")
+    if count is not None and not (count.isascii() and count.isdigit()):
+        raise UsageError(f"invalid number of lines: '{count}'")
     newest = loader.root.log / f"{svcname}.log"
     files = log_files(newest)
     if not files:
@@ -42,8 +44,7 @@ def print_log(loader: Loader, svcname: str, line: CommandLine) -> int:
             if script_line(loader.root, svcname) is None:
                 raise
     streams = [path.open("rb") for path in files]
-    for text in last_lines(streams, count):
-        sys.stdout.buffer.write(text)
+    sys.stdout.buffer.writelines(last_lines(streams, None if count is None else int(count)))
     sys.stdout.flush()
     if line.has("follow"):
         is_newest = bool(files) and files[-1] == newest
@@ -78,16 +79,11 @@ def _follow(path: Path, file: Optional[BinaryIO]) -> Iterator[bytes]:
                 time.sleep(POLL_S)
                 continue
             file.close()
-        file = _open(path)
-        if file is None:
+        try:
+            file = path.open("rb")
+        except FileNotFoundError:
+            file = None
             time.sleep(POLL_S)
-
-
-def _open(path: Path) -> Optional[BinaryIO]:
-    try:
-        return path.open("rb")
-    except FileNotFoundError:
-        return None
 
 
 def _is_same_file(path: Path, file: BinaryIO) -> bool:
@@ -96,11 +92,3 @@ def _is_same_file(path: Path, file: BinaryIO) -> bool:
         return os.path.samestat(path.stat(), os.fstat(file.fileno()))
     except FileNotFoundError:
         return True
-
-
-def _parse_count(text: Optional[str]) -> Optional[int]:
-    if text is None:
-        return None
-    if not text.isascii() or not text.isdigit():
-        raise UsageError(f"invalid number of lines: '{text}'")
-    return int(text)

@@ -14,37 +14,14 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Callable, Mapping, NoReturn, Optional, Sequence
 
-from opensvc_hb.agent.config.names import (
-    Invocation,
-    NoSuchServiceError,
-    list_services,
-    make_heartbeat_command,
-    parse_command_name,
-    service_file,
-)
+from opensvc_hb.agent.config import names as service_names
+from opensvc_hb.agent.config.names import Invocation, NoSuchServiceError, parse_command_name, service_file
 from opensvc_hb.agent.config.node_config import STYLE_1_8
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.support.progress import (
-    LinesProgress,
-    TerminalProgress,
-    is_terminal,
-    raw_writer,
-    width_getter,
-)
-from opensvc_hb.cli import other_agent, sync_commands
+from opensvc_hb.agent.support import progress
+from opensvc_hb.cli import other_agent, svcmgr_options, sync_commands
 from opensvc_hb.cli.command_end import os_error_text, run_and_exit_fast
-from opensvc_hb.cli.svcmgr_options import (
-    ACTION_HELP,
-    CommandLine,
-    UsageError,
-    check_common,
-    parse_seconds,
-    print_help_or_version,
-    read_command_line,
-    run_command,
-    unsupported_action_error,
-    usage,
-)
+from opensvc_hb.cli.svcmgr_options import CommandLine, UsageError, read_command_line, run_command
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, ExitCode, HbError
 from opensvc_hb.node import paths
 from opensvc_hb.node.ownership import AT_ONCE_VARIABLE
@@ -58,6 +35,7 @@ if TYPE_CHECKING:
     from opensvc_hb.cli.handover import Handover
 
 EXIT_MAX = 255
+STDERR = 2
 # The action's last word may name a kind of section: `print config keywords fs`.
 KEYWORDS_ACTION = "print_config_keywords"
 # For actions that are slow to import: the module that has their `handlers`.
@@ -77,32 +55,29 @@ VALIDATE_LINES_MAX = 20  # error lines shown per file: a web page saved by mista
 
 def main(arguments: Optional[Sequence[str]] = None, command: Optional[str] = None) -> int:
     name = sys.argv[0] if command is None else command
-    root = paths.root()
     called = parse_command_name(name)
     program = Path(name).name if called else "svcmgr"
     argv = sys.argv[1:] if arguments is None else arguments
-    return run_command(
-        program, f"{program} [options] command", lambda: _main(read_command_line(argv), program, called, root)
-    )
+    return run_command(program, "[options] command", lambda: _main(read_command_line(argv), program, called))
 
 
-def _main(line: CommandLine, program: str, called: Optional[Invocation], root: paths.Root) -> int:
-    if print_help_or_version(line, program, partial(usage, program)):
+def _main(line: CommandLine, program: str, called: Optional[Invocation]) -> int:
+    root = paths.root()
+    if svcmgr_options.print_help_or_version(line, program, partial(svcmgr_options.usage, program)):
         return int(ExitCode.DONE)
     if called is not None and called.action and not line.action:
         line = line._replace(action=called.action, options={**line.options, "cluster": ""})
-    check_common(line)
+    svcmgr_options.check_common(line)
     if line.action.startswith(KEYWORDS_ACTION):
         return _print_keywords(Loader(root, paths.node_name()), line)
-    if line.action not in ACTION_HELP:
-        raise unsupported_action_error(line.action)
+    svcmgr_options.check_action(line.action)
     if line.action == sync_commands.PRINT_NODE:
         return sync_commands.print_node(Loader(root, paths.node_name()), line)
     names = (called.svcname,) if called else line.items("service")
     if not names:
         if line.has("service") or line.action not in DEFAULT_TO_ALL:
             raise UsageError("no service given: use -s SVC[,SVC]")
-        names = tuple(list_services(root))
+        names = tuple(service_names.list_services(root))
     cluster = line.has("cluster") or (called is not None and called.cluster)
     if other_agent.must_forward(root, line.action, cluster):
         return other_agent.forward_action(root, paths.node_name(), line.action, names)
@@ -128,9 +103,6 @@ def _is_known(root: paths.Root, svcname: str) -> bool:
     return True
 
 
-STDERR = 2
-
-
 def act_on(loader: Loader, line: CommandLine, cluster: bool, names: Sequence[str]) -> int:
     """Run a command line on one service after another; returns the exit code."""
     run = _Command(loader, line, cluster)
@@ -138,7 +110,12 @@ def act_on(loader: Loader, line: CommandLine, cluster: bool, names: Sequence[str
     if line.action not in (*DEFAULT_TO_ALL, *HANDLER_MODULES):
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # as nohup: a lost terminal must not interrupt an action
     try:
-        return min(sum(run.run_on(name) for name in names) + run.finish(), EXIT_MAX)
+        status = sum(run.run_on(name) for name in names)
+        if run.documents:
+            import json
+
+            sys.stdout.write(json.dumps(run.documents, indent=4, sort_keys=True) + "\n")
+        return min(status, EXIT_MAX)
     finally:
         signal.signal(signal.SIGHUP, before)
 
@@ -147,17 +124,18 @@ class _Command:
     """One command line, run on service after service."""
 
     def __init__(self, loader: Loader, line: CommandLine, cluster: bool) -> None:
-        self.progress: TerminalProgress = LinesProgress(raw_writer(STDERR))
-        if is_terminal(sys.stderr, os.environ):
+        self.progress: progress.TerminalProgress = progress.LinesProgress(progress.raw_writer(STDERR))
+        if progress.is_terminal(sys.stderr, os.environ):
             terminal = sys.stderr.fileno()
-            self.progress = TerminalProgress(raw_writer(terminal), width_getter(terminal))
+            write, width = progress.raw_writer(terminal), progress.width_getter(terminal)
+            self.progress = progress.TerminalProgress(write, width)
             loader = loader.logging_to(self.progress.log)
         self.loader = loader
         self.line = line
         self.cluster = cluster
-        self.documents: dict[str, Any] = {}
+        self.documents: dict[str, Any] = {}  # by service; printed after the last one
         self.handlers: Mapping[str, Callable[[str], int]] = {
-            "status": self._status,
+            "status": lambda svcname: int(self._evaluate(svcname).totals.overall),
             "print_status": self._print_status,
             "json_status": self._json_status,
             "print_config": self._print_config,
@@ -198,14 +176,6 @@ class _Command:
         handler: Callable[[str], int] = handlers(self.loader, self.line)[action]
         return handler
 
-    def finish(self) -> int:
-        """Print what was collected over all services."""
-        if self.documents:
-            import json
-
-            sys.stdout.write(json.dumps(self.documents, indent=4, sort_keys=True) + "\n")
-        return int(ExitCode.DONE)
-
     def _act(self, svcname: str) -> int:
         from opensvc_hb.agent.actions.run import run_action
         from opensvc_hb.agent.adapters.script_services import ScriptService, script_line
@@ -222,7 +192,7 @@ class _Command:
         load = self.loader.running if self.line.action in ("stop", "shutdown") else self.loader.service
         service = load(svcname, self.cluster, self.line.has("force"))
         if service.of_group("hb") and not self.line.has("dry-run"):
-            make_heartbeat_command(self.loader.root, svcname)
+            service_names.make_heartbeat_command(self.loader.root, svcname)
         if self._has_conflict(service):
             return int(ExitCode.FAILED)
         action, options = self.line.action, self._options()
@@ -281,7 +251,7 @@ class _Command:
             disable_rollback=self.line.has("disable-rollback"),
             rids=self.line.items("rid"),
             tags=self.line.items("tags"),
-            wait_lock_s=parse_seconds(self.line.options.get("waitlock"), Options.wait_lock_s),
+            wait_lock_s=svcmgr_options.parse_seconds(self.line.options.get("waitlock"), Options.wait_lock_s),
             at_once=AT_ONCE_VARIABLE in os.environ,
             ignore_frozen=AT_ONCE_VARIABLE in os.environ,
             by_hand=AT_ONCE_VARIABLE not in os.environ,
@@ -296,9 +266,6 @@ class _Command:
         from opensvc_hb.cli.handover import Handover
 
         return Handover(self.loader, self._options(), self.line.options.get("to"), self.progress)
-
-    def _status(self, svcname: str) -> int:
-        return int(self._evaluate(svcname).totals.overall)
 
     def _evaluate(self, svcname: str) -> ServiceStatus:
         from opensvc_hb.agent.status.evaluate import evaluate
@@ -327,8 +294,7 @@ class _Command:
 
         from opensvc_hb.agent.status.document import json_status_document
 
-        status = self._evaluate(svcname)
-        sys.stdout.write(json.dumps(json_status_document(status)) + "\n")
+        sys.stdout.write(json.dumps(json_status_document(self._evaluate(svcname))) + "\n")
         return int(ExitCode.DONE)
 
     def _print_config(self, svcname: str) -> int:
@@ -340,10 +306,7 @@ class _Command:
     def _validate(self, svcname: str) -> int:
         errors, notices = self.loader.validate(svcname)
         if self.line.has("format"):
-            self.documents[svcname] = {
-                "errors": [str(e) for e in errors],
-                "notices": [str(n) for n in notices],
-            }
+            self.documents[svcname] = {"errors": list(map(str, errors)), "notices": list(map(str, notices))}
         else:
             sys.stderr.write("".join(f"{error}\n" for error in errors[:VALIDATE_LINES_MAX]))
             if len(errors) > VALIDATE_LINES_MAX:

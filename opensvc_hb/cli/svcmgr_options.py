@@ -73,13 +73,7 @@ ACTION_HELP: Mapping[str, str] = {
 
 
 # Actions by their names in the later agents.
-ALIASES: Mapping[str, str] = {
-    "sync_nodes": "syncnodes",
-    "sync_drp": "syncdrp",
-    "sync_all": "syncall",
-}
-
-
+ALIASES: Mapping[str, str] = {"sync_nodes": "syncnodes", "sync_drp": "syncdrp", "sync_all": "syncall"}
 PASSTHROUGH_ACTION = "docker"  # all arguments after this action belong to docker's client
 
 
@@ -197,12 +191,12 @@ def read_command_line(arguments: Sequence[str], specs: Sequence[OptionSpec] = OP
     return CommandLine(ALIASES.get(action, action), options, tuple(pairs))
 
 
-def run_command(name: str, usage_name: str, run: Callable[[], int]) -> int:
+def run_command(name: str, synopsis: str, run: Callable[[], int]) -> int:
     """Run a command line; an error becomes a line and an exit code."""
     try:
         return run()
     except UsageError as error:
-        sys.stderr.write(f"Usage: {usage_name}\n\n{name}: error: {error}\n")
+        sys.stderr.write(f"Usage: {name} {synopsis}\n\n{name}: error: {error}\n")
         return int(ExitCode.USAGE)
     except HbError as error:
         sys.stderr.write(f"{error}\n")
@@ -226,13 +220,14 @@ def print_help_or_version(line: CommandLine, name: str, help_text: Callable[[], 
     return line.has("help") or line.has("version")
 
 
-def unsupported_action_error(action: str) -> UsageError:
-    """Return the error for an unknown action, with a suggestion of a similar one."""
-    import difflib
+def check_action(action: str) -> None:
+    """Raise UsageError for an unknown action, with a suggestion of a similar one."""
+    if action not in ACTION_HELP:
+        import difflib
 
-    matches = difflib.get_close_matches(action, ACTION_HELP, 1, 0.8)
-    hint = f"; did you mean: {matches[0].replace('_', ' ')}" if matches else ""
-    return UsageError(f"unsupported action{hint}")
+        matches = difflib.get_close_matches(action, ACTION_HELP, 1, 0.8)
+        hint = f"; did you mean: {matches[0].replace('_', ' ')}" if matches else ""
+        raise UsageError(f"unsupported action{hint}")
 
 
 def check_common(line: CommandLine) -> None:
@@ -265,9 +260,7 @@ def options_text(specs: Sequence[OptionSpec] = OPTIONS) -> str:
 
 def usage(name: str) -> str:
     width = max(len(action) for action in ACTION_HELP)
-    actions = "".join(
-        f"  {action.replace('_', ' '):<{width}}  {text}\n" for action, text in ACTION_HELP.items()
-    )
+    actions = "".join(f"  {key.replace('_', ' '):<{width}}  {text}\n" for key, text in ACTION_HELP.items())
     return (
         f"Usage: {name} [options] command\n\n"
         f"Options:\n{options_text()}\n"

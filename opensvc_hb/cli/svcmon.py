@@ -20,18 +20,10 @@ from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.config.node_config import STYLE_1_8, read_node_configuration
 from opensvc_hb.agent.support.daemon_cache import InstanceCache
 from opensvc_hb.agent.support.daemon_link import ask_daemon
+from opensvc_hb.cli import svcmgr_options
 from opensvc_hb.cli.command_end import run_and_exit_fast
 from opensvc_hb.cli.other_agent import require_embedded_agent
-from opensvc_hb.cli.svcmgr_options import (
-    CommandLine,
-    OptionSpec,
-    UsageError,
-    options_text,
-    parse_seconds,
-    print_help_or_version,
-    read_command_line,
-    run_command,
-)
+from opensvc_hb.cli.svcmgr_options import CommandLine, OptionSpec, UsageError, read_command_line, run_command
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, ExitCode, HbError
 from opensvc_hb.node import paths
 
@@ -54,7 +46,7 @@ USAGE = f"""Usage: svcmon [options]
 Display services status
 
 Options:
-{options_text(OPTIONS)}
+{svcmgr_options.options_text(OPTIONS)}
 Exit status: 0 whatever the statuses; 1 when a service could not be shown;
 2 for an error of usage.
 """
@@ -72,17 +64,17 @@ Documents = dict[str, Mapping[str, Any]]
 def main(arguments: Optional[Sequence[str]] = None) -> int:
     """Run svcmon; arguments without the command's name, the process's own by default."""
     argv = sys.argv[1:] if arguments is None else arguments
-    return run_command("svcmon", "svcmon [options]", lambda: _main(read_command_line(argv, OPTIONS)))
+    return run_command("svcmon", "[options]", lambda: _main(read_command_line(argv, OPTIONS)))
 
 
 def _main(line: CommandLine) -> int:
-    if print_help_or_version(line, "svcmon", lambda: USAGE):
+    if svcmgr_options.print_help_or_version(line, "svcmon", lambda: USAGE):
         return int(ExitCode.DONE)
     if line.action:
         raise UsageError(f"unexpected argument: {line.action}")
     if line.options.get("format", "json") != "json":
         raise UsageError(f"invalid format: '{line.options['format']}' (have json)")
-    pause_s = max(WATCH_MIN_S, parse_seconds(line.options.get("interval"), WATCH_S))
+    pause_s = max(WATCH_MIN_S, svcmgr_options.parse_seconds(line.options.get("interval"), WATCH_S))
     require_embedded_agent(paths.root())
     display = _StatusDisplay(paths.root(), paths.node_name(), line.items("service"), line.has("refresh"))
     if not line.has("watch"):
@@ -118,10 +110,13 @@ class _StatusDisplay:
         if verbose and not as_json and style != STYLE_1_8:
             self._print_trees(names)
         else:
-            documents = self._documents(names)
+            documents = {} if self.refresh else self._cached(names)
+            documents.update(self._evaluate([name for name in names if name not in documents]))
             shown = {name: documents[name] for name in names if name in documents}
             if as_json:
-                self._print_json(shown)
+                import json
+
+                sys.stdout.write(json.dumps(shown, indent=4, sort_keys=True) + "\n")
             else:
                 self._print_table(shown, style, verbose)
         sys.stdout.flush()
@@ -130,12 +125,6 @@ class _StatusDisplay:
     def _report_error(self, text: str) -> None:
         self.failed = True
         sys.stderr.write(f"{text}\n")
-
-    def _documents(self, names: Sequence[str]) -> Documents:
-        documents = {} if self.refresh else self._cached(names)
-        missing = [name for name in names if name not in documents]
-        documents.update(self._evaluate(missing))
-        return documents
 
     def _cached(self, names: Sequence[str]) -> Documents:
         """Return the daemon's recent cached results, updated with the current hb status."""
@@ -201,11 +190,6 @@ class _StatusDisplay:
 
             table = render.render_table(rows)
         sys.stdout.write(_fit_to_terminal(table) if sys.stdout.isatty() else table)
-
-    def _print_json(self, documents: Documents) -> None:
-        import json
-
-        sys.stdout.write(json.dumps(documents, indent=4, sort_keys=True) + "\n")
 
     def _print_trees(self, names: Sequence[str]) -> None:
         from opensvc_hb.cli import svcmgr
