@@ -31,15 +31,12 @@ def agent_text(document: dict[str, Any]) -> str:
     if document["drives"] == Driver.EMBEDDED.value:
         lines.append("services are started and stopped by the agent of this package (svcmgr)")
     elif document["drives"] == Driver.INSTALLED.value:
-        lines.append(
-            f"services are started and stopped by {agent['command']}, {agent['actions_max']} at a time"
-        )
-        lines.append("the embedded agent touches nothing")
+        shown = "its outputs show the heartbeat: our driver is in it"
+        lines += [
+            f"services are started and stopped by {agent['command']}, {agent['actions_max']} at a time",
+            "the embedded agent touches nothing",
+            shown if agent["shows_heartbeat"] else "it does not show the heartbeat: hbmgr agent install",
+        ]
     else:
         lines.append("nobody starts or stops services but those of scripts alone (the services file)")
-    if agent is not None and document["drives"] == Driver.INSTALLED.value:
-        shown_text = "its outputs show the heartbeat: our driver is in it"
-        lines.append(
-            shown_text if agent["shows_heartbeat"] else "it does not show the heartbeat: hbmgr agent install"
-        )
     return "\n".join(lines) + "\n"

@@ -25,15 +25,9 @@ import opensvc_hb
 from opensvc_hb.cli.hbmgr import drop_in
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.node import installed_agent
 from opensvc_hb.node.atomic_file import replace_file
-from opensvc_hb.node.installed_agent import (
-    AGENT_DIRS,
-    AUTO_FROZEN,
-    Family,
-    InstalledAgent,
-    find_agent,
-    last_driver,
-)
+from opensvc_hb.node.installed_agent import Family, InstalledAgent, find_agent, last_driver
 from opensvc_hb.node.paths import Root
 
 LEGACY = Path(opensvc_hb.__file__).parent / "drivers/legacy"
@@ -100,7 +94,8 @@ def _install(root: Root, agent: Optional[InstalledAgent]) -> str:
     changes = _replace_driver(agent) if agent.family is Family.V1 else _write_site_file(agent)
     if previous is not None and previous.path != changes.path:  # an earlier agent had another place for it
         _undo_changes(previous, agent)
-    _write_record(root, changes)
+    root.var.mkdir(parents=True, exist_ok=True)
+    replace_file(root.var / RECORD_NAME, json.dumps(asdict(changes)).encode() + b"\n", 0o644)
     problem = check(agent)
     if problem:
         remove(root)
@@ -113,7 +108,7 @@ def remove(root: Root) -> str:
     """Remove our driver, even if the agent is gone; return a one-line summary."""
     agent = find_agent(root.top)
     if agent is not None and not agent.node_flag.exists():  # a later install must know who set the flag
-        agent.node_flag.with_name(f"{agent.node_flag.name}{AUTO_FROZEN}").unlink(missing_ok=True)
+        Path(f"{agent.node_flag}{installed_agent.AUTO_FROZEN}").unlink(missing_ok=True)
     changes = _read_record(root) or _find_installed(root)
     if changes is None:
         return "our driver is in no OpenSVC agent"
@@ -263,9 +258,8 @@ def _write_site_file(agent: InstalledAgent) -> DriverChanges:
 
 def _python(agent: InstalledAgent) -> list[str]:
     """Return the command that runs the agent's Python: a link in agent 1.5, a wrapper in later ones."""
-    names = ("python", "opensvc")
-    paths = [agent.tree / "bin" / name for name in names if (agent.tree / "bin" / name).exists()]
-    return [str(paths[0])] if paths else ["python"]
+    paths = (agent.tree / "bin" / name for name in ("python", "opensvc"))
+    return [next((str(path) for path in paths if path.exists()), "python")]
 
 
 def _run(
@@ -294,7 +288,7 @@ def _read_record(root: Root) -> Optional[DriverChanges]:
 
 def _find_installed(root: Root) -> Optional[DriverChanges]:
     """Search for our installed driver if its record is missing because the agent was purged."""
-    for tree in AGENT_DIRS:
+    for tree in installed_agent.AGENT_DIRS:
         path = root.top / tree / "lib" / DRIVER
         if path.is_symlink() and path.readlink().parts[-2:] == (LEGACY.name, DRIVER):
             backup = path.with_name(path.name + BACKUP_SUFFIX)
@@ -307,8 +301,3 @@ def _is_diverted(path: Path) -> bool:
         return _run(["dpkg-divert", "--truename", str(path)]).stdout.strip() != str(path)
     except AgentRefused:
         return False
-
-
-def _write_record(root: Root, changes: DriverChanges) -> None:
-    root.var.mkdir(parents=True, exist_ok=True)
-    replace_file(root.var / RECORD_NAME, json.dumps(asdict(changes)).encode() + b"\n", 0o644)

@@ -13,8 +13,6 @@ from opensvc_hb.node.paths import Root
 
 # Commands wait for the end of the actions that they cause, which have limits of their own.
 COMMAND_LIMIT_S = 7 * 86400.0
-
-
 NO_CLUSTER = "this node is in no cluster yet: hbmgr setup NODE"
 WIDTH, MIN_WIDTH = 80, 50
 
@@ -101,17 +99,12 @@ def wrap_text(text: str, width: int = WIDTH) -> str:
     """Return lines wrapped for a terminal; the text after the first column stays aligned."""
     import textwrap
 
-    columns = [re.match(r"  \S.*?  +(?=\S)", line) for line in text.split("\n")]
-    return "\n".join(
-        textwrap.fill(
-            line,
-            width,
-            subsequent_indent=" " * (column.end() if column else 4),
-            break_on_hyphens=False,
-            break_long_words=False,
-        )
-        for line, column in zip(text.split("\n"), columns)
-    )
+    wrapper, lines = textwrap.TextWrapper(width, break_on_hyphens=False, break_long_words=False), []
+    for line in text.split("\n"):
+        column = re.match(r"  \S.*?  +(?=\S)", line)
+        wrapper.subsequent_indent = " " * (column.end() if column else 4)
+        lines.append(wrapper.fill(line))
+    return "\n".join(lines)
 
 
 def service_names(options: argparse.Namespace) -> list[str]:

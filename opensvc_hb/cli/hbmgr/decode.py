@@ -20,6 +20,7 @@ from opensvc_hb.links.wire.keyring import Keyring
 from opensvc_hb.links.wire.lease_block import LeaseSeal, NoLease, parse_unverified
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES, SLOT_BYTES, SLOT_MAGIC, SlotBeat, decode_slot
 
+Decoded = Union[dict[str, Any], Rejected]  # a document, or why there is none
 READ_MAX_BYTES = 1 << 24  # the most that is read of a file, or of a whole disk
 
 # The magic numbers of tcpdump's and wireshark's files.
@@ -53,13 +54,11 @@ def decode_file(path: Path, key_path: Path) -> dict[str, Any]:
             raise CannotDecode(
                 f"{path}: {len(data)} bytes, not a native beat or slot, nor OpenHA's structure: {reason}"
             )
-        decoded = slots[0]
-        if len(slots) > 1:
-            decoded = {**decoded, "slots": slots[1:]}
+        decoded = {**slots[0], "slots": slots[1:]} if slots[1:] else slots[0]
     return {"file": str(path), **decoded}
 
 
-def _decode(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> Union[dict[str, Any], Rejected]:
+def _decode(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> Decoded:
     """Decode bytes that are exactly one beat or slot; on failure return the most likely reason."""
     if data.startswith((MAGIC, SLOT_MAGIC)):
         return _decode_native(data, key_path, keyring)
@@ -99,7 +98,7 @@ def _find_slots(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> list
     slots: list[dict[str, Any]] = []
     offset = 0
     while offset + SLOT_BYTES <= len(data):
-        decoded: Union[dict[str, Any], Rejected, None] = None
+        decoded: Optional[Decoded] = None
         length = BLOCK_BYTES
         if data.startswith(SLOT_MAGIC, offset):
             length = SLOT_BYTES
@@ -117,9 +116,7 @@ def _find_slots(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> list
     return slots
 
 
-def _decode_native(
-    data: bytes, key_path: Path, keyring: Optional[Keyring]
-) -> Union[dict[str, Any], Rejected]:
+def _decode_native(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> Decoded:
     padded = data[:SLOT_BYTES].ljust(SLOT_BYTES, b"\0") if data.startswith(SLOT_MAGIC) else data
     slot = decode_slot(padded, None)  # etcd stores a slot without its trailing zeros
     if isinstance(slot, SlotBeat):
@@ -142,36 +139,32 @@ def _decode_native(
     if isinstance(slot, SlotBeat):
         document["lease"] = _lease_document(slot, header, keyring)
     if keyring is None:
-        document["sealed"] = f"no key at {key_path}: only what stands in clear is shown"
-        return document
+        return {**document, "sealed": f"no key at {key_path}: only what stands in clear is shown"}
     beat = open_captured(data, keyring)
     if isinstance(beat, Rejected):
-        document["sealed"] = beat.text
-        return document
-    document.update(
-        {
-            "opened": True,
-            "incarnation": beat.incarnation,
-            "sequence": beat.sequence,
-            "table_digest": beat.table_digest.hex(),
-            "config_digest": beat.config_digest.hex(),
-            "longest_timeout_s": beat.longest_timeout_s,
-            "restarting_for_s": beat.restarting_for_s,
-            "left": beat.left,
-            "services": None if beat.table is None else {e.service: e.state.openha.name for e in beat.table},
-            "hearings": [
-                {
-                    "node": ack.node,
-                    "incarnation": ack.incarnation,
-                    "sequence": ack.sequence,
-                    "links": len(ack.links),
-                    "lease_taken": ack.lease_acquired,
-                }
-                for ack in beat.acks
-            ],
-        }
-    )
-    return document
+        return {**document, "sealed": beat.text}
+    return {
+        **document,
+        "opened": True,
+        "incarnation": beat.incarnation,
+        "sequence": beat.sequence,
+        "table_digest": beat.table_digest.hex(),
+        "config_digest": beat.config_digest.hex(),
+        "longest_timeout_s": beat.longest_timeout_s,
+        "restarting_for_s": beat.restarting_for_s,
+        "left": beat.left,
+        "services": None if beat.table is None else {e.service: e.state.openha.name for e in beat.table},
+        "hearings": [
+            {
+                "node": ack.node,
+                "incarnation": ack.incarnation,
+                "sequence": ack.sequence,
+                "links": len(ack.links),
+                "lease_taken": ack.lease_acquired,
+            }
+            for ack in beat.acks
+        ],
+    }
 
 
 def _lease_document(slot: SlotBeat, header: ClearHeader, keyring: Optional[Keyring]) -> dict[str, Any]:
@@ -179,23 +172,19 @@ def _lease_document(slot: SlotBeat, header: ClearHeader, keyring: Optional[Keyri
     clear = parse_unverified(slot.lease)
     if isinstance(clear, NoLease):
         return {"problem": clear.reason}
-    block = clear.block
-    document = {
+    block, problem = clear.block, "not checked, for want of the key"
+    if keyring is not None:
+        checked = LeaseSeal(keyring, header.sender, header.link_tag).decode(slot.lease, slot.datagram)
+        problem = checked.reason if isinstance(checked, NoLease) else ""
+    return {
         "node": block.node,
         "incarnation": block.incarnation,
         "sequence": block.sequence,
         "writes": block.write_count,
         "longest_timeout_s": block.longest_timeout_s,
         "claims": block.claimed_node,
-        "problem": "",
+        "problem": problem,
     }
-    if keyring is None:
-        document["problem"] = "not checked, for want of the key"
-    else:
-        checked = LeaseSeal(keyring, header.sender, header.link_tag).decode(slot.lease, slot.datagram)
-        if isinstance(checked, NoLease):
-            document["problem"] = checked.reason
-    return document
 
 
 def _lease_line(lease: dict[str, Any]) -> str:

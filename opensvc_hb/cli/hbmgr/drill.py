@@ -35,6 +35,7 @@ PORTS_LIMIT_S, FIRST_RANDOM_PORT = 30.0, 32768  # a program that asks for any po
 DRILLS_SHOWN = 3
 NAMES_MAX = 5
 _UNDER_WAY = frozenset({"STOPPING", "START_READY", "STARTING"})
+Ports = Sequence[Sequence[str]]  # TCP ports, each with its address
 
 
 def drill(options: argparse.Namespace, root: Root) -> ExitCode:
@@ -43,7 +44,9 @@ def drill(options: argparse.Namespace, root: Root) -> ExitCode:
     if bool(options.service) is options.all:
         raise WrongInvocation("drill: name one service, or write --all")
 
-    def drill_all() -> ExitCode:
+    def run_drills() -> ExitCode:
+        if not options.all:
+            return run_drill(options.service, options.yes, root, procedure)
         for name, service in query(root, {"request": "status"})["status"]["services"].items():
             if service["nodes"][1:] and "STARTED" in _states(root, name).values():
                 run_drill(name, options.yes, root, procedure)
@@ -51,9 +54,7 @@ def drill(options: argparse.Namespace, root: Root) -> ExitCode:
                 procedure.report(f"{name} is left out: it has one node, or is not STARTED")
         return ExitCode.DONE
 
-    return procedure.run(
-        drill_all if options.all else lambda: run_drill(options.service, options.yes, root, procedure)
-    )
+    return procedure.run(run_drills)
 
 
 def _answers(port: str, address: str) -> bool:
@@ -62,7 +63,7 @@ def _answers(port: str, address: str) -> bool:
     return False
 
 
-def _await_ports(ports: Sequence[Sequence[str]], node: str, left: str, procedure: Procedure) -> None:
+def _await_ports(ports: Ports, node: str, left: str, procedure: Procedure) -> None:
     """Wait until these TCP ports answer again. A port that stays on the node `left` is not the service's."""
     deadline = time.monotonic() + PORTS_LIMIT_S
     for port, address in ports:
@@ -115,23 +116,17 @@ def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> Exi
     outages = drill_outages(root, name)
     moves = [outage for outage in outages if outage.begin.at_s >= began_s - 1]
     proc.result.update(nodes=[origin, other, origin], away_s=[round(m.away_s(time.time()), 3) for m in moves])
-    proc.report(
-        "\n".join(
-            [
-                *map(_outage_line, moves),
-                *_earlier_drill_lines(
-                    [outage for outage in outages if outage not in moves and outage.source != outage.target]
-                ),
-            ]
-        )
-    )
+    earlier = [outage for outage in outages if outage not in moves and outage.source != outage.target]
+    lines = [*map(_outage_line, moves), "before:" if earlier else "this was the first drill"]
+    for outage in earlier[-2 * DRILLS_SHOWN :]:
+        began = datetime.fromtimestamp(outage.begin.at_s).astimezone()
+        lines.append(f"  {began:%Y-%m-%d %H:%M}  {_outage_line(outage)}")
+    proc.report("\n".join(lines))
     return ExitCode.DONE
 
 
-def _check_target(
-    root: Root, own_node: str, other: str, svcname: str, procedure: Procedure
-) -> list[Sequence[str]]:
-    """Refuse a drill whose stop or start would fail; return the ports that answer, each with its address."""
+def _check_target(root: Root, own_node: str, other: str, svcname: str, proc: Procedure) -> Ports:
+    """Refuse a drill whose stop or start would fail; return the ports that answer."""
     check_stop(root, [svcname])
     found = compare_nodes(root)
     errors = [text for name, node, text in found.get("errors", ()) if (name, node) == (svcname, other)]
@@ -139,17 +134,15 @@ def _check_target(
     try:
         errors += client({"do": "service obstacles", "service": svcname})["errors"]
     except SetupRefused:
-        procedure.report(f"{other} was not asked what a start there would lack: see hbmgr check on {other}")
+        proc.report(f"{other} was not asked what a start there would lack: see hbmgr check on {other}")
     if errors:
         raise SetupRefused(f"{other} could not start {svcname}, so nothing was moved: {'; '.join(errors)}")
-    for name, _node, text in (
-        move for move in found["warnings"] if move[0] == svcname or "ports" not in found
-    ):
-        procedure.report(f"warning: {name}: {text}")
-    ports = [each for each in found.get("ports", {}).get(svcname, ()) if _answers(*each)]
-    procedure.report(
-        f"TCP ports that must answer after each move: {' '.join(move[0] for move in ports) or 'none known'}"
-    )
+    for name, _node, text in found["warnings"]:
+        if name == svcname or "ports" not in found:
+            proc.report(f"warning: {name}: {text}")
+    ports = [port for port in found.get("ports", {}).get(svcname, ()) if _answers(*port)]
+    numbers = " ".join(number for number, _address in ports)
+    proc.report(f"TCP ports that must answer after each move: {numbers or 'none known'}")
     return ports
 
 
@@ -165,10 +158,8 @@ def _choose_nodes(status: NodeStatus, name: str) -> tuple[str, str]:
     blockers = {node: service.get("cannot_start", {}).get(node) for node in states if node not in running}
     ready = [node for node in blockers if states[node] == "STOPPED" and not blockers[node]]
     if not ready:
-        reasons = "; ".join(text or f"it is {states[node]} on {node}" for node, text in blockers.items())
-        raise SetupRefused(
-            f"no other node can take {name}, so nothing was moved: {reasons or 'it has one node'}"
-        )
+        why = "; ".join(text or f"it is {states[node]} on {node}" for node, text in blockers.items())
+        raise SetupRefused(f"no other node can take {name}, so nothing was moved: {why or 'it has one node'}")
     # Prefer this node: its journal has the times, and the reason if it gives up the service itself.
     return running[0], status["node"] if status["node"] in ready else ready[0]
 
@@ -221,13 +212,3 @@ def last_moves(root: Root, services: Mapping[str, Service]) -> list[str]:
 
 def _outage_line(outage: Outage) -> str:
     return f"{outage.source} to {outage.target}: away for {duration_text(outage.away_s(time.time()))}"
-
-
-def _earlier_drill_lines(earlier: Sequence[Outage]) -> list[str]:
-    """Return the earlier drills, for comparison."""
-    if not earlier:
-        return ["this was the first drill"]
-    return ["before:"] + [
-        f"  {datetime.fromtimestamp(outage.begin.at_s).astimezone():%Y-%m-%d %H:%M}  {_outage_line(outage)}"
-        for outage in earlier[-2 * DRILLS_SHOWN :]
-    ]

@@ -1,7 +1,4 @@
-"""How is a drop-in added to a systemd unit? As one file of ours, which can be removed without a trace.
-
-Runs in: the process of a command.
-"""
+"""How is a drop-in added to a systemd unit? As one file of ours, which can be removed without a trace."""
 
 from __future__ import annotations
 

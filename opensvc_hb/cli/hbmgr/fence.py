@@ -39,9 +39,11 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
     if not options.name:
         expected = "an agent (hbmgr fence list has them)" if options.what == "describe" else "a node"
         raise WrongInvocation(f"fence {options.what}: name {expected}")
-    if options.what == "describe":
-        return _describe(options)
-    return _test(options, root)
+    if options.what != "describe":
+        return _test(options, root)
+    description = describe(options.name)
+    print(json.dumps(asdict(description)) if options.format == "json" else _help_text(description))
+    return ExitCode.DONE
 
 
 def _list(options: argparse.Namespace, root: Root) -> ExitCode:
@@ -54,12 +56,8 @@ def _list(options: argparse.Namespace, root: Root) -> ExitCode:
     if options.format == "json":
         print(json.dumps({"agents": agents, "devices": devices}))
         return ExitCode.DONE
-    lines = [
-        *(agents or [f"no fence agent is installed: {INSTALL}"]),
-        "",
-        *([problem] if problem else device_lines(devices)),
-    ]
-    print_text("\n".join(lines), sys.stdout)
+    lines = [*(agents or [f"no fence agent is installed: {INSTALL}"]), ""]
+    print_text("\n".join(lines + ([problem] if problem else device_lines(devices))), sys.stdout)
     return ExitCode.DONE
 
 
@@ -99,16 +97,7 @@ def device_lines(entries: Sequence[Mapping[str, Any]]) -> list[str]:
     return lines
 
 
-def _describe(options: argparse.Namespace) -> ExitCode:
-    description = describe(options.name)
-    if options.format == "json":
-        print(json.dumps(asdict(description)))
-    else:
-        print("\n".join(description_lines(description)))
-    return ExitCode.DONE
-
-
-def description_lines(description: Description) -> list[str]:
+def _help_text(description: Description) -> str:
     """Return the help text of a fence agent's options, the required ones first."""
     lines = [f"{description.name}: {description.text}".rstrip(": "), ""]
     shown = [opt for opt in description.parameters.values() if not opt.is_old and opt.name not in RESERVED]
@@ -117,9 +106,8 @@ def description_lines(description: Description) -> list[str]:
         facts += ["one of " + ", ".join(parameter.choices)] if parameter.choices else []
         facts += [f"default {parameter.default}"] if parameter.default else []
         details = f" ({'; '.join(facts)})" if facts else ""
-        lines.append(f"{parameter.name}{details}")
-        lines.append(f"    {parameter.text}")
-    return lines
+        lines += [f"{parameter.name}{details}", f"    {parameter.text}"]
+    return "\n".join(lines)
 
 
 def service_devices(root: Root) -> Sequence[Device]:

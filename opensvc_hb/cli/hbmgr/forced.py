@@ -2,8 +2,6 @@
 
 The state of a service that only scripts drive is known by the flag file of its last start or stop. These two
 commands run nothing, so they have to change that flag.
-
-Runs in: the process of a command.
 """
 
 from __future__ import annotations
@@ -22,7 +20,7 @@ class NotPersistedError(HbError):
 
 
 def persist_forced_state(root: Root, verb: str, services: Optional[Sequence[str]]) -> None:
-    """After force-start or force-stop, update the started marks of script-driven services."""
+    """After force-start or force-stop, update the started flags of script-driven services."""
     # Raises NotPersistedError if this user may not write the flag, HbError if the daemon no longer answers.
     if verb not in FORCED_VERBS:
         return

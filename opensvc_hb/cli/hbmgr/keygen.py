@@ -36,9 +36,8 @@ def make_key(options: argparse.Namespace, root: Root) -> ExitCode:
         ring = keys.generate()
         keys.write(path, ring)
         text = f"{path}: written, mode 0600: copy this one file to every node"
-    print_result(
-        options, {"ok": True, "path": str(path), "key_ids": list(ring.key_ids), "text": text}, f"{text}\n"
-    )
+    document = {"ok": True, "path": str(path), "key_ids": list(ring.key_ids), "text": text}
+    print_result(options, document, f"{text}\n")
     return ExitCode.DONE
 
 

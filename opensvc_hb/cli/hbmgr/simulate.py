@@ -79,8 +79,7 @@ def _violation(campaign: Run, save: Optional[Path]) -> dict[str, Any]:
     }
 
 
-def simulated_text(document: dict[str, Any]) -> str:
-    run = document
+def simulated_text(run: dict[str, Any]) -> str:
     lines = [
         f"faults {run['faults']}, seed {run['seed']}: {run['trials']} clusters, {run['steps']} steps "
         f"({run['steps_per_second']} a second), {run['simulated_s']:.0f} s of their time",

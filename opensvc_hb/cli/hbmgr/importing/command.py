@@ -10,8 +10,6 @@ FROZEN_STOP. `import --unfreeze` unfreezes those that were not frozen in OpenHA,
 hears the other node. Last, OpenHA's programs are disabled, so that none competes with the daemon.
 
 Refused while OpenHA's daemons run here (the states could change after we read them), and while ours does.
-
-Runs in: the process of a command.
 """
 
 from __future__ import annotations
@@ -25,6 +23,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Callable, Iterator, Mapping, Optional
 
+from opensvc_hb.cli.hbmgr.asking import print_json
 from opensvc_hb.cli.hbmgr.importing.plan import ImportPlan, make_plan
 from opensvc_hb.cli.hbmgr.importing.services import PlannedService
 from opensvc_hb.cli.hbmgr.importing.source import find_source
@@ -59,9 +58,6 @@ class ImportRefused(HbError):
 class NothingImported(HbError):
     """There is no record of an import."""
 
-    def __init__(self, path: Path) -> None:
-        super().__init__(f"{path}: nothing was imported on this node: hbmgr import DIR first")
-
 
 @dataclass(frozen=True)
 class UnfreezeResult:
@@ -72,12 +68,7 @@ class UnfreezeResult:
 
 
 def run_import(
-    directory: Path,
-    root: Root,
-    node: str,
-    programs: Callable[[], Programs],
-    dry_run: bool,
-    is_json: bool,
+    directory: Path, root: Root, node: str, programs: Callable[[], Programs], dry_run: bool, is_json: bool
 ) -> ExitCode:
     """Import an installation, or show the plan; print the result and return the exit code."""
     # Raises NotOpenHA, ImportRefused, ConfigurationError, WriteError.
@@ -93,7 +84,7 @@ def run_import(
     will_write = not dry_run and not plan.errors
     backup = write_plan(plan, root) if will_write else None
     if is_json:
-        print(json.dumps(plan_document(plan, root, backup, will_write), indent=4, sort_keys=True))
+        print_json(plan_document(plan, root, backup, will_write))
     else:
         print(plan_text(plan, root, backup, will_write), end="", flush=True)
         for plan_error in plan.errors:
@@ -107,17 +98,18 @@ def unfreeze(root: Root, query: QueryDaemon, is_json: bool) -> ExitCode:
     """Unfreeze imported services that were not frozen in OpenHA; print them, return the exit code."""
     result = unfreeze_imported(root, query)
     if is_json:
-        document = {"ok": True, "unfrozen": list(result.unfrozen), "left": list(result.skipped)}
-        print(json.dumps(document, indent=4, sort_keys=True))
+        print_json({"ok": True, "unfrozen": result.unfrozen, "left": result.skipped})
     else:
-        print(unfrozen_text(result), end="")
+        lines = [*(f"{name}: unfrozen" for name in result.unfrozen), *result.skipped]
+        print("\n".join(lines) or "nothing was left to unfreeze")
     return ExitCode.DONE
 
 
-def unfrozen_text(result: UnfreezeResult) -> str:
-    """Return what `--unfreeze` did, a line for each service."""
-    lines = [f"{name}: unfrozen" for name in result.unfrozen] + list(result.skipped)
-    return "\n".join(lines or ["nothing was left to unfreeze"]) + "\n"
+def give_order(query: QueryDaemon, verb: str, services: list[str], reason: str) -> str:
+    """Give the daemon a command; return its refusal, "" on success."""
+    order = {"request": "command", "verb": verb, "services": services, "force": False, "reason": reason}
+    answer = query(order)
+    return "" if answer.get("ok") else str(answer.get("error") or answer.get("text") or "the daemon refused")
 
 
 def refuse_while_running(root: Root, programs: Programs, plan: ImportPlan) -> None:
@@ -131,9 +123,8 @@ def refuse_while_running(root: Root, programs: Programs, plan: ImportPlan) -> No
             remedy = "\n".join((text, *plan.freeze_commands))
         raise ImportRefused(f"OpenHA runs here ({name}, process {pid}{more}): {remedy}")
     if is_locked(str(root.lock)):
-        raise ImportRefused(
-            "our daemon runs here: systemctl stop opensvc-hb first; the services go on running"
-        )
+        remedy = "systemctl stop opensvc-hb first; the services go on running"
+        raise ImportRefused(f"our daemon runs here: {remedy}")
 
 
 def write_plan(plan: ImportPlan, root: Root) -> Optional[Path]:
@@ -177,7 +168,7 @@ def _reset_stored_states(root: Root, services: int) -> None:
 
 
 def _set_started_flag(root: Root, service: PlannedService) -> None:
-    """Set or remove a service's started mark according to its state in OpenHA."""
+    """Set or remove a service's started flag according to its state in OpenHA."""
     # An agent's service is flagged only if it runs: its resources tell the rest.
     path = started_flag.flag_path(root, service.svcname)
     if service.runs:
@@ -246,21 +237,11 @@ def unfreeze_imported(root: Root, query: QueryDaemon) -> UnfreezeResult:
         elif actual is None:
             skipped.append(f"{name}: the daemon does not care for it: see hbmgr status")
         elif actual != state:
-            skipped.append(
-                f"{name}: was {state} in OpenHA, and is {actual} now: look, then hbmgr unfreeze {name}"
-            )
-    if to_thaw:
-        reason = "imported from OpenHA, where it was not frozen"
-        order = {
-            "request": "command",
-            "verb": "unfreeze",
-            "services": to_thaw,
-            "force": False,
-            "reason": reason,
-        }
-        answer = query(order)
-        if not answer.get("ok"):
-            raise ImportRefused(str(answer.get("error") or answer.get("text") or "the daemon refused"))
+            change = f"was {state} in OpenHA, and is {actual} now"
+            skipped.append(f"{name}: {change}: look, then hbmgr unfreeze {name}")
+    reason = "imported from OpenHA, where it was not frozen"
+    if to_thaw and (refusal := give_order(query, "unfreeze", to_thaw, reason)):
+        raise ImportRefused(refusal)
     thawed = [name for name, state in states.items() if instances.get(name, {}).get("state") == state]
     if to_thaw or thawed:  # so that a repeat does not undo a freeze that an operator makes later
         _save(root, {name: state for name, state in states.items() if name not in (*to_thaw, *thawed)})
@@ -281,11 +262,9 @@ def _save(root: Root, states: Mapping[str, str]) -> None:
 def _read_record(root: Root) -> Mapping[str, str]:
     path = root.var / RECORD_NAME
     try:
-        record = json.loads(path.read_bytes())
-        states: dict[str, str] = dict(record["states"])
+        return dict(json.loads(path.read_bytes())["states"])
     except FileNotFoundError:
-        raise NothingImported(path) from None
+        raise NothingImported(f"{path}: nothing was imported on this node: hbmgr import DIR first") from None
     except (OSError, ValueError, KeyError, TypeError) as error:
         text = f"cannot be read: {error}; unfreeze by hand: hbmgr unfreeze SVC"
         raise ConfigurationError(str(path), 0, "", text) from error
-    return states

@@ -6,28 +6,31 @@ that says what to write instead. Line numbers are preserved, so that an error na
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Callable, Optional
 
 from opensvc_hb.agent.config.edit_text import set_value
-from opensvc_hb.core.model.config import LinkType
+from opensvc_hb.cli.hbmgr.importing.source import OpenHaSetup
 from opensvc_hb.daemon.configuration.settings import SECTION
 from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import COLUMNS
 from opensvc_hb.parsing.text_file import decode
 
-_COLUMN_COUNTS = {
-    kind.value: 5 if kind.is_disk else 6
-    for kind in (LinkType.NET, LinkType.UNICAST, LinkType.DIO, LinkType.DISK)
-}
+_COLUMN_COUNTS = {"net": 6, "unicast": 6, "dio": 5, "disk": 5}  # by OpenHA's types of link
 
 
-class ImportFindings:
-    """Collects the errors and notes of an import. Owned by `make_plan`."""
+@dataclass(frozen=True)
+class ImportDraft:
+    """An import while `make_plan` plans it: its subject, and the errors and notes so far."""
 
-    def __init__(self) -> None:
-        self.errors: list[ConfigurationError] = []
-        self.notes: list[str] = []
+    source: OpenHaSetup
+    root: Root  # only read
+    node: str  # this node
+    openha_runs: bool  # OpenHA's daemons still run here
+    errors: list[ConfigurationError]
+    notes: list[str]
 
     def note(self, path: Path, line: int, message: str) -> None:
         """Add a note that does not block the import; line 0 means the whole file."""
@@ -51,86 +54,84 @@ def _encode(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")
 
 
-def read_or_report(path: Path, findings: ImportFindings) -> Optional[bytes]:
+def read_or_report(path: Path, draft: ImportDraft) -> Optional[bytes]:
     """Return a file's content; None if it is missing or unreadable. The latter is added as an error."""
     try:
         return path.read_bytes()
     except FileNotFoundError:
         return None
     except OSError as error:
-        findings.error(path, 0, "", f"cannot be read: {error.strerror}")
+        draft.error(path, 0, "", f"cannot be read: {error.strerror}")
         return None
 
 
-_ConvertLine = Callable[[Path, int, str, ImportFindings], str]
+_Convert = Callable[[Path, int, str, ImportDraft], str]
 
 
-def convert_file(
-    path: Path, convert: _ConvertLine, findings: ImportFindings, required: bool = True
-) -> Optional[bytes]:
+def convert_file(path: Path, convert: _Convert, draft: ImportDraft, required: bool = True) -> Optional[bytes]:
     """Convert an OpenHA file to our syntax, line by line; return None if it cannot be read."""
-    content = read_or_report(path, findings)
+    content = read_or_report(path, draft)
     if content is None:
-        if required and not any(error.path == str(path) for error in findings.errors):
-            findings.error(path, 0, "", "does not exist: OpenHA does not run without it")
+        if required and not any(error.path == str(path) for error in draft.errors):
+            draft.error(path, 0, "", "does not exist: OpenHA does not run without it")
         return None if required else b""
     try:
         original = decode(content, str(path)).text
     except ConfigurationError as error:
-        findings.errors.append(error)
+        draft.errors.append(error)
         return None
     lines = []
     for number, raw in enumerate(original.removesuffix("\n").split("\n") if original else [], start=1):
         line = raw.rstrip()
         text = line.strip()
-        lines.append(line if not text or text.startswith("#") else convert(path, number, line, findings))
+        lines.append(line if not text or text.startswith("#") else convert(path, number, line, draft))
         if text.startswith("#"):
-            findings.note(path, number, "a comment: it stays one here; OpenHA takes it for an entry")
+            draft.note(path, number, "a comment: it stays one here; OpenHA takes it for an entry")
     return _encode("".join(f"{line}\n" for line in lines))
 
 
-def convert_node_line(path: Path, number: int, line: str, findings: ImportFindings) -> str:
+def convert_node_line(path: Path, number: int, line: str, draft: ImportDraft) -> str:
     """Return a line of `nodes`."""
     name, *others = line.split()
     if others:
-        findings.note(path, number, f"only the first column counts, as in OpenHA: {name}")
-    _must_be_lower_case(path, number, "node", name, findings)
+        draft.note(path, number, f"only the first column counts, as in OpenHA: {name}")
+    _must_be_lower_case(path, number, "node", name, draft)
     return name
 
 
-def _must_be_lower_case(path: Path, number: int, column: str, name: str, findings: ImportFindings) -> None:
+def _must_be_lower_case(path: Path, number: int, column: str, name: str, draft: ImportDraft) -> None:
     if name != name.lower():
         message = (
             f"{name} has capital letters: nodes are named in lower case here, and OpenHA on the other node "
             f"compares letter by letter: name the host {name.lower()} first, in all files of both nodes"
         )
-        findings.error(path, number, column, message)
+        draft.error(path, number, column, message)
 
 
-def convert_monitor_line(path: Path, number: int, line: str, findings: ImportFindings) -> str:
+def convert_monitor_line(path: Path, number: int, line: str, draft: ImportDraft) -> str:
     """Return a line of `monitor`."""
     columns = line.split()
     kind = columns[1] if len(columns) > 1 else ""
     expected = _COLUMN_COUNTS.get(kind)
     if expected is None:
-        findings.note(path, number, f"left out: OpenHA ignores a line of type '{kind}', too")
+        draft.note(path, number, f"left out: OpenHA ignores a line of type '{kind}', too")
         return f"# left out by import: {line.strip()}"
-    _must_be_lower_case(path, number, "node", columns[0], findings)
+    _must_be_lower_case(path, number, "node", columns[0], draft)
     if len(columns) > expected:
         extra = " ".join(columns[expected:])
-        findings.note(path, number, f"'{extra}' is left out: OpenHA ignores what follows the timeout, too")
+        draft.note(path, number, f"'{extra}' is left out: OpenHA ignores what follows the timeout, too")
     return " ".join(columns[:expected])
 
 
-def convert_service_line(path: Path, number: int, line: str, report: ImportFindings) -> str:
+def convert_service_line(path: Path, number: int, line: str, draft: ImportDraft) -> str:
     """Return a line of `services`."""
     columns = line.split()
     if line[0] in " \t":
-        report.note(path, number, f"begins with a blank: OpenHA reads no name there, here it is {columns[0]}")
+        draft.note(path, number, f"begins with a blank: OpenHA reads no name there, here it is {columns[0]}")
     for column, index in (("primary", 2), ("secondary", 3)):
         if len(columns) > index:
-            _must_be_lower_case(path, number, column, columns[index], report)
+            _must_be_lower_case(path, number, column, columns[index], draft)
     if len(columns) > len(COLUMNS):
         extra = " ".join(columns[len(COLUMNS) :])
-        report.note(path, number, f"'{extra}' is left out: OpenHA ignores what follows the check script, too")
+        draft.note(path, number, f"'{extra}' is left out: OpenHA ignores what follows the check script, too")
     return "\t".join(columns[: len(COLUMNS)])

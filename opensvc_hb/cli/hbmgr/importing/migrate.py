@@ -4,24 +4,24 @@ The command refuses if, by OpenHA's local state files, the other node would star
 OpenHA's daemons have ended, this node sends no beats; if a later step fails, they are restarted with their
 previous states. An interrupted command can be repeated: it resumes without importing again. The way back is
 `migrate_back`.
-
-Runs in: the process of a command.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import subprocess
 import time
 from dataclasses import dataclass
-from typing import Callable, Sequence
+from typing import Callable
 
 from opensvc_hb.cli.hbmgr.check.command import check_files
 from opensvc_hb.cli.hbmgr.importing.command import QueryDaemon, is_imported, unfreeze_imported, write_plan
 from opensvc_hb.cli.hbmgr.importing.plan import ImportPlan, make_plan
 from opensvc_hb.cli.hbmgr.importing.source import OpenHaSetup
 from opensvc_hb.cli.hbmgr.importing.switch import disable_openha, enable_openha, start_openha
+from opensvc_hb.cli.openha.console import wait_until
 from opensvc_hb.cli.openha.init import UNIT, DaemonStarter, await_daemon, has_unit
 from opensvc_hb.cli.openha.wrapper import end_daemon
 from opensvc_hb.client import is_locked
@@ -86,7 +86,7 @@ class Migration:
 
 def migrate_from_openha(migration: Migration) -> tuple[str, ...]:
     """Migrate this node from OpenHA to our daemon; return the remaining manual steps, in order."""
-    # Raises MigrationRefused or ConfigurationErrors if nothing was changed. Raises MigrationFailed otherwise;
+    # Raises MigrationRefused or ConfigurationErrors if nothing was changed. Raises MigrateFailed otherwise;
     # its text says which daemon runs here, and what to type next.
     running = migration.programs()
     daemon_runs = is_locked(str(migration.root.lock))
@@ -147,17 +147,14 @@ def _neither_runs_text(job: Migration, error: HbError) -> str:
     )
 
 
-def stop_openha(running: Programs, programs: Callable[[], Programs]) -> None:
+def stop_openha(remaining: Programs, programs: Callable[[], Programs]) -> None:
     """End OpenHA's daemons, as its own `kill` does: no service ends with them."""
-    # Raises MigrationFailed if a daemon does not exit.
+    # Raises MigrateFailed if a daemon does not exit.
     deadline = time.monotonic() + STOP_LIMIT_S
-    remaining: Programs = running
     while remaining:
         for pid, _ in remaining:
-            try:
+            with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
-            except ProcessLookupError:
-                continue
         if time.monotonic() >= deadline:
             pid, name = remaining[0]
             raise MigrateFailed(f"OpenHA's {name} (process {pid}) does not end: see what it runs, then again")
@@ -201,7 +198,8 @@ def stop_daemon(root: Root) -> None:
 
 def _unfreeze(migration: Migration, plan: ImportPlan) -> tuple[str, ...]:
     """Wait until the peer is heard, then unfreeze the services that were not frozen in OpenHA."""
-    names = peer_nodes(plan, migration.node)
+    nodes = (name for service in plan.services if service.is_ours for name in service.line.nodes)
+    names = [name for name in dict.fromkeys(nodes) if name != migration.node]
     if not wait_until(lambda: all(_is_heard(migration.status(), name) for name in names), HEARD_LIMIT_S):
         return (
             f"{' and '.join(names)}: not heard yet, so all is still frozen here: see hbmgr links",
@@ -226,24 +224,5 @@ def _unfreeze(migration: Migration, plan: ImportPlan) -> tuple[str, ...]:
     return tuple(steps)
 
 
-def peer_nodes(plan: ImportPlan, node: str) -> Sequence[str]:
-    """Return the other nodes of this node's services."""
-    peers: list[str] = []
-    for service in plan.services:
-        if service.is_ours:
-            peers += [name for name in service.line.nodes if name != node and name not in peers]
-    return peers
-
-
 def _is_heard(status: NodeStatus, node: str) -> bool:
     return node in status["peers"] and status["peers"][node]["liveness"] in ("alive", "one-way")
-
-
-def wait_until(condition: Callable[[], bool], limit_s: float) -> bool:
-    """Wait until a condition is true; return False after the time limit."""
-    deadline = time.monotonic() + limit_s
-    while not condition():
-        if time.monotonic() >= deadline:
-            return False
-        time.sleep(POLL_S)  # a command gets no events, so it polls
-    return True

@@ -6,8 +6,6 @@ begin frozen, so OpenHA starts nothing before it has heard the other node.
 
 An interrupted command can be repeated. If OpenHA does not run yet, our daemon, which knows the services'
 states, is restarted, and all steps are done from the beginning.
-
-Runs in: the process of a command.
 """
 
 from __future__ import annotations
@@ -17,20 +15,13 @@ from pathlib import Path
 from typing import Mapping, Sequence
 
 from opensvc_hb.cli.hbmgr import drop_in
-from opensvc_hb.cli.hbmgr.importing.migrate import (
-    FREEZE_FIRST,
-    HEARD_LIMIT_S,
-    MigrateFailed,
-    Migration,
-    MigrationRefused,
-    start_daemon,
-    stop_daemon,
-    stop_openha,
-    wait_until,
-)
+from opensvc_hb.cli.hbmgr.importing import migrate
+from opensvc_hb.cli.hbmgr.importing.command import give_order
+from opensvc_hb.cli.hbmgr.importing.migrate import MigrateFailed, Migration, MigrationRefused, start_daemon
 from opensvc_hb.cli.hbmgr.importing.plan import directories_of_programs
 from opensvc_hb.cli.hbmgr.importing.source import read_state
 from opensvc_hb.cli.hbmgr.importing.switch import UNIT, disable_openha, enable_openha, start_openha
+from opensvc_hb.cli.openha.console import wait_until
 from opensvc_hb.client import is_locked
 from opensvc_hb.core.model.config import Protocol
 from opensvc_hb.core.model.states import State
@@ -48,7 +39,7 @@ OPENHA_STATE_NUMBERS: Mapping[State, int] = {State.STOPPED: 0, State.STARTED: 2,
 
 def migrate_to_openha(job: Migration) -> tuple[str, ...]:
     """Migrate this node from our daemon back to OpenHA; return the remaining manual steps, in order."""
-    # Raises MigrationRefused if nothing was changed, MigrationFailed if our daemon keeps running.
+    # Raises MigrationRefused if nothing was changed, MigrateFailed if our daemon keeps running.
     settings = read_settings(job.root.hb, under_root=job.root.top != Path("/"))
     if settings.protocol is Protocol.NATIVE:
         raise MigrationRefused(
@@ -63,9 +54,9 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
         if MONITOR in (name for _, name in programs):
             return _remaining_steps(job)
         job.report("neither OpenHA nor opensvc-hb runs here: our daemon says first where the services stand")
-        stop_openha(programs, job.programs)
+        migrate.stop_openha(programs, job.programs)
         _restore_our_daemon(job)
-        wait_until(lambda: not _silent_peers(job.status()), HEARD_LIMIT_S)
+        wait_until(lambda: not _silent_peers(job.status()), migrate.HEARD_LIMIT_S)
     status = job.status()
     local_states = {
         name: service["instances"][job.node]["state"]
@@ -75,8 +66,9 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
     _refuse_if_unsafe(job, status, local_states)
     running = [name for name, state in local_states.items() if state in UP]
     for name in running:
-        _freeze(job, name)
-    stop_daemon(job.root)
+        if refusal := give_order(job.query, "freeze-start", [name], "this node goes back to OpenHA"):
+            raise MigrationRefused(refusal)
+    migrate.stop_daemon(job.root)
     if is_locked(str(job.root.lock)):
         raise MigrateFailed("our daemon does not end: see its log, then again")
     job.report("opensvc-hb has ended; the services run on")
@@ -88,9 +80,8 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
         enable_openha(job.root, directories_of_programs(job.source, job.root))
         start_openha(job.root, job.source.init)
         if not wait_until(lambda: MONITOR in (name for _, name in job.programs()), MONITOR_LIMIT_S):
-            raise MigrateFailed(
-                f"OpenHA's {MONITOR} does not run after '{job.source.init} restart': see syslog"
-            )
+            restart = f"{job.source.init} restart"
+            raise MigrateFailed(f"OpenHA's {MONITOR} does not run after '{restart}': see syslog")
     except (HbError, OSError) as error:
         _restore_our_daemon(job)
         text = "so our daemon runs here again, and what runs is frozen: hbmgr unfreeze SVC; or once more:"
@@ -133,13 +124,11 @@ def _remaining_steps(migration: Migration) -> tuple[str, ...]:
 def _services_in_openha(migration: Migration, status: NodeStatus) -> set[str]:
     """Return our multi-node services that the first column of OpenHA's services file also names."""
     named = {line.split()[0] for line in _openha_service_lines(migration)}
-    return {
-        name for name, service in status["services"].items() if name in named and len(service["nodes"]) > 1
-    }
+    return {name for name in named.intersection(status["services"]) if status["services"][name]["nodes"][1:]}
 
 
 def _openha_service_lines(migration: Migration) -> list[str]:
-    """Return the lines of OpenHA's file of services without comments and blank lines."""
+    """Return the lines of OpenHA's file of services without the blank ones."""
     lines = migration.source.services.read_text(encoding="utf-8", errors="replace").splitlines()
     return [line for line in lines if line.strip()]
 
@@ -173,35 +162,18 @@ def _refuse_if_unsafe(job: Migration, status: NodeStatus, local_states: Mapping[
     if problems:
         raise MigrationRefused("\n".join(problems))
     if freeze_steps:
-        raise MigrationRefused("\n".join((FREEZE_FIRST, *freeze_steps)))
-
-
-def _freeze(migration: Migration, name: str) -> None:
-    order = {
-        "request": "command",
-        "verb": "freeze-start",
-        "services": [name],
-        "force": False,
-        "reason": "this node goes back to OpenHA",
-    }
-    answer = migration.query(order)
-    if not answer.get("ok"):
-        raise MigrationRefused(str(answer.get("error") or answer.get("text") or "the daemon refused"))
-
-
-def _state_file(migration: Migration, name: str, node: str) -> Path:
-    return migration.source.states / name / f"STATE.{node}"
+        raise MigrationRefused("\n".join((migrate.FREEZE_FIRST, *freeze_steps)))
 
 
 def _write_state(migration: Migration, name: str, state: State) -> None:
-    path = _state_file(migration, name, migration.node)
+    path = migration.source.state_file(name, migration.node)
     path.parent.mkdir(parents=True, exist_ok=True)
     replace_file(path, f"{OPENHA_STATE_NUMBERS[state]}\0".encode(), 0o644)
 
 
 def _heard_at(migration: Migration, status: NodeStatus, name: str) -> int:
     """Return when OpenHA last recorded a report from the other node, 0 for never."""
-    path = _state_file(migration, name, other_node(migration, status, name))
+    path = migration.source.state_file(name, other_node(migration, status, name))
     return path.stat().st_mtime_ns if path.exists() else 0
 
 
@@ -214,16 +186,13 @@ def _unfreeze(
         state = read_state(job.source, name, other_node(job, status, name))
         return _heard_at(job, status, name) != before[name] and state in (State.STARTED, State.START_READY)
 
-    wait_until(lambda: all(map(runs_there, stopped)), HEARD_LIMIT_S)
+    wait_until(lambda: all(map(runs_there, stopped)), migrate.HEARD_LIMIT_S)
     steps = []
     for name in stopped:
         if runs_there(name):
             _write_state(job, name, State.STOPPED)
             job.report(f"{name}: unfrozen here")
         else:
-            other = other_node(job, status, name)
-            steps.append(
-                f"{name} is frozen here, and not heard to run on {other}: look, then "
-                f"{job.source.service_command} -A {name} unfreeze"
-            )
+            other, command = other_node(job, status, name), f"{job.source.service_command} -A {name} unfreeze"
+            steps.append(f"{name} is frozen here, and not heard to run on {other}: look, then {command}")
     return tuple(steps)

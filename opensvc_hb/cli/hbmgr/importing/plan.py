@@ -1,8 +1,6 @@
 """What becomes of an OpenHA installation here: the files that would be written, service by service.
 
 `make_plan` reads, converts and checks; it writes nothing. Every error is found in one reading.
-
-Called by `hbmgr import`.
 """
 
 from __future__ import annotations
@@ -10,22 +8,15 @@ from __future__ import annotations
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Callable, Mapping, Optional, Sequence
+from typing import Callable, Mapping, Optional, Sequence, TypeVar
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
-from opensvc_hb.cli.hbmgr.importing.convert import (
-    ImportFindings,
-    convert_file,
-    convert_monitor_line,
-    convert_node_line,
-    convert_service_line,
-    read_or_report,
-    with_both_protocols,
-)
+from opensvc_hb.cli.hbmgr.importing import convert
+from opensvc_hb.cli.hbmgr.importing.convert import ImportDraft, convert_file, read_or_report
 from opensvc_hb.cli.hbmgr.importing.services import PlannedService, planned_service
 from opensvc_hb.cli.hbmgr.importing.source import OpenHaSetup, date_text, last_written, usual_sources
 from opensvc_hb.core.model.config import Protocol
-from opensvc_hb.daemon.configuration.settings import Settings, read_settings
+from opensvc_hb.daemon.configuration.settings import read_settings
 from opensvc_hb.daemon.openha.beside import MONITOR, program_directories
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from opensvc_hb.links.cluster_files import read_monitor, read_nodes
@@ -33,6 +24,8 @@ from opensvc_hb.links.openha.limits import check_links
 from opensvc_hb.links.openha.packet import SERVICES_MAX
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import ServiceLine, read_services
+
+_T = TypeVar("_T")
 
 
 @dataclass(frozen=True)
@@ -75,29 +68,26 @@ class ImportPlan:
 
 def make_plan(source: OpenHaSetup, root: Root, node: str, openha_runs: bool = False) -> ImportPlan:
     """Return what importing an installation on this node would do."""
-    # `root` is only read. `openha_runs`: OpenHA's daemons still run here.
-    report = ImportFindings()
-    report.errors.extend(source.errors)
-    report.notes.extend(source.notes)
-    _check_other_installations(source, root, report)
+    draft = ImportDraft(source, root, node, openha_runs, list(source.errors), list(source.notes))
+    _check_other_installations(source, root, draft)
     contents = {
-        "nodes": convert_file(source.nodes, convert_node_line, report),
-        "monitor": convert_file(source.monitor, convert_monitor_line, report),
-        "services": convert_file(source.services, convert_service_line, report, required=False),
-        "hb.conf": with_both_protocols(read_or_report(root.hb / "hb.conf", report) or b""),
+        "nodes": convert_file(source.nodes, convert.convert_node_line, draft),
+        "monitor": convert_file(source.monitor, convert.convert_monitor_line, draft),
+        "services": convert_file(source.services, convert.convert_service_line, draft, required=False),
+        "hb.conf": convert.with_both_protocols(read_or_report(root.hb / "hb.conf", draft) or b""),
     }
-    lines = _validate_files(source, root, node, contents, report)
+    lines = _validate_files(draft, contents)
     agents = {declared.name: declared.svcname for declared in EmbeddedAgent(root, node).declare().services}
-    services = tuple(planned_service(source, root, node, line, agents, openha_runs, report) for line in lines)
-    _check_scripts(source, lines, report)
-    _note_tunables(source, report)
+    services = tuple(planned_service(draft, line, agents) for line in lines)
+    _check_scripts(source, lines, draft)
+    _note_tunables(source, draft)
     files = tuple(
-        PlannedFile(root.hb / name, content, read_or_report(root.hb / name, report))
+        PlannedFile(root.hb / name, content, read_or_report(root.hb / name, draft))
         for name, content in contents.items()
         if content is not None
     )
     programs = directories_of_programs(source, root)
-    return ImportPlan(source, files, services, programs, tuple(report.notes), tuple(report.errors))
+    return ImportPlan(source, files, services, programs, tuple(draft.notes), tuple(draft.errors))
 
 
 def directories_of_programs(source: OpenHaSetup, root: Root) -> tuple[Path, ...]:
@@ -105,7 +95,7 @@ def directories_of_programs(source: OpenHaSetup, root: Root) -> tuple[Path, ...]
     return tuple(dict.fromkeys((*own, *program_directories(root))))
 
 
-def _check_scripts(source: OpenHaSetup, lines: Sequence[ServiceLine], report: ImportFindings) -> None:
+def _check_scripts(source: OpenHaSetup, lines: Sequence[ServiceLine], draft: ImportDraft) -> None:
     """Report each check script that may power the other node off, as OpenHA's guide suggests."""
     first_lines: dict[str, int] = {}
     for line in lines:
@@ -117,10 +107,10 @@ def _check_scripts(source: OpenHaSetup, lines: Sequence[ServiceLine], report: Im
             f"{script} is called before each start, as by OpenHA; if it switches the other node off, better "
             "name that device in hb.conf: docs/fencing.md"
         )
-        report.note(source.services, number, message)
+        draft.note(source.services, number, message)
 
 
-def _check_other_installations(source: OpenHaSetup, root: Root, findings: ImportFindings) -> None:
+def _check_other_installations(source: OpenHaSetup, root: Root, draft: ImportDraft) -> None:
     """Report other OpenHA installations; it is an error if one ran more recently than this one."""
     for other in usual_sources(root):
         if other.monitor == source.monitor or not other.monitor.exists():
@@ -132,21 +122,15 @@ def _check_other_installations(source: OpenHaSetup, root: Root, findings: Import
                 f"and that of another OpenHA, in {other.states}, of {date_text(other_at)}: "
                 f"that one ran: hbmgr import {other.directory}"
             )
-            findings.error(source.states, 0, "", message)
+            draft.error(source.states, 0, "", message)
         else:
             message = f"another OpenHA lies here, not read: {source.monitor.parent} is; name what ran"
-            findings.note(other.monitor.parent, 0, message)
+            draft.note(other.monitor.parent, 0, message)
 
 
-def _validate_files(
-    source: OpenHaSetup,
-    root: Root,
-    node: str,
-    contents: Mapping[str, Optional[bytes]],
-    report: ImportFindings,
-) -> tuple[ServiceLine, ...]:
+def _validate_files(draft: ImportDraft, contents: Mapping[str, Optional[bytes]]) -> tuple[ServiceLine, ...]:
     """Parse the planned files as the daemon will; return the valid lines of the services file."""
-    lines: tuple[ServiceLine, ...] = ()
+    source, root, node = draft.source, draft.root, draft.node
     with tempfile.TemporaryDirectory(prefix="hbmgr-import-") as folder:
         stage = Path(folder)
         (stage / "conf.d").mkdir()
@@ -154,54 +138,45 @@ def _validate_files(
             if content is not None:
                 (stage / name).write_bytes(content)
         for extra in sorted((root.hb / "conf.d").glob("*.conf")):
-            (stage / "conf.d" / extra.name).write_bytes(read_or_report(extra, report) or b"")
-        original_paths: dict[str, str] = {
-            str(stage / "nodes"): str(source.nodes),
-            str(stage / "monitor"): str(source.monitor),
-            str(stage / "services"): str(source.services),
-        }
+            (stage / "conf.d" / extra.name).write_bytes(read_or_report(extra, draft) or b"")
+        paths = {"nodes": source.nodes, "monitor": source.monitor, "services": source.services}
+        originals = {str(stage / name): str(path) for name, path in paths.items()}
 
-        def attempt(read: Callable[[], object]) -> object:
+        def attempt(read: Callable[[], _T]) -> Optional[_T]:
             try:
                 return read()
             except ConfigurationErrors as error_list:
                 for error in error_list.errors:
-                    path = original_paths.get(error.path, error.path.replace(str(stage), str(root.hb)))
-                    report.errors.append(ConfigurationError(path, error.line, error.where, error.what))
+                    path = originals.get(error.path, error.path.replace(str(stage), str(root.hb)))
+                    draft.errors.append(ConfigurationError(path, error.line, error.where, error.what))
                 return None
 
         nodes = attempt(lambda: read_nodes(stage / "nodes")) if contents["nodes"] is not None else None
-        if isinstance(nodes, tuple):
-            links = (
-                attempt(lambda: read_monitor(stage / "monitor", nodes))
-                if contents["monitor"] is not None
-                else None
-            )
-            if isinstance(links, tuple):
+        if nodes is not None and contents["monitor"] is not None:
+            links = attempt(lambda: read_monitor(stage / "monitor", nodes))
+            if links is not None:
                 link_errors, notes = check_links(links, Protocol.BOTH, str(source.monitor))
-                report.errors.extend(link_errors)
-                report.notes.extend(notes)
-            if node not in nodes:
-                listed = ", ".join(nodes)
-                report.error(source.nodes, 0, "", f"this node, {node}, is not listed (have {listed})")
-        read = attempt(lambda: read_services(stage / "services"))
-        lines = read if isinstance(read, tuple) else ()
+                draft.errors.extend(link_errors)
+                draft.notes.extend(notes)
+        if nodes is not None and node not in nodes:
+            draft.error(source.nodes, 0, "", f"this node, {node}, is not listed (have {', '.join(nodes)})")
+        lines = attempt(lambda: read_services(stage / "services")) or ()
         settings = attempt(lambda: read_settings(stage, under_root=root.top != Path("/")))
-        if isinstance(settings, Settings) and settings.protocol is not Protocol.BOTH:
+        if settings is not None and settings.protocol is not Protocol.BOTH:
             message = "is not both after all: remove it there, and import again"
-            report.error(root.hb / "conf.d", 0, "protocol", message)
+            draft.error(root.hb / "conf.d", 0, "protocol", message)
     if len(lines) > SERVICES_MAX:
         message = f"{len(lines)} services: next to a node with OpenHA at most {SERVICES_MAX} are possible"
-        report.error(source.services, 0, "", message)
+        draft.error(source.services, 0, "", message)
     for line in lines:
-        unknown = [name for name in line.nodes if isinstance(nodes, tuple) and name not in nodes]
+        unknown = [name for name in line.nodes if nodes is not None and name not in nodes]
         if unknown and node in line.nodes:
             message = f"{', '.join(unknown)} is not in {source.nodes}: add it there"
-            report.error(source.services, line.line, "primary, secondary", message)
+            draft.error(source.services, line.line, "primary, secondary", message)
     return lines
 
 
-def _note_tunables(source: OpenHaSetup, findings: ImportFindings) -> None:
+def _note_tunables(source: OpenHaSetup, draft: ImportDraft) -> None:
     """Report the effect of each tunable."""
     effects = {
         "HEARTBEAT_TALK_DELAY_ON_START": "has no counterpart: wait_for_peer of hb.conf (90 s) is how long a "
@@ -211,4 +186,4 @@ def _note_tunables(source: OpenHaSetup, findings: ImportFindings) -> None:
     }
     for name, tunable in source.tunables.items():
         if name in effects and source.tunables_path is not None:
-            findings.note(source.tunables_path, tunable.line, f"{name} {effects[name]}")
+            draft.note(source.tunables_path, tunable.line, f"{name} {effects[name]}")

@@ -1,7 +1,7 @@
 """hbmgr import: what becomes of a service, and may it be taken over by this daemon now?
 
 A service that runs here must go on running: a script-driven service cannot be probed, so its state file
-decides whether it is *marked* as started here. In doubt it counts as running, since a wrong "stopped" lets
+decides whether it is *flagged* as started here. In doubt it counts as running, since a wrong "stopped" lets
 two nodes run it, and a wrong "running" only waits for an operator.
 """
 
@@ -11,10 +11,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Mapping, Optional
 
-from opensvc_hb.cli.hbmgr.importing.convert import ImportFindings
-from opensvc_hb.cli.hbmgr.importing.source import BadState, OpenHaSetup, booted_at, date_text, read_state
+from opensvc_hb.cli.hbmgr.importing.convert import ImportDraft
+from opensvc_hb.cli.hbmgr.importing.source import BadState, booted_at, date_text, read_state
 from opensvc_hb.core.model.states import State
-from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import ServiceLine, linked_service
 
 # States in which an instance runs here, or may run.
@@ -41,142 +40,115 @@ class PlannedService:
 
     @property
     def svcname(self) -> str:
-        """The service's name in actions, logs and marks."""
+        """The service's name in actions, logs and flags."""
         return self.agent or self.line.name
 
 
-def planned_service(
-    source: OpenHaSetup,
-    root: Root,
-    node: str,
-    line: ServiceLine,
-    agents: Mapping[str, str],
-    openha_runs: bool,
-    findings: ImportFindings,
-) -> PlannedService:
+def planned_service(draft: ImportDraft, line: ServiceLine, agents: Mapping[str, str]) -> PlannedService:
     """Return the import plan for one line of OpenHA's services file."""
-    agent = _agent_svcname(source, root, line, agents, findings)
-    is_ours = node in line.nodes
-    if not is_ours:
-        findings.note(source.services, line.line, f"{line.name} is not this node's: kept, and not cared for")
+    agent, path = _agent_svcname(draft, line, agents), draft.source.services
+    if draft.node not in line.nodes:
+        draft.note(path, line.line, f"{line.name} is not this node's: kept, and not cared for")
         return PlannedService(line, agent, False, None, False)
     if agent is None:
-        _check_scripts(source, line, findings)
-    state = _own_state(source, node, line, findings)
-    runs = state in COUNTED_AS_RUNNING
-    if runs and _is_of_an_earlier_boot(source, node, line, agent, findings):
-        runs = False
-    rival = _competing_node(source, node, line, state, openha_runs, findings) if runs else ""
+        _check_scripts(draft, line)
+    state = _own_state(draft, line)
+    runs = state in COUNTED_AS_RUNNING and not _is_of_an_earlier_boot(draft, line, agent)
+    rival = _competing_node(draft, line, state) if runs else ""
     return PlannedService(line, agent, True, state, runs, rival)
 
 
-def _is_of_an_earlier_boot(
-    source: OpenHaSetup, node: str, line: ServiceLine, agent: Optional[str], findings: ImportFindings
-) -> bool:
+def _is_of_an_earlier_boot(draft: ImportDraft, line: ServiceLine, agent: Optional[str]) -> bool:
     """Tell whether a service's state file was written before this boot, and report it if so."""
-    path = source.states / line.name / f"STATE.{node}"
+    path = draft.source.state_file(line.name, draft.node)
     written_at = path.stat().st_mtime
     if written_at > booted_at() - CLOCK_SLACK_S:
         return False
     since = f"{line.name} is said to run here since {date_text(written_at)}, before this node booted"
     if agent is None:
-        findings.error(path, 0, "", f"{since}: {_force_state_advice(source, line)}")
+        draft.error(path, 0, "", f"{since}: {_force_state_advice(draft, line)}")
     else:
-        findings.note(path, 0, f"{since}: what counts is what the agent finds")
+        draft.note(path, 0, f"{since}: what counts is what the agent finds")
     return True
 
 
-def _competing_node(
-    source: OpenHaSetup,
-    node: str,
-    line: ServiceLine,
-    own_state: Optional[State],
-    openha_runs: bool,
-    findings: ImportFindings,
-) -> str:
+def _competing_node(draft: ImportDraft, line: ServiceLine, own_state: Optional[State]) -> str:
     """Return the node that runs the service, or would start it next; "" if there is none."""
     # While OpenHA runs here, there is still time to freeze the service there, so that is only a note.
+    source = draft.source
     for other in line.nodes:
-        state = read_state(source, line.name, other) if other != node else None
+        state = read_state(source, line.name, other) if other != draft.node else None
         if not isinstance(state, State):
             continue
         if state is not State.STOPPED and not (own_state is State.STARTED and state in _PEER_RUNNING_STATES):
             continue
-        path = source.states / line.name / f"STATE.{other}"
+        path = source.state_file(line.name, other)
         freeze = f"on {other}: {source.service_command} -A {line.name} freeze-stop"
         danger = f"would start it as soon as it does not hear this node: before OpenHA ends here, {freeze}"
         if state in _PEER_RUNNING_STATES:
             danger = f"has it {state.name}: stop it on one of the two"
-        if openha_runs:
-            findings.note(path, 0, f"{line.name} runs here, and {other} {danger}")
+        if draft.openha_runs:
+            draft.note(path, 0, f"{line.name} runs here, and {other} {danger}")
         else:
             message = (
                 f"{line.name} runs here, and was {state.name} on {other} as OpenHA ended, not frozen: it "
                 f"starts there, too. At once, here: {source.init} restart (which stops no service); "
                 f"{freeze}; then end OpenHA's daemons here, and import again"
             )
-            findings.error(path, 0, "", message)
+            draft.error(path, 0, "", message)
         return other
     return ""
 
 
-def _agent_svcname(
-    source: OpenHaSetup, root: Root, line: ServiceLine, agents: Mapping[str, str], report: ImportFindings
-) -> Optional[str]:
+def _agent_svcname(draft: ImportDraft, line: ServiceLine, agents: Mapping[str, str]) -> Optional[str]:
     """Return a service's name in the agent; None if only scripts drive the service."""
-    linked = linked_service(line.script)
+    root, linked = draft.root, linked_service(line.script)
     name = linked or agents.get(line.name, line.name)
     files = [path for path in (root.etc / f"{name}.env", root.etc / f"{name}.conf") if path.exists()]
     if linked is not None and not files:
         text = f"{line.script} leads to svcmgr, but there is no {root.etc / name}.env or .conf: put it there"
-        report.error(source.services, line.line, "script", text)
+        draft.error(draft.source.services, line.line, "script", text)
     if linked is None and files:
         text = (
             f"{line.name} has the file {files[0]}: it is the agent's service from now on, and {line.script} "
             "is no more called; to have it called, rename the file"
         )
-        report.note(source.services, line.line, text)
+        draft.note(draft.source.services, line.line, text)
     return name if files or linked else None
 
 
-def _check_scripts(source: OpenHaSetup, line: ServiceLine, report: ImportFindings) -> None:
+def _check_scripts(draft: ImportDraft, line: ServiceLine) -> None:
+    path = draft.source.services
     for script in dict.fromkeys((line.script, line.check_script)):
-        path = Path(script)
-        if not path.exists():
-            message = f"{script} does not exist here now (a start fails until it does)"
-            report.note(source.services, line.line, message)
-        elif not path.stat().st_mode & 0o111:
-            report.note(source.services, line.line, f"{script} is not executable: a start fails: chmod +x it")
+        if not Path(script).exists():
+            draft.note(path, line.line, f"{script} does not exist here now (a start fails until it does)")
+        elif not Path(script).stat().st_mode & 0o111:
+            draft.note(path, line.line, f"{script} is not executable: a start fails: chmod +x it")
 
 
-def _own_state(source: OpenHaSetup, node: str, line: ServiceLine, report: ImportFindings) -> Optional[State]:
-    state = read_state(source, line.name, node)
+def _own_state(draft: ImportDraft, line: ServiceLine) -> Optional[State]:
+    state = read_state(draft.source, line.name, draft.node)
     if isinstance(state, BadState):
-        report.error(state.path, 0, "", f"{state.reason}; {_force_state_advice(source, line)}")
+        draft.error(state.path, 0, "", f"{state.reason}; {_force_state_advice(draft, line)}")
         return None
-    path = source.states / line.name / f"STATE.{node}"
+    path = draft.source.state_file(line.name, draft.node)
     if state in AMBIGUOUS_STATES:
-        report.error(
-            path,
-            0,
-            "",
-            f"{line.name} is {state.name}: wait until that has ended, or {_force_state_advice(source, line)}",
-        )
+        advice = f"wait until that has ended, or {_force_state_advice(draft, line)}"
+        draft.error(path, 0, "", f"{line.name} is {state.name}: {advice}")
     elif state is State.START_READY:
-        report.note(
-            path, 0, f"{line.name} is {_START_READY}; it is counted as running: look, before you unfreeze it"
-        )
+        advice = "it is counted as running: look, before you unfreeze it"
+        draft.note(path, 0, f"{line.name} is {_START_READY}; {advice}")
     elif state in (State.START_FAILED, State.STOP_FAILED):
         message = (
             f"{line.name} is {state.name}: something of it may run, so it is counted as running and nobody "
             f"takes it over; once you have looked: hbmgr freeze-stop {line.name}"
         )
-        report.note(path, 0, message)
+        draft.note(path, 0, message)
     return state
 
 
-def _force_state_advice(source: OpenHaSetup, line: ServiceLine) -> str:
-    command = f"{source.service_command} -A {line.name}"
+def _force_state_advice(draft: ImportDraft, line: ServiceLine) -> str:
+    command = f"{draft.source.service_command} -A {line.name}"
     return (
         f"say where it stands, with OpenHA's own {command} force-start (it runs) or "
         f"{command} force-stop (it does not), and import again"

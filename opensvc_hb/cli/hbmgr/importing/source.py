@@ -3,8 +3,6 @@
 Reads a legacy tree (`/usr/local/cluster`: conf/, services/), an FHS tree (a root under which
 etc/openha and var/lib/openha lie), or what the EZ_* variables name. Writes nothing, and runs
 nothing: the tunables are a fragment of shell, of which only lines `NAME=VALUE` are understood.
-
-Called by `hbmgr import`.
 """
 
 from __future__ import annotations
@@ -24,12 +22,7 @@ from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing import text_file
 
 # Searched in this order; the first that exists counts.
-TUNABLE_FILES = (
-    "etc/defaults/openha",
-    "etc/default/openha",
-    "etc/sysconfig/openha",
-    "etc/rc.config.d/openha",
-)
+TUNABLE_FILES = [f"etc/{folder}/openha" for folder in ("defaults", "default", "sysconfig", "rc.config.d")]
 EZ_NAMES = ("EZ_NODES", "EZ_MONITOR", "EZ_SERVICES", "EZ_VAR")
 _NEEDED_VARIABLE = re.compile(rf"\b(?:{'|'.join(EZ_NAMES)}|EZ_BIN)\b")
 
@@ -44,13 +37,6 @@ class Layout(enum.Enum):
 
 class NotOpenHA(HbError):
     """The named directory has no installation of OpenHA."""
-
-    def __init__(self, directory: Path) -> None:
-        super().__init__(
-            f"{directory}: no OpenHA here: neither conf/monitor (as in /usr/local/cluster) "
-            "nor etc/openha; name the one, or the root of the other (/), or set EZ_NODES, EZ_MONITOR, "
-            "EZ_SERVICES and EZ_VAR"
-        )
 
 
 @dataclass(frozen=True)
@@ -77,6 +63,9 @@ class OpenHaSetup:
     tunables: Mapping[str, Tunable] = field(default_factory=dict)
     errors: tuple[ConfigurationError, ...] = ()  # errors in the tunables
     notes: tuple[str, ...] = ()  # about lines of the tunables that are ignored
+
+    def state_file(self, service: str, node: str) -> Path:
+        return self.states / service / f"STATE.{node}"
 
     @property
     def service_command(self) -> str:
@@ -116,14 +105,16 @@ def find_source(directory: Path, root: Root, environment: Mapping[str, str]) -> 
         conf = var = programs = directory
         scripts = [top / "etc/init.d/openha", top / "etc/init.d/ezha"]
     else:
-        raise NotOpenHA(directory)
+        raise NotOpenHA(
+            f"{directory}: no OpenHA here: neither conf/monitor (as in /usr/local/cluster) nor etc/openha; "
+            "name the one, or the root of the other (/), or set EZ_NODES, EZ_MONITOR, EZ_SERVICES and EZ_VAR"
+        )
     path = next((top / name for name in TUNABLE_FILES if (top / name).is_file()), None)
     tunables, errors, notes = read_tunables(path) if path is not None else ({}, [], [])
 
     def resolve(name: str, default: Path) -> Path:
-        given = environment.get(name)
-        if given:
-            return Path(given)
+        if environment.get(name):
+            return Path(environment[name])
         if name in tunables and tunables[name].value.startswith("/"):
             return top / tunables[name].value.lstrip("/")
         return default
@@ -183,9 +174,7 @@ def read_tunables(path: Path) -> tuple[dict[str, Tunable], list[ConfigurationErr
     notes: list[str] = []
     for number, raw in enumerate(text.splitlines(), start=1):
         line = raw.strip()
-        if not line or line.startswith("#") or line in ("export", "set -a", "set +a"):
-            continue
-        if re.fullmatch(r"export(\s+\w+)+", line):
+        if not line or line.startswith("#") or re.fullmatch(r"export(\s+\w+)*|set [-+]a", line):
             continue
         assigned = parse_assignment(line)
         if assigned:
@@ -202,7 +191,7 @@ def read_state(source: OpenHaSetup, service: str, node: str) -> Union[State, Bad
     """Return the state of a service on a node, as OpenHA reads its file."""
     # OpenHA creates a missing file as FROZEN_STOP when it reads it. `-` is a truncated negative number, which
     # OpenHA reads as STOPPED.
-    path = source.states / service / f"STATE.{node}"
+    path = source.state_file(service, node)
     try:
         with path.open("rb") as file:
             first_byte = file.read(1)

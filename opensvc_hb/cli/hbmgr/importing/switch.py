@@ -5,8 +5,6 @@ operator can act on states that are no longer updated. `chmod a+x` enables the p
 
 What OpenHA started under systemd lives in the control group of its unit, and `systemctl stop` would kill it
 there, also with `disable --now`. A drop-in keeps it from that.
-
-Runs in: the process of a command.
 """
 
 from __future__ import annotations
@@ -47,8 +45,7 @@ def disable_openha(root: Root, directories: Sequence[Path]) -> None:
         for program in _programs(directory):
             _set_mode(program, program.stat().st_mode & 0o666)
     if directories and _has_unit(root):
-        program = directories[0] / MONITOR
-        drop_in.install(root, UNIT, _DROP_IN_TEXT.format(program=program))
+        drop_in.install(root, UNIT, _DROP_IN_TEXT.format(program=directories[0] / MONITOR))
 
 
 def enable_openha(root: Root, directories: Sequence[Path]) -> None:

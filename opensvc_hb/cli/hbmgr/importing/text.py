@@ -10,26 +10,18 @@ from opensvc_hb.cli.hbmgr.importing.services import PlannedService
 from opensvc_hb.node.paths import Root
 
 
-def next_steps(plan: ImportPlan, root: Root) -> tuple[str, ...]:
+def next_steps(plan: ImportPlan, root: Root) -> list[str]:
     """Return the manual steps that follow an import, in order."""
-    steps = []
-    if not (root.hb / "key").exists():
-        steps.append("once for the cluster: hbmgr keygen; copy /etc/opensvc/hb/key to the other node")
-    steps += [
+    keygen = "once for the cluster: hbmgr keygen; copy /etc/opensvc/hb/key to the other node"
+    unfreeze = f"{plan.source.service_command} -A SVC unfreeze"
+    return [
+        *([] if (root.hb / "key").exists() else [keygen]),
         "hbmgr check",
         "systemctl enable --now opensvc-hb",
         "hbmgr links: wait until the other node is heard",
         "hbmgr import --unfreeze",
-        "on the other node: unfreeze what was frozen there for this "
-        f"({plan.source.service_command} -A SVC unfreeze)",
+        f"on the other node: unfreeze what was frozen there for this ({unfreeze})",
     ]
-    return tuple(steps)
-
-
-def _kind_text(service: PlannedService) -> str:
-    if service.agent is None:
-        return f"script {service.line.script}"
-    return f"agent's service {service.agent}"
 
 
 def _state_forecast(service: PlannedService) -> str:
@@ -66,11 +58,7 @@ def plan_document(plan: ImportPlan, root: Root, backup: Optional[Path], is_writt
             "tunables": None if source.tunables_path is None else str(source.tunables_path),
         },
         "files": [
-            {
-                "path": str(file.path),
-                "change": file.change,
-                "content": file.content.decode("utf-8", "replace"),
-            }
+            {"path": str(file.path), "change": file.change, "content": file.content.decode(errors="replace")}
             for file in plan.files
         ],
         "services": {
@@ -88,7 +76,7 @@ def plan_document(plan: ImportPlan, root: Root, backup: Optional[Path], is_writt
         "switched_off": [str(directory) for directory in plan.programs],
         "notes": list(plan.notes),
         "errors": [str(error) for error in plan.errors],
-        "next": list(next_steps(plan, root)),
+        "next": next_steps(plan, root),
     }
 
 
@@ -111,7 +99,8 @@ def plan_text(plan: ImportPlan, root: Root, backup: Optional[Path], is_written: 
         lines.append(f"backup of what was replaced: {backup}")
     for service in plan.services:
         line = service.line
-        lines.append(f"service {line.name}: {line.primary}, then {line.secondary}; {_kind_text(service)}")
+        kind = f"script {line.script}" if service.agent is None else f"agent's service {service.agent}"
+        lines.append(f"service {line.name}: {line.primary}, then {line.secondary}; {kind}")
         lines.append(f"    {_state_forecast(service)}")
     for directory in plan.programs:
         verb = "switched off" if is_written else "would switch off"

@@ -1,6 +1,6 @@
 """What is done on one node with an application that has no service yet: find its data, stop it, restart it.
 
-Called by `node`.
+Called by `service_steps`.
 """
 
 from __future__ import annotations
@@ -45,9 +45,8 @@ class NewService:
         self.loader = Loader(root, node, write_log=lambda _lines: None)  # the service's log has the lines
         choice = choose_agent(root)
         self.agent = choice.active  # None for the embedded agent
-        self.path = (
-            root.etc / f"{self.name}{SUFFIXES[0] if choice.agent is None else suffix_of(choice.agent)}"
-        )
+        suffix = SUFFIXES[0] if choice.agent is None else suffix_of(choice.agent)
+        self.path = root.etc / f"{self.name}{suffix}"
         self.config = ResolvedConfig(parse(self.text, str(self.path), KEYS), self.name, node)
         self.service = None if self.agent else self.loader.check_text(self.name, self.path, self.text).service
 
@@ -72,23 +71,18 @@ class NewService:
         if value_of(self.config, "container#1", "type") != "compose" or self.application is None:
             return {}
         texts = {entry.keyword: entry.value for entry in self.config.file.entries("container#1")}
-        return {
-            **texts,
-            **{key: str(self.application.options.get(key) or "") for key in ("file", "directory")},
-        }
+        return texts | {key: str(self.application.options.get(key) or "") for key in ("file", "directory")}
 
     def data_places(self) -> dict[str, Any]:
         """Return the data that would not move, their size, and the directories that its units name."""
         runtime = str(self.loader.root.run)
         unit_apps = (belongings.Application((d,), has_section=False) for d in self.units)
-        agent_holdings = all_holdings(
-            self._holds(), [belongings.Belongings(d, runtime, run) for d in unit_apps if self.agent]
-        )
+        unit_belongings = [belongings.Belongings(app, runtime, run) for app in unit_apps if self.agent]
+        agent_holdings = all_holdings(self._holds(), unit_belongings)
         homes = inventory.data_directories(self.units)
         # A stopped unit has no processes that show its data, and a new project has no containers.
-        extra_places = [
-            DataPlace(d, "its unit names it") for d in homes if d.startswith("/var/") and measure(d).files
-        ]
+        filled = [home for home in homes if home.startswith("/var/") and measure(home).files]
+        extra_places = [DataPlace(home, "its unit names it") for home in filled]
         extra_places += containers.data_places(self.compose_section()) if self.compose_section() else []
         holdings = agent_holdings if self.service is None else all_holds_of(self.service)
         local = unmoved_data(self.loader.root, self.config, holdings, extra_places)
@@ -109,9 +103,8 @@ class NewService:
         if self.agent is not None:
             return bool(self._stop_commands())
         # A project with one crashed container is down, but its other containers write on.
-        return any(resource.status() is Status.UP for resource in self.resources("app", "container")) or bool(
-            self._live_containers()
-        )
+        is_up = any(resource.status() is Status.UP for resource in self.resources("app", "container"))
+        return is_up or bool(self._live_containers())
 
     def _live_containers(self) -> list[Any]:
         existing = Containers([h for h in self._holds() if h.kind in CONTAINER_KINDS], run).existing()

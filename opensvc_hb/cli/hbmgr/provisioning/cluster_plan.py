@@ -89,19 +89,13 @@ def shared_nets(here: Sequence[Address], there: Sequence[Address]) -> list[Share
     """Return the networks that both nodes share, each interface once."""
     # If both nodes have the same address, each has its own bridge, such as docker's.
     nets: list[SharedNet] = []
-    for own in sorted(here, key=_version):
+    for own in sorted(here, key=lambda own: ipaddress.ip_address(own.address).version):
         for other in there:
-            taken = any(
-                own.interface == net.here.interface or other.interface == net.there.interface for net in nets
-            )
+            taken = any(own.interface == a.interface or other.interface == b.interface for a, b in nets)
             if not taken and own.address != other.address and _subnet(own) == _subnet(other):
                 nets.append(SharedNet(own, other))
     order = list(dict.fromkeys(own.interface for own in here))
     return sorted(nets, key=lambda network: order.index(network.here.interface))
-
-
-def _version(address: Address) -> int:
-    return ipaddress.ip_address(address.address).version
 
 
 def _subnet(address: Address) -> object:
@@ -121,7 +115,8 @@ def shared_disks(here: Sequence[DiskInfo], there: Sequence[DiskInfo]) -> list[tu
 
 def cluster_files(spec: WantedCluster) -> list[File]:
     """Return the cluster's files except keys and passwords; `monitor` is the last."""
-    files = [File("nodes", _nodes_text(spec))]
+    nodes = ["# The nodes, as `uname -n` says there. The same file on all.", *_nodes(spec)]
+    files = [File("nodes", "\n".join(nodes) + "\n")]
     if spec.etcd is not None and (spec.etcd.ca or spec.etcd.user):
         files.append(File("conf.d/etcd.conf", _etcd_text(spec.etcd, spec.folder)))
     if spec.bmcs is not None:
@@ -132,11 +127,6 @@ def cluster_files(spec: WantedCluster) -> list[File]:
 def significant_lines(text: str) -> set[str]:
     """Return the lines of a file without comments and blanks."""
     return {" ".join(columns) for _, columns in split_columns(text)}
-
-
-def _nodes_text(cluster: WantedCluster) -> str:
-    lines = ["# The nodes, as `uname -n` says there. The same file on all.", *_nodes(cluster)]
-    return "\n".join(lines) + "\n"
 
 
 def _nodes(cluster: WantedCluster) -> list[str]:
@@ -153,14 +143,9 @@ def _monitor_text(spec: WantedCluster) -> str:
     for number, network in enumerate(spec.networks):
         ends = {spec.here: network.here, spec.there: network.there}
         names = " and ".join(dict.fromkeys(ends[node].interface for node in _nodes(spec)))
-        lines += [
-            "",
-            f"# Network {number + 1}, {names}: where the other one listens, and its address.",
-        ]
-        rows = []
-        for node, other in zip(_nodes(spec), reversed(_nodes(spec))):
-            rows.append((node, "unicast", ends[other].interface, ends[other].address, str(PORT), timeout))
-        lines += align(rows)
+        lines += ["", f"# Network {number + 1}, {names}: where the other one listens, and its address."]
+        pairs = zip(_nodes(spec), (ends[other] for other in reversed(_nodes(spec))))
+        lines += align([(n, "unicast", to.interface, to.address, str(PORT), timeout) for n, to in pairs])
     if spec.disk:
         lines += [
             "",
@@ -203,13 +188,7 @@ fence_delay = 10
 def fence_sections(bmcs: Bmcs, folder: str) -> str:
     lines = []
     for node, address in sorted(bmcs.addresses.items()):
-        options: dict[str, str] = {
-            "node": node,
-            "agent": "fence_ipmilan",
-            "ip": address,
-            "lanplus": "1",
-            "username": bmcs.user,
-            "password_script": f"/usr/bin/cat {folder}/{bmcs.password_file}",
-        }
-        lines += ["", f"[fence#{node}]", *(f"{keyword} = {value}" for keyword, value in options.items())]
+        lines += ["", f"[fence#{node}]", f"node = {node}", "agent = fence_ipmilan", f"ip = {address}"]
+        lines += ["lanplus = 1", f"username = {bmcs.user}"]
+        lines.append(f"password_script = /usr/bin/cat {folder}/{bmcs.password_file}")
     return "\n".join(lines) + "\n"

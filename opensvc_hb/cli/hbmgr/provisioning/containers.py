@@ -179,11 +179,8 @@ def _mount_differences(config: Mapping[str, Any], container: Container) -> Itera
         expected, actual = mount.get("source"), container.mounts.get(os.path.normpath(mount["target"]), "")
         if expected and mount["type"] == "volume":
             expected = config["volumes"][expected]["name"]
-        if (
-            expected
-            and mount["type"] in ("bind", "volume")
-            and os.path.realpath(expected) != os.path.realpath(actual)
-        ):
+        has_source = expected and mount["type"] in ("bind", "volume")
+        if has_source and os.path.realpath(expected) != os.path.realpath(actual):
             yield f"{container.name} has {actual or 'nothing'} at {mount['target']}, and would get {expected}"
 
 

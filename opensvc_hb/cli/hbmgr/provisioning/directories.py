@@ -1,7 +1,7 @@
 """What does a data directory hold on this node, and how is it kept out of an application's way?
 
 A directory whose data have gone to a shared disk is renamed, and an empty one takes its place. So no mount
-hides files, and nothing starts on the old ones. Called by `node` and `add/data_disk`.
+hides files, and nothing starts on the old ones. Called by `service_steps` and `add/data_disk`.
 """
 
 from __future__ import annotations

@@ -7,6 +7,7 @@ private disks with equal names. So one node writes a marker, the other reads it,
 from __future__ import annotations
 
 import os
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Sequence
@@ -63,21 +64,19 @@ def disk_content(path: str) -> str:
     facts = device_facts(path)
     if isinstance(facts, str):
         return facts
-    file = DiskFile()
-
-    def read(extent: Extent) -> bytes:
-        return file.read(extent.start * BLOCK_BYTES, (extent.end - extent.start) * BLOCK_BYTES)
-
     try:
-        file.open(path, os.O_RDONLY | os.O_DIRECT)
-        head = read(DISK_HEAD)
-        if head.startswith(_MARKER_PREFIX) and not head[MARKER_BYTES:].strip(b"\0"):
-            return facts.in_use_by  # left behind by a setup that was killed
-        return facts.in_use_by or foreign_data_at(read, SLOT_EXTENT, (), "", b"")
+        with closing(DiskFile()) as file:
+            file.open(path, os.O_RDONLY | os.O_DIRECT)
+            head = read_extent(file, DISK_HEAD)
+            if head.startswith(_MARKER_PREFIX) and not head[MARKER_BYTES:].strip(b"\0"):
+                return facts.in_use_by  # left behind by a setup that was killed
+            return facts.in_use_by or foreign_data_at(partial(read_extent, file), SLOT_EXTENT, (), "", b"")
     except OSError as error:
         return error_text(error)
-    finally:
-        file.close()
+
+
+def read_extent(file: DiskFile, extent: Extent) -> bytes:
+    return file.read(extent.start * BLOCK_BYTES, (extent.end - extent.start) * BLOCK_BYTES)
 
 
 def probe_disk(path: str, token: str, writes: bool, block: int = 0) -> bool:
@@ -85,12 +84,9 @@ def probe_disk(path: str, token: str, writes: bool, block: int = 0) -> bool:
     # `block`: any block of the sector to use. Returns whether the marker is there now. Raises OSError.
     start = block * BLOCK_BYTES // MARKER_BYTES * MARKER_BYTES
     marker = (_MARKER_PREFIX + token.encode()).ljust(MARKER_BYTES, b"\0") if token else bytes(MARKER_BYTES)
-    file = DiskFile()
-    try:
+    with closing(DiskFile()) as file:
         file.open(path, (os.O_RDWR if writes else os.O_RDONLY) | os.O_DIRECT)
         if writes:
             file.write(start, marker)
             file.sync()
         return file.read(start, MARKER_BYTES) == marker
-    finally:
-        file.close()

@@ -9,12 +9,18 @@ from __future__ import annotations
 import argparse
 import os
 import sys
+from contextlib import closing
 from functools import partial
 from typing import Sequence
 
 from opensvc_hb.agent.support.parallel import run_forked
 from opensvc_hb.cli.hbmgr.asking import print_result
-from opensvc_hb.cli.hbmgr.provisioning.discovery import SLOT_EXTENT, disk_content
+from opensvc_hb.cli.hbmgr.provisioning.discovery import (
+    ANSWERS_WITHIN_S,
+    SLOT_EXTENT,
+    disk_content,
+    read_extent,
+)
 from opensvc_hb.core.model.config import Link
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
@@ -29,8 +35,6 @@ from opensvc_hb.links.wire.sectors import Extent
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
 from opensvc_hb.linux.storage.disk_file import DiskFile
 from opensvc_hb.node.paths import Root, node_name
-
-ANSWERS_WITHIN_S = 5.0
 
 
 class NotCleared(HbError):
@@ -76,11 +80,8 @@ def clear_disk(options: argparse.Namespace, root: Root) -> ExitCode:
             raise ConfigurationError(str(root.hb / "monitor"), 0, "", f"no line has the disk {device}")
         refusals = [refusal for link in links if (refusal := _write_refusal(files, link))]
         extents = [slot_extent(link, files.settings.protocol, files.links) for link in links]
-        node, tag, next_step = (
-            links[0].node,
-            files.keyring.cluster_tag,
-            "the daemon of each node writes there within seconds",
-        )
+        node, tag = links[0].node, files.keyring.cluster_tag
+        next_step = "the daemon of each node writes there within seconds"
     else:  # before `hbmgr setup`
         refusals = [f"{device} holds {content}" for content in [disk_content(device)] if content]
         extents, node, tag, next_step = [SLOT_EXTENT], "", b"", f"now: hbmgr setup NODE --disk {device}"
@@ -90,9 +91,8 @@ def clear_disk(options: argparse.Namespace, root: Root) -> ExitCode:
         text = f"{device}: cleared; {next_step}"
     else:
         text = f"{device}: it holds nothing else, so nothing was cleared"
-    print_result(
-        options, {"ok": True, "device": device, "cleared": bool(refusals), "text": text}, f"{text}\n"
-    )
+    document = {"ok": True, "device": device, "cleared": bool(refusals), "text": text}
+    print_result(options, document, f"{text}\n")
     return ExitCode.DONE
 
 
@@ -115,18 +115,12 @@ def _confirm_loss(options: argparse.Namespace, device: str, problem: str) -> Non
 
 def _clear(device: str, extents: Sequence[Extent], node: str, tag: bytes) -> None:
     """Erase foreign content, but not the slots, which other nodes may be writing."""
-    file = DiskFile()
-
-    def read(extent: Extent) -> bytes:
-        return file.read(extent.start * BLOCK_BYTES, (extent.end - extent.start) * BLOCK_BYTES)
-
     try:
-        file.open(device, os.O_RDWR | os.O_EXCL)
-        file.drop_cache(0, 0)
-        for start, end in extents_to_erase(read, extents, node, tag):
-            file.write(start * BLOCK_BYTES, bytes((end - start) * BLOCK_BYTES))
-        file.sync()
+        with closing(DiskFile()) as file:
+            file.open(device, os.O_RDWR | os.O_EXCL)
+            file.drop_cache(0, 0)
+            for start, end in extents_to_erase(partial(read_extent, file), extents, node, tag):
+                file.write(start * BLOCK_BYTES, bytes((end - start) * BLOCK_BYTES))
+            file.sync()
     except OSError as error:
         raise NotCleared(f"{device}: {error_text(error)}") from error
-    finally:
-        file.close()

@@ -1,7 +1,7 @@
 """What does `hbmgr add` do differently on a node whose services an installed OpenSVC agent drives?
 
 Our drivers may not be installed there, and the agent may know more than they do. So only the facts that hold
-for every agent are checked here. Called by `node`.
+for every agent are checked here. Called by `service_steps`.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """What does this node have that a new service could use: applications, disks, and places with data?
 
-Changes nothing. Called by `node`.
+Changes nothing. Called by `service_steps`.
 """
 
 from __future__ import annotations
@@ -38,10 +38,8 @@ _SYSTEM_UNIT_PREFIXES = (
 
 def unmanaged_programs(root: Root, node: str) -> dict[str, list[str]]:
     """Return the applications that run on this node and that no service names, by kind."""
-    units = stdout_of(
-        "systemctl", "list-units", "--type=service", "--state=running", "--plain", "--no-legend"
-    )
-    names = [line.split()[0] for line in units.splitlines() if line.strip()]
+    argv = ("systemctl", "list-units", "--type=service", "--state=running", "--plain", "--no-legend")
+    names = [line.split()[0] for line in stdout_of(*argv).splitlines() if line.strip()]
     by_kind = {
         "unit": [name for name in names if not name.startswith(_SYSTEM_UNIT_PREFIXES)],
         **{kind: containers.running_applications(kind) for kind in ("container", "compose")},
@@ -90,19 +88,17 @@ def existing_settings(kind: str, name: str) -> dict[str, str]:
 
 def stop_limit_s(unit: str) -> float:
     """Return how long systemd lets a unit take for its stop; 0 if it does not tell."""
-    return timespan_s(
-        stdout_of("systemctl", "show", "--value", "--property=TimeoutStopUSec", "--", unit).strip()
-    )
+    return timespan_s(_unit_property("TimeoutStopUSec", unit).strip())
+
+
+def _unit_property(name: str, *units: str) -> str:
+    return stdout_of("systemctl", "show", "--value", f"--property={name}", "--", *units) if units else ""
 
 
 def data_directories(units: Sequence[str]) -> list[str]:
     """Return the data directories that units name, such as by `StateDirectory=`."""
-    argv = ("systemctl", "show", "--value", "--property=RequiresMountsFor", "--")
-    paths = (
-        [path for path in stdout_of(*argv, *units).split() if is_below(path, ("/var/lib", "/srv"))]
-        if units
-        else []
-    )
+    required = _unit_property("RequiresMountsFor", *units).split()
+    paths = [path for path in required if is_below(path, ("/var/lib", "/srv"))]
     return sorted({folder for path in paths if not is_node_folder(folder := data_folder(f"{path}/file"))})
 
 
@@ -110,15 +106,8 @@ def device_of(disk: str) -> str:
     """Return the device that a path, or a tag such as UUID=..., stands for."""
     tag, equals, value = disk.partition("=")
     if equals and "/" not in tag:
-        output = stdout_of(
-            "blkid",
-            "--cache-file",
-            os.devnull,
-            "--output",
-            "device",
-            "--match-token",
-            f"{tag.upper()}={value}",
-        )
+        token = f"{tag.upper()}={value}"
+        output = stdout_of("blkid", "--cache-file", os.devnull, "--output", "device", "--match-token", token)
         disk = next(iter(output.split()), disk)
     return os.path.realpath(disk)
 
@@ -131,19 +120,12 @@ def disk_facts(disk: str) -> dict[str, Any]:
         return {"problem": facts}
     props = parse_properties(stdout_of("blkid", "--probe", "--output", "export", device))
     kind, problem = props.get("TYPE", "") if props.get("USAGE") == "filesystem" else "", ""
-    if not kind and (
-        other := facts.in_use_by or props.get("TYPE") or disk_content(device) or props.get("PTTYPE")
-    ):
+    other = not kind and (facts.in_use_by or props.get("TYPE") or disk_content(device) or props.get("PTTYPE"))
+    if other:
         other = "a heartbeat's slot" if other.startswith("a slot") else other
         problem = f"is in use: {other}" if facts.in_use_by else f"has no file system, but {other}"
-    label = props.get("LABEL", "").replace("\\", "")
-    return {
-        "problem": problem,
-        "size_bytes": facts.size_bytes,
-        "type": kind,
-        "label": label,
-        "uuid": props.get("UUID"),
-    }
+    label, uuid = props.get("LABEL", "").replace("\\", ""), props.get("UUID")
+    return {"problem": problem, "size_bytes": facts.size_bytes, "type": kind, "label": label, "uuid": uuid}
 
 
 def free_disks(root: Root, node: str) -> dict[str, dict[str, Any]]:

@@ -86,10 +86,9 @@ def run_remote_step(root: Root, node: str) -> ExitCode:
     fcntl.fcntl(1, fcntl.F_SETOWN, os.getpid())
     fcntl.fcntl(1, fcntl.F_SETFL, fcntl.fcntl(1, fcntl.F_GETFL) | os.O_ASYNC)
     _interrupt_if_abandoned()
+    lock_name = f"{subject if is_service_name(subject) else 'hb'}.step"
     try:
-        with service_lock(
-            root, f"{subject if is_service_name(subject) else 'hb'}.step", EARLIER_STEP_S, str(request["do"])
-        ):
+        with service_lock(root, lock_name, EARLIER_STEP_S, str(request["do"])):
             reply = run_step(root, node, request)
     except LockHeldError as error:
         reply = {"error": f"{error.holder or 'a step'} of an earlier command still runs: wait, or end it"}
@@ -222,7 +221,7 @@ def _printable(text: str) -> str:
 
 def _require_safe_name(file: File) -> None:
     """Refuse a name outside the heartbeat's own directory and conf.d; raises ValueError."""
-    name = file.name[len("conf.d/") :] if file.name.startswith("conf.d/") else file.name
+    name = file.name.removeprefix("conf.d/")
     if _printable(name) in ("", ".", "..") or "/" in name:
         raise ValueError(f"{file.name!r} is no file of the heartbeat's directory")
     if not 0 <= file.mode <= 0o777:
@@ -267,18 +266,13 @@ def _files_in(root: Root) -> list[File]:
 
 def _disk_content(_root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
     facts = device_facts(request["disk"])
-    return {
-        "holds": discovery.disk_content(request["disk"]),
-        "is_unused": not (isinstance(facts, str) or facts.in_use_by),
-    }
+    is_unused = not (isinstance(facts, str) or facts.in_use_by)
+    return {"holds": discovery.disk_content(request["disk"]), "is_unused": is_unused}
 
 
 def _probe_disk(_root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
-    return {
-        "is_there": discovery.probe_disk(
-            request["disk"], request["word"], request["writes"], request.get("at", 0)
-        )
-    }
+    is_there = discovery.probe_disk(request["disk"], request["word"], request["writes"], request.get("at", 0))
+    return {"is_there": is_there}
 
 
 def _validate(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
@@ -314,7 +308,7 @@ def _obstacles(root: Root, stage: Root, node: str) -> list[str]:
 
 
 def _write(root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
-    """Write files that do not exist yet, or still have the text in the request's `previous`."""
+    """Write files that do not exist yet, or still have the text in the request's `before`."""
     files = _request_files(request)
     allowed = {(file.name, file.text) for file in (*files, *_request_files(request, "before"))}
     for file in _files_in(root):

@@ -76,9 +76,8 @@ def choose_guard(has_disks: bool) -> int:
 
 def choose_disk(disks: Sequence[tuple[str, int]]) -> str:
     if not disks:
-        print(
-            "\nNo empty disk has the same lasting name on both nodes: /dev/mapper/... or /dev/disk/by-id/..."
-        )
+        examples = "/dev/mapper/... or /dev/disk/by-id/..."
+        print(f"\nNo empty disk has the same lasting name on both nodes: {examples}")
         return prompt("Its name", "", word)
     print("\nThese are empty, and both nodes have one of that name. The heartbeat needs one for itself:")
     return disks[choose_one([f"{name}  {size_text(size)}" for name, size in disks], "Number", 1) - 1][0]

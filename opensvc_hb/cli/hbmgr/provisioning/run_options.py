@@ -23,12 +23,7 @@ _OPTION_TABLE = """
     PidsLimit=pids-limit OomScoreAdj=oom-score-adj Runtime=runtime VolumesFrom=volumes-from
 """
 _OPTIONS = dict(pair.split("=") for pair in _OPTION_TABLE.split())
-_DEFAULTS = {
-    ("NetworkMode", "default"),
-    ("NetworkMode", "bridge"),
-    ("IpcMode", "private"),
-    ("Runtime", "runc"),
-}
+_DEFAULTS = {"NetworkMode": ["default", "bridge"], "IpcMode": ["private"], "Runtime": ["runc"]}
 # Settings that the engine fills in, that the cluster decides, or that `docker_keywords` writes itself.
 _SKIPPED = re.compile(
     r"Attach.*|StdinOnce|Image|Cmd|Entrypoint|Tty|OpenStdin|ExposedPorts|ArgsEscaped|RestartPolicy|ConsoleSize"
@@ -49,11 +44,8 @@ def docker_keywords(container: Mapping[str, Any], image: Mapping[str, Any]) -> d
     # If the tag has moved to another image, a start would replace the container.
     is_tagged = any(f"/{_tagged(config['Image'])}".endswith(f"/{tag}") for tag in tags)
     image_name = config["Image"] if is_tagged else image["Id"].rpartition(":")[2][:12]
-    args = [
-        f"--{option}=false"
-        for key, option in (("Tty", "tty"), ("OpenStdin", "interactive"))
-        if not config[key]
-    ]
+    terminal_options = {"Tty": "tty", "OpenStdin": "interactive"}
+    args = [f"--{option}=false" for key, option in terminal_options.items() if not config[key]]
     command = [] if config["Cmd"] == inherited.get("Cmd") else config["Cmd"] or []
     if config["Entrypoint"] != inherited.get("Entrypoint"):
         program, *command = (config["Entrypoint"] or [""]) + (config["Cmd"] or [])
@@ -62,15 +54,14 @@ def docker_keywords(container: Mapping[str, Any], image: Mapping[str, Any]) -> d
     own = {name, container["Id"][:12]}
     for network in networks:
         args += [f"--network-alias={alias}" for alias in network.get("Aliases") or () if alias not in own]
-        args += [
-            f"--ip{'6' * ('6' in key)}={ip}" for key, ip in (network.get("IPAMConfig") or {}).items() if ip
-        ]
+        addresses = network.get("IPAMConfig") or {}
+        args += [f"--ip{'6' * ('6' in key)}={ip}" for key, ip in addresses.items() if ip]
     settings = {**config, **container["HostConfig"], "SecondNetwork": networks[1:]}
     if re.fullmatch("host|container:.*", settings["NetworkMode"]):  # the name is not the container's own
         settings["Hostname"] = ""
     for key, value in settings.items():
         is_usual = value in (inherited.get(key), container["Id"][:12], 64 << 20 if key == "ShmSize" else None)
-        if value and not (is_usual or (key, str(value)) in _DEFAULTS or _SKIPPED.fullmatch(key)):
+        if value and not (is_usual or value in _DEFAULTS.get(key, ()) or _SKIPPED.fullmatch(key)):
             try:
                 args += _options_for(key, value, inherited.get(key) or ())
             except KeyError:
@@ -99,11 +90,9 @@ def _options_for(key: str, value: Any, inherited: Any) -> Iterator[str]:
         yield from [f"--log-driver={value['Type']}"] * (value["Type"] != "json-file")
         yield from (f"--log-opt={name}={item}" for name, item in (value["Config"] or {}).items())
     elif key == "Ulimits":
-        yield from ("--ulimit={Name}={Soft}:{Hard}".format(**entry) for entry in value)
+        yield from map("--ulimit={Name}={Soft}:{Hard}".format_map, value)
     elif key == "Devices":
-        yield from (
-            "--device={PathOnHost}:{PathInContainer}:{CgroupPermissions}".format(**item) for item in value
-        )
+        yield from map("--device={PathOnHost}:{PathInContainer}:{CgroupPermissions}".format_map, value)
     elif key == "NanoCpus":
         yield f"--cpus={value / 1e9:g}"
     else:

@@ -14,13 +14,8 @@ import tempfile
 from pathlib import Path
 from typing import Any, Mapping
 
-from opensvc_hb.agent.config.names import (
-    SUFFIXES,
-    is_service_name,
-    list_services,
-    make_heartbeat_command,
-    service_file,
-)
+from opensvc_hb.agent.config import names as service_names
+from opensvc_hb.agent.config.names import SUFFIXES, is_service_name, list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.service.change import BadNameError
@@ -71,7 +66,7 @@ def unpack(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
     else:
         with contextlib.suppress(HbError):  # an invalid file names no links
             make_links(agent, ResolvedConfig(read(service_file(root, name), known=KEYS), name, node))
-    make_heartbeat_command(root, name)
+    service_names.make_heartbeat_command(root, name)
     return {}
 
 

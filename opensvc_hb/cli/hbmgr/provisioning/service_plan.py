@@ -140,11 +140,8 @@ def interfaces_of(text: str, node_facts: Mapping[str, Mapping[str, Any]]) -> tup
 def shared_networks(node_facts: Mapping[str, Mapping[str, Any]]) -> str:
     """Return the networks that all nodes share, as text for a prompt."""
     nets = [
-        {
-            str(ipaddress.ip_network(f"{own_address}/{length}", strict=False)): own_address
-            for _, own_address, length, *_ in facts["addresses"]
-        }
-        for facts in node_facts.values()
+        {str(ipaddress.ip_interface(f"{ip}/{length}").network): ip for _, ip, length, *_ in node["addresses"]}
+        for node in node_facts.values()
     ]
     # If all nodes have the same address, such as docker's bridge, each has a network of its own.
     shared = [net for net in nets[0] if len({other.get(net) for other in nets} - {None}) == len(nets)]

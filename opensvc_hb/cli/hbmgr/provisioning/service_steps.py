@@ -56,14 +56,18 @@ def service_status(status: NodeStatus, name: str) -> ServiceStatus:
     return next((it for key, it in status["services"].items() if name in (key, it["service"])), None) or {}
 
 
+def _status_of(root: Root, name: str) -> ServiceStatus:
+    return service_status(query(root, {"request": "status"})["status"], name)
+
+
 def nodes_running(root: Root, name: str) -> list[str]:
     """Return the nodes on which a service runs, as the daemon of this node sees it; raises DaemonDown."""
-    return runs_on(service_status(query(root, {"request": "status"})["status"], name))
+    return runs_on(_status_of(root, name))
 
 
 def is_at_rest(root: Root, name: str) -> bool:
     """Tell whether the cluster neither runs a service nor may start it; raises DaemonDown."""
-    service = service_status(query(root, {"request": "status"})["status"], name)
+    service = _status_of(root, name)
     states = set(states_of(service).values())
     is_wanted = (service.get("wish") or {}).get("word") == "on"
     return not is_wanted and states <= {"FROZEN_STOP", "STOP_FAILED", "UNKNOWN"}
@@ -94,9 +98,8 @@ def _discover(root: Root, node: str, request: Request) -> dict[str, Any]:
     settings = {} if file else inventory.existing_settings(kind, program)
     if former and not Path(program).exists():  # the compose file is on the unmounted disk
         settings = {**settings, **former["keywords"]}
-    is_other_disk = former.get("disk") and inventory.device_of(former["disk"]) != inventory.device_of(
-        request["disk"] or ""
-    )
+    old_disk, new_disk = former.get("disk"), request["disk"] or ""
+    is_other_disk = old_disk and inventory.device_of(old_disk) != inventory.device_of(new_disk)
     return {
         "former": former if is_other_disk else {},
         "file": read_text(file).text if file else "",
@@ -119,10 +122,9 @@ def _validate(root: Root, node: str, request: Request) -> dict[str, Any]:
     new = NewService(root, node, request)
     if new.agent is not None:
         errors = list(installed.validation_errors(root, new.agent, new.config))
-        kvm_warning = (
-            f"{new.agent.name} fails a start unless the guest answers to ping and to root's ssh, by its name"
-        )
-        warnings = [kvm_warning] * (value_of(new.config, "container#1", "type") == "kvm")
+        kvm_warning = "fails a start unless the guest answers to ping and to root's ssh, by its name"
+        is_kvm = value_of(new.config, "container#1", "type") == "kvm"
+        warnings = [f"{new.agent.name} {kvm_warning}"] if is_kvm else []
     else:
         try:
             change.require_valid(new.loader, new.name, new.path, new.text)
@@ -144,9 +146,8 @@ def _findings(new: NewService, request: Request) -> tuple[list[str], list[str]]:
     warnings = [item.text for item in concerns if not (item.prevents or item.text.endswith(_DONE_BY_ADD))]
     mount_points = [str(item.options.get("mnt")) for item in new.resources("fs")]
     if not request["starts"] and is_below(new.compose_section().get("file", ""), mount_points):
-        warnings = [
-            line for line in warnings if "compose cannot use" not in line
-        ]  # the disk replaces that file
+        # The disk replaces that file.
+        warnings = [line for line in warnings if "compose cannot use" not in line]
     application = new.application
     # Stopping the application on another node disables its autostart there too.
     is_removed = application is not None and "podman" not in application.types
@@ -159,9 +160,8 @@ def _findings(new: NewService, request: Request) -> tuple[list[str], list[str]]:
     errors = [line for line in errors if not line.endswith(tuple(undeclared))]
     conflict = conflict_text(new.loader, new.service, new.config.file) if new.service is not None else ""
     errors += [conflict.rpartition(": ")[0]] if conflict else []
-    errors += (
-        containers.differences(new.compose_section()) if request["starts"] and new.compose_section() else []
-    )
+    if request["starts"] and new.compose_section():
+        errors += containers.differences(new.compose_section())
     if application is not None and request["definition"]:
         if not request["starts"]:
             errors = [line for line in errors if not line.endswith(application.lacks() or "\n")]
@@ -192,9 +192,8 @@ def _measure_directories(root: Root, node: str, request: Request) -> dict[str, A
     for folder in request["directories"]:
         real = os.path.realpath(folder)
         for mount in (m for m in read_mounts() if is_below(m.mount_point, [real]) and real not in own):
-            raise StepFailed(
-                f"{mount.source} is mounted on {mount.mount_point}: unmount it, or leave out {folder}"
-            )
+            remedy = f"unmount it, or leave out {folder}"
+            raise StepFailed(f"{mount.source} is mounted on {mount.mount_point}: {remedy}")
         contents[folder] = Contents() if real in own else measure(folder)
     return {"contents": contents}
 
@@ -225,12 +224,10 @@ def _service_parts(root: Root, node: str, request: Request) -> dict[str, Any]:
     """Return whether this node has a service, the units that it guards, and how its data are mounted."""
     name = request["service"]
     drop_ins = DropIns(str(root.run), run)
-    units = sorted(
-        unit for unit, owner in drop_ins.installed().items() if owner == name and root.top == Path("/")
-    )
+    units = sorted(u for u, owner in drop_ins.installed().items() if owner == name and root.top == Path("/"))
     return {
         "exists": _file_of(root, name) is not None,
-        "is_loaded": bool(service_status(query(root, {"request": "status"})["status"], name)),
+        "is_loaded": bool(_status_of(root, name)),
         "mounts": mount_commands(root, node, name),
         "units": units,
         "drop_ins": [str(drop_ins.mounts_path(unit)) for unit in units],
@@ -260,12 +257,9 @@ def _write(root: Root, node: str, request: Request) -> dict[str, Any]:
     with contextlib.suppress(DaemonDown):
         # The answer is negative if any file has an error, also that of another service.
         answer = query_daemon(root, {"request": "reload"}, COMMAND_LIMIT_S)
-        if not answer.get("ok") and not service_status(
-            query(root, {"request": "status"})["status"], new.name
-        ):
-            raise StepFailed(
-                f"the daemon does not take the service: {answer.get('error') or answer.get('text')}"
-            )
+        if not answer.get("ok") and not _status_of(root, new.name):
+            reason = answer.get("error") or answer.get("text")
+            raise StepFailed(f"the daemon does not take the service: {reason}")
     if new.agent is not None:
         new.agent.service_flag(new.name).unlink(missing_ok=True)
     return {"path": str(new.path)}

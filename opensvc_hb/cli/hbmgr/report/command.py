@@ -35,21 +35,14 @@ def show_report(options: argparse.Namespace, root: Root) -> ExitCode:
         if not options.journal:
             print(f"hbmgr: report: without another node's journal: {error}", file=sys.stderr)
     flush_journal(root)
-    journals = read_journals(
-        root.log / "hb.journal", options.journal or (), status or None, entries_max=ENTRIES_MAX
-    )
+    path = root.log / "hb.journal"
+    journals = read_journals(path, options.journal or (), status or None, entries_max=ENTRIES_MAX)
     for line in journals.missing:
         print(f"hbmgr: report: {line}", file=sys.stderr)
     if not any(journals.entries):
         raise NoEntry(f"report: there is no entry in {root.log}/hb.journal")
-    facts = build(
-        journals.entries,
-        _up_nodes(status),
-        _links(root),
-        since.timestamp(),
-        now.timestamp(),
-        journals.missing,
-    )
+    period = since.timestamp(), now.timestamp()
+    facts = build(journals.entries, _up_nodes(status), _links(root), *period, journals.missing)
     if options.format == "json":
         print_json(facts.as_json())
     else:

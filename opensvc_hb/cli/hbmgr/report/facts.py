@@ -1,6 +1,6 @@
 """What does a report tell? Where each service ran, why it was away, which path was silent, who acted.
 
-Pure: journals in, facts out. `core.history` knows what became of the services.
+Pure: journals in, facts out. `core.reporting.history` knows what became of the services.
 """
 
 from __future__ import annotations
@@ -131,7 +131,7 @@ class _SilenceFinder:
     def __init__(self, links: Sequence[Link], begin_s: float) -> None:
         self._begin_s = begin_s
         nodes = list(dict.fromkeys(link.node for link in links))
-        self._longest: dict[tuple[str, str], PathSilence] = {
+        self._longest = {
             (link.id, node): PathSilence(
                 link.id, f"{link.type.value} {link.device}", link.node, node, link.timeout_s
             )

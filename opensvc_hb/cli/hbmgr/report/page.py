@@ -18,16 +18,8 @@ from opensvc_hb.core.reporting.journal_merge import TimedRecord
 from opensvc_hb.parsing.printable import printable
 
 ROWS_MAX = 200  # a table shows only the newest so many rows: people read this page
-_TICK_STEPS_S = (
-    60,
-    300,
-    900,
-    3600,
-    3 * 3600,
-    6 * 3600,
-    12 * 3600,
-    *(86400 * n for n in (1, 2, 5, 10, 30, 90, 365)),
-)
+_TICK_STEPS_S = [60, 300, 900, *(3600 * hours for hours in (1, 3, 6, 12))]
+_TICK_STEPS_S += [86400 * days for days in (1, 2, 5, 10, 30, 90, 365)]
 _TICKS_MAX = 8
 _DOUBLE_RUN_TEXT = "was up on two nodes, as far as the journals know; it ended on"
 # The page may load nothing, so the browser ignores whatever a reason or a name may try.
@@ -100,10 +92,8 @@ class _Page:
         doubles = sum(len(svc.split_brains) for svc in self._report.services)
         text = f"{_plural(len(self._report.services), 'service')}: "
         if outages:
-            away_s = sum(map(self._duration_s, outages))
-            text += (
-                f"away {_plural(len(outages), 'time')} without an order, for {duration_text(away_s)} in all."
-            )
+            away = duration_text(sum(map(self._duration_s, outages)))
+            text += f"away {_plural(len(outages), 'time')} without an order, for {away} in all."
         else:
             text += "none was away without an order."
         if doubles:
@@ -114,32 +104,22 @@ class _Page:
     # -- a service --------------------------------------------------------------------------
 
     def _service(self, history: History) -> str:
-        parts = list(map(self._run_bar, history.runs))
-        parts += map(self._outage_bar, history.outages)
-        return "\n".join(
-            [
-                f"<h2>{_html(history.service)}</h2>\n<p>{self._summary(history)}</p>",
-                f'<div class="bar">{"".join(parts)}</div>\n<div class="axis">{self._axis()}</div>',
-                *self._outages(history),
-                *(
-                    f'<p class="bad">{self._date(at_s)}: {_DOUBLE_RUN_TEXT} {_html(node)}</p>'
-                    for at_s, node in history.split_brains
-                ),
-            ]
-        )
+        bars = "".join([*map(self._run_bar, history.runs), *map(self._outage_bar, history.outages)])
+        lines = [
+            f"<h2>{_html(history.service)}</h2>\n<p>{self._summary(history)}</p>",
+            f'<div class="bar">{bars}</div>\n<div class="axis">{self._axis()}</div>',
+            *self._outages(history),
+        ]
+        for at_s, node in history.split_brains:
+            lines.append(f'<p class="bad">{self._date(at_s)}: {_DOUBLE_RUN_TEXT} {_html(node)}</p>')
+        return "\n".join(lines)
 
     def _summary(self, history: History) -> str:
         if not history.runs:
             return "The journals know of no run."
         is_away = any(outage.end is None and not outage.resource for outage in history.outages)
-        planned_s, unplanned_s = (
-            sum(
-                self._duration_s(outage)
-                for outage in history.outages
-                if outage.cause.is_planned is is_planned
-            )
-            for is_planned in (True, False)
-        )
+        planned_s = sum(self._duration_s(outage) for outage in history.outages if outage.cause.is_planned)
+        unplanned_s = sum(self._duration_s(each) for each in history.outages if not each.cause.is_planned)
         phrases = ["Runs nowhere" if is_away else f"On {_html(max(history.runs, key=self._end_s).node)}"]
         # rounded down, so that only a service that was never away has 100 %
         share = int((1 - unplanned_s / self._length_s) * 100_000) / 1000
@@ -206,10 +186,8 @@ class _Page:
             route = f'<td title="{_html(gap.link)}">{_html(gap.path)}</td>'
             route += f'<td class="n">{_html(gap.sender)} → {_html(gap.listener)}</td>'
             if gap.silent_s is None:
-                cell = (
-                    f'<td colspan="3" class="faint">never for half of its timeout of {gap.timeout_s:g} s</td>'
-                )
-                rows.append(f"<tr>{route}{cell}</tr>")
+                text = f"never for half of its timeout of {gap.timeout_s:g} s"
+                rows.append(f'<tr>{route}<td colspan="3" class="faint">{text}</td></tr>')
                 continue
             is_bad = gap.silent_s > gap.timeout_s
             kind = ' class="bad"' if is_bad else ""
@@ -223,11 +201,8 @@ class _Page:
                 f'<td class="n">{when}{repeats}</td></tr>'
             )
         note = "A node that is silent on all paths for the timeout is taken for dead."
-        headers = ("path", "from, to", "silent for", "", "until")
-        return (
-            f'<h2>Longest silence of each path</h2>\n<p class="faint">{note}</p>',
-            *self._table(headers, rows),
-        )
+        table = self._table(("path", "from, to", "silent for", "", "until"), rows)
+        return (f'<h2>Longest silence of each path</h2>\n<p class="faint">{note}</p>', *table)
 
     def _orders(self, orders: Sequence[TimedRecord]) -> Iterable[str]:
         rows = [

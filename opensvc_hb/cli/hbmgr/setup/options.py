@@ -13,21 +13,8 @@ from pathlib import Path
 from typing import Any, Mapping, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
-from opensvc_hb.cli.hbmgr.provisioning import questions
-from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import (
-    SECRET_MODE,
-    TIMEOUT_S,
-    Address,
-    Bmcs,
-    DiskInfo,
-    Etcd,
-    File,
-    SharedNet,
-    WantedCluster,
-    fence_sections,
-    shared_disks,
-    shared_nets,
-)
+from opensvc_hb.cli.hbmgr.provisioning import cluster_plan, questions
+from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import SECRET_MODE, Bmcs, Etcd, File, SharedNet
 from opensvc_hb.cli.hbmgr.provisioning.joining import NETWORK_TYPES, parse_rows
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.parsing.text_file import MAX_BYTES
@@ -47,7 +34,7 @@ def can_prompt(options: argparse.Namespace) -> bool:
 
 def cluster_spec(
     options: argparse.Namespace, here: Mapping[str, Any], there: Mapping[str, Any]
-) -> tuple[WantedCluster, list[File]]:
+) -> tuple[cluster_plan.WantedCluster, list[File]]:
     """Return the cluster that the options describe, and its files with passwords and certificates."""
     interactive = can_prompt(options)
     if not interactive and not any(getattr(options, name) for name in GUARD_OPTIONS):
@@ -55,18 +42,14 @@ def cluster_spec(
     if options.networks_alone and (options.disk or options.etcd or options.card):
         raise WrongInvocation("setup: --networks-alone goes with none of --disk, --etcd and --card")
     networks = _choose_networks(options, here, there, interactive)
-    cluster = WantedCluster(here["node"], there["node"], networks, here["folder"], timeout_s=options.timeout)
+    nodes = here["node"], there["node"]
+    cluster = cluster_plan.WantedCluster(*nodes, networks, here["folder"], timeout_s=options.timeout)
     extra: dict[str, File] = {}
     if not interactive:
-        return (
-            cluster._replace(
-                disk=options.disk or "",
-                etcd=_etcd(options, here, extra) if options.etcd else None,
-                bmcs=_bmcs(options, {cluster.here, cluster.there}, extra) if options.card else None,
-            ),
-            list(extra.values()),
-        )
-    disks = shared_disks(_disks(here), _disks(there))
+        etcd = _etcd(options, here, extra) if options.etcd else None
+        bmcs = _bmcs(options, set(nodes), extra) if options.card else None
+        return cluster._replace(disk=options.disk or "", etcd=etcd, bmcs=bmcs), list(extra.values())
+    disks = cluster_plan.shared_disks(_disks(here), _disks(there))
     guard = questions.choose_guard(bool(disks))
     if guard == questions.DISK:
         cluster = cluster._replace(disk=questions.choose_disk(disks))
@@ -74,14 +57,13 @@ def cluster_spec(
         options.etcd = questions.prompt("Its URL, such as https://vote.example.com:2379", "", questions.word)
         cluster = cluster._replace(etcd=_etcd(options, here, extra))
     elif guard == questions.BMCS:
-        for node in (cluster.here, cluster.there):
-            options.card.append(
-                f"{node}={questions.prompt(f'Address of the card of {node}', '', questions.word)}"
-            )
+        for node in nodes:
+            address = questions.prompt(f"Address of the card of {node}", "", questions.word)
+            options.card.append(f"{node}={address}")
         options.card_user = questions.prompt("User of the cards", "", questions.word)
         password = questions.prompt_secret("Password")
         extra[_CARD_PASSWORD] = File(_CARD_PASSWORD, f"{password}\n", SECRET_MODE)
-        cluster = cluster._replace(bmcs=_bmcs(options, {cluster.here, cluster.there}, extra))
+        cluster = cluster._replace(bmcs=_bmcs(options, set(nodes), extra))
     return cluster, list(extra.values())
 
 
@@ -91,21 +73,21 @@ def conflict(options: argparse.Namespace, here: Mapping[str, Any], files: Mappin
     slots = {row[2] for row in rows if row[1] not in NETWORK_TYPES}
     own_addresses = {address[1] for address in here["addresses"]}
     used = {row[2] for row in rows if row[1] == "net" or (row[1] == "unicast" and row[3] in own_addresses)}
+    timeouts = {row[-1] for row in rows}
     conflicts = {
         "--disk": options.disk and options.disk not in slots,
         "--etcd": options.etcd and options.etcd not in slots,
         "--networks-alone": options.networks_alone and (slots or _has_fences(files)),
         "--networks": options.networks and used and set(re.split(r"[,\s]+", options.networks)) != used,
-        "--timeout": options.timeout != TIMEOUT_S and f"{options.timeout:g}" not in {row[-1] for row in rows},
+        "--timeout": options.timeout != cluster_plan.TIMEOUT_S and f"{options.timeout:g}" not in timeouts,
         "--card": options.card and not _has_fences(files),
     }
     return next((option for option, is_wrong in conflicts.items() if is_wrong), "")
 
 
 def _has_fences(files: Mapping[str, str]) -> bool:
-    return any(
-        re.search(r"(?mi)^\s*\[fence#", text) for name, text in files.items() if name.endswith(".conf")
-    )
+    settings = (text for name, text in files.items() if name.endswith(".conf"))
+    return any(re.search(r"(?mi)^\s*\[fence#", text) for text in settings)
 
 
 def fence_names(node: str) -> tuple[str, str]:
@@ -125,7 +107,7 @@ def fence_files(options: argparse.Namespace, new: Mapping[str, Any], model: Mapp
         )
     extra_files: dict[str, File] = {}
     bmcs = _bmcs(options, {node}, extra_files)
-    text = fence_sections(bmcs._replace(password_file=names[0]), model["folder"])
+    text = cluster_plan.fence_sections(bmcs._replace(password_file=names[0]), model["folder"])
     return [extra_files[bmcs.password_file]._replace(name=names[0]), File(names[1], text.lstrip())]
 
 
@@ -133,15 +115,16 @@ _CARD_PASSWORD = "card.password"  # noqa: S105 - a file
 _CA, _ETCD_USER, _ETCD_PASSWORD = "vote.pem", "opensvc", "opensvc.password"  # as docs/vote.md has them
 
 
-def _disks(facts: Mapping[str, Any]) -> list[DiskInfo]:
-    return [DiskInfo(tuple(names), size, content) for names, size, content in facts["disks"]]
+def _disks(facts: Mapping[str, Any]) -> list[cluster_plan.DiskInfo]:
+    return [cluster_plan.DiskInfo(tuple(names), size, content) for names, size, content in facts["disks"]]
 
 
 def _choose_networks(
     options: argparse.Namespace, here: Mapping[str, Any], there: Mapping[str, Any], interactive: bool
 ) -> Sequence[SharedNet]:
     own, other = here["node"], there["node"]
-    nets = shared_nets(*([Address(*fields) for fields in info["addresses"]] for info in (here, there)))
+    addresses = ([cluster_plan.Address(*fields) for fields in info["addresses"]] for info in (here, there))
+    nets = cluster_plan.shared_nets(*addresses)
     if not nets:
         raise WrongInvocation(f"setup: {own} and {other} have no network in common: see ip address on both")
 
@@ -150,12 +133,8 @@ def _choose_networks(
         by_interface = {network.here.interface: network for network in nets}
         unknown = [name for name in names if name not in by_interface]
         if unknown or not names:
-            problem = (
-                f"{', '.join(unknown)}: {own} shares no network there with {other}"
-                if unknown
-                else "none named"
-            )
-            raise ValueError(f"{problem} (have {', '.join(by_interface)})")
+            problem = f"{', '.join(unknown)}: {own} shares no network there with {other}"
+            raise ValueError(f"{problem if unknown else 'none named'} (have {', '.join(by_interface)})")
         return [by_interface[name] for name in dict.fromkeys(names)]
 
     if options.networks is None:
@@ -169,13 +148,12 @@ def _choose_networks(
 def _etcd(options: argparse.Namespace, here: Mapping[str, Any], extra: dict[str, File]) -> Etcd:
     """Return the etcd settings; without options, use the CA and password files of docs/vote.md."""
     exists = here["files"].__contains__
-    ca = _add_file(options.etcd_ca, here, extra) or (_CA if exists(_CA) else "")
-    password = _add_file(options.etcd_password_file, here, extra, SECRET_MODE)
+    ca = _add_file(options.etcd_ca, extra) or (_CA if exists(_CA) else "")
+    password = _add_file(options.etcd_password_file, extra, SECRET_MODE)
     password = password or (_ETCD_PASSWORD if exists(_ETCD_PASSWORD) else "")
     for name in filter(None, (ca, password)):
-        extra.setdefault(
-            name, File(name, here["files"].get(name, ""), SECRET_MODE if name == password else 0o644)
-        )
+        mode = SECRET_MODE if name == password else 0o644
+        extra.setdefault(name, File(name, here["files"].get(name, ""), mode))
     user = options.etcd_user or (_ETCD_USER if password else "")
     return Etcd(options.etcd, options.etcd_prefix, ca, user, password)
 
@@ -185,15 +163,13 @@ def _bmcs(options: argparse.Namespace, nodes: set[str], extra_files: dict[str, F
     if set(addresses) != nodes or not all(addresses.values()):
         usage = " ".join(f"--card {node}=ADDRESS" for node in sorted(nodes))
         raise WrongInvocation(f"setup: each node has a card of its own: {usage}")
-    password = _add_file(options.card_password_file, {"folder": ""}, extra_files, SECRET_MODE)
+    password = _add_file(options.card_password_file, extra_files, SECRET_MODE)
     if not options.card_user or not (password or _CARD_PASSWORD in extra_files):
         raise WrongInvocation("setup: the cards want --card-user USER and --card-password-file FILE")
     return Bmcs(addresses, options.card_user, password or _CARD_PASSWORD)
 
 
-def _add_file(
-    path: Optional[Path], here: Mapping[str, Any], extra_files: dict[str, File], mode: int = 0o644
-) -> str:
+def _add_file(path: Optional[Path], extra_files: dict[str, File], mode: int = 0o644) -> str:
     """Add a file to those copied into both nodes' heartbeat directory; return its name, "" for None."""
     if path is None:
         return ""

@@ -17,14 +17,8 @@ from typing import Any, Callable, Mapping, Sequence
 from opensvc_hb.agent.config.names import cluster_nodes
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
-from opensvc_hb.cli.hbmgr.provisioning import node_steps, questions
-from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import (
-    SECRET_MODE,
-    Address,
-    File,
-    cluster_files,
-    significant_lines,
-)
+from opensvc_hb.cli.hbmgr.provisioning import cluster_plan, node_steps, questions
+from opensvc_hb.cli.hbmgr.provisioning.cluster_plan import SECRET_MODE, Address, File, significant_lines
 from opensvc_hb.cli.hbmgr.provisioning.joining import DISK_TYPES, joined_files, parse_rows
 from opensvc_hb.cli.hbmgr.provisioning.node_steps import Client, SetupRefused
 from opensvc_hb.cli.hbmgr.setup.options import can_prompt, cluster_spec, conflict, fence_files, fence_names
@@ -39,6 +33,7 @@ from opensvc_hb.node.status_types import NodeStatus
 POLL_S = 0.5
 FIRST_BEATS_S = 10.0  # how much longer than the timeout the links may take to come up
 _SHARED_FILES = ("nodes", "monitor", "key")  # files that are equal on all nodes of a cluster
+_NOT_SHARED = "each have a disk of that name, not the same one"
 
 FilesByNode = Mapping[str, Sequence[File]]  # the files to write, by node
 
@@ -88,10 +83,8 @@ class Setup:
         started = [node for node in idle if self._facts[node].get("can_start", True)]
         if steps or started:
             steps.append(Step(f"check {own} and {other}", partial(self._check, own, other)))
-            steps += [
-                Step(f"start the daemon on {node}", self._request(node, "start"), is_final=True)
-                for node in started
-            ]
+            for node in started:
+                steps.append(Step(f"start the daemon on {node}", self._request(node, "start"), is_final=True))
             self.procedure.show_plan(steps)
             if self._options.dry_run or (interactive and not questions.confirm("Do that?")):
                 self._report("all nodes would take these files; nothing was written")
@@ -100,9 +93,8 @@ class Setup:
         else:
             self._report(f"{own} and {other} are set up already: nothing was changed")
         if idle != started:
-            self._report(
-                f"now start the daemon on {' and '.join(sorted(set(idle) - set(started)))}: hbmgr daemon"
-            )
+            by_hand = " and ".join(sorted(set(idle) - set(started)))
+            self._report(f"now start the daemon on {by_hand}: hbmgr daemon")
         elif self._await_links(own, other):
             self._report(f"{own} and {other} hear each other on every path. {self._advice}")
         else:
@@ -131,10 +123,9 @@ class Setup:
     def _founding_steps(self, own: str, other: str) -> list[Step]:
         """Return the steps for two nodes of which neither is set up."""
         cluster, new_files = cluster_spec(self._options, self._facts[own], self._facts[other])
-        key = (
-            self._files(own).get("key") or self._files(other).get("key") or keyring.render(keyring.generate())
-        )
-        new_files = [*new_files, File("key", key, SECRET_MODE), *cluster_files(cluster)]
+        key = self._files(own).get("key") or self._files(other).get("key")
+        key = key or keyring.render(keyring.generate())
+        new_files = [*new_files, File("key", key, SECRET_MODE), *cluster_plan.cluster_files(cluster)]
         if cluster.disk:
             self._verify_shared_disk(cluster.disk, own, other)
         missing = {node: self._missing_files(node, new_files) for node in (other, own)}
@@ -197,9 +188,8 @@ class Setup:
                 self._discover(self._connect(node))
             except SetupRefused as error:
                 if new:
-                    raise SetupRefused(
-                        f"all nodes must learn of {new}, so nothing was changed: {error}"
-                    ) from error
+                    text = f"all nodes must learn of {new}, so nothing was changed: {error}"
+                    raise SetupRefused(text) from error
                 self._report(f"no service's file is taken from {node}: {error}")
 
     def _require_same(self, node: str, model: str, files: Mapping[str, File], may_lack: bool) -> None:
@@ -224,9 +214,8 @@ class Setup:
             if file.name not in existing or actual < expected:  # the package's hb.conf sets nothing
                 missing.append(file)
             elif actual != expected and file.name in _SHARED_FILES:
-                raise SetupRefused(
-                    f"{node} has another {self._facts[node]['folder']}/{file.name}: move it away"
-                )
+                path = f"{self._facts[node]['folder']}/{file.name}"
+                raise SetupRefused(f"{node} has another {path}: move it away")
             elif actual != expected:
                 self._report(f"{node} keeps its own {file.name}, which differs")
         return missing
@@ -259,9 +248,8 @@ class Setup:
         steps = []
         for svc in sorted(set(sources) - set(listed[node]["all"])):
             undo = self._request(node, "discard", service=svc, but=listed[node]["entries"])
-            steps.append(
-                Step(f"send the files of {svc} from {sources[svc]} to {node}", partial(send, svc), undo)
-            )
+            text = f"send the files of {svc} from {sources[svc]} to {node}"
+            steps.append(Step(text, partial(send, svc), undo))
             self._advice = "If hbmgr status shows a service as frozen: hbmgr on SVC"
         return steps
 
@@ -294,7 +282,7 @@ class Setup:
         finally:
             self._local({**probe, "word": ""})
         if not is_shared:
-            raise SetupRefused(f"{disk}: {own} and {other} each have a disk of that name, not the same one")
+            raise SetupRefused(f"{disk}: {own} and {other} {_NOT_SHARED}")
 
     def _verify_slots_visible(self, model: str, node: str) -> None:
         """Verify that a node sees the slots that `model` has written; its disk may only have their name."""
@@ -302,9 +290,7 @@ class Setup:
             if row[0] == model and row[1] in DISK_TYPES and row[3].isdigit():
                 request = {"do": "try disk", "disk": row[2], "word": "", "writes": False, "at": int(row[3])}
                 if self._clients[node](request)["is_there"] and not self._clients[model](request)["is_there"]:
-                    raise SetupRefused(
-                        f"{row[2]}: {model} and {node} each have a disk of that name, not the same one"
-                    )
+                    raise SetupRefused(f"{row[2]}: {model} and {node} {_NOT_SHARED}")
 
     def _validate(self, missing: FilesByNode) -> None:
         """Validate the planned files on each node."""
