@@ -65,10 +65,8 @@ class Description:
 
 
 def installed_agents(folders: Sequence[str] = AGENT_DIRS) -> list[str]:
-    found = {
-        path.name for folder in folders for path in Path(folder).glob("fence_*") if os.access(path, os.X_OK)
-    }
-    return sorted(found)
+    paths = (path for folder in folders for path in Path(folder).glob("fence_*"))
+    return sorted({path.name for path in paths if os.access(path, os.X_OK)})
 
 
 def agent_path(agent: str, folders: Sequence[str] = AGENT_DIRS) -> str:
@@ -151,7 +149,7 @@ def option_errors(device: Device, description: Description) -> list[str]:
         found.append(f"{device.agent} knows no {' and no '.join(missing)}: a node cannot be proven off by it")
     defaults = {name: parameter.default for name, parameter in parameters.items()}
     found += missing_helpers({**defaults, **given})
-    return [f"{device.location}: {device.section}: {error}" for error in found if error]
+    return [device.error_line(error) for error in found if error]
 
 
 def off_limit_s(device: Device, runner: Callable[..., Result] = run) -> float:
@@ -173,10 +171,7 @@ def agent_errors(device: Device, description: Description, runner: Callable[...,
         return []
     lines = re.findall(r"\bFailed: (.+)", result.errors) or [result.why]
     hint = f"see hbmgr fence describe {device.agent}"
-    return [
-        f"{device.location}: {device.section}: {device.mask(line.strip(), script_output)}: {hint}"
-        for line in lines
-    ]
+    return [device.error_line(f"{device.mask(line.strip(), script_output)}: {hint}") for line in lines]
 
 
 def off_errors(device: Device, runner: Callable[..., Result] = run) -> list[str]:
@@ -187,7 +182,7 @@ def off_errors(device: Device, runner: Callable[..., Result] = run) -> list[str]
     if runner(argv, stdin, device.within_s).status != IS_ON:
         return []  # the node may really be off, with a hypervisor that needs no network
     problem = f"{device.agent} says off of a node that is on where it reaches nothing, as a ping does"
-    return [f"{device.location}: {device.section}: {problem}: name what switches its power off"]
+    return [device.error_line(f"{problem}: name what switches its power off")]
 
 
 def _value_error(parameter: Parameter, value: str) -> str:
@@ -223,11 +218,9 @@ def config_errors(device: Device) -> list[str]:
         problem = tie_breaker_refusal(device.command)
         if not problem and shutil.which(device.command, path=SYSTEM_PATH) is None:
             problem = f"{device.command} cannot be run"
-        keyword = ".command" if device.line else ""
-        return [f"{device.location}: {device.section}{keyword}: {problem}"] if problem else []
+        return [device.error_line(problem, "command")] if problem else []
     try:
         description = describe(device.agent)
         return option_errors(device, description) or agent_errors(device, description) or off_errors(device)
     except AgentError as error:
-        keyword = ".agent" if device.line else ""
-        return [f"{device.location}: {device.section}{keyword}: {error}"]
+        return [device.error_line(str(error), "agent")]

@@ -63,7 +63,11 @@ class Device:
 
     @property
     def refusal(self) -> str:
-        return f"{self.location}: {self.section}: {self.wrong}" if self.wrong else ""
+        return self.error_line(self.wrong) if self.wrong else ""
+
+    def error_line(self, problem: str, keyword: str = "") -> str:
+        """Return a problem with its place; the keyword is named only for a section of hb.conf."""
+        return f"{self.location}: {self.section}{f'.{keyword}' if keyword and self.line else ''}: {problem}"
 
     @property
     def secrets(self) -> tuple[str, ...]:
@@ -100,11 +104,8 @@ def _spellings(secret: str, users: Sequence[str]) -> set[str]:
         base64.b64encode(text.encode("utf-8", "surrogateescape")).decode()
         for text in (secret, *(f"{user}:{secret}" for user in users))
     }
-    in_urls = {
-        quote(secret, safe="", errors="replace"),
-        quote(secret, errors="replace"),
-        quote_plus(secret, errors="replace"),
-    }
+    in_urls = {quote(secret, safe=safe, errors="replace") for safe in ("", "/")}
+    in_urls.add(quote_plus(secret, errors="replace"))
     in_programs = {shlex.quote(secret), html.escape(secret), json.dumps(secret)[1:-1], repr(secret)[1:-1]}
     return {secret, *encoded, *in_urls, *in_programs}
 
@@ -170,11 +171,8 @@ def read_device(file: Configuration, section: str) -> tuple[Optional[Device], li
     if errors:
         return None, errors
     node, position = conf["node"].lower(), (str(file.path), line, section)
-    args = (*command[1:], node)
-    unsafe = unsafe_agent_reason(conf["agent"], dict(options))
-    return Device(
-        node, conf["agent"], conf["command"], options, level, within_s, *position, words=args, wrong=unsafe
-    ), []
+    words, wrong = (*command[1:], node), unsafe_agent_reason(conf["agent"], dict(options))
+    return Device(node, conf["agent"], conf["command"], options, level, within_s, *position, words, wrong), []
 
 
 def _value(option: str, raw: str) -> str:
@@ -220,19 +218,14 @@ def can_report_power(devices: Sequence[Device]) -> bool:
 
 def identity(device: Device) -> tuple[str, tuple[tuple[str, str], ...]]:
     """Return the agent and the options that identify a device."""
-    return device.agent, tuple(
-        sorted((k, v) for k, v in device.options if not (_ACCESS_OPTION.search(k) or _SECRET.search(k)))
-    )
+    options = [(k, v) for k, v in device.options if not (_ACCESS_OPTION.search(k) or _SECRET.search(k))]
+    return device.agent, tuple(sorted(options))
 
 
 def unknown_node_errors(devices: Sequence[Device], nodes: Sequence[str]) -> list[ConfigurationError]:
+    problem = f"is no node (have {', '.join(nodes)})"
     return [
-        ConfigurationError(
-            device.path,
-            device.line,
-            f"{device.section}.node",
-            f"'{device.node}' is no node (have {', '.join(nodes)})",
-        )
+        ConfigurationError(device.path, device.line, f"{device.section}.node", f"'{device.node}' {problem}")
         for device in devices
         if device.node not in nodes
     ]

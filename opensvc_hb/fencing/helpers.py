@@ -8,43 +8,31 @@ the path of each such program, and a device may use only one of several. Source:
 from __future__ import annotations
 
 import os
-from typing import Callable, Mapping, NamedTuple
+from typing import Mapping
 
 _YES = frozenset({"1", "true", "yes", "on"})
 
-OptionValues = Mapping[str, str]  # each parameter's configured value, or else its default
+# The package of each helper program, by the parameter that has the program's path.
+_PACKAGES = {
+    "ipmitool_path": "ipmitool",
+    "amttool_path": "amtterm",
+    "powerman_path": "powerman",
+    **dict.fromkeys(("snmpget_path", "snmpset_path", "snmpwalk_path"), "snmp"),
+    "ssh_path": "openssh-client",
+    "telnet_path": "telnet",
+    "sudo_path": "sudo",
+}
 
 
-class _Helper(NamedTuple):
-    """A helper program: the option that has its path, its package, and when it is called."""
-
-    parameter: str
-    package: str
-    is_called: Callable[[OptionValues], bool] = lambda _values: True
-
-
-def _is_enabled(values: OptionValues, *names: str) -> bool:
-    return any(values.get(name, "").lower() in _YES for name in names)
-
-
-_HELPERS = (
-    _Helper("ipmitool_path", "ipmitool"),
-    _Helper("amttool_path", "amtterm"),
-    _Helper("powerman_path", "powerman"),
-    _Helper("snmpget_path", "snmp"),
-    _Helper("snmpset_path", "snmp"),
-    _Helper("snmpwalk_path", "snmp"),
-    _Helper("ssh_path", "openssh-client", lambda values: _is_enabled(values, "ssh", "secure")),
-    _Helper("telnet_path", "telnet", lambda values: not _is_enabled(values, "ssh", "secure")),
-    _Helper("sudo_path", "sudo", lambda values: _is_enabled(values, "use_sudo")),
-)
-
-
-def missing_helpers(values: OptionValues) -> list[str]:
+def missing_helpers(values: Mapping[str, str]) -> list[str]:
     """Return one line with a remedy for each missing package whose programs the agent would call."""
+    # `values`: each parameter's configured value, or else its default.
+    enabled = {name for name in ("ssh", "secure", "use_sudo") if values.get(name, "").lower() in _YES}
+    uses_ssh = "ssh" in enabled or "secure" in enabled
+    is_called = {"ssh_path": uses_ssh, "telnet_path": not uses_ssh, "sudo_path": "use_sudo" in enabled}
     missing: dict[str, str] = {}
-    for helper in _HELPERS:
-        path = values.get(helper.parameter, "")
-        if path.startswith("/") and helper.is_called(values) and not os.access(path, os.X_OK):
-            missing.setdefault(helper.package, f"it needs {path}: apt install {helper.package}")
+    for parameter, package in _PACKAGES.items():
+        path = values.get(parameter, "")
+        if path.startswith("/") and is_called.get(parameter, True) and not os.access(path, os.X_OK):
+            missing.setdefault(package, f"it needs {path}: apt install {package}")
     return list(missing.values())

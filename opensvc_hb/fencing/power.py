@@ -45,7 +45,7 @@ class PowerState:
     # by the name of each device that answered, whether it reports the node as off
     says: Mapping[str, bool] = field(default_factory=dict)
     took_s: float = 0.0
-    # by device name, the time that its agent's timeouts allow (`with_agent_limits`)
+    # by device name, the time that its agent's timeouts allow (`with_limits`)
     needs_s: Mapping[str, float] = field(default_factory=dict)
 
 
@@ -93,9 +93,8 @@ class Switch:
             still_on = self._reporting_on([device for devices in self._levels.values() for device in devices])
             if still_on:
                 why = power.detail.removeprefix(f"{still_on}: ")
-                power = replace(
-                    power, detail=f"{still_on} says that it is on ({why})", is_known=True, is_on=True
-                )
+                detail = f"{still_on} says that it is on ({why})"
+                power = replace(power, detail=detail, is_known=True, is_on=True)
         if power.is_off or not self._is_cancelled():
             return power
         return PowerState(False, CANCELLED, taken_by=" and ".join(self._ordered))
@@ -151,12 +150,10 @@ class Switch:
             return PowerState(False, device.refusal, is_known=False)
         self._ordered.append(device.name)
         if device.command:
-            result = self._run(
-                [device.command, *device.words], "", device.within_s, {"OPENSVC_NODE": device.node}
-            )
+            argv = [device.command, *device.words]
+            result = self._run(argv, "", device.within_s, {"OPENSVC_NODE": device.node})
             return self._state_from(device, result.status == 0, result)
-        began_at = self._clock()
-        deadline = began_at + device.within_s
+        deadline = self._clock() + device.within_s
         off_result = self._run_agent(device, "off", deadline - _status_limit_s(device))
         if off_result.status != 0:
             return self._state_from(device, False, off_result)
