@@ -70,9 +70,7 @@ def _tuple_reader(parts: tuple[Any, ...]) -> Callable[[Any], Any]:
 def _record_reader(cls: Any) -> Callable[[Any], Any]:
     types = get_type_hints(cls)
     readers = {field.name: _reader(types[field.name]) for field in fields(cls)}
-    required = {
-        field.name for field in fields(cls) if field.default is MISSING and field.default_factory is MISSING
-    }
+    required = {it.name for it in fields(cls) if it.default is MISSING and it.default_factory is MISSING}
 
     def read(value: Any) -> Any:
         data: Mapping[str, Any] = _as(dict, value, "an object")

@@ -112,10 +112,9 @@ def _project_name(options: Mapping[str, list[str]], folder: str, variables: Mapp
     home = directory if values("--project-directory") else paths[0].parent
     defaults = (Path(folder, name) for name in values("--env-file") or [str(home / ".env")])
     variables = {**parse_variables("\n".join(map(text_of, defaults))), **variables}
-    overrides = (
-        () if files else (paths[0].with_name(f"{paths[0].stem}.override.{ext}") for ext in ("yml", "yaml"))
-    )
-    in_files = _PROJECT_NAME.findall("\n".join(map(text_of, (*paths, *overrides))))
+    if not files:
+        paths += [paths[0].with_name(f"{paths[0].stem}.override.{ext}") for ext in ("yml", "yaml")]
+    in_files = _PROJECT_NAME.findall("\n".join(map(text_of, paths)))
     literal = variables.get("COMPOSE_PROJECT_NAME") or "".join(in_files[-1:])
     name = "?" if "$" in literal else re.sub(r"[^a-z0-9_-]", "", (literal or home.name).lower()).lstrip("_-")
     # An explicit name stays the same if the project's folder changes with a release.

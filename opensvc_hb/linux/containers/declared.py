@@ -120,9 +120,8 @@ class Containers(ExternallyManaged):
             if result.status != 0 and "no such container" not in result.stderr.lower():
                 raise ActionError(f"podman does not tell of {name}: {' '.join(result.stderr.split())}")
             with parsing_docker_reply():
-                found = [
-                    replace(parse_entry(each), engine="podman") for each in json.loads(result.stdout or "[]")
-                ]
+                entries = json.loads(result.stdout or "[]")
+                found = [replace(parse_entry(each), engine="podman") for each in entries]
             for each in (each for each in found if each.name == name):  # podman also matches ids
                 # Podman has no daemon, and keeps reporting a killed container as "running".
                 is_killed = each.is_alive and not processes_of({each.id})

@@ -72,14 +72,12 @@ class Conversation:
     def _exchange(self, method: str, target: str, data: str = "") -> tuple[int, bytes, bytes]:
         """Send one HTTP 1.0 request; return the status, headers and body of the answer."""
         type_line = "Content-Type: application/json\r\n" if data else ""
-        header = (
-            f"{method} {target} HTTP/1.0\r\nHost: docker\r\n{type_line}Content-Length: {len(data)}\r\n\r\n"
-        )
+        header = f"{method} {target} HTTP/1.0\r\nHost: docker\r\n{type_line}Content-Length: {len(data)}\r\n"
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC) as connection:
             try:
                 connection.settimeout(self._left_s())
                 connection.connect(self._path)
-                connection.sendall((header + data).encode())
+                connection.sendall(f"{header}\r\n{data}".encode())
                 with LimitedStream(connection, self._left_s, REPLY_BYTES_MAX) as stream:
                     reply = stream.readall()
             except TooLongError as error:

@@ -37,9 +37,7 @@ class Container:
     labels: Mapping[str, str] = field(default_factory=dict)  # set by the user and by `docker`
     # the container's anonymous volumes: {path in the container: volume name}
     anonymous_volumes: Mapping[str, str] = field(default_factory=dict)
-    writable: Mapping[str, str] = field(
-        default_factory=dict
-    )  # writable mounts: {path in the container: path on the node}
+    writable: Mapping[str, str] = field(default_factory=dict)  # writable mounts: {container path: node path}
     command: tuple[str, ...] = ()  # the arguments after the image, or the image's own
     stop_signal: str = "SIGTERM"
     finished_at: float = 0.0  # when the container last exited, by the wall clock

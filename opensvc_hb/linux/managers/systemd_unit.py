@@ -19,14 +19,8 @@ from pathlib import Path
 from typing import Callable, Mapping, Sequence
 
 from opensvc_hb.errors import HbError
-from opensvc_hb.linux.managers import unit_groups
-from opensvc_hb.linux.managers.external_manager import (
-    CannotStartError,
-    ExternallyManaged,
-    ManagerError,
-    ManagerReply,
-    ReportedState,
-)
+from opensvc_hb.linux.managers import external_manager, unit_groups
+from opensvc_hb.linux.managers.external_manager import ManagerError, ManagerReply, ReportedState
 from opensvc_hb.linux.process.bounded_io import CommandResult
 from opensvc_hb.linux.process.table import Process
 from opensvc_hb.node.ownership import UNIT_SUFFIXES
@@ -45,25 +39,10 @@ QUERIES_S = 15.0  # four queries, and the pauses between them (`external_manager
 
 _OTHER_KINDS = (".mount", ".automount", ".swap", ".target", ".device", ".slice", ".scope")
 _PROPERTIES = (
-    *(
-        "Id",
-        "Type",
-        "LoadState",
-        "ActiveState",
-        "SubState",
-        "Result",
-        "ExecMainStatus",
-        "StateChangeTimestampMonotonic",
-    ),
-    *(
-        "UnitFileState",
-        "FragmentPath",
-        "DropInPaths",
-        "NeedDaemonReload",
-        "TriggeredBy",
-        "PartOf",
-        "RequiredBy",
-    ),
+    *("Id", "Type", "LoadState", "ActiveState", "SubState", "Result", "ExecMainStatus"),
+    "StateChangeTimestampMonotonic",
+    *("UnitFileState", "FragmentPath", "DropInPaths", "NeedDaemonReload"),
+    *("TriggeredBy", "PartOf", "RequiredBy"),
     *("BoundBy", "ConsistsOf", "TimeoutStopUSec", "SendSIGKILL", "RemainAfterExit", "Restart", "Job"),
     *("ActiveExitTimestampMonotonic", "ExecMainExitTimestampMonotonic"),
 )
@@ -74,15 +53,7 @@ _FOLDERS = (
 )
 _NAME = re.compile(r"[A-Za-z0-9:_.\\@-]+")  # Source: systemd.unit(5): the characters of a name
 _SPAN = re.compile(r"([\d.]+)(y|month|w|d|h|min|s|ms|us)\b")
-_SECONDS = {
-    "y": 31557600.0,
-    "month": 2629800.0,
-    "w": 604800.0,
-    "d": 86400.0,
-    "h": 3600.0,
-    "min": 60.0,
-    "s": 1.0,
-}
+_SECONDS = {"y": 31557600, "month": 2629800, "w": 604800, "d": 86400, "h": 3600, "min": 60, "s": 1}
 _CANNOT_LOAD = {
     "not-found": "is not on this node: install its package",
     "masked": "is masked on this node: systemctl unmask {name}",
@@ -91,9 +62,7 @@ _CANNOT_LOAD = {
 }
 
 
-Run = Callable[
-    [Sequence[str], float], CommandResult
-]  # runs a command with a time limit in seconds; raises HbError
+Run = Callable[[Sequence[str], float], CommandResult]  # runs a command with a time limit; raises HbError
 
 
 def unit_name(text: str) -> str:
@@ -106,11 +75,8 @@ def unit_name(text: str) -> str:
         raise ValueError(f"'{text}' is no unit that can be started and stopped here ({kinds}){hint}")
     if name == OUR_UNIT:
         raise ValueError(f"'{text}' starts the services, and is none")
-    if (
-        not _NAME.fullmatch(name)  # such as a glob, which would make systemctl stop many units
-        or name.startswith((".", "-"))
-        or name.partition(".")[0].endswith("@")
-    ):
+    # A glob, for example, would make systemctl stop many units.
+    if not _NAME.fullmatch(name) or name.startswith((".", "-")) or name.partition(".")[0].endswith("@"):
         raise ValueError(f"'{text}' is not the name of one unit, as `systemctl list-units` has it")
     return name
 
@@ -158,7 +124,7 @@ def _files_of(name: str, folders: Sequence[str]) -> list[str]:
     return [path for path in paths if os.path.lexists(path)]  # a dangling link counts too
 
 
-class Unit(ExternallyManaged):
+class Unit(external_manager.ExternallyManaged):
     """A unit of the system's."""
 
     def __init__(self, name: str, run: Run) -> None:
@@ -201,7 +167,7 @@ class Unit(ExternallyManaged):
         props = self.properties()
         problem = load_error(self.name, props)
         if problem:
-            raise CannotStartError(problem)
+            raise external_manager.CannotStartError(problem)
         return props
 
     def order_start(self, limit_s: float) -> None:
@@ -232,11 +198,9 @@ class Unit(ExternallyManaged):
         return self._run(["systemctl", "is-system-running"], QUERY_LIMIT_S).stdout.strip() == "stopping"
 
     def _failure_reason(self, command: CommandResult) -> str:
+        argv = ["journalctl", "--quiet", "--output=cat", "--lines=1", f"_SYSTEMD_UNIT={self.name}"]
         try:
-            props = self.properties()
-            journal = self._run(
-                ["journalctl", "--quiet", "--output=cat", "--lines=1", f"_SYSTEMD_UNIT={self.name}"], 5.0
-            )
+            props, journal = self.properties(), self._run(argv, 5.0)
         except HbError:
             return _output(command)
         result, status = props.get("Result", ""), props.get("ExecMainStatus", "0")
@@ -261,11 +225,9 @@ def reply_from(props: Mapping[str, str], now_s: float) -> ManagerReply:
     if active == "activating":
         if sub.startswith("auto-restart"):
             return ManagerReply(ReportedState.DOWN, "systemd is about to start it again")
-        since_s = int(props.get("StateChangeTimestampMonotonic") or 0) / 1e6
-        if now_s - since_s > STARTING_LIMIT_S:
-            return ManagerReply(
-                ReportedState.DOWN, f"it has been starting for {now_s - since_s:.0f} s ({sub})"
-            )
+        elapsed_s = now_s - int(props.get("StateChangeTimestampMonotonic") or 0) / 1e6
+        if elapsed_s > STARTING_LIMIT_S:
+            return ManagerReply(ReportedState.DOWN, f"it has been starting for {elapsed_s:.0f} s ({sub})")
         return ManagerReply(ReportedState.UNKNOWN, f"it is starting ({sub})")
     if active in ("inactive", "failed"):
         reason = "" if active == "inactive" else f"it has failed ({props.get('Result', '')})"
@@ -280,9 +242,8 @@ def was_stopped(props: Mapping[str, str]) -> bool:
     """
     if props.get("ActiveState") != "inactive" or props.get("Result") != "success":
         return False
-    inactive_at, exit_at = (
-        int(props.get(f"{event}TimestampMonotonic") or 0) for event in ("ActiveExit", "ExecMainExit")
-    )
+    inactive_at = int(props.get("ActiveExitTimestampMonotonic") or 0)
+    exit_at = int(props.get("ExecMainExitTimestampMonotonic") or 0)
     runs_no_program = "ExecMainExitTimestampMonotonic" not in props or props.get("RemainAfterExit") == "yes"
     return 0 < inactive_at < exit_at or inactive_at == exit_at == 0 or (inactive_at > 0 and runs_no_program)
 

@@ -94,9 +94,7 @@ class UnitGraph:
 
         return any(map(runs, self._walk([unit], _STARTED_BY, lambda name: name not in own_units)))
 
-    def _walk(
-        self, units: Sequence[str], keys: Sequence[str], follows: Callable[[str], bool]
-    ) -> Iterator[str]:
+    def _walk(self, units: Sequence[str], keys: Sequence[str], admit: Callable[[str], bool]) -> Iterator[str]:
         """Yield the units that can be reached by these dependencies, level by level."""
         known, level = set(units), list(units)
         while level:
@@ -105,7 +103,7 @@ class UnitGraph:
             new = [each for each in neighbours if each not in known]
             known.update(new)
             self.fetch(each for each in new if not has_node_unit_name(each))
-            level = [each for each in new if follows(each)]
+            level = [each for each in new if admit(each)]
             yield from level
 
     def _is_named(self, unit: str) -> bool:

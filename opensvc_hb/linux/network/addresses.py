@@ -93,17 +93,11 @@ MAC_BYTES = 6
 
 def mac_addresses_of(network: NetState) -> bytes:
     """Return the concatenated MAC addresses that may answer for this node, the likely ones first."""
-    with_address = {
-        entry.interface
-        for entry in network.addresses
-        if not (entry.address.is_link_local or entry.address.is_loopback)
-    }
+    reachable = (it for it in network.addresses if not (it.address.is_link_local or it.address.is_loopback))
+    with_address = {entry.interface for entry in reachable}
     # Linux answers for its addresses on each interface that is up, even on one without an address.
-    answering = [
-        nic
-        for nic in network.interfaces
-        if nic.has_arp and (nic.name in with_address or (nic.is_up and not nic.is_port))
-    ]
+    ethernet = (nic for nic in network.interfaces if nic.has_arp)
+    answering = [nic for nic in ethernet if nic.name in with_address or (nic.is_up and not nic.is_port)]
     macs = dict.fromkeys(nic.mac for nic in sorted(answering, key=lambda nic: nic.name not in with_address))
     return b"".join([mac for mac in macs if len(mac) == MAC_BYTES][:MAC_ADDRESSES_MAX])
 
@@ -186,9 +180,7 @@ def remove_record(path: Path) -> None:
 
 
 def all_records(runtime: str) -> Iterator[IpRecord]:
-    for folder in names_in(runtime):
-        if not folder.endswith(_RECORDS_SUFFIX):
-            continue
+    for folder in (name for name in names_in(runtime) if name.endswith(_RECORDS_SUFFIX)):
         for rid in names_in(f"{runtime}/{folder}"):
             record = None if rid.startswith(".") else read_record(Path(runtime, folder, rid))
             if record is not None:

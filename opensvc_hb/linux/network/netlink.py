@@ -136,9 +136,7 @@ def _listing(kind: int, body: bytes, limit_s: float) -> list[bytes]:
 def _request(kind: int, flags: int, body: bytes, limit_s: float = REPLY_LIMIT_S) -> list[bytes]:
     """Return the body of each message of the kernel's answer; raises NetlinkError if it refuses."""
     bodies: list[bytes] = []
-    with socket.socket(
-        socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_CLOEXEC, socket.NETLINK_ROUTE
-    ) as sock:
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as sock:
         sock.settimeout(limit_s)
         sock.bind((0, 0))
         sock.send(_HEADER.pack(_HEADER.size + len(body), kind, flags, 1, 0) + body)

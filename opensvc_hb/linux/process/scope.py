@@ -10,6 +10,7 @@ import os
 import subprocess
 import time
 from pathlib import Path
+from subprocess import DEVNULL, PIPE
 from typing import Any, Callable, Optional
 
 from opensvc_hb.linux.clock import boottime
@@ -63,14 +64,7 @@ def move_to_scope(
         "0",
     ]
     try:
-        result = run(
-            argv,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.PIPE,
-            timeout=_SCOPE_WITHIN_S,
-            check=False,
-        )
+        result = run(argv, stdin=DEVNULL, stdout=DEVNULL, stderr=PIPE, timeout=_SCOPE_WITHIN_S, check=False)
         if result.returncode != 0:
             lines = result.stderr.decode(errors="replace").strip().splitlines()
             return lines[0] if lines else f"status {result.returncode}"

@@ -24,7 +24,7 @@ def ticks_now() -> int:
 
 
 class Process(NamedTuple):
-    """One entry of the process table; `is_alive` is False for a zombie, and `name` has 15 characters."""
+    """One entry of the process table; `alive` is False for a zombie, and `name` has 15 characters."""
 
     pid: int
     session: int

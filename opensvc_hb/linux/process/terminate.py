@@ -101,9 +101,7 @@ def program_name(argv: Sequence[str]) -> str:
 
 def is_our_cmd(argv: Sequence[str]) -> bool:
     """Tell whether a command line is that of a program of ours, run directly or by an interpreter."""
-    return any(
-        word.rpartition("/")[2] in _OUR_COMMANDS or word.startswith("opensvc_hb.") for word in argv[:4]
-    )
+    return any(arg.rpartition("/")[2] in _OUR_COMMANDS or arg.startswith("opensvc_hb.") for arg in argv[:4])
 
 
 @contextlib.contextmanager

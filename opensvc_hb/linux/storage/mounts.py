@@ -30,8 +30,7 @@ class Mount(NamedTuple):
     options: frozenset[str]  # of this mount and of the file system together
     fs_type: str
     source: str
-    # the kernel refuses writes after an error. A deliberate read-only remount differs: it also applies to the
-    # mount.
+    # the kernel refuses writes after an error; unlike a read-only remount, this leaves the mount itself `rw`
     is_failed: bool = False
 
 
@@ -39,39 +38,32 @@ class Mount(NamedTuple):
 def parse_mountinfo(text: str) -> tuple[Mount, ...]:
     """Parse mountinfo, oldest mount first; cached, because a service may have thousands of resources."""
     mounts = []
-    options: dict[
-        tuple[str, str], tuple[frozenset[str], bool]
-    ] = {}  # a cache: a node's mounts have few distinct options
     for line in text.splitlines():
-        head, separator, tail = line.partition(" - ")
-        fields = head.split(" ")
-        rest = tail.split(" ")
-        if (
-            not separator
-            or len(fields) < 6
-            or len(rest) < 2
-            or not (fields[0].isdecimal() and fields[1].isdecimal())
-        ):
+        head, _, tail = line.partition(" - ")
+        fields, rest = head.split(" "), tail.split(" ")
+        if len(fields) < 6 or len(rest) < 2 or not (fields[0].isdecimal() and fields[1].isdecimal()):
             continue
-        raw_options = (fields[5], rest[2] if len(rest) > 2 else "")
-        if raw_options not in options:
-            per_mount, per_fs = (frozenset(listed.split(",")) for listed in raw_options)
-            is_refused = "ro" in per_fs - per_mount or not FAILED_OPTIONS.isdisjoint(per_fs)
-            options[raw_options] = (per_mount | per_fs, is_refused)
-        mounts.append(
-            Mount(
-                mount_id=int(fields[0]),
-                parent_id=int(fields[1]),
-                device=fields[2],
-                root=unescaped(fields[3]),
-                mount_point=unescaped(fields[4]),
-                options=options[raw_options][0],
-                fs_type=rest[0],
-                source=unescaped(rest[1]),
-                is_failed=options[raw_options][1] and rest[0] not in READ_ONLY_TYPES,
-            )
+        options, is_refused = _parse_options(fields[5], rest[2] if len(rest) > 2 else "")
+        mount = Mount(
+            mount_id=int(fields[0]),
+            parent_id=int(fields[1]),
+            device=fields[2],
+            root=unescaped(fields[3]),
+            mount_point=unescaped(fields[4]),
+            options=options,
+            fs_type=rest[0],
+            source=unescaped(rest[1]),
+            is_failed=is_refused and rest[0] not in READ_ONLY_TYPES,
         )
+        mounts.append(mount)
     return tuple(mounts)
+
+
+@functools.lru_cache(maxsize=256)  # a node's mounts have few distinct options
+def _parse_options(of_mount: str, of_fs: str) -> tuple[frozenset[str], bool]:
+    """Return all options of a mount, and whether the kernel refuses writes to its file system."""
+    per_mount, per_fs = frozenset(of_mount.split(",")), frozenset(of_fs.split(","))
+    return per_mount | per_fs, "ro" in per_fs - per_mount or not FAILED_OPTIONS.isdisjoint(per_fs)
 
 
 def read_mounts(proc_path: Path = Path("/proc")) -> tuple[Mount, ...]:
@@ -161,8 +153,7 @@ def locate_path(mounts: Sequence[Mount], path: str) -> Optional[tuple[str, str]]
     ]
     if not containing:
         return None
-    longest = max(len(m.mount_point) for m in containing)
-    visible = [m for m in containing if len(m.mount_point) == longest][-1]
+    visible = max(reversed(containing), key=lambda m: len(m.mount_point))
     inside = path[len(visible.mount_point.rstrip("/")) :].lstrip("/")
     return visible.device, f"{visible.root.rstrip('/')}/{inside}".rstrip("/") or "/"
 

@@ -143,9 +143,7 @@ class Belongings:
         """The containers that no unit's state reflects, and whose restart policy the cluster replaces."""
         if not all(unit.endswith(".service") for unit in self.units):  # a timer's containers come and go
             return ()
-        units = [
-            u for u in (*self.units, *self.pulled_in) if any(each.is_detached for each in self._commands([u]))
-        ]
+        units = [u for u in (*self.units, *self.pulled_in) if any(c.is_detached for c in self._commands([u]))]
         return (*self._declared.containers, *self.containers_of(units))
 
     @property

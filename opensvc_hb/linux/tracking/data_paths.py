@@ -96,9 +96,8 @@ class DataFinder:
         for mount in (each for each in table if "ro" not in each.options):
             if mount.mount_point == "/":
                 inner = {data_folder(path) for path, mount_id in files if mount_id == str(mount.mount_id)}
-                yield from (
-                    DataPlace(path, f"inside the container of {name}", "it is no volume") for path in inner
-                )
+                for path in inner:
+                    yield DataPlace(path, f"inside the container of {name}", "it is no volume")
             elif _DISK_FS_TYPES.fullmatch(mount.fs_type):
                 yield from self.of_mount(list(self._paths_of(mount)), mount.mount_point)
 
@@ -127,9 +126,7 @@ class DataFinder:
     def _is_local(self, path: str) -> bool:
         """Tell whether a path lies on a disk, and not in a covered directory."""
         device, _ = locate_path(self._table, path) or ("", "")
-        is_on_a_disk = any(
-            each.device == device and _DISK_FS_TYPES.fullmatch(each.fs_type) for each in self._table
-        )
+        is_on_a_disk = any(m.device == device and _DISK_FS_TYPES.fullmatch(m.fs_type) for m in self._table)
         return is_on_a_disk and not is_below(path, self._covered)
 
     def _paths_of(self, mount: Mount) -> Iterator[str]:

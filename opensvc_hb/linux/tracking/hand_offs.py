@@ -18,27 +18,16 @@ from opensvc_hb.node.ownership import UNIT_SUFFIXES, Holding, HoldingKind
 _START = r"(?:(?:reload-or-|try-)?(?:re)?start|\$\{?[1@*]\}?)"  # or a script's own argument
 _OPTIONS = r"(?:-\S+ )*"
 _UNIT = "a section [app#N] with  unit = {0}  and  start = 0  (for a unit of the node's own: node_units = {0})"
-# By program: the pattern of the arguments that start something, capturing its name; the kind of holding; the
-# remedy.
+_IP = "a section [ip#N] with  ipname = {}"
+_KVM = "a section [container#N] with  type = kvm  and  name = {}"
+# By program: the pattern of arguments that start something, capturing its name; the holding's kind; the fix.
 _MANAGERS: dict[str, tuple[str, Optional[HoldingKind], str]] = {
     "systemctl": (rf"{_OPTIONS}(?:{_START}|enable(?=.* --now)) {_OPTIONS}([^-].*)", HoldingKind.UNIT, _UNIT),
     "service": (rf"(\S+) {_START}", HoldingKind.UNIT, _UNIT),
-    "virsh": (
-        rf"(?:.* )?(?:create|{_START}) {_OPTIONS}(\S+).*",
-        HoldingKind.MACHINE,
-        "a section [container#N] with  type = kvm  and  name = {}",
-    ),
+    "virsh": (rf"(?:.* )?(?:create|{_START}) {_OPTIONS}(\S+).*", HoldingKind.MACHINE, _KVM),
     "mount": (r".* (\S+)|([/$]\S+)", HoldingKind.MOUNT_POINT, "a section [fs#N] with  mnt = {}"),
-    "ip": (
-        rf"{_OPTIONS}a\w* (?:add|replace) (?:dev \S+ )?([^\s/]+).*",
-        HoldingKind.ADDRESS,
-        "a section [ip#N] with  ipname = {}",
-    ),
-    "ifconfig": (
-        r"\S+ (?:inet )?([\d$][^\s/]*).*",
-        HoldingKind.ADDRESS,
-        "a section [ip#N] with  ipname = {}",
-    ),
+    "ip": (rf"{_OPTIONS}a\w* (?:add|replace) (?:dev \S+ )?([^\s/]+).*", HoldingKind.ADDRESS, _IP),
+    "ifconfig": (r"\S+ (?:inet )?([\d$][^\s/]*).*", HoldingKind.ADDRESS, _IP),
     "tmux": (r"(?:.* )?new(?:-session|-window|w)?(?: .*)?", None, ""),
     **dict.fromkeys(("systemd-run", "lxc-start", "at", "batch"), (".*", None, "")),
     **dict.fromkeys(
@@ -60,6 +49,7 @@ _CALL = re.compile(r"""\b(?:run|call|check_call|check_output|Popen|system)\(\s*\
 _VARIABLE = re.compile(r"\$(?:\{(\w+)\}|(\w+))")
 # Scripts of packages detect that systemd runs them, so their other branches would be misleading.
 _PACKAGE_PATH = re.compile(r"/(usr/(?!local/)|s?bin/|lib|etc/init\.d/)")
+_SYSTEMD_RUNS = Path("/run/systemd/system")
 _SCRIPT_BYTES_MAX = 1 << 18
 _DEPTH_MAX = 5
 
@@ -101,9 +91,7 @@ class HandOffScanner:
             yield from self._scan_engine(argv)
         elif program in _MANAGERS:
             yield from self._scan_manager(program, arguments)
-        elif (
-            argv[0].startswith("/etc/init.d/") and not self._is_unit and Path("/run/systemd/system").is_dir()
-        ):
+        elif argv[0].startswith("/etc/init.d/") and not self._is_unit and _SYSTEMD_RUNS.is_dir():
             yield from self._scan_manager("service", f"{program} {arguments}")
         elif argv[0].startswith("/") and not (_PACKAGE_PATH.match(argv[0]) and (depth or self._is_unit)):
             previous, self._source = self._source, argv[0]

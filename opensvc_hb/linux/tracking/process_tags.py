@@ -25,24 +25,11 @@ from pathlib import Path
 from typing import Callable, Iterable, NamedTuple, Optional, Sequence
 
 from opensvc_hb.linux.kernel_files import all_pids, bytes_of, command_line, names_in, text_of, write_to
-from opensvc_hb.linux.process.table import (
-    Process,
-    Processes,
-    list_processes,
-    read_pid,
-    ticks_now,
-    with_ancestors,
-)
+from opensvc_hb.linux.process import table
+from opensvc_hb.linux.process.table import Process, Processes, list_processes, read_pid
 from opensvc_hb.linux.process.terminate import is_our_cmd
-from opensvc_hb.node.ownership import (
-    ACTION_TAG,
-    RESOURCE_TAG,
-    ROOT_TAG,
-    SERVICE_TAG,
-    STOP_ACTION,
-    TOKEN_TAG,
-    action_tags,
-)
+from opensvc_hb.node import ownership
+from opensvc_hb.node.ownership import ACTION_TAG, RESOURCE_TAG, ROOT_TAG, SERVICE_TAG, TOKEN_TAG
 
 # A folder in the runtime directory. It has a link to `SERVICE RESOURCE` for each allocated number, and a link
 # named `=SERVICE RESOURCE` to that resource's `_Allocation`.
@@ -88,7 +75,7 @@ def set_tag(runtime: str, svcname: str, verb: str, rid: str = "") -> str:
         allocation = _allocate(folder, owner, existing)
         if existing is None and allocation is not None:
             _new_blocks[path] = allocation
-    number = allocation.number + (verb == STOP_ACTION) if allocation is not None else 0
+    number = allocation.number + (verb == ownership.STOP_ACTION) if allocation is not None else 0
     if number != _current_tag:
         _current_tag = number
         _write_slack("self", _current_tag)
@@ -97,7 +84,7 @@ def set_tag(runtime: str, svcname: str, verb: str, rid: str = "") -> str:
 
 def tag_variables(runtime: str, svcname: str, rid: str) -> dict[str, str]:
     """Return the environment variables that tag a program as started for a resource."""
-    return {**action_tags(_top_of(runtime), svcname, "start"), RESOURCE_TAG: rid}
+    return {**ownership.action_tags(_top_of(runtime), svcname, "start"), RESOURCE_TAG: rid}
 
 
 @functools.cache
@@ -107,7 +94,7 @@ def _top_of(runtime: str) -> Path:
 
 def stop_tagging() -> None:
     """Stop tagging the programs that this process starts."""
-    global _current_tag  # noqa: PLW0603  # said above
+    global _current_tag  # noqa: PLW0603  # as in `set_tag`
     _current_tag = 0
     _new_blocks.clear()
     _write_slack("self", 0)
@@ -168,7 +155,7 @@ def _create_folder(folder: str) -> None:
         os.makedirs(folder, exist_ok=True)  # noqa: PTH103
         os.chmod(folder, 0o700)  # noqa: PTH101
         with contextlib.suppress(FileExistsError):
-            os.symlink("0" if is_new else str(ticks_now()), f"{folder}/{_OWNER_PREFIX}")  # noqa: PTH211
+            os.symlink("0" if is_new else str(table.ticks_now()), f"{folder}/{_OWNER_PREFIX}")  # noqa: PTH211
 
 
 def _claim_number(folder: str, owner: str) -> int:
@@ -234,7 +221,7 @@ class TagReader:
                 self._tags[int(name)] = ProcessTag(svcname, rid, by_stop=False)
                 self._tags[int(name) + 1] = ProcessTag(svcname, rid, by_stop=True)
         since = _read_link(f"{self._folder}/{_OWNER_PREFIX}") if self._folder else None
-        self._since_ticks = int(since or 0) if since is not None or not self._tags else ticks_now()
+        self._since_ticks = int(since or 0) if since is not None or not self._tags else table.ticks_now()
         return bool(self._tags)
 
     def from_timer_slack(self, pid: int) -> Optional[ProcessTag]:
@@ -262,7 +249,7 @@ class TagReader:
         is_known = bool(token) and any(block.token == token for block in owners)
         if not svcname or not (is_known or self._is_trusted(pid)):
             return None
-        return ProcessTag(svcname, rid, verb == STOP_ACTION)
+        return ProcessTag(svcname, rid, verb == ownership.STOP_ACTION)
 
     def belongs_to(self, pid: int, svcname: str, rid: Optional[str]) -> bool:
         """Tell whether either tag shows that the service's start created a process; `reload` first."""
@@ -290,17 +277,15 @@ def started_by(runtime: str, svcname: str, rid: Optional[str] = None) -> tuple[P
     tags.reload()
     processes = list_processes()
     found = [each for each in processes.values() if each.alive and tags.belongs_to(each.pid, svcname, rid)]
-    spared = with_ancestors(os.getpid()) | node_helpers(processes) if found else frozenset()
+    spared = table.with_ancestors(os.getpid()) | node_helpers(processes) if found else frozenset()
     found = [each for each in found if each.pid not in spared and not _is_our_program(each.pid)]
     return tuple(sorted(found, key=lambda each: each.pid))
 
 
 def node_helpers(processes: Processes) -> frozenset[int]:
     """Return the helpers that serve the whole node, with their descendants; they inherit any tag."""
-    found = [pid for pid, each in processes.items() if each.name in _NODE_HELPERS]
-    for parent in found:  # the list grows during the loop
-        found += [pid for pid, each in processes.items() if each.parent == parent and pid not in found]
-    return frozenset(found)
+    helpers = (pid for pid, each in processes.items() if each.name in _NODE_HELPERS)
+    return frozenset(table.with_descendants(helpers, processes))
 
 
 def is_unreaped(runtime: str, svcname: str, rid: str) -> bool:
