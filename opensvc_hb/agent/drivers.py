@@ -159,8 +159,7 @@ class DriverFinder:
                     continue
                 elif driver is not None and family in driver.sections:
                     if _serves(driver, family, type_name):
-                        # A driver without `types` serves every type, except a type whose own driver is
-                        # broken.
+                        # A driver without `types` serves every type, except one whose own driver is broken.
                         return broken_match if broken_match is not None and not driver.types else driver
                     allowed.extend(driver.types)
         if broken:
@@ -186,12 +185,8 @@ class DriverFinder:
         for package, folder in self._folders[-1:] if builtin_only else self._folders:
             # without the package of the embedded agent there is no folder of ours
             for group in sorted(p.name for p in folder.glob("resource/*") if p.is_dir()):
-                if groups is not None and group not in groups:
-                    continue
-                for stem in sorted(self._stems(group)):
-                    driver = self._load(package, group, stem)
-                    if driver is not None:
-                        found.append(driver)
+                if groups is None or group in groups:
+                    found += filter(None, (self._load(package, group, stem) for stem in self._stems(group)))
         return found
 
     def _stems(self, group: str) -> list[str]:
@@ -241,10 +236,10 @@ def _import_driver(name: str, path: Path) -> Optional[DriverChoice]:
         for value in vars(module).values()
         if isinstance(value, type) and issubclass(value, Resource) and value.__module__ == module.__name__
     ]
-    problem = _attribute_error(classes[0]) if classes else ""
-    if problem:
-        return NoDriver(f"driver {path} cannot be used: {problem}", is_broken=True)
-    return classes[0] if classes else None
+    if not classes:
+        return None
+    problem = _attribute_error(classes[0])
+    return NoDriver(f"driver {path} cannot be used: {problem}", is_broken=True) if problem else classes[0]
 
 
 def _attribute_error(driver: type[Resource]) -> str:

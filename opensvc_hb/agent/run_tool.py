@@ -7,14 +7,11 @@ names the program, never its arguments: passwords may be among them.
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Callable, Mapping, Optional, Sequence
+from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult
 from opensvc_hb.linux.process.bounded_io import communicate
 from opensvc_hb.linux.process.table import SYSTEM_PATH
-
-if TYPE_CHECKING:
-    import subprocess  # imported late, because a status runs no tool
 
 
 class TimedOutError(ActionError):
@@ -39,7 +36,7 @@ def begin(
     argv: Sequence[str], timeout_s: float = 60.0, environment: Optional[Mapping[str, str]] = None
 ) -> Callable[[], CommandResult]:
     """Start a command as `run` does; the caller must call the returned function, which waits for it."""
-    import subprocess
+    import subprocess  # imported late, because a status runs no tool
 
     try:
         process = subprocess.Popen(
@@ -53,14 +50,12 @@ def begin(
         raise ActionError(f"{argv[0]}: command not found") from None
     except OSError as error:
         raise ActionError(f"{argv[0]}: {error.strerror}") from None
-    return lambda: _wait_result(process, argv, timeout_s)
 
+    def wait() -> CommandResult:
+        try:
+            output, errors = communicate(process, timeout_s)
+        except subprocess.TimeoutExpired:
+            raise TimedOutError(f"{argv[0]} did not end within {timeout_s:g} s, killed") from None
+        return CommandResult(argv=tuple(argv), status=process.returncode, stdout=output, stderr=errors)
 
-def _wait_result(process: subprocess.Popen[bytes], argv: Sequence[str], timeout_s: float) -> CommandResult:
-    import subprocess
-
-    try:
-        output, errors = communicate(process, timeout_s)
-    except subprocess.TimeoutExpired:
-        raise TimedOutError(f"{argv[0]} did not end within {timeout_s:g} s, killed") from None
-    return CommandResult(argv=tuple(argv), status=process.returncode, stdout=output, stderr=errors)
+    return wait

@@ -18,8 +18,7 @@ from typing import TYPE_CHECKING, Any, Callable, Mapping, NoReturn, Optional, Se
 
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.config.node_config import STYLE_1_8, read_node_configuration
-from opensvc_hb.agent.support.daemon_cache import InstanceCache
-from opensvc_hb.agent.support.daemon_link import ask_daemon
+from opensvc_hb.agent.support.daemon_link import InstanceCache, ask_daemon
 from opensvc_hb.cli import svcmgr_options
 from opensvc_hb.cli.command_end import run_and_exit_fast
 from opensvc_hb.cli.other_agent import require_embedded_agent

@@ -3,33 +3,20 @@
 The first phase only checks, the second acts. As with the agents, a failed start is rolled back, and the
 failure of an optional resource does not stop the action.
 
-Called by `actions`, under the service's lock.
+Called by `run`, under the service's lock.
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
-from typing import Any, Optional, Sequence
+from typing import Optional, Sequence
 
+from opensvc_hb.agent.actions import sequences
 from opensvc_hb.agent.actions.resource_step import ActionAbortedError, ResourceStep
-from opensvc_hb.agent.actions.sequences import (
-    SEQUENCES,
-    START,
-    START_ORDER,
-    STOP,
-    STOP_ORDER,
-    VETOED_ACTIONS,
-    Options,
-    order_for,
-)
+from opensvc_hb.agent.actions.sequences import START, START_ORDER, STOP, STOP_ORDER, Options
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
-from opensvc_hb.agent.service.early_processes import (
-    find_strays,
-    hidden_files_error,
-    kill_hidden_data_users,
-    set_idle,
-)
+from opensvc_hb.agent.service import early_processes
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import RESERVATIONS, Service, ServiceResource
 from opensvc_hb.agent.support import saved_config
@@ -62,9 +49,8 @@ class ActionExecutor:
         self.log = log
         self.options = options
         self.progress = progress
-        limits = {
-            verb: float(service.defaults[f"{verb}_timeout"]) for verb in (START, STOP) if options.by_hand
-        }
+        verbs = (START, STOP) if options.by_hand else ()
+        limits = {verb: float(service.defaults[f"{verb}_timeout"]) for verb in verbs}
         self._step = ResourceStep(log, options.dry_run, options.force, set(), set(), limits)
         self._strays: Sequence[ServiceResource] = ()
         # The resources that a start is about to bring up, if the service does not run here.
@@ -76,7 +62,7 @@ class ActionExecutor:
     def passes_prechecks(self, action: str) -> bool:
         """Tell whether no resource vetoes the start; a resource may probe the network to decide."""
         members = [member for step in self._start_steps for member in step]
-        for member in members if action in VETOED_ACTIONS else ():
+        for member in members if action in sequences.VETOED_ACTIONS else ():
             reason = self._step.veto(member)
             if reason is not None:
                 member.resource.context.error(reason)
@@ -96,10 +82,10 @@ class ActionExecutor:
         if len(first) == 1 and not any(name in first[0].triggers for name in triggers):
             with self.progress.step(f"{first[0].rid} start"):
                 self._step.probe_before_start(first[0])
-        if not started_flag.is_started(self.loader.root, self.service.name):
+        if not self._has_remains():
             self._idle = [member for step in self._start_steps for member in step]
             was_killed = started_flag.was_killed_by_guardian(self.loader.root, self.service.name)
-            self._strays = find_strays(self._idle, was_killed)
+            self._strays = early_processes.find_strays(self._idle, was_killed)
 
     def complete(self, action: str) -> int:
         try:
@@ -117,7 +103,7 @@ class ActionExecutor:
             return self._boot()
         if action == "shutdown":
             self._step = self._step._replace(forced=True)
-        for verb, groups in SEQUENCES[action]:
+        for verb, groups in sequences.SEQUENCES[action]:
             if not self._run_sequence(action, verb, groups):
                 needs_person = any(member.resource.needs_person for member in self.service.members)
                 return NEEDS_A_PERSON if needs_person else 1
@@ -140,25 +126,25 @@ class ActionExecutor:
         return status
 
     def _run_sequence(self, action: str, verb: str, groups: Sequence[str]) -> bool:
+        root, svcname = self.loader.root, self.service.name
         activated: list[ServiceResource] = []
         full = not self.options.dry_run and self.options.selects_all and groups in (START_ORDER, STOP_ORDER)
         is_full_start = full and verb == START and action != "startstandby"
         if verb == START and self._has_remains():  # false at a takeover: no resource is here yet
             members = [res for group in self._groups(groups) for res in self._selected(action, verb, group)]
-            refusal = hidden_files_error(members, self.loader.started_version(self.service.name))
+            refusal = early_processes.hidden_files_error(members, self.loader.started_version(svcname))
             if refusal:
                 self.log.error(refusal)
                 return False
         if is_full_start and not self._strays:
             rids = [member.rid for member in self.service.members]
-            process_tags.forget(str(self.loader.root.run), self.service.name, rids, unless=self._has_remains)
+            process_tags.forget(str(root.run), svcname, rids, unless=self._has_remains)
         set_verb(verb)
-        if full and self.options.at_once:  # an adopted service too: only a good stop clears the flag
-            started_flag.set_started(self.loader.root, self.service.name)
+        # These come first, because a start that is killed half way may have left something running.
+        if is_full_start or (full and self.options.at_once):
+            started_flag.set_started(root, svcname)  # an adopted service too: only a good stop clears it
         if is_full_start:
-            # These come first, because a start that is killed half way may have left something running.
-            started_flag.set_started(self.loader.root, self.service.name)
-            saved_config.save(self.loader.root, self.service.name, self.service.path)
+            saved_config.save(root, svcname, self.service.path)
         try:
             if verb == START and not self.options.dry_run:
                 self._stop_strays()
@@ -168,14 +154,14 @@ class ActionExecutor:
         except ActionAbortedError:
             self.log.error(f"'{action}' action stopped on execution error")
             if verb == START and self._roll_back(activated) and full and action != "startstandby":
-                started_flag.clear_started(self.loader.root, self.service.name)
-                saved_config.discard(self.loader.root, self.service.name)
+                started_flag.clear_started(root, svcname)
+                saved_config.discard(root, svcname)
             return False
         if verb == STOP and self._step.unstopped:
             self.log.error(f"not stopped: {', '.join(sorted(self._step.unstopped))}")
             return False
         if full and verb == STOP:
-            started_flag.clear_started(self.loader.root, self.service.name)
+            started_flag.clear_started(root, svcname)
         return True
 
     def _has_remains(self) -> bool:
@@ -185,17 +171,16 @@ class ActionExecutor:
     def _stop_strays(self) -> None:
         """Stop applications that were running before their data are mounted, so they start again."""
         strays, self._strays = self._strays, ()
-        kill_hidden_data_users(self._idle)
+        early_processes.kill_hidden_data_users(self._idle)
         if strays:
             set_verb(STOP)
             self._step = self._step._replace(stop_by=None)  # a stray's data need no saving
+            warning = "it runs already, and the data of the service are not here: it is started again"
             for member in strays:
-                member.resource.context.warning(
-                    "it runs already, and the data of the service are not here: it is started again"
-                )
+                member.resource.context.warning(warning)
                 self._act_on(STOP, [member], [])
             set_verb(START)
-            set_idle(strays)
+            early_processes.set_idle(strays)
 
     def _stop_deadline(self, action: str) -> Optional[float]:
         """Return the deadline for stopped programs to exit; None if they get only a moment."""
@@ -242,7 +227,7 @@ class ActionExecutor:
         if len(members) > 1 and not self.options.dry_run:
             is_set = members[0].set_name in self.service.parallel_sets
             with self.progress.step(f"{members[0].set_name} {verb}"):
-                (self._run_parallel if is_set else self._batch)(verb, members, acted)
+                (self._parallel if is_set else self._batch)(verb, members, acted)
             return
         for member in members:
             with self.progress.step(f"{member.rid} {verb}"):
@@ -250,21 +235,12 @@ class ActionExecutor:
 
     def _groups(self, groups: Sequence[str]) -> list[str]:
         """Return the families or types that the service has, in dependency order."""
-        return [group for group in order_for(groups, self._kinds) if group in self._kinds]
+        return [group for group in sequences.order_for(groups, self._kinds) if group in self._kinds]
 
     def _selected(self, action: str, verb: str, group: str) -> list[ServiceResource]:
-        rids, tags = self.options.rids, self.options.tags
-        return [
-            member
-            for member in self.service.members
-            if _belongs_to(member, group)
-            and not member.disable
-            and not (member.removed and verb == START)
-            and (not rids or any(member.is_named(rid) for rid in rids))
-            and (not tags or any(tag in member.tags for tag in tags))
-            and (action != "startstandby" or member.standby)
-            and "noaction" not in member.tags
-        ]
+        members = [m for m in self.service.members if _belongs_to(m, group) and self.options.selects(m)]
+        wanted = members if action != "startstandby" else [m for m in members if m.standby]
+        return [member for member in wanted if not (member.removed and verb == START)]
 
     def _batch(self, verb: str, members: Sequence[ServiceResource], acted: list[ServiceResource]) -> None:
         """Begin all resources, then wait for each; a failure is raised after all have finished."""
@@ -279,9 +255,7 @@ class ActionExecutor:
         if failed:
             raise ActionAbortedError
 
-    def _run_parallel(
-        self, verb: str, members: Sequence[ServiceResource], activated: list[ServiceResource]
-    ) -> None:
+    def _parallel(self, verb: str, members: Sequence[ServiceResource], acted: list[ServiceResource]) -> None:
         """Act on all resources in parallel child processes; a failure is raised after all have ended."""
 
         def act(member: ServiceResource) -> tuple[bool, bool, bool]:
@@ -306,14 +280,11 @@ class ActionExecutor:
             if result.problem:
                 member.resource.context.error(result.problem)
                 self.log.trace(result.trace or result.problem)
-            has_failed, is_activated, is_unstopped = result.value or (
-                not member.optional,
-                False,
-                verb == STOP,
-            )
+            after_crash = (not member.optional, False, verb == STOP)
+            has_failed, is_activated, is_unstopped = result.value or after_crash
             failed = failed or has_failed
             if is_activated:
-                activated.append(member)
+                acted.append(member)
             if is_unstopped:
                 self._step.unstopped.add(member.rid)
         if failed:
@@ -368,10 +339,9 @@ def sorted_for(members: Sequence[ServiceResource], verb: str) -> list[ServiceRes
     if verb == START:
         return list(members)
     backwards = list(reversed(members))
-    keys: list[Any] = [member.resource.stop_sort_key for member in backwards]
-    if None in keys:
+    if any(member.resource.stop_sort_key is None for member in members):
         return backwards
-    return [member for _, member in sorted(zip(keys, backwards), key=lambda pair: pair[0])]
+    return sorted(backwards, key=lambda member: member.resource.stop_sort_key or ())
 
 
 def os_error_text(error: OSError) -> str:

@@ -9,7 +9,7 @@ import math
 from dataclasses import dataclass
 from typing import Container, Mapping, Sequence
 
-from opensvc_hb.agent.service.model import RESERVATIONS
+from opensvc_hb.agent.service.model import RESERVATIONS, ServiceResource
 from opensvc_hb.agent.support.lock import WAIT_S
 
 START, STOP = "start", "stop"
@@ -72,6 +72,12 @@ class Options:
     @property
     def selects_all(self) -> bool:
         return not self.rids and not self.tags
+
+    def selects(self, member: ServiceResource) -> bool:
+        """Tell whether an action with these options applies to a resource."""
+        is_named = not self.rids or any(map(member.is_named, self.rids))
+        is_tagged = not self.tags or any(tag in member.tags for tag in self.tags)
+        return is_named and is_tagged and not member.disable and "noaction" not in member.tags
 
 
 def order_for(groups: Sequence[str], kinds: Container[str]) -> Sequence[str]:

@@ -1,7 +1,7 @@
 """A command that a service's file wants run before or after an action on a resource.
 
 A failure is logged; that of a blocking trigger, which the later agents have, stops the action. Called by
-`actions` and `sync/action`.
+`resource_step` and `sync/action`.
 """
 
 from __future__ import annotations

@@ -47,7 +47,7 @@ def check_of_line(line: ServiceLine, fences: bool) -> str:
 
 def run_check(script: str, svcname: str, root: Root, log: ServiceLog, run: RunScript) -> int:
     """Run the check script; return 0 if the service may start, otherwise the script's exit status."""
-    result = _run(script, "start", svcname, root, log, run)
+    result = call_script(script, "start", svcname, root, log, run)
     if result.status == 0:
         log.info("check script OK")
     else:  # a single line, because an alarm shows it
@@ -55,15 +55,9 @@ def run_check(script: str, svcname: str, root: Root, log: ServiceLog, run: RunSc
     return result.status
 
 
-def call_script(script: str, verb: str, svcname: str, root: Root, log: ServiceLog, run: RunScript) -> int:
-    result = _run(script, verb, svcname, root, log, run)
-    for message in result.errors:
-        log.error(message)
-    return result.status
-
-
-def _run(script: str, verb: str, svcname: str, root: Root, log: ServiceLog, run: RunScript) -> ScriptExit:
-    output = root.outputs / f"svc_{svcname}_{Path(script).name}.log"
+def call_script(script: str, verb: str, name: str, root: Root, log: ServiceLog, run: RunScript) -> ScriptExit:
+    """Run a script of the service `name`, and log its output."""
+    output = root.outputs / f"svc_{name}_{Path(script).name}.log"
     log.info(f"spawn: {script} {verb}")
     return run(script, verb, output, log.info)
 

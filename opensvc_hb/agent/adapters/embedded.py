@@ -28,7 +28,7 @@ from opensvc_hb.agent.service.prefetch import PrefetchCache
 from opensvc_hb.agent.status.document import status_document
 from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S, evaluate
 from opensvc_hb.agent.status.leftovers import probe_leftovers
-from opensvc_hb.agent.support.daemon_cache import InstanceCache
+from opensvc_hb.agent.support.daemon_link import InstanceCache
 from opensvc_hb.agent.support.lock import LastUse, last_use, take_unused
 from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.core.model.states import Avail
@@ -65,7 +65,7 @@ class EmbeddedAgent:
 
     def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int:
         """Start the service, unless `may_begin`, called under the service's lock, returns False."""
-        return self._act(svcname, "start", may_begin)
+        return self._act(svcname, "start", _OPTIONS, may_begin)
 
     def prefetch(self, svcname: str) -> None:
         """Build a service for a start that may follow, and run the slow, read-only checks of that start."""
@@ -74,9 +74,8 @@ class EmbeddedAgent:
             if not has_prefetch(self._read_ahead.build(self._loader, svcname)):
                 return
             service = self._loader.service(svcname, cluster=True)  # built again: a probe changes resources
-            for member in service.members:
-                if not member.disable:
-                    member.resource.ask_ahead()
+            for member in service.enabled:
+                member.resource.ask_ahead()
             for member in service.members:
                 member.resource.clear_up()  # a worker with open sockets exits, so the start would need a fork
 
@@ -90,7 +89,8 @@ class EmbeddedAgent:
         """
         if gives_notice and self._has_address(svcname):
             time.sleep(NOTICE_S)
-        return self._act(svcname, "stop", options=replace(_OPTIONS, at_once=at_once, ignore_frozen=True))
+        options = replace(_OPTIONS, at_once=at_once, ignore_frozen=True)
+        return self._act(svcname, "stop", options, may_begin=lambda: True)
 
     def _has_address(self, svcname: str) -> bool:
         with contextlib.suppress(HbError):
@@ -106,15 +106,13 @@ class EmbeddedAgent:
 
     def prepare(self, svcname: str) -> int:
         log, run = self._loader.log(svcname), self._loader.run
-        return self._for_service(
-            svcname, lambda service: run_prepare(service.defaults["pre_monitor_action"], log, svcname, run)
-        )
+        keyword = "pre_monitor_action"
+        return self._for_service(svcname, lambda svc: run_prepare(svc.defaults[keyword], log, svcname, run))
 
     def announce(self, svcname: str) -> int:
         def act(service: Service) -> int:
-            for member in service.members:
-                if not member.disable:
-                    member.resource.announce()
+            for member in service.enabled:
+                member.resource.announce()
             return 0
 
         return self._for_service(svcname, act)
@@ -155,9 +153,8 @@ class EmbeddedAgent:
             down = f"; {result.because}" if flagged and not after_stop else ""  # else it is right to be down
             result = replace(result, because=still_up(parts) + down)
         if not flagged and result.avail is not Avail.DOWN and is_copy(self._loader, service):
-            return ProbeResult(
-                Avail.DOWN, "what is up here is another service's, of which this one is a copy"
-            )
+            reason = "what is up here is another service's, of which this one is a copy"
+            return ProbeResult(Avail.DOWN, reason)
         if flagged and result.avail is Avail.DOWN:
             self._clear_started_flag(svcname, lock_state)
         for app in belongings_of(service).values() if result.avail is not Avail.DOWN else ():
@@ -191,9 +188,7 @@ class EmbeddedAgent:
         started_at = time.time()
         try:
             service = self._loader.service(svcname)
-            status = evaluate(
-                self._loader, service, evaluate_apps=True, run_probes=run_in_threads, probe_hb=False
-            )
+            status = evaluate(self._loader, service, True, run_probes=run_in_threads, probe_hb=False)
         except HbError as error:
             self._log_error(svcname, error)
             return ProbeResult(Avail.UNKNOWN)
@@ -224,13 +219,7 @@ class EmbeddedAgent:
     def _refresh(self) -> None:
         self._loader = self._loader.renewed()
 
-    def _act(
-        self,
-        svcname: str,
-        action: str,
-        may_begin: Callable[[], bool] = lambda: True,
-        options: Options = _OPTIONS,
-    ) -> int:
+    def _act(self, svcname: str, action: str, options: Options, may_begin: Callable[[], bool]) -> int:
         self._refresh()
         try:
             if action == "stop":
@@ -241,14 +230,8 @@ class EmbeddedAgent:
         except HbError as error:
             self._log_error(svcname, error)
             return 1
-        self.is_kept = keeps_process(service)
+        self.is_kept = all(m.resource.keeps_process and is_builtin(m.resource) for m in service.members)
         return run_action(self._loader, service, action, options, may_begin=may_begin)
-
-
-def keeps_process(service: Service) -> bool:
-    """Tell whether starting the service leaves the calling process unchanged."""
-    resources = (member.resource for member in service.members)
-    return all(resource.keeps_process and is_builtin(resource) for resource in resources)
 
 
 def _probe_result(

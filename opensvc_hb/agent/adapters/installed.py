@@ -17,9 +17,7 @@ from pathlib import Path
 from typing import Any, Callable, Iterator, Sequence
 
 from opensvc_hb.agent.adapters import installed_commands
-from opensvc_hb.agent.adapters.declaration import (
-    setting,
-)
+from opensvc_hb.agent.adapters.declaration import setting
 from opensvc_hb.agent.adapters.installed_sections import monitoring_of, value_of
 from opensvc_hb.agent.adapters.installed_services import STATUS_S, AgentGone, InstalledServices
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -237,12 +235,10 @@ class InstalledAdapter(InstalledServices):
             except ActionError as error:
                 yield f"{section} cannot tell whether it is up ({error})"
                 continue
-            if status not in NOT_RUNNING:
-                yield (
-                    f"{section} is up"
-                    if status == 0
-                    else f"{section} cannot tell whether it is up ({status})"
-                )
+            if status == 0:
+                yield f"{section} is up"
+            elif status not in NOT_RUNNING:
+                yield f"{section} cannot tell whether it is up ({status})"
 
     def examine(self, svcname: str, was_started: bool) -> ProbeResult:
         """Return the result of a start, and which resources are not up yet."""
@@ -257,8 +253,7 @@ class InstalledAdapter(InstalledServices):
         document = self._extend(svcname, document, external)
         health = health_of(probes_of(document), flagged)
         pending = tuple((report.rid, READY_S) for report in health.down) if awaits else ()
-        # The agent's "down" is no proof: 1.5 and 1.6 report it for a mounted file system whose `dev` is a
-        # link.
+        # The agent's "down" is no proof: 1.5 and 1.6 report it for a mounted file system if `dev` is a link.
         res = external.probe_leftovers() if health.avail is Avail.DOWN else ProbeResult(health.avail)
         if res.avail is Avail.DOWN:
             former_holdings.forget(str(self._root.run), [svcname])
@@ -281,9 +276,8 @@ class InstalledAdapter(InstalledServices):
         with contextlib.suppress(HbError):  # reported with the declarations
             document["restarted"] = [app.rid for app in monitoring_of(self._config(svcname)).resources]
         if started_flag.is_started(self._root, svcname):
-            former_holdings.record(
-                str(self._root.run), svcname, (h for h in extra.holdings if h.kind in _SAVED_KINDS)
-            )
+            saved = (holding for holding in extra.holdings if holding.kind in _SAVED_KINDS)
+            former_holdings.record(str(self._root.run), svcname, saved)
         return extra.extend_status(document, self._root, svcname)
 
     def _status(self, svcname: str) -> dict[str, Any]:

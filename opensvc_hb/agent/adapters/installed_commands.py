@@ -45,16 +45,10 @@ def status_argv(agent: InstalledAgent, svcname: str) -> list[str]:
 
 def eval_argv(agent: InstalledAgent, path: str, section: str, keyword: str) -> list[str]:
     """Return the command line that prints a keyword of a service or volume with its references resolved."""
+    command, key = str(agent.command), f"{section}.{keyword}"
     if agent.family is Family.V2:
-        return [
-            str(agent.command),
-            object_path(path),
-            "get",
-            "--kw",
-            f"{section}.{keyword}".removeprefix("DEFAULT."),
-            "--eval",
-        ]
-    return [str(agent.command), "-s", path, "get", "--param", f"{section}.{keyword}", "--eval"]
+        return [command, object_path(path), "get", "--kw", key.removeprefix("DEFAULT."), "--eval"]
+    return [command, "-s", path, "get", "--param", key, "--eval"]
 
 
 def suffix_of(agent: InstalledAgent) -> str:

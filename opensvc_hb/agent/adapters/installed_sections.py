@@ -29,19 +29,8 @@ _PRIVATE_ENGINE = ("docker_data_dir", "container_data_dir")
 _STANDBY_KEYWORDS = ("always_on", "standby", "disable", "disable_on")
 _NO = ("", "false", "no", "off", "0")
 HEARTBEAT = "openha"
-_MONITORED_FAMILIES = (
-    "ip",
-    "volume",
-    "loop",
-    "drbd",
-    "vg",
-    "pool",
-    "disk",
-    "fs",
-    "share",
-    "container",
-    "app",
-)  # in start order
+# The families of sections that can be monitored, in start order.
+_FAMILIES = ("ip", "volume", "loop", "drbd", "vg", "pool", "disk", "fs", "share", "container", "app")
 
 
 def edit_config_errors(root: Root, agent: InstalledAgent) -> Iterator[str]:
@@ -93,9 +82,8 @@ def holdings_of(
             addresses = _addresses(value(section, "ipname"), resolves=evaluate is not None)
             yield from (Holding(HoldingKind.ADDRESS, address) for address in addresses)
         elif family == "vg" or (family == "disk" and kind in ("lvm", "vg")):
-            yield from (
-                Holding(HoldingKind.VOLUME_GROUP, vg) for vg in value(section, "vgname", "name").split()
-            )
+            for name in value(section, "vgname", "name").split():
+                yield Holding(HoldingKind.VOLUME_GROUP, name)
         elif family == "volume" and evaluate is not None:
             name = value(section, "name") or f"{short}-vol-{number}"
             with contextlib.suppress(HbError):  # the agent reports a volume that does not exist
@@ -124,13 +112,11 @@ def applications_of(config: ResolvedConfig) -> Iterator[tuple[str, Application]]
 def monitoring_of(config: ResolvedConfig) -> Monitoring:
     """Return what the daemon watches; as in the agents, `restart` without `monitor` never moves a service."""
     monitored = []
-    sections = [each for each in _stopped_sections(config) if each.partition("#")[0] in _MONITORED_FAMILIES]
-    for section in sorted(sections, key=lambda each: _MONITORED_FAMILIES.index(each.partition("#")[0])):
+    sections = [each for each in _stopped_sections(config) if each.partition("#")[0] in _FAMILIES]
+    for section in sorted(sections, key=lambda each: _FAMILIES.index(each.partition("#")[0])):
         on_this_node = {"nodes", config.node} & set(setting(config, section, "monitor_on"))
-        moves, restarts = (
-            bool(on_this_node or setting(config, section, "monitor")),
-            setting(config, section, "restart"),
-        )
+        moves = bool(on_this_node or setting(config, section, "monitor"))
+        restarts = setting(config, section, "restart")
         if moves or restarts:
             monitored.append(Monitored(section, restarts, moves))
     return Monitoring(

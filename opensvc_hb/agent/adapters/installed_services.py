@@ -8,19 +8,13 @@ Runs in: the runner process and the workers it forks; commands.
 from __future__ import annotations
 
 import functools
+import re
 from dataclasses import replace
 from pathlib import Path
 from typing import Callable, Iterator
 
-from opensvc_hb.agent.adapters import installed_commands
-from opensvc_hb.agent.adapters.declaration import (
-    Declaration,
-    Declarations,
-    file_digest,
-    limit_s,
-    read_declaration,
-    written_at,
-)
+from opensvc_hb.agent.adapters import declaration, installed_commands
+from opensvc_hb.agent.adapters.declaration import Declaration, Declarations, limit_s, read_declaration
 from opensvc_hb.agent.adapters.installed_sections import applications_of, holdings_of, monitoring_of
 from opensvc_hb.agent.config.names import cluster_nodes, is_service_name, list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
@@ -110,19 +104,10 @@ class InstalledServices:
     def declare_as(self, svcname: str, name: str, nodes: tuple[str, ...]) -> Declaration:
         """Return the declaration of a service whose name and nodes come from the `services` file."""
         config = self._config(svcname)
-        limits_s = [limit_s(config, keyword) for keyword in ("start_timeout", "stop_timeout")]
-        return self._with_holdings(
-            Declaration(
-                name,
-                svcname,
-                nodes,
-                limits_s[0],
-                limits_s[1],
-                file=file_digest(config),
-                file_at=written_at(config),
-            ),
-            config,
-        )
+        start_s, stop_s = limit_s(config, "start_timeout"), limit_s(config, "stop_timeout")
+        digest, written_at = declaration.file_digest(config), declaration.written_at(config)
+        service = Declaration(name, svcname, nodes, start_s, stop_s, file=digest, file_at=written_at)
+        return self._with_holdings(service, config)
 
     def _require_agent(self) -> None:
         current = find_agent(self._root.top)
@@ -136,23 +121,21 @@ class InstalledServices:
 
     def _config(self, svcname: str) -> ResolvedConfig:
         """Read a service's file; if `nodes` has references or wildcards, the agent evaluates them."""
-        is_plain = "@" not in svcname
-        path = (
-            service_file(self._root, svcname)
-            if is_plain
-            else Path(f"{self._root.service_stem(svcname)}.conf")
-        )
+        root = self._root
+        path = Path(f"{root.service_stem(svcname)}.conf") if "@" in svcname else service_file(root, svcname)
         file = read(path, known=KEYS)
         entry = file.lookup(DEFAULT, "nodes")
         if entry is None or not set("{*$") & set(entry.value):
-            return ResolvedConfig(file, svcname, self._node, cluster_nodes(self._root))
-        argv = installed_commands.eval_argv(self._agent, svcname, DEFAULT, "nodes")
-        reply = self._query(argv, STATUS_S, {installed_commands.CALLER_VARIABLE: "1"})
-        text = reply.stdout.replace("[", " ").replace("]", " ").replace(",", " ").replace("'", " ")
+            return ResolvedConfig(file, svcname, self._node, cluster_nodes(root))
+        text = re.sub(r"[\[\],']", " ", self._evaluate(svcname, DEFAULT, "nodes").stdout)
         sections = {name: dict(entries) for name, entries in file.sections.items()}
         sections[DEFAULT]["nodes"] = entry._replace(value=" ".join(text.split()))
         file = Configuration(file.path, sections, file.section_lines, file.notices)
         return ResolvedConfig(file, svcname, self._node)
+
+    def _evaluate(self, path: str, section: str, keyword: str) -> CommandResult:
+        argv = installed_commands.eval_argv(self._agent, path, section, keyword)
+        return self._query(argv, STATUS_S, {installed_commands.CALLER_VARIABLE: "1"})
 
     def _unknown_to_agent(self, config: ResolvedConfig) -> str:
         """Return why the agent does not know a service whose file we can read; "" if it knows it."""
@@ -202,8 +185,7 @@ class InstalledServices:
         """Return what a service holds, with the values that only the agent can resolve; raises HbError."""
 
         def evaluate(path: str, section: str, keyword: str) -> str:
-            argv = installed_commands.eval_argv(self._agent, path, section, keyword)
-            reply = self._query(argv, STATUS_S, {installed_commands.CALLER_VARIABLE: "1"})
+            reply = self._evaluate(path, section, keyword)
             return reply.stdout.strip() if reply.status == 0 else ""
 
         try:

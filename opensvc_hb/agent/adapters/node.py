@@ -14,26 +14,14 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Callable, Mapping, Optional, Sequence, Union
 
-from opensvc_hb.agent.adapters.check_script import (
-    LIMIT_S,
-    RunScript,
-    check_of_agent_service,
-    check_of_line,
-    run_check,
-)
+from opensvc_hb.agent.adapters import script_services
+from opensvc_hb.agent.adapters.check_script import LIMIT_S, check_of_agent_service, check_of_line, run_check
 from opensvc_hb.agent.adapters.comparison import compare_round
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.adapters.installed import InstalledAdapter
 from opensvc_hb.agent.adapters.no_agent import NoAgent, NoAgentError
-from opensvc_hb.agent.adapters.script_services import (
-    START_LIMIT_S,
-    STOP_LIMIT_S,
-    ScriptService,
-    has_file,
-    script_belongings,
-    script_line,
-)
+from opensvc_hb.agent.adapters.script_services import ScriptService, script_line
 from opensvc_hb.agent.adapters.unobeyed_keywords import without_failover
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.run_tool import run as run_tool
@@ -71,14 +59,11 @@ def select_agent(root: Root, node: str, loader: Loader) -> Agent:
 class NodeAdapter:
     """All services of one node, for the daemon's runner."""
 
-    def __init__(
-        self, root: Root, node: str, loader: Optional[Loader] = None, run: RunScript = run_script
-    ) -> None:
+    def __init__(self, root: Root, node: str, loader: Optional[Loader] = None) -> None:
         self._root = root
         self._node = node
         self._loader = Loader(root, node) if loader is None else loader
         self._agent = select_agent(root, node, self._loader)
-        self._run = run
         self.is_kept = False  # True if the last start left this process unchanged
 
     def declare(self, at_once: bool = False) -> Declarations:
@@ -117,10 +102,11 @@ class NodeAdapter:
         """Return what belongs to a service that the embedded agent does not drive; raises HbError."""
         line = script_line(self._root, svcname)
         if line is not None:
-            return ExternalUse.lookup((WHOLE_SCRIPT,), {_RID: script_belongings(self._root, line.script)})
-        return (
-            self._agent.look_up(svcname) if isinstance(self._agent, InstalledAdapter) else ExternalUse((), {})
-        )
+            belongings = script_services.script_belongings(self._root, line.script)
+            return ExternalUse.lookup((WHOLE_SCRIPT,), {_RID: belongings})
+        if isinstance(self._agent, InstalledAdapter):
+            return self._agent.look_up(svcname)
+        return ExternalUse((), {})
 
     def keep_units(self, declarations: Declarations) -> tuple[str, ...]:
         """Write the drop-ins that let only the cluster start the services' units; return any error."""
@@ -151,14 +137,13 @@ class NodeAdapter:
         line = script_line(self._root, svcname)
         if line is not None:
             return self._script_service(line).act("start", may_begin=may_begin)
-        check = check_of_agent_service(
-            self._root, self._node, svcname, isinstance(self._agent, EmbeddedAgent)
-        )
+        fences = isinstance(self._agent, EmbeddedAgent)
+        check = check_of_agent_service(self._root, self._node, svcname, fences)
         if check:
             if not may_begin():
                 return 1
             # before the service's lock: a check script may be a command of the agent that takes it
-            status = run_check(check, svcname, self._root, self._loader.log(svcname), self._run)
+            status = run_check(check, svcname, self._root, self._loader.log(svcname), run_script)
             if status != 0:
                 return status
         exit_status = self._agent.start(svcname, may_begin)
@@ -225,12 +210,10 @@ class NodeAdapter:
         if line is None:
             return self._agent.status(svcname)
         status = Status.UP if started_flag.is_started(self._root, svcname) else Status.DOWN
-        script = ResourceStatus(_RID, "app", "app", "app", status, line.script)
-        resources = (script,)
+        resources = (ResourceStatus(_RID, "app", "app", "app", status, line.script),)
         summary = ServiceStatus(svcname, self._node, "", "", "", False, resources, aggregate(resources))
-        return self.outside_sections(svcname).extend_status(
-            status_document(summary, time.time()), self._root, svcname
-        )
+        external = self.outside_sections(svcname)
+        return external.extend_status(status_document(summary, time.time()), self._root, svcname)
 
     def compare(self) -> dict[str, Any]:
         return compare_round(self._loader.renewed(), isinstance(self._agent, EmbeddedAgent))
@@ -241,7 +224,7 @@ class NodeAdapter:
         return self.outside_sections(svcname).probe_leftovers()
 
     def _script_service(self, line: ServiceLine) -> ScriptService:
-        return ScriptService(self._root, line, self._loader.log(line.name), self._run)
+        return ScriptService(self._root, line, self._loader.log(line.name))
 
     def _declaration(
         self, line: ServiceLine, by_name: Mapping[str, Declaration], by_svcname: Mapping[str, Declaration]
@@ -259,9 +242,10 @@ class NodeAdapter:
             raise self._error(line, "service", problem)
         if self._node not in line.nodes:
             return None
-        if linked_name is None and not has_file(self._root, svcname):
+        if linked_name is None and not script_services.has_file(self._root, svcname):
+            limits_s = (script_services.START_LIMIT_S, script_services.STOP_LIMIT_S)
             holds = (WHOLE_SCRIPT, NOT_LOOKED_UP)
-            return Declaration(line.name, line.name, line.nodes, START_LIMIT_S, STOP_LIMIT_S, holds=holds)
+            return Declaration(line.name, line.name, line.nodes, *limits_s, holds=holds)
         return self._agent.declare_as(svcname, line.name, line.nodes)
 
     def _check_consistent(self, line: ServiceLine, linked_name: Optional[str], known: Declaration) -> None:

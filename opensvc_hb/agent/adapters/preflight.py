@@ -72,16 +72,13 @@ def _misspelt_node(node: str, file: Configuration) -> Iterator[Finding]:
     for name in names:
         if name.partition(".")[0] == node.partition(".")[0]:
             problem = f"{name} is not {node}, as this node is called: it never runs here; write {node}"
-            yield Finding(
-                str(ConfigurationError(file.path, entry.line, "DEFAULT.nodes", problem)), prevents=True
-            )
+            error = ConfigurationError(file.path, entry.line, "DEFAULT.nodes", problem)
+            yield Finding(str(error), prevents=True)
 
 
 def _service_findings(loader: Loader, service: Service, file: Configuration) -> Iterator[Finding]:
     scopes = scopes_of(service.node, service.nodes, service.drpnodes)
-    for member in service.members:
-        if member.disable:
-            continue
+    for member in service.enabled:
         for text in _member_concerns(loader, service.name, member):
             if not isinstance(text, Concern):
                 yield Finding(f"{service.name}: {member.rid}: {text}")
@@ -113,22 +110,16 @@ def _member_concerns(loader: Loader, svcname: str, member: ServiceResource) -> t
 
 def _command_findings(service: Service, file: Configuration, scopes: Sequence[str]) -> Iterator[Finding]:
     """Report missing commands and what units need, except those on the service's own file systems."""
-    mount_points = [
-        Path(holding.name)
-        for member in service.members
-        if not member.disable
-        for holding in member.resource.holds()
-        if holding.kind is HoldingKind.MOUNT_POINT
-    ]
+    holdings = (holding for member in service.enabled for holding in member.resource.holds())
+    mount_points = [Path(holding.name) for holding in holdings if holding.kind is HoldingKind.MOUNT_POINT]
     commands = [(DEFAULT, "pre_monitor_action", tuple(service.defaults["pre_monitor_action"]))]
-    for member in service.members:
-        if not member.disable:
-            commands.extend((member.rid, name, argv) for name, argv in member.triggers.items())
-            for fact in (it for unit in units_of(member.resource.holds()) for it in prerequisites(unit)):
-                if not any(map(Path(fact.name).resolve().is_relative_to, mount_points)) and not probe(fact):
-                    fix = KINDS[fact.kind][1].format(name=fact.name, owner="a node that has it")
-                    text = f"{fact.kind} {fact.name} {UNIT_NEEDS}: {fix}"
-                    yield Finding(_with_location(file, scopes, member.rid, "unit", text), not member.optional)
+    for member in service.enabled:
+        commands.extend((member.rid, name, argv) for name, argv in member.triggers.items())
+        for fact in (it for unit in units_of(member.resource.holds()) for it in prerequisites(unit)):
+            if not any(map(Path(fact.name).resolve().is_relative_to, mount_points)) and not probe(fact):
+                fix = KINDS[fact.kind][1].format(name=fact.name, owner="a node that has it")
+                text = f"{fact.kind} {fact.name} {UNIT_NEEDS}: {fix}"
+                yield Finding(_with_location(file, scopes, member.rid, "unit", text), not member.optional)
     for section, keyword, argv in commands:
         if not argv or any(place in Path(argv[0]).parents for place in mount_points):
             continue

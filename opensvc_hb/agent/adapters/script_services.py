@@ -27,15 +27,10 @@ from opensvc_hb.linux.process.terminate import end_after
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.linux.tracking.belongings import Application, Belongings
 from opensvc_hb.linux.tracking.process_tags import started_by
+from opensvc_hb.node import services_table
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root
-from opensvc_hb.node.services_table import (
-    NO_OP_CHECKS,
-    ServiceLine,
-    find_service,
-    linked_service,
-    services_path,
-)
+from opensvc_hb.node.services_table import NO_OP_CHECKS, ServiceLine, services_path
 
 # After a stop script, its processes get EXIT_WAIT_S to exit; in an urgent stop, GRACE_S more after SIGTERM.
 EXIT_WAIT_S = GRACE_S = 5.0
@@ -45,8 +40,8 @@ STOP_LIMIT_S = 600.0  # OpenHA has no limit, and blocks the whole node while it 
 
 def script_line(root: Root, svcname: str) -> Optional[ServiceLine]:
     """Return the line of a script-driven service, even if other lines are invalid; else None."""
-    line = find_service(services_path(root), svcname)
-    if line is None or linked_service(line.script) is not None or has_file(root, svcname):
+    line = services_table.find_service(services_path(root), svcname)
+    if line is None or services_table.linked_service(line.script) is not None or has_file(root, svcname):
         return None
     return line
 
@@ -115,10 +110,9 @@ class ScriptService:
                 return self._start(may_begin) if action == "start" else self._stop(at_once)
         except LockHeldError as error:
             self._log.error(str(error))
-            return 1
         except OSError as error:
             self._log.error(f"{error.filename}: {error.strerror}")
-            return 1
+        return 1
 
     def _start(self, may_begin: Callable[[], bool]) -> int:
         check = self._line.check_script
@@ -161,4 +155,7 @@ class ScriptService:
         return 0
 
     def _call(self, verb: str) -> int:
-        return call_script(self._line.script, verb, self._line.name, self._root, self._log, self._run)
+        result = call_script(self._line.script, verb, self._line.name, self._root, self._log, self._run)
+        for message in result.errors:
+            self._log.error(message)
+        return result.status

@@ -10,43 +10,17 @@ from __future__ import annotations
 import re
 from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
 
-from opensvc_hb.agent.config import foreign_keywords
+from opensvc_hb.agent import drivers
+from opensvc_hb.agent.config import foreign_keywords, sections
 from opensvc_hb.agent.config.keywords import Keyword, boolean, kind_of, known_nodes, scoped
 from opensvc_hb.agent.config.merged_sections import find_merged_resources
 from opensvc_hb.agent.config.resolve import ENV, ResolvedConfig
 from opensvc_hb.agent.config.scopes import SCOPE_GROUPS, scopes_of
-from opensvc_hb.agent.config.sections import (
-    INTERNAL_SYNCS,
-    READY_LIMIT_S,
-    RESERVATION_KEYWORDS,
-    SERVICE_TYPES,
-    STONITH,
-    TRIGGERS,
-    section_name_error,
-    subset_name,
-)
-from opensvc_hb.agent.drivers import (
-    DRIVER_ERRORS,
-    DriverFinder,
-    NoDriver,
-    call_site_code,
-    fault_text,
-    group_of,
-)
+from opensvc_hb.agent.config.sections import INTERNAL_SYNCS, RESERVATION_KEYWORDS, subset_name
+from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, NoDriver, fault_text
 from opensvc_hb.agent.resource import Resource, ResourceContext
-from opensvc_hb.agent.service.declared_keywords import (
-    COMMON,
-    COMMON_BY_NAME,
-    DEFAULT_SECTION,
-    STONITH_SECTION,
-    SUBSET_SECTION,
-    TYPE,
-    SectionKeywords,
-    fence_agent_keywords,
-    is_on_disks,
-    suggest_keyword,
-    with_undeclared,
-)
+from opensvc_hb.agent.service import declared_keywords
+from opensvc_hb.agent.service.declared_keywords import COMMON_BY_NAME, TYPE, SectionKeywords, suggest_keyword
 from opensvc_hb.agent.service.model import Service, ServiceResource, log_name, subset_names
 from opensvc_hb.errors import SHOWN_MAX, ConfigurationError, ConfigurationErrors
 from opensvc_hb.parsing.fence_arguments import FENCE_AGENT_NAME, fence_agent_args
@@ -58,12 +32,11 @@ LONG_VALUE = 120  # the longest value that an error message quotes in full
 
 NODE_LISTS = ("nodes", "drpnodes", "drpnode", "encapnodes")  # keywords that list a service's nodes
 
-_TRIGGER_NAMES = tuple(trigger.name for trigger in TRIGGERS)
+_TRIGGER_NAMES = tuple(trigger.name for trigger in sections.TRIGGERS)
 _SCRIPT_TYPES = ("simple", "forking")
 _MOUNT_OPTIONS = scoped("mnt_opt", "")
 _SUBVOLUME = re.compile(r"\bsubvol(id)?=")
 _SCSIRESERV_NAMES = (RESERVATION_KEYWORDS[0].name, *RESERVATION_KEYWORDS[0].aliases)
-HEARTBEAT_GROUPS = ("hb",)  # groups that do not exist on a disaster recovery node
 
 
 def _is_false(text: str) -> bool:
@@ -71,11 +44,6 @@ def _is_false(text: str) -> bool:
         return not boolean(parse_value(text, Kind.WORD).text)
     except ValueError:
         return False
-
-
-def _with_short_value(reason: str, value: str) -> str:
-    """If a quoted value is long, keep only its ends."""
-    return reason if len(value) <= LONG_VALUE else reason.replace(value, f"{value[:60]} ... {value[-20:]}")
 
 
 # Makes the context of a resource: (name in log lines, nodes, drpnodes, default reader).
@@ -110,6 +78,7 @@ class ServiceBuilder:
         self.unknown: list[ConfigurationError] = []
         self.notices: list[Notice] = list(file.notices)
         self.inherited: set[str] = set()
+        self.resources: list[Resource] = []  # the enabled resources, once the service is assembled
         self.config = ResolvedConfig(file, name, node, cluster_nodes)
         self.nodes = self.config.nodes
         self.drpnodes = self.config.drpnodes
@@ -125,7 +94,7 @@ class ServiceBuilder:
 
     def assemble(self) -> Service:
         """Build as much of the service as possible, for validation only; problems go to `errors`."""
-        defaults = self._read_section(DEFAULT, DEFAULT_SECTION)
+        defaults = self._read_section(DEFAULT, declared_keywords.DEFAULT_SECTION)
         service_type = self._service_type(defaults)
         members: list[ServiceResource] = []
         parallel: set[str] = set()
@@ -134,10 +103,10 @@ class ServiceBuilder:
             if section in (DEFAULT, ENV, *INTERNAL_SYNCS):
                 continue
             if subset_name(section):
-                if self._read_section(section, SUBSET_SECTION).get("parallel"):
+                if self._read_section(section, declared_keywords.SUBSET_SECTION).get("parallel"):
                     parallel.add(subset_name(section))
                 continue
-            if section.partition("#")[0] == STONITH:
+            if section.partition("#")[0] == sections.STONITH:
                 fences.extend(filter(None, [self._fence_command(section)]))
                 continue
             member = self._member(section)
@@ -147,9 +116,10 @@ class ServiceBuilder:
         if not self.errors:
             members.extend(self._internal_syncs())
         self._check_default_keys()
-        if self.node in self.drpnodes:
-            members = [member for member in members if member.group not in HEARTBEAT_GROUPS]
+        if self.node in self.drpnodes:  # a disaster recovery node has no heartbeat
+            members = [member for member in members if member.group != "hb"]
         members.sort(key=lambda member: (member.set_name, member.resource.sort_key))
+        self.resources.extend(member.resource for member in members if not member.disable)
         return Service(
             name=self.name,
             path=self.file.path,
@@ -158,9 +128,7 @@ class ServiceBuilder:
             drpnodes=self.drpnodes,
             service_type=service_type,
             members=tuple(members),
-            parallel_sets=frozenset(
-                member.set_name for member in members if not parallel.isdisjoint(subset_names(member))
-            ),
+            parallel_sets=frozenset(m.set_name for m in members if not parallel.isdisjoint(subset_names(m))),
             defaults=defaults,
             notices=tuple(self.notices),
             fences=tuple(fences),
@@ -172,7 +140,8 @@ class ServiceBuilder:
             return str(value)
         if not self.is_conf and not (self.file.own(DEFAULT, "service_type") or self.file.own(DEFAULT, "env")):
             line = self.file.section_lines.get(DEFAULT, 1)
-            self._error(line, f"{DEFAULT}.service_type", f"must be set, one of {', '.join(SERVICE_TYPES)}")
+            allowed = ", ".join(sections.SERVICE_TYPES)
+            self._error(line, f"{DEFAULT}.service_type", f"must be set, one of {allowed}")
         return self.environment
 
     def _member(self, section: str) -> Optional[ServiceResource]:
@@ -188,7 +157,7 @@ class ServiceBuilder:
 
     def _member_with_driver(self, section: str) -> Optional[ServiceResource]:
         line = self.file.section_lines[section]
-        family, reason = section.partition("#")[0], section_name_error(section)
+        family, reason = section.partition("#")[0], sections.section_name_error(section)
         if reason:
             self._error(line, section, reason)
             return None
@@ -200,31 +169,30 @@ class ServiceBuilder:
         type_name = self._convert(TYPE, entry) if entry else self._implied_type(section)
         if type_name is None:
             return None  # the type is invalid, and already reported
-        written = {entry.keyword for entry in self.file.entries(section)}
+        written = self._written(section)
         if type_name.lower() in _SCRIPT_TYPES and "unit" in written and "script" not in written:
             type_name = ""  # the unit's own Type= applies
         driver = self.finder.choose(family, type_name, written)
-        types = () if isinstance(driver, NoDriver) else driver.types
-        if type_name.lower() not in types and not (isinstance(driver, NoDriver) and driver.is_broken):
-            reason = foreign_keywords.missing_type_reason(family, type_name.lower())
-        if reason or isinstance(driver, NoDriver):
-            where = f"{section}.type" if entry else section
-            if isinstance(driver, NoDriver):
-                reason = reason or (
-                    "" if driver.is_broken else foreign_keywords.missing_section_reason(family)
-                )
-                reason = reason or driver.reason
-            if reason.startswith("type must be set"):
-                where, reason = f"{section}.type", f"type must be set in section {section}{reason[16:]}"
-            repeats = self.file.repeated_in.get(section, ())
-            repeated = next((repeat for repeat in repeats if repeat.key == "type"), None)
-            if repeated is not None and repeated.differs:
-                reason += (
-                    f". It says type on line {repeated.first_line}, too: is a header missing between them?"
-                )
-            self._error(entry.line if entry else line, where, reason)
-            return None
-        return self._make_member(section, driver)
+        missing = foreign_keywords.missing_type_reason(family, type_name.lower())
+        if not isinstance(driver, NoDriver):
+            if type_name.lower() in driver.types or not missing:
+                return self._make_member(section, driver)
+            reason = missing
+        elif driver.is_broken:
+            reason = driver.reason
+        else:
+            reason = missing or foreign_keywords.missing_section_reason(family) or driver.reason
+        where = f"{section}.type" if entry else section
+        if reason.startswith("type must be set"):
+            where, reason = f"{section}.type", f"type must be set in section {section}{reason[16:]}"
+        repeat = next((each for each in self.file.repeated_in.get(section, ()) if each.key == "type"), None)
+        if repeat is not None and repeat.differs:
+            reason += f". It says type on line {repeat.first_line}, too: is a header missing between them?"
+        self._error(entry.line if entry else line, where, reason)
+        return None
+
+    def _written(self, section: str) -> list[str]:
+        return [entry.keyword for entry in self.file.entries(section)]
 
     def _implied_type(self, section: str) -> str:
         """Return `btrfs` if a section's mount options name a subvolume, else ""."""
@@ -233,7 +201,7 @@ class ServiceBuilder:
 
     def _make_member(self, section: str, driver: type[Resource]) -> Optional[ServiceResource]:
         errors_before = len(self.errors)
-        keywords = with_undeclared(driver, (entry.keyword for entry in self.file.entries(section)))
+        keywords = declared_keywords.with_undeclared(driver, self._written(section))
         values = self._read_section(section, keywords)
         line, reason = find_merged_resources(self.file, section, keywords.required)
         if reason:
@@ -247,7 +215,7 @@ class ServiceBuilder:
         name = log_name(section, driver.type_name, subset)
         context = self.make_context(name, self.nodes, self.drpnodes, self.default)
         options = {name: values[name] for name in keywords.options}
-        resource = call_site_code(driver.__module__, lambda: driver(section, options, context))
+        resource = drivers.call_site_code(driver.__module__, lambda: driver(section, options, context))
         return ServiceResource(
             resource=resource,
             set_name=f"{driver.type_name}:{subset}" if subset else driver.type_name,
@@ -257,7 +225,7 @@ class ServiceBuilder:
             monitor=bool(values.get("monitor")) or self._lists_node(values.get("monitor_on", ())),
             standby=self._lists_node(values.get("always_on", ())) and not driver.replicates,
             restart_count_max=int(values.get("restart") or 0),
-            ready_limit_s=float(values.get("ready_timeout", READY_LIMIT_S)),
+            ready_limit_s=float(values.get("ready_timeout", sections.READY_LIMIT_S)),
             tags=tuple(values.get("tags") or ()),
             triggers={name: values[name] for name in filter(values.get, _TRIGGER_NAMES)},
         )
@@ -269,9 +237,9 @@ class ServiceBuilder:
             self._error(self.file.section_lines[section], f"{section}.type", foreign_keywords.ILO_REFUSAL)
             return ()
         if not FENCE_AGENT_NAME.fullmatch(kind):
-            values = self._read_section(section, STONITH_SECTION)
+            values = self._read_section(section, declared_keywords.STONITH_SECTION)
             return () if self._is_disabled(values) else values["cmd"] or ()
-        keywords = fence_agent_keywords(entry.keyword for entry in self.file.entries(section))
+        keywords = declared_keywords.fence_agent_keywords(self._written(section))
         values = self._read_section(section, keywords)
         options = {name: str(values[name]) for name in keywords.options if values[name] is not None}
         return () if self._is_disabled(values) else fence_agent_args(kind, options)
@@ -280,7 +248,7 @@ class ServiceBuilder:
         """Return the resource RIDpr that reserves a resource's disks, if `scsireserv` is set."""
         section = member.rid
         driver = type(member.resource)
-        if not is_on_disks(driver) or not self._value(section, RESERVATION_KEYWORDS[0]):
+        if not declared_keywords.is_on_disks(driver) or not self._value(section, RESERVATION_KEYWORDS[0]):
             return []
         rid = f"{section}pr"
         if rid in self.file.sections:
@@ -289,11 +257,8 @@ class ServiceBuilder:
             return []
         reserve_driver = self.finder.internal("disk", "scsireserv")
         context = self.make_context(rid.upper(), self.nodes, self.drpnodes, self.default)
-        options = {
-            "protects": member.resource,
-            "no_preempt_abort": self._value(section, RESERVATION_KEYWORDS[1]),
-        }
-        resource = reserve_driver(rid, options, context)
+        no_abort = self._value(section, RESERVATION_KEYWORDS[1])
+        resource = reserve_driver(rid, {"protects": member.resource, "no_preempt_abort": no_abort}, context)
         plain = member._replace(subset="", restart_count_max=0, triggers={})
         return [plain._replace(resource=resource, set_name=resource.type_name)]
 
@@ -345,10 +310,11 @@ class ServiceBuilder:
             self._error(entry.line, where, f"{keyword.name} cannot be scoped")
         elif entry.scope and entry.scope not in self.known_scopes:
             self._add_notice(entry, f"'{entry.scope}' is no node of this service: never holds")
-        elif entry.keyword != keyword.name and self.file.own(
-            entry.section, entry.key.replace(entry.keyword, keyword.name, 1)
-        ):
-            self._error(entry.line, where, f"is the same as {keyword.name}, which stands there too: keep one")
+        elif entry.keyword != keyword.name:
+            usual_key = entry.key.replace(entry.keyword, keyword.name, 1)
+            if self.file.own(entry.section, usual_key):
+                problem = f"is the same as {keyword.name}, which stands there too: keep one"
+                self._error(entry.line, where, problem)
 
     def _check_unknown(self, entry: Entry, known: Iterable[str]) -> None:
         """Report a keyword that no driver declares, according to its effect in the agents."""
@@ -359,7 +325,7 @@ class ServiceBuilder:
             remedy = f"write {_SCSIRESERV_NAMES[0]}" if _SCSIRESERV_NAMES[0] in known else "remove it"
             self._error(entry.line, where, f"no disk would be reserved by this: {remedy}")
             return
-        foreign = foreign_keywords.classify_keyword(group_of(family), entry.keyword)
+        foreign = foreign_keywords.classify_keyword(drivers.group_of(family), entry.keyword)
         if foreign is None:
             suggestion = suggest_keyword(entry.keyword, known) if len(self.unknown) < SHOWN_MAX else ""
             problem = f"unknown keyword{f': did you mean {suggestion}?' if suggestion else ''}"
@@ -387,7 +353,7 @@ class ServiceBuilder:
                 problem = problem or f"{keyword.name} must be set in section {section}"
                 self._error(line, f"{section}.{keyword.name}", problem)
             return keyword.default
-        if entry.section != section and entry.section == DEFAULT and keyword in COMMON:
+        if entry.section != section and entry.section == DEFAULT and keyword in declared_keywords.COMMON:
             return self._convert(keyword, entry, quiet=True)  # reported once, with [DEFAULT]
         return self._convert(keyword, entry)
 
@@ -411,7 +377,9 @@ class ServiceBuilder:
                 return keyword.convert(allowed[text.lower()])
             reason = f"'{text}' is not allowed (one of {', '.join(keyword.candidates)})"
         except ValueError as error:
-            reason = _with_short_value(str(error), entry.value)
+            reason = str(error)
+            if len(entry.value) > LONG_VALUE:
+                reason = reason.replace(entry.value, f"{entry.value[:60]} ... {entry.value[-20:]}")
         confusable = "" if entry.value.isascii() else lookalike(entry.value)
         if confusable:
             reason = f"{reason}: {confusable} is in it, and looks like another letter"

@@ -37,9 +37,8 @@ class RefusedTextError(HbError):
 
     def __init__(self, path: Path, errors: Sequence[ConfigurationError]) -> None:
         self.errors = tuple(errors)
-        super().__init__(
-            f"{ConfigurationErrors(errors)}\n{path}: left as it is: the lines above are of what it would say"
-        )
+        outcome = "left as it is: the lines above are of what it would say"
+        super().__init__(f"{ConfigurationErrors(errors)}\n{path}: {outcome}")
 
 
 class ChangedMeanwhileError(HbError):
@@ -110,9 +109,8 @@ def replace_text(loader: Loader, svcname: str, original: FileText, text: str) ->
 
     def edit(current: str) -> str:
         if current != original.text:
-            raise ChangedMeanwhileError(
-                f"{original.path}: was changed by somebody else meanwhile, left as it is"
-            )
+            problem = "was changed by somebody else meanwhile, left as it is"
+            raise ChangedMeanwhileError(f"{original.path}: {problem}")
         return text
 
     return change_file(loader, svcname, edit)
@@ -138,9 +136,8 @@ def require_new(loader: Loader, svcname: str) -> None:
         raise BadNameError(svcname)
     for path in (loader.root.etc / f"{svcname}{suffix}" for suffix in SUFFIXES):
         if path.exists() or path.is_symlink():
-            raise ServiceExistsError(
-                f"{path}: exists already; change it with: svcmgr edit config, set, unset"
-            )
+            remedy = "change it with: svcmgr edit config, set, unset"
+            raise ServiceExistsError(f"{path}: exists already; {remedy}")
 
 
 def mode_for(text: str, path: Path, mode: int) -> int:

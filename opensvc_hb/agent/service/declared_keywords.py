@@ -5,15 +5,10 @@ from __future__ import annotations
 import functools
 from typing import Any, Iterable, Mapping, NamedTuple, Sequence
 
+from opensvc_hb.agent.config import sections
 from opensvc_hb.agent.config.keywords import Keyword
 from opensvc_hb.agent.config.resolve import ENV, ResolvedConfig
-from opensvc_hb.agent.config.sections import (
-    DEFAULT_KEYWORDS,
-    RESERVATION_KEYWORDS,
-    RESOURCE_KEYWORDS,
-    STONITH_KEYWORDS,
-    SUBSET_KEYWORDS,
-)
+from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, RESERVATION_KEYWORDS, RESOURCE_KEYWORDS
 from opensvc_hb.agent.drivers import DriverFinder, NoDriver
 from opensvc_hb.agent.resource import Resource
 from opensvc_hb.parsing.ini import DEFAULT
@@ -43,9 +38,11 @@ def fence_agent_keywords(names: Iterable[str]) -> SectionKeywords:
     """Return the keywords of a [stonith#N] whose type is a fence agent with options of these names."""
     known = {keyword.name: keyword for keyword in (TYPE, *RESOURCE_KEYWORDS)}
     options = tuple(name for name in dict.fromkeys(names) if name not in known)
-    return _index_keywords(
-        (*known.values(), *(Keyword(name, "", scopable=True, kind=Kind.TEXT) for name in options)), options
-    )
+    return _index_keywords((*known.values(), *map(_text_keyword, options)), options)
+
+
+def _text_keyword(name: str) -> Keyword:
+    return Keyword(name, "", scopable=True, kind=Kind.TEXT)
 
 
 def keywords_of(driver: type[Resource]) -> SectionKeywords:
@@ -71,7 +68,7 @@ def with_undeclared(driver: type[Resource], names: Iterable[str]) -> SectionKeyw
     rest = [name for name in dict.fromkeys(names) if name not in known.by_name] if driver.takes_more else []
     if not rest:
         return known
-    keywords = (*known.by_name.values(), *(Keyword(name, "", scopable=True, kind=Kind.TEXT) for name in rest))
+    keywords = (*known.by_name.values(), *map(_text_keyword, rest))
     return _index_keywords(tuple(dict.fromkeys(keywords)), (*known.options, *rest))
 
 
@@ -81,8 +78,8 @@ def is_on_disks(driver: type[Resource]) -> bool:
 
 TYPE = Keyword("type", "Chooses the driver.", scopable=True, kind=Kind.WORD)
 DEFAULT_SECTION = _index_keywords(DEFAULT_KEYWORDS)
-SUBSET_SECTION = _index_keywords(SUBSET_KEYWORDS)
-STONITH_SECTION = _index_keywords((*STONITH_KEYWORDS, *RESOURCE_KEYWORDS))
+SUBSET_SECTION = _index_keywords(sections.SUBSET_KEYWORDS)
+STONITH_SECTION = _index_keywords((*sections.STONITH_KEYWORDS, *RESOURCE_KEYWORDS))
 COMMON = (*RESOURCE_KEYWORDS, *RESERVATION_KEYWORDS)
 COMMON_BY_NAME = {
     name: keyword for keyword in (*DEFAULT_KEYWORDS, *COMMON) for name in (keyword.name, *keyword.aliases)

@@ -56,12 +56,11 @@ def find_strays(members: Sequence[ServiceResource], was_killed: bool = False) ->
 def kill_hidden_data_users(members: Sequence[ServiceResource]) -> None:
     """End processes that use old data below the mount points of a service to be started."""
     for member in members:
-        users = stale_users(_mount_points(member))
-        if users:
-            member.resource.context.warning(
-                f"{pid_list(users)} works on old data below its mount point: ended"
-            )
-            end_after(functools.partial(stale_users, _mount_points(member)), 0.0, GRACE_S, lambda _text: None)
+        find_users = functools.partial(stale_users, _mount_points(member))
+        if users := find_users():
+            text = f"{pid_list(users)} works on old data below its mount point: ended"
+            member.resource.context.warning(text)
+            end_after(find_users, 0.0, GRACE_S, lambda _text: None)
 
 
 def hidden_files_error(members: Sequence[ServiceResource], started: Optional[Service]) -> str:

@@ -51,12 +51,10 @@ class ExternalUse(NamedTuple):
         """Return whether anything is still active of a service that should be down."""
         watched = [h for h in self.holdings if h.kind.endangers and h.kind is not HoldingKind.PULLED_UNIT]
         try:
-            active = [
-                *NodeHoldings().still_held(watched),
-                *(h for app in self.applications.values() for h in app.held()),
-            ]
+            active = [str(holding) for holding in NodeHoldings().still_held(watched)]
+            active += (name for app in self.applications.values() for name in app.held())
         except ActionError as error:
             return ProbeResult(Avail.UNKNOWN, str(error))
         if not active:
             return ProbeResult(Avail.DOWN)
-        return ProbeResult(Avail.MIXED, f"still here: {', '.join(map(str, active))}")
+        return ProbeResult(Avail.MIXED, f"still here: {', '.join(active)}")

@@ -23,8 +23,7 @@ LOOKUP_S, QUICK_LOOKUP_S = 30.0, 1.5
 
 
 def _movable_members(service: Optional[Service]) -> list[ServiceResource]:
-    members = service.members if service is not None else ()
-    return [member for member in members if not member.disable and not member.standby]
+    return [] if service is None else [member for member in service.enabled if not member.standby]
 
 
 def file_holdings(service: Optional[Service], errors: Optional[list[str]] = None) -> tuple[Holding, ...]:

@@ -19,14 +19,10 @@ from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, fault_text
 from opensvc_hb.agent.resource import CommandResult, Resource, ResourceContext
 from opensvc_hb.agent.service.builder import ServiceBuilder
-from opensvc_hb.agent.service.model import (
-    NotAllowedHereError,
-    NotManagedHereError,
-    Service,
-    with_former,
-)
+from opensvc_hb.agent.service.model import NotAllowedHereError, NotManagedHereError, Service, with_former
 from opensvc_hb.agent.support import daemon_link, saved_config
-from opensvc_hb.agent.support.log import ERROR, INFO, WARNING, ServiceLog
+from opensvc_hb.agent.support.daemon_link import Send
+from opensvc_hb.agent.support.log import ERROR, INFO, WARNING, ServiceLog, write_stderr
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
 from opensvc_hb.linux.tracking.started_flag import is_started
 from opensvc_hb.node.paths import Root
@@ -51,8 +47,8 @@ class Loader:
         root: Root,
         node: str,
         run: Callable[..., CommandResult] = run_tool.run,
-        send_request: Optional[daemon_link.Send] = None,
-        write_log: Optional[Callable[[str], None]] = None,
+        send_request: Optional[Send] = None,
+        write_log: Callable[[str], None] = write_stderr,
     ) -> None:
         self.root = root
         self.node = node
@@ -61,19 +57,14 @@ class Loader:
         self.write_log = write_log
         self._cache: dict[str, Any] = {}
 
-    def with_sender(self, send_request: Optional[daemon_link.Send]) -> Loader:
+    def with_sender(self, send_request: Optional[Send]) -> Loader:
         return self._derive(send_request, self.write_log, self._cache)
 
     def logging_to(self, write_log: Callable[[str], None]) -> Loader:
         return self._derive(self.send, write_log, self._cache)
 
-    def _derive(
-        self,
-        send: Optional[daemon_link.Send],
-        write_log: Optional[Callable[[str], None]],
-        cache: dict[str, Any],
-    ) -> Loader:
-        loader = Loader(self.root, self.node, self.run, send, write_log)
+    def _derive(self, send: Optional[Send], write: Callable[[str], None], cache: dict[str, Any]) -> Loader:
+        loader = Loader(self.root, self.node, self.run, send, write)
         loader._cache = cache
         return loader
 
@@ -110,14 +101,7 @@ class Loader:
         make = functools.partial(cluster_nodes, self.root)
         return self._cached("cluster", lambda: self._file_cache.get(f"{self.root.hb}/nodes", make))
 
-    @property
-    def directories(self) -> Mapping[str, str]:
-        """The directories passed to resources, as text, keyed by their names in `ResourceContext`."""
-        return self._cached("places", lambda: _directories_in(self.root))
-
     def log(self, svcname: str) -> ServiceLog:
-        if self.write_log is None:
-            return ServiceLog(svcname, self.root.log)
         return ServiceLog(svcname, self.root.log, self.write_log)
 
     def file(self, svcname: str) -> Configuration:
@@ -170,12 +154,10 @@ class Loader:
             return None
 
     def _build(self, svcname: str, path: Path, cluster: bool, force: bool) -> Service:
-        resources: list[Resource] = []
-        builder = self._builder(svcname, path, read(path, known=KEYS), self.node, resources, cluster, force)
+        builder = self._builder(svcname, read(path, known=KEYS), self.node, cluster, force)
         if self.node not in (*builder.nodes, *builder.drpnodes):
             raise NotManagedHereError(f"service {svcname} not managed here")
         service = builder.build()
-        resources.extend(member.resource for member in service.members if not member.disable)
         if self.node_configuration.environment == "PRD" and service.service_type != "PRD":
             problem = f"service {svcname} type {service.service_type}"
             raise NotAllowedHereError(f"{problem} is not allowed to run on this node (host mode PRD)")
@@ -201,7 +183,7 @@ class Loader:
 
     def _check_safely(self, svcname: str, path: Path, file: Callable[[], Configuration]) -> ValidationResult:
         try:
-            return self._check(svcname, path, file())
+            return self._check(svcname, file())
         except ConfigurationErrors as group:
             return ValidationResult([*group.errors], [])
         except ConfigurationError as single:  # for example, an error in node.conf
@@ -212,7 +194,7 @@ class Loader:
             problem = f"its drivers fail: {fault_text(error)}"
             return ValidationResult([ConfigurationError(str(path), 0, "", problem)], [])
 
-    def _check(self, svcname: str, path: Path, file: Configuration) -> ValidationResult:
+    def _check(self, svcname: str, file: Configuration) -> ValidationResult:
         from opensvc_hb.agent.service.resource_conflicts import bad_nodes, conflicts, suspicions
 
         services: list[Service] = []
@@ -221,10 +203,8 @@ class Loader:
         nodes: dict[str, list[str]] = {}
         config = ResolvedConfig(file, svcname, self.node, self.cluster_nodes)
         for node in (*config.nodes, *config.drpnodes) or (self.node,):
-            resources: list[Resource] = []
-            builder = self._builder(svcname, path, file, node, resources)
+            builder = self._builder(svcname, file, node, cluster=False, force=False)
             service = builder.assemble()
-            resources.extend(member.resource for member in service.members if not member.disable)
             for error in (*builder.errors.values(), *builder.unknown, *conflicts(file, service)):
                 errors[str(error)] = error
                 nodes.setdefault(str(error), []).append(node)
@@ -240,8 +220,7 @@ class Loader:
             line = file.section_lines.get("DEFAULT", 1)
             error = ConfigurationError(file.path, line, "DEFAULT.nodes", "must be set")
             errors[str(error)] = error
-        node_errors = bad_nodes(file, services, self.cluster_nodes)
-        errors.update((str(error), error) for error in node_errors)
+        errors.update((str(error), error) for error in bad_nodes(file, services, self.cluster_nodes))
         if services:
             notices.update((str(notice), notice) for notice in suspicions(file, services, self.cluster_nodes))
         ordered = sorted(errors.values(), key=lambda error: error.line)
@@ -252,20 +231,10 @@ class Loader:
         return ValidationResult(ordered, sorted(notices.values(), key=lambda notice: notice.line), local)
 
     def _builder(
-        self,
-        svcname: str,
-        path: Path,
-        file: Configuration,
-        node: str,
-        built: list[Resource],
-        cluster: bool = False,
-        force: bool = False,
+        self, svcname: str, file: Configuration, node: str, cluster: bool, force: bool
     ) -> ServiceBuilder:
-        log, is_conf = self.log(svcname), path.suffix == ".conf"
-        environment = _ScriptVariables(svcname, built)
-
-        def service_resources() -> tuple[Resource, ...]:
-            return tuple(built)
+        log, is_conf = self.log(svcname), file.path.endswith(".conf")
+        directories = self._cached("directories", lambda: _directories_in(self.root))
 
         def make_context(
             name: str, nodes: tuple[str, ...], drpnodes: tuple[str, ...], default: Callable[[str], Any]
@@ -275,7 +244,7 @@ class Loader:
                 svcname=svcname,
                 nodes=nodes,
                 drpnodes=drpnodes,
-                **self.directories,
+                **directories,
                 run=self.run,
                 begin=run_tool.begin if self.run is run_tool.run else None,
                 info=lambda message: log.line(INFO, message, name),
@@ -283,7 +252,7 @@ class Loader:
                 warning=lambda message: log.line(WARNING, message, name),
                 error=lambda message: log.line(ERROR, message, name),
                 default=default,
-                service_resources=service_resources,
+                service_resources=lambda: tuple(builder.resources),
                 environment=environment,
                 cluster=cluster,
                 is_conf=is_conf,
@@ -292,16 +261,17 @@ class Loader:
                 ask_daemon=self.ask_daemon,
             )
 
-        node_env = self.node_configuration.environment
-        return ServiceBuilder(
-            svcname, file, node, self.finder, make_context, is_conf, node_env, self.cluster_nodes
-        )
+        env, nodes = self.node_configuration.environment, self.cluster_nodes
+        builder = ServiceBuilder(svcname, file, node, self.finder, make_context, is_conf, env, nodes)
+        environment = _ScriptVariables(svcname, builder.resources)
+        return builder
 
     def ask_daemon(self, request: Mapping[str, Any]) -> Mapping[str, Any]:
         return daemon_link.ask_daemon(self.root, request) if self.send is None else self.send(request)
 
 
 def _directories_in(root: Root) -> Mapping[str, str]:
+    """Return the directories that resources get, as text, by their names in `ResourceContext`."""
     folders = {"etc": root.etc, "var": root.var, "log": root.log, "tmp": root.outputs, "runtime": root.run}
     return {name: str(path) for name, path in folders.items()}
 

@@ -17,7 +17,7 @@ from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.containers import declared as containers_declared
+from opensvc_hb.linux.containers.declared import Containers, processes_of
 from opensvc_hb.linux.kernel_files import all_pids, names_in
 from opensvc_hb.linux.managers import unit_groups
 from opensvc_hb.linux.managers.libvirt_files import machine_processes
@@ -39,15 +39,10 @@ def unmoved_data(
     covered = [each.name for each in holdings if each.kind is HoldingKind.MOUNT_POINT]
     covered += [str(root.outputs), str(root.log), *listed_paths(config)]
     places = DataFinder(read_mounts(), covered)
-    declared = containers_declared.Containers(
-        [p for p in holdings if p.kind in CONTAINER_KINDS], run
-    ).existing()
+    declared = Containers([p for p in holdings if p.kind in CONTAINER_KINDS], run).existing()
     ids = [*(each.id for each in declared), *names_in(str(container_notes(str(root.run), config.svcname)))]
     machines = (p.name for p in holdings if p.kind is HoldingKind.MACHINE)
-    processes = [
-        *(p for name in machines for p in machine_processes(name)),
-        *containers_declared.processes_of(ids),
-    ]
+    processes = [*(p for name in machines for p in machine_processes(name)), *processes_of(ids)]
     pids = (*(each.pid for each in processes), *own_pids(root, config.svcname, holdings))
     found = [p for pid in pids for p in places.of_process(pid)]
     for each in (each for each in declared if not each.is_alive):
@@ -57,9 +52,7 @@ def unmoved_data(
 
 def own_pids(root: Root, svcname: str, holdings: Sequence[Holding]) -> list[int]:
     """Return the processes of a service's units and start scripts."""
-    of_units = (
-        item.pid for unit in unit_groups.units_of(holdings) for item in unit_groups.processes_of(unit)
-    )
+    of_units = (p.pid for unit in unit_groups.units_of(holdings) for p in unit_groups.processes_of(unit))
     return [*of_units, *_tagged_pids(str(root.run), int(boottime() / _PROCESS_CACHE_S)).get(svcname, ())]
 
 

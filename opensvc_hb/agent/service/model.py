@@ -1,6 +1,6 @@
 """A service as this node sees it: its resources, with what the agent makes of their sections.
 
-Records only; `building` makes them of a file.
+Records only; `builder` makes them of a file.
 """
 
 from __future__ import annotations
@@ -13,8 +13,7 @@ from opensvc_hb.agent.resource import Resource
 from opensvc_hb.errors import HbError
 from opensvc_hb.parsing.ini import Notice, section_name
 
-# The type of SCSI reservations. They are a separate step of each action, apart from the other `disk`
-# resources.
+# The type of SCSI reservations. They are a separate step of each action, apart from other `disk` resources.
 RESERVATIONS = "disk.scsireserv"
 
 
@@ -69,16 +68,11 @@ class Service(NamedTuple):
     parallel_sets: frozenset[str]
     defaults: Mapping[str, Any]  # the values of [DEFAULT] on this node, converted, by keyword
     notices: tuple[Notice, ...] = ()
-    # the fence commands, one for each [stonith#N]
-    fences: tuple[tuple[str, ...], ...] = ()
+    fences: tuple[tuple[str, ...], ...] = ()  # the fence commands, one for each [stonith#N]
 
     @property
-    def mode(self) -> str:
-        return str(self.defaults["mode"])
-
-    @property
-    def app_code(self) -> str:
-        return str(self.defaults["app"])
+    def enabled(self) -> list[ServiceResource]:
+        return [member for member in self.members if not member.disable]
 
     @property
     def autostart_nodes(self) -> tuple[str, ...]:
@@ -87,13 +81,12 @@ class Service(NamedTuple):
     @property
     def reservations(self) -> tuple[ServiceResource, ...]:
         """The enabled SCSI reservations, except standby ones, which belong to no instance."""
-        reservations = (member for member in self.members if member.resource.type_name == RESERVATIONS)
-        return tuple(member for member in reservations if not (member.disable or member.standby))
+        return tuple(m for m in self.enabled if m.resource.type_name == RESERVATIONS and not m.standby)
 
     @property
     def replicas(self) -> tuple[ServiceResource, ...]:
         """The service's enabled replicated disks."""
-        return tuple(member for member in self.members if member.resource.replicates and not member.disable)
+        return tuple(member for member in self.enabled if member.resource.replicates)
 
     def of_group(self, *groups: str) -> tuple[ServiceResource, ...]:
         return tuple([member for member in self.members if member.resource.group in groups])
@@ -112,12 +105,8 @@ def has_prefetch(service: Optional[Service]) -> bool:
 
 def with_former(latest: Service, started: Service) -> Service:
     """Return the service plus the started resources that were since removed from its file or changed."""
-    enabled = [member for member in latest.members if not member.disable]
-    gone = [
-        member._replace(removed=True)
-        for member in started.members
-        if not member.disable and not any(_covers_stop(other, member) for other in enabled)
-    ]
+    enabled = latest.enabled
+    gone = [m._replace(removed=True) for m in started.enabled if not any(_covers_stop(e, m) for e in enabled)]
     members = sorted([*latest.members, *gone], key=lambda member: (member.set_name, member.resource.sort_key))
     return latest._replace(members=tuple(members)) if gone else latest
 

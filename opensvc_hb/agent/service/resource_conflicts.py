@@ -24,24 +24,16 @@ IPV4_BITS = 32
 _IPV4 = re.compile(r"[0-9.]+\Z")
 
 
-class _UniqueKeyword(NamedTuple):
-    """A keyword whose value belongs to one resource of the service."""
-
-    group: str
-    type_name: str
-    names: tuple[str, ...]
-    role: str
-
-
+# Keywords whose value belongs to one resource of a service: group, type, the keyword's names, its role.
 _UNIQUE_KEYWORDS = (
-    _UniqueKeyword("fs", "fs", ("mnt",), "the mount point"),
-    _UniqueKeyword("fs", "fs", ("dev",), "the device"),
-    _UniqueKeyword("ip", "ip", ("ipname",), "the address"),
-    _UniqueKeyword("app", "app", ("unit",), "the unit"),
-    _UniqueKeyword("disk", "disk.loop", ("file",), "the file"),
-    _UniqueKeyword("disk", "disk.md", ("uuid",), "the array"),
-    _UniqueKeyword("disk", "disk.vg", ("vgname", "name"), "the volume group"),
-    _UniqueKeyword("disk", "disk.zpool", ("name", "poolname"), "the pool"),
+    ("fs", "fs", ("mnt",), "the mount point"),
+    ("fs", "fs", ("dev",), "the device"),
+    ("ip", "ip", ("ipname",), "the address"),
+    ("app", "app", ("unit",), "the unit"),
+    ("disk", "disk.loop", ("file",), "the file"),
+    ("disk", "disk.md", ("uuid",), "the array"),
+    ("disk", "disk.vg", ("vgname", "name"), "the volume group"),
+    ("disk", "disk.zpool", ("name", "poolname"), "the pool"),
 )
 
 
@@ -76,16 +68,15 @@ class Locator:
 
 def conflicts(file: Configuration, service: Service) -> list[ConfigurationError]:
     """Return contradictions in the file, on the node for which the service was built."""
-    locator = Locator(file, service)
-    enabled = [member for member in service.members if not member.disable]
+    locator, enabled = Locator(file, service), service.enabled
     mounts = _Mounts(enabled)
     return [
-        *_autostart_errors(locator, service, enabled),
+        *_autostart_errors(locator, service),
         *_netmask_errors(locator, enabled),
         *_missing_containers(locator, enabled),
         *_duplicates(locator, enabled),
         *_hidden_mounts(locator, service, mounts),
-        *_files_on_later_mounts(locator, enabled, mounts),
+        *_files_on_later_mounts(locator, service, mounts),
     ]
 
 
@@ -142,11 +133,9 @@ def suspicions(
     return notices
 
 
-def _autostart_errors(
-    locator: Locator, service: Service, enabled: Sequence[ServiceResource]
-) -> Iterator[ConfigurationError]:
+def _autostart_errors(locator: Locator, service: Service) -> Iterator[ConfigurationError]:
     """Refuse `autostart_node` next to an hb resource: boot and heartbeat would both start the service."""
-    heartbeat = next((member for member in enabled if member.group == "hb"), None)
+    heartbeat = next((member for member in service.enabled if member.group == "hb"), None)
     if heartbeat is not None and service.autostart_nodes:
         location = locator.locate(DEFAULT, "autostart_node")
         text = f"remove it: {heartbeat.rid} hands the service to the heartbeat, which decides where it starts"
@@ -155,13 +144,13 @@ def _autostart_errors(
 
 def unique_values(enabled: Sequence[ServiceResource]) -> Iterator[tuple[str, str, ServiceResource, str]]:
     """Yield values that only one resource can have: role, keyword, resource, value."""
-    for unique in _UNIQUE_KEYWORDS:
+    for group, type_name, names, role in _UNIQUE_KEYWORDS:
         for member in enabled:
-            if member.group == unique.group and member.resource.type_name == unique.type_name:
-                keyword = next((name for name in unique.names if _option_text(member, name)), "")
+            if member.group == group and member.resource.type_name == type_name:
+                keyword = next((name for name in names if _option_text(member, name)), "")
                 value = _option_text(member, keyword)
                 if keyword and (keyword != "dev" or not _may_be_shared(member, value)):
-                    yield unique.role, keyword, member, value
+                    yield role, keyword, member, value
 
 
 def _missing_containers(locator: Locator, enabled: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
@@ -216,27 +205,17 @@ def _hidden_mounts(locate: Locator, service: Service, mounts: _Mounts) -> Iterat
                 yield locate.error(location, problem)
 
 
-def _files_on_later_mounts(
-    locator: Locator, enabled: Sequence[ServiceResource], mounts: _Mounts
-) -> Iterator[ConfigurationError]:
+def _files_on_later_mounts(locate: Locator, svc: Service, mounts: _Mounts) -> Iterator[ConfigurationError]:
     """Report image files and directories on a file system that is mounted after they are used."""
-    for index, member in enumerate(mounts.order):
-        yield from _path_on_later_mount(locator, member, "dev", mounts, index)
-    for member in enabled:
-        if member.resource.type_name == "disk.loop":
-            yield from _path_on_later_mount(locator, member, "file", mounts, -1)
-
-
-def _path_on_later_mount(
-    locator: Locator, member: ServiceResource, keyword: str, mounts: _Mounts, index: int
-) -> Iterator[ConfigurationError]:
-    """Report a path that is on a file system mounted after position `index` in the mount order."""
-    path = str(member.resource.options.get(keyword) or "")
-    later = [position for position, _ in mounts.parents(path) if position > index]
-    if path.startswith("/") and later:
-        other = mounts.order[min(later)]
-        text = f"'{path}' lies on {_mount_point(other)}, which {other.rid} mounts after {member.rid} needs it"
-        yield locator.error(locator.locate(member.rid, keyword), text)
+    uses = [(index, member, "dev") for index, member in enumerate(mounts.order)]
+    uses += [(-1, member, "file") for member in svc.enabled if member.resource.type_name == "disk.loop"]
+    for index, member, keyword in uses:  # `index`: the place of the use in the mount order
+        path = str(member.resource.options.get(keyword) or "")
+        later = [position for position, _ in mounts.parents(path) if position > index]
+        if path.startswith("/") and later:
+            other = mounts.order[min(later)]
+            text = f"lies on {_mount_point(other)}, which {other.rid} mounts after {member.rid} needs it"
+            yield locate.error(locate.locate(member.rid, keyword), f"'{path}' {text}")
 
 
 class _Mounts:

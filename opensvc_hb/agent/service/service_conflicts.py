@@ -74,17 +74,13 @@ def make_claimant(
     if service is None:
         return Claimant(svcname, tuple(claims), hb_name is not None, standing)
     locator = Locator(file, service)
-    enabled = [member for member in service.members if not member.disable]
-    claims.extend(
-        ExclusiveUse(role, value, locator.describe(member.rid, keyword))
-        for role, keyword, member, value in unique_values(enabled)
-        if not member.standby
-    )
-    for member in enabled:
-        if member.group == "app":
-            script = str(member.resource.options.get("script") or "")
-            if script.startswith("/"):  # a relative path is in the service's own directory
-                claims.append(ExclusiveUse(SCRIPT, script, locator.describe(member.rid, "script")))
+    for role, keyword, member, value in unique_values(service.enabled):
+        if not member.standby:
+            claims.append(ExclusiveUse(role, value, locator.describe(member.rid, keyword)))
+    for member in service.of_group("app"):
+        script = str(member.resource.options.get("script") or "")
+        if script.startswith("/") and not member.disable:  # a relative path is in the service's own directory
+            claims.append(ExclusiveUse(SCRIPT, script, locator.describe(member.rid, "script")))
     is_booted = service.node in [name.lower() for name in service.autostart_nodes]
     return Claimant(svcname, tuple(claims), hb_name is not None or is_booted, standing)
 
@@ -130,10 +126,9 @@ def find_conflicts(claimants: Sequence[Claimant]) -> tuple[Conflict, ...]:
     conflicts = [_duplicate_conflict(claimants[left], claimants[right]) for left, right in pairs]
     for index, inner in enumerate(claimants):
         for claim in (claim for claim in inner.claims if claim.role == MOUNT_POINT):
-            parents = [
-                (str(path), owners.get((MOUNT_POINT, str(path)))) for path in PurePath(claim.value).parents
-            ]
-            path, indexes = next(((path, indexes) for path, indexes in parents if indexes), ("", [index]))
+            parents = (str(path) for path in PurePath(claim.value).parents)
+            path = next((path for path in parents if (MOUNT_POINT, path) in owners), "")
+            indexes = owners[MOUNT_POINT, path] if path else [index]
             if index not in indexes:
                 outer = claimants[indexes[0]]
                 problem = f"lies in {path}, which {outer.svcname} unmounts when it stops"

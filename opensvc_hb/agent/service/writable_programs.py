@@ -53,9 +53,7 @@ def _programs(service: Service) -> Iterator[tuple[str, str, str]]:
     commands: Sequence[str] = service.defaults["pre_monitor_action"]
     if commands:
         yield DEFAULT, "pre_monitor_action", commands[0]
-    for member in service.members:
-        if member.disable:
-            continue
+    for member in service.enabled:
         for keyword, program in member.resource.programs():
             yield member.rid, keyword, program
         for keyword, argv in member.triggers.items():

@@ -71,8 +71,7 @@ def _merge(first: Merged, second: Merged) -> Merged:
     return _TABLE[first][_ORDER.index(second)]
 
 
-# Precomputed: a service's status takes dozens of merges, and a poll of all services has thousands of
-# statuses.
+# Precomputed: a service's status takes dozens of merges, and a poll of all services has many statuses.
 _MERGE_CACHE = tuple(tuple(_merge(first, second) for second in Merged) for first in Merged)
 
 
@@ -142,10 +141,8 @@ def _cached_aggregate(keys: tuple[_ResourceKey, ...]) -> Aggregate:
     if avail is Merged.STDBY_UP_WITH_UP:
         avail = Merged.UP
         shown = {g: Status.UP if s is Status.STDBY_UP and g in AVAIL_GROUPS else s for g, s in shown.items()}
-    syncs = [
-        _BY_VALUE[status] for group, _, status, is_disabled, _ in keys if group == "sync" and not is_disabled
-    ]
-    return Aggregate(avail.shown, overall_of(avail.shown, shown["hb"], (s.shown for s in syncs)), shown)
+    syncs = (status for group, _, status, is_disabled, _ in keys if group == "sync" and not is_disabled)
+    return Aggregate(avail.shown, overall_of(avail.shown, shown["hb"], syncs), shown)
 
 
 def overall_of(avail: Status, hb: Status, syncs: Iterable[Status]) -> Status:

@@ -11,14 +11,8 @@ import time
 from typing import Any, Mapping, NamedTuple
 
 from opensvc_hb.agent.resource import Status
-from opensvc_hb.agent.status.aggregate import (
-    GROUPS,
-    Merged,
-    ResourceStatus,
-    ServiceStatus,
-    merge_all,
-    overall_of,
-)
+from opensvc_hb.agent.status import aggregate
+from opensvc_hb.agent.status.aggregate import GROUPS, Merged, ResourceStatus, ServiceStatus
 
 _STATUS_OF_TEXT = {status.text: status for status in Status}
 
@@ -26,6 +20,7 @@ _STATUS_OF_TEXT = {status.text: status for status in Status}
 def status_document(status: ServiceStatus, wall_clock_s: float) -> dict[str, Any]:
     """Return the agents' status document; `mtime` is when the evaluation began."""
     document: dict[str, Any] = {group: status.totals.groups[group].text for group in GROUPS}
+    service = {"type": status.service_type, "mode": status.mode, "app": status.app_code, "node": status.node}
     document.update(
         avail=status.totals.avail.text,
         overall=status.totals.overall.text,
@@ -33,12 +28,7 @@ def status_document(status: ServiceStatus, wall_clock_s: float) -> dict[str, Any
         frozen=status.frozen,
         mtime=wall_clock_s,
         resources={resource.rid: _resource_document(resource) for resource in status.resources},
-        service={
-            "type": status.service_type,
-            "mode": status.mode,
-            "app": status.app_code,
-            "node": status.node,
-        },
+        service=service,
         stonith=Status.NA.text,
         task=Status.NA.text,
         unknown=list(status.unknown),
@@ -131,21 +121,16 @@ def with_live_heartbeat(
         log = "".join(f"{level}: {message}\n" for message in messages)
         resources[rid].update(status=status.text, log=log)
     statuses = (status_of_text(str(resources[rid].get("status"))) for rid in heartbeat_rids(document))
-    hb = merge_all((Merged(status) for status in statuses), start=Merged.NA).shown
-    syncs = [
-        status_of_text(str(resource.get("status")))
-        for rid, resource in resources.items()
-        if rid.startswith("sync#") and not resource.get("disable")
-    ]
-    overall = overall_of(status_of_text(str(document.get("avail"))), hb, syncs)
+    hb = aggregate.merge_all((Merged(status) for status in statuses), start=Merged.NA).shown
+    enabled = (each for rid, each in resources.items() if rid.startswith("sync#") and not each.get("disable"))
+    syncs = [status_of_text(str(each.get("status"))) for each in enabled]
+    overall = aggregate.overall_of(status_of_text(str(document.get("avail"))), hb, syncs)
     return {**document, "resources": resources, "hb": hb.text, "overall": overall.text}
 
 
 def heartbeat_rids(document: Mapping[str, Any]) -> tuple[str, ...]:
     resources = document.get("resources", {})
-    return tuple(
-        rid for rid, resource in resources.items() if rid.startswith("hb#") and not resource.get("disable")
-    )
+    return tuple(rid for rid, each in resources.items() if rid.startswith("hb#") and not each.get("disable"))
 
 
 def status_of_text(text: str) -> Status:

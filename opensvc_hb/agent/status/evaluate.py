@@ -11,13 +11,9 @@ from functools import partial
 from typing import Any, Callable, Iterable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, fault_text
-from opensvc_hb.agent.resource import UNREACHED, Resource, Status
-from opensvc_hb.agent.service.early_processes import (
-    has_storage,
-    hidden_data_warning,
-    is_probe_due,
-    record_probe,
-)
+from opensvc_hb.agent.resource import UNREACHED, Status
+from opensvc_hb.agent.service import early_processes
+from opensvc_hb.agent.service.early_processes import has_storage, is_probe_due
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus, aggregate, base_status
@@ -75,7 +71,7 @@ def evaluate(
         probe([*probed, *stoppable])
         strays = [member.rid for member in (*probed, *stoppable) if by_rid[member.rid].status is Status.UP]
         if stoppable:
-            record_probe(loader.root, service.name, any(member.rid in strays for member in stoppable))
+            early_processes.record_probe(loader.root, service.name, any(m.rid in strays for m in stoppable))
         apps = tuple(member for member in apps if member.rid not in strays)
     if not probe_apps:
         by_rid.update((app.rid, _result(app, Status.NA, tuple(_alarms(by_rid.get(app.rid))))) for app in apps)
@@ -88,8 +84,8 @@ def evaluate(
         svcname=service.name,
         node=service.node,
         service_type=service.service_type,
-        mode=service.mode,
-        app_code=service.app_code,
+        mode=str(service.defaults["mode"]),
+        app_code=str(service.defaults["app"]),
         frozen=is_frozen(loader.root, service.name),
         resources=resources,
         totals=aggregate(resources),
@@ -139,16 +135,12 @@ def _probe_members(
     members: Sequence[ServiceResource], log: ServiceLog, limit_s: float, run_probes: ProbeRunner
 ) -> Mapping[str, ResourceStatus]:
     """Probe slow resources, and those that may hang, in child processes; probe the rest in this one."""
-    results: dict[str, ResourceStatus] = {}
-    forked: list[ServiceResource] = []
-    for member in members:
-        if member.disable or member.group == "hb":
-            results[member.rid] = _probe_in_process(member, log)
-        else:
-            forked.append(member)
-    if len(forked) == 1 and _ends_within(forked[0].resource, limit_s):
-        results[forked[0].rid] = _probe_in_process(forked[0], log)
-        return results
+    local = [member for member in members if member.disable or member.group == "hb"]
+    forked = [member for member in members if not member.disable and member.group != "hb"]
+    driver_limit_s = forked[0].resource.status_limit_s if len(forked) == 1 else None
+    if driver_limit_s is not None and driver_limit_s <= limit_s:  # the only probe always ends in time
+        local, forked = local + forked, []
+    results = {member.rid: _probe_in_process(member, log) for member in local}
     batches = _probe_batches(forked)
     answers = run_probes([partial(_probe_batch, batch) for batch in batches], limit_s) if forked else []
     for batch, answer in zip(batches, answers):
@@ -163,19 +155,12 @@ def _probe_members(
     return results
 
 
-def _ends_within(resource: Resource, limit_s: float) -> bool:
-    """Tell whether a resource's check always ends within this limit."""
-    driver_limit_s = resource.status_limit_s
-    return driver_limit_s is not None and driver_limit_s <= limit_s
-
-
 def _probe_batches(members: Sequence[ServiceResource]) -> list[list[ServiceResource]]:
     """Group the resources by the process that checks them: usually one each."""
     groups: dict[object, list[ServiceResource]] = {}
     for index, member in enumerate(members):
-        groups.setdefault(member.resource.type_name if member.resource.asked_together else index, []).append(
-            member
-        )
+        key = member.resource.type_name if member.resource.asked_together else index
+        groups.setdefault(key, []).append(member)
     return list(groups.values())
 
 
@@ -217,7 +202,7 @@ def _alarms(probed: Optional[ResourceStatus]) -> Iterator[str]:
 
 
 def _dangers(member: ServiceResource) -> tuple[str, ...]:
-    warning = hidden_data_warning(member)
+    warning = early_processes.hidden_data_warning(member)
     return (*member.resource.dangers(), *([warning] if warning else []))
 
 

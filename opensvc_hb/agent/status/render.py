@@ -76,10 +76,8 @@ def message_lines(messages: Sequence[str], prefix: str) -> list[str]:
 
     paragraph = " ".join(f"# {message}" for message in messages)
     width = TREE_COLUMNS - LABEL_AT
-    return [
-        f"{prefix:<{LABEL_AT}}{part}"
-        for part in textwrap.wrap(paragraph, width=width, break_on_hyphens=False, break_long_words=True)
-    ]
+    parts = textwrap.wrap(paragraph, width=width, break_on_hyphens=False, break_long_words=True)
+    return [f"{prefix:<{LABEL_AT}}{part}" for part in parts]
 
 
 def render_table(rows: Sequence[ServiceRow]) -> str:

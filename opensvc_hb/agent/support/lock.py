@@ -156,10 +156,8 @@ def _take(descriptor: int, path: str, svcname: str, wait_s: float, action: str) 
 def _write_holder(descriptor: int, action: str) -> None:
     """Write the lock's holder as a fixed-length line, because truncating may wait for the disk."""
     line = f"{os.getpid():<{_PID_WIDTH}} {action[:_ACTION_WIDTH]:<{_ACTION_WIDTH}}\n"
-    try:
+    with contextlib.suppress(OSError):  # on a full disk only the holder's pid is lost; the action continues
         os.pwrite(descriptor, line.encode("ascii", "replace"), 0)
-    except OSError:
-        return  # on a full disk only the holder's pid is lost; the action continues
 
 
 def _read_holder(descriptor: int) -> Holder:

@@ -27,7 +27,7 @@ KEPT_FILES = 5
 ENTRY_CHARS_MAX = 1 << 16  # an entry is often a program's entire output
 
 
-def _write_stderr(text: str) -> None:
+def write_stderr(text: str) -> None:
     with contextlib.suppress(OSError):  # a lost terminal or pipe stops no action
         sys.stderr.write(text)
         sys.stderr.flush()
@@ -38,8 +38,7 @@ class ServiceLog(NamedTuple):
 
     svcname: str
     folder: Optional[Path] = None
-    write: Callable[[str], None] = _write_stderr
-    wall_clock: Callable[[], float] = time.time
+    write: Callable[[str], None] = write_stderr
 
     def line(self, level: str, message: str, resource: str = "") -> None:
         """Write one line under the service's name, or a resource's (`FS#1`)."""
@@ -48,7 +47,7 @@ class ServiceLog(NamedTuple):
     def lines(self, level: str, messages: Sequence[str], resource: str = "") -> None:
         printable = [sanitize(without_middle(message, ENTRY_CHARS_MAX)) for message in messages]
         name = f"{self.svcname.upper()}.{resource}" if resource else self.svcname.upper()
-        now = self.wall_clock()
+        now = time.time()
         day, clock = _format_second(int(now))
         width = len(self.svcname) + 8
         self.write("".join([f"{clock} {level:<7} {name:<{width}} {message}\n" for message in printable]))
@@ -72,7 +71,7 @@ class ServiceLog(NamedTuple):
         if self.folder is None:
             return
         path = f"{self.folder}/{self.svcname}.log"
-        try:
+        with contextlib.suppress(OSError):  # an unwritable log must not stop the action
             descriptor = _open_log(path)
             if os.fstat(descriptor).st_size >= ROTATE_BYTES:
                 os.close(descriptor)
@@ -82,8 +81,6 @@ class ServiceLog(NamedTuple):
                 os.write(descriptor, text.encode("utf-8", "backslashreplace"))
             finally:
                 os.close(descriptor)
-        except OSError:
-            return  # an unwritable log must not stop the action; the line is on stderr
 
 
 @functools.lru_cache(maxsize=1)

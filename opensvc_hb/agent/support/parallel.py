@@ -34,6 +34,7 @@ _FORK_AFTER_S = 0.03  # if no child becomes free for this long, another one is f
 
 # A function that returns a JSON-serialisable result; it may leave hung threads behind.
 Task = Callable[[], Any]
+OnStart = Callable[[int, int], None]  # called with (index, pid) for each task that begins
 
 
 class TaskResult(NamedTuple):
@@ -62,24 +63,17 @@ def run_forked(
     # that a kill of our group also ends it.
     limit_s: Optional[float],
     parallel_max: int = 32,
-    # called with (index, pid) for each task that begins
-    on_start: Optional[Callable[[int, int], None]] = None,
+    on_start: OnStart = lambda _index, _pid: None,
 ) -> list[TaskResult]:
     """Run tasks in children; return one answer per task, in their order."""
     return _ChildPool(tasks, limit_s, parallel_max, on_start).run()
 
 
 class _ChildPool:
-    def __init__(
-        self,
-        tasks: Sequence[Task],
-        limit_s: Optional[float],
-        children_max: int,
-        on_start: Optional[Callable[[int, int], None]],
-    ) -> None:
+    def __init__(self, tasks: Sequence[Task], limit_s: Optional[float], size: int, on_start: OnStart) -> None:
         self._tasks = tasks
         self._limit_s = limit_s
-        self._children_max = children_max
+        self._children_max = size
         self._on_start = on_start
         self._results: list[TaskResult] = [TaskResult(problem="not asked")] * len(tasks)
         self._pending = list(range(len(tasks)))[::-1]
@@ -162,8 +156,7 @@ class _ChildPool:
             child.deadline = boottime() + (self._limit_s or 0.0)
             with contextlib.suppress(BrokenPipeError):  # the child died: its result pipe shows that too
                 os.write(child.request_fd, b"%d\n" % index)
-            if self._on_start is not None:
-                self._on_start(index, child.pid)
+            self._on_start(index, child.pid)
 
     def _receive(self, child: _Child) -> None:
         data = os.read(child.result_fd, _CHUNK_BYTES)

@@ -14,9 +14,11 @@ import contextlib
 import os
 import signal
 import tempfile
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from types import FrameType
-from typing import Any, Callable, Iterator, Mapping, Optional, Sequence, Union
+from typing import Any, Iterator, Mapping, Optional, Sequence, Union
 
 from opensvc_hb.agent.actions.executor import os_error_text
 from opensvc_hb.agent.actions.run import is_refused
@@ -24,14 +26,14 @@ from opensvc_hb.agent.actions.sequences import START, Options
 from opensvc_hb.agent.actions.triggers import run_triggers
 from opensvc_hb.agent.config.sections import INTERNAL_SYNCS
 from opensvc_hb.agent.config.sync_schedule import TOO_SOON, last_sent_name, stamp_name
-from opensvc_hb.agent.resource import ActionError, CommandResult, Peer, Status, SyncResource
+from opensvc_hb.agent.resource import ActionError, Peer, Status, SyncResource
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.agent.support import remote
 from opensvc_hb.agent.support.lock import LockHeldError, service_lock
 from opensvc_hb.agent.support.log import ServiceLog
-from opensvc_hb.agent.support.parallel import TaskResult, run_forked
+from opensvc_hb.agent.support.parallel import Task, TaskResult, run_forked
 from opensvc_hb.agent.support.progress import Progress
 from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.errors import HbError
@@ -116,28 +118,19 @@ def _raise_on_sigterm() -> Iterator[None]:
         signal.signal(signal.SIGTERM, old_handler)
 
 
+@dataclass
 class _SyncRun:
     """The copies of one action, under the service's lock."""
 
-    def __init__(
-        self,
-        loader: Loader,
-        service: Service,
-        log: ServiceLog,
-        options: Options,
-        quiet: bool,
-        lock: int,
-        progress: Progress,
-    ) -> None:
-        self.loader = loader
-        self.service = service
-        self.log = log
-        self.options = options
-        self.quiet = quiet
-        self.lock = lock
-        self.progress = progress
-        self.failed = False
-        self._was_refused = False
+    loader: Loader
+    service: Service
+    log: ServiceLog
+    options: Options
+    quiet: bool
+    lock: int
+    progress: Progress
+    failed: bool = False
+    _was_refused: bool = False
 
     def run(self, action: str) -> int:
         kinds = KINDS_OF_ACTION[action]
@@ -145,28 +138,14 @@ class _SyncRun:
         for member in self.service.of_group("container"):
             if not (self.options.dry_run or member.disable):
                 member.resource.remind()  # a VM's firmware files are sent regardless of the schedule
-        due = [
-            member
-            for member in self._selected()
-            if any(_as_sync(member).targets(kind) for kind in kinds) and self._may_send(member)
-        ]
+        syncs = (m for m in self.service.of_group("sync") if isinstance(m.resource, SyncResource))
+        selected = filter(self.options.selects, syncs)
+        due = [m for m in selected if any(map(_as_sync(m).targets, kinds)) and self._may_send(m)]
         if self._was_refused and not due and not self.quiet:
             return 1
         for kind in kinds:
             self._sync_to(kind, [member for member in due if _as_sync(member).targets(kind)])
         return 1 if self.failed else 0
-
-    def _selected(self) -> list[ServiceResource]:
-        rids, tags = self.options.rids, self.options.tags
-        return [
-            member
-            for member in self.service.of_group("sync")
-            if isinstance(member.resource, SyncResource)
-            and not member.disable
-            and (not rids or any(member.is_named(rid) for rid in rids))
-            and (not tags or any(tag in member.tags for tag in tags))
-            and "noaction" not in member.tags
-        ]
 
     def _may_send(self, member: ServiceResource) -> bool:
         """Tell whether a resource is due; if not, log the reason in the agents' words."""
@@ -216,12 +195,9 @@ class _SyncRun:
 
     def _identify_peers(self, nodes: Sequence[str]) -> list[Peer]:
         """Ask each node for its identity; nodes that cannot get a copy are logged."""
-
-        def identify(node: str) -> Callable[[], Any]:
-            return lambda: self._ssh(node, remote.WHO_ARE_YOU).stdout
-
         peers: list[Peer] = []
-        results = self._run_parallel([identify(node) for node in nodes], remote.ANSWER_LIMIT_S)
+        tasks = [partial(self._ssh, node, remote.WHO_ARE_YOU) for node in nodes]
+        results = self._run_parallel(tasks, remote.ANSWER_LIMIT_S)
         for node, result in zip(nodes, results):
             peer = self._peer_of(node, result)
             if isinstance(peer, Peer):
@@ -240,9 +216,8 @@ class _SyncRun:
             return _failure_text(node, reason)
         kind = self.service.service_type
         if facts.environment not in ("", kind):
-            return (
-                f"incompatible remote node '{node}' host mode: '{facts.environment}' (expected in ['{kind}'])"
-            )
+            expected = f"(expected in ['{kind}'])"
+            return f"incompatible remote node '{node}' host mode: '{facts.environment}' {expected}"
         return Peer(node, facts.top)
 
     def _send(self, kind: str, member: ServiceResource, peers: Sequence[Peer]) -> dict[str, str]:
@@ -253,13 +228,10 @@ class _SyncRun:
             return {}
         stamp = resource.stamp()  # taken first: later changes may not be in the copy
 
-        def task(peer: Peer) -> Callable[[], Any]:
-            return lambda: resource.send(peer)
-
         limit_s = 2 * resource.transfer_limit_s + remote.ANSWER_LIMIT_S
         arrived: dict[str, str] = {}
         with self.progress.step(f"{member.rid} to {', '.join(peer.node for peer in targets)}"):
-            results = self._run_parallel([task(peer) for peer in targets], limit_s)
+            results = self._run_parallel([partial(resource.send, peer) for peer in targets], limit_s)
         for peer, result in zip(targets, results):
             if result.problem:
                 resource.context.error(_failure_text(peer.node, result.problem, resource.route))
@@ -276,22 +248,18 @@ class _SyncRun:
         """Write the stamps on both sides, and run `postsync` on each peer to validate the received file."""
         command = ("svcmgr", "-s", self.service.name, "--waitlock", "3600", "postsync")
 
-        def task(peer: Peer, stamps: Mapping[str, str]) -> Callable[[], Any]:
-            def finish() -> str:
-                self._push_stamps(peer, stamps)
-                try:
-                    self._ssh(peer.node, command)
-                except ActionError as error:
-                    return str(error)  # the peer still has the files
-                return ""
-
-            return finish
+        def finish(peer: Peer, stamps: Mapping[str, str]) -> str:
+            self._push_stamps(peer, stamps)
+            try:
+                self._ssh(peer.node, command)
+            except ActionError as error:
+                return str(error)  # the peer still has the files
+            return ""
 
         for peer, _ in reached:
             self.log.info(f"exec '{' '.join(command)}' on node {peer.node}")
-        results = self._run_parallel(
-            [task(peer, stamps) for peer, stamps in reached], 3 * remote.ANSWER_LIMIT_S + GRACE_S
-        )
+        tasks = [partial(finish, peer, stamps) for peer, stamps in reached]
+        results = self._run_parallel(tasks, 3 * remote.ANSWER_LIMIT_S + GRACE_S)
         for (peer, stamps), result in zip(reached, results):
             if result.problem:
                 self._fail(_failure_text(peer.node, result.problem))
@@ -312,36 +280,34 @@ class _SyncRun:
                     path.write_text(stamp, encoding="ascii")
             destination = f"{peer.node}:{peer.top.rstrip('/')}/"
             flags = ["-rR", "--no-implied-dirs", "--protect-args", "-e", " ".join(remote.SSH)]
-            argv = ["rsync", *flags, "--", f"{folder}/./{VAR}/sync", destination]
-            self._require_success(self.loader.run(argv, remote.ANSWER_LIMIT_S))
+            self._run_tool(["rsync", *flags, "--", f"{folder}/./{VAR}/sync", destination])
 
     def _stamp_path(self, node: str, rid: str) -> str:
         return f"sync/{node}/{stamp_name(self.service.name, rid)}"
 
-    def _ssh(self, node: str, argv: Sequence[str]) -> CommandResult:
-        return self._require_success(self.loader.run(remote.ssh_argv(node, argv), remote.ANSWER_LIMIT_S))
+    def _ssh(self, node: str, argv: Sequence[str]) -> str:
+        return self._run_tool(remote.ssh_argv(node, argv))
 
-    def _require_success(self, result: CommandResult) -> CommandResult:
+    def _run_tool(self, argv: Sequence[str]) -> str:
+        """Run a short command, and return its output; raises ActionError if it fails."""
+        result = self.loader.run(argv, remote.ANSWER_LIMIT_S)
         if result.status != 0:
             raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
-        return result
+        return result.stdout
 
     # -- helpers ----------------------------------------------------------------------------
 
-    def _run_parallel(self, tasks: Sequence[Callable[[], Any]], limit_s: float) -> list[TaskResult]:
+    def _run_parallel(self, tasks: Sequence[Task], limit_s: float) -> list[TaskResult]:
         """Run tasks in parallel children; return their values, or reasons."""
 
-        def guarded(task: Callable[[], Any]) -> Callable[[], Any]:
-            def run() -> Any:
-                os.close(self.lock)  # a child must not keep the lock if the parent dies
-                try:
-                    return task(), ""
-                except ActionError as error:
-                    return None, str(error)
+        def guarded(task: Task) -> tuple[Any, str]:
+            os.close(self.lock)  # a child must not keep the lock if the parent dies
+            try:
+                return task(), ""
+            except ActionError as error:
+                return None, str(error)
 
-            return run
-
-        results = run_forked([guarded(task) for task in tasks], limit_s + GRACE_S) if tasks else []
+        results = run_forked([partial(guarded, task) for task in tasks], limit_s + GRACE_S) if tasks else []
         for result in results:
             if result.trace:
                 self.log.trace(result.trace)

@@ -6,7 +6,7 @@ import pytest
 
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.service.loader import Loader
-from opensvc_hb.agent.support.daemon_cache import CACHE_S, InstanceCache
+from opensvc_hb.agent.support.daemon_link import CACHE_S, InstanceCache
 from opensvc_hb.node.paths import Root
 
 TEXT = "[DEFAULT]\nservice_type = DEV\nnodes = n1 n2\n\n[hb#0]\ntype = OpenHA\nname = {name}\n"
