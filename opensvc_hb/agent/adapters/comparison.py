@@ -184,8 +184,8 @@ class _Comparison:
     def __init__(self, loader: Loader, name: str, held: Sequence[Holding], is_ours: bool, key: bytes) -> None:
         self._loader, self._held, self._key, self.reading = loader, held, key, loader.resolved(name)
         self.section = "DEFAULT" if is_ours else "env"
-        members = loader.service(name).enabled if is_ours else ()
-        self._resources = [it.resource for it in members if not it.optional]
+        members = loader.service(name).members if is_ours else ()
+        self._resources = [it.resource for it in members if not (it.disable or it.optional)]
         self._scripts = [path for it in self._resources for _, path in it.programs() if path[0] == "/"]
         self._of_drivers = {(it.rid, *fact[:2]): fact for it in self._resources for fact in it.facts()}
         self._accepted = paths_in(self.reading, self.section, "accept_differences")
