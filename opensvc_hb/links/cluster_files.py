@@ -1,7 +1,7 @@
 """The `nodes` and `monitor` files: what the cluster is made of, in OpenHA's grammar.
 
 Answers: which nodes are there, and on which links does each of them send? Reads text only:
-nothing here asks whether an interface or a device exists on this machine (`machine`
+nothing here asks whether an interface or a device exists on this machine (`host_check`
 does). Every mistake of a file is found in one reading, so that nobody repairs line by line.
 
     nodes     one node name per line
@@ -44,7 +44,7 @@ TIMEOUT_MAX_S = 3600.0
 NODE_NAME_MAX_BYTES = 127
 NODES_MAX = 64  # a beat has one bit for each node, in a 64-bit number
 
-_MAC_BYTES = 6  # for each network link, see `Beat.mac_addresses`
+_MAC_BYTES = 6  # for each network link, see `Beat.macs`
 
 _COLUMNS = {
     **dict.fromkeys((LinkType.NET, LinkType.UNICAST), "node type interface address port timeout"),
@@ -85,19 +85,15 @@ def read_nodes(path: Path) -> tuple[str, ...]:
         if len(line.columns) > 1:
             line.error("node", f"one name per line is allowed, not {len(line.columns)} columns")
         elif not _NODE_NAME.fullmatch(name) or len(name) > NODE_NAME_MAX_BYTES:
-            line.error(
-                "node",
-                f"{line.columns[0]!r} is not a node name: letters, digits, '.', '-' and '_', "
-                f"at most {NODE_NAME_MAX_BYTES}, as `uname -n` prints it",
-            )
+            allowed = f"letters, digits, '.', '-' and '_', at most {NODE_NAME_MAX_BYTES}"
+            line.error("node", f"{line.columns[0]!r} is not a node name: {allowed}, as `uname -n` prints it")
         elif name in seen:
             line.error("node", f"{name} is already on line {seen[name]}")
         else:
             seen[name] = line.number
     if len(seen) > NODES_MAX:
-        errors.append(
-            ConfigurationError(str(path), 0, "", f"names {len(seen)} nodes, {NODES_MAX} are allowed")
-        )
+        problem = f"names {len(seen)} nodes, {NODES_MAX} are allowed"
+        errors.append(ConfigurationError(str(path), 0, "", problem))
     if not seen and not errors:
         errors.append(ConfigurationError(str(path), 0, "", "names no node: one node name per line is needed"))
     if errors:
@@ -147,17 +143,14 @@ def slots_overlap(first: Link, second: Link) -> bool:
     return abs(int(first.address) - int(second.address)) < SLOT_BLOCKS
 
 
-def _missing_file_text(path: Path) -> str:
-    problem = "a node name per line" if path.name == "nodes" else "a link per line"
-    return f"does not exist: it holds {problem}, the same on every node"
-
-
 def _read_lines(path: Path, errors: list[ConfigurationError]) -> Iterator[_Line]:
     """Yield the non-empty lines, split into columns; unreadable lines are added to `errors`."""
     try:
         text = read(path).text
     except FileNotFoundError:
-        raise ConfigurationErrors([ConfigurationError(str(path), 0, "", _missing_file_text(path))]) from None
+        content = "a node name per line" if path.name == "nodes" else "a link per line"
+        problem = f"does not exist: it holds {content}, the same on every node"
+        raise ConfigurationErrors([ConfigurationError(str(path), 0, "", problem)]) from None
     except ConfigurationError as error:
         raise ConfigurationErrors([error]) from None
     for number, columns in split_columns(text):
@@ -232,9 +225,8 @@ def _parse_urls(line: _Line, urls_text: str) -> str:
 def _parse_timeout(line: _Line, timeout_text: str) -> float:
     timeout_s = float(timeout_text) if _NUMBER.fullmatch(timeout_text) else -1.0
     if not TIMEOUT_MIN_S <= timeout_s <= TIMEOUT_MAX_S:
-        line.error(
-            "timeout", f"{timeout_text!r} is not allowed: {TIMEOUT_MIN_S:g} to {TIMEOUT_MAX_S:g} seconds are"
-        )
+        allowed = f"{TIMEOUT_MIN_S:g} to {TIMEOUT_MAX_S:g} seconds"
+        line.error("timeout", f"{timeout_text!r} is not allowed: {allowed} are")
     return timeout_s
 
 
@@ -243,10 +235,8 @@ def _parse_offset(line: _Line, offset_text: str) -> str:
     # Eighteen digits may still pass the largest file offset the kernel knows.
     blocks = int(offset_text) if _DECIMAL.fullmatch(offset_text) else -1
     if not 0 <= blocks <= (1 << 63) // BLOCK_BYTES - SLOT_BLOCKS:
-        line.error(
-            "offset",
-            f"{offset_text!r} is not an offset: a whole number of {BLOCK_BYTES}-byte blocks is allowed",
-        )
+        allowed = f"a whole number of {BLOCK_BYTES}-byte blocks"
+        line.error("offset", f"{offset_text!r} is not an offset: {allowed} is allowed")
     return str(blocks)
 
 
@@ -275,9 +265,8 @@ def _parse_port(line: _Line, port_text: str) -> int:
         else:
             port = socket.getservbyname(port_text, "udp")
     if not 1 <= port <= 65535:
-        line.error(
-            "port", f"{port_text!r} is not a port: 1 to 65535, or the name of a udp service in /etc/services"
-        )
+        allowed = "1 to 65535, or the name of a udp service in /etc/services"
+        line.error("port", f"{port_text!r} is not a port: {allowed}")
     return port
 
 
@@ -286,12 +275,8 @@ def _nodes_without_links(path: str, links: Sequence[Link], nodes: Sequence[str])
         return []
     if not links:
         return [ConfigurationError(path, 0, "", "has no link: every node needs at least one line of its own")]
-    senders = {link.node for link in links}
-    return [
-        ConfigurationError(path, 0, "node", f"{node} has no line of its own: nobody would ever hear it")
-        for node in nodes
-        if node not in senders
-    ]
+    senders, problem = {link.node for link in links}, "has no line of its own: nobody would ever hear it"
+    return [ConfigurationError(path, 0, "node", f"{node} {problem}") for node in nodes if node not in senders]
 
 
 def _ack_room_errors(path: str, links: Sequence[Link], nodes: Sequence[str]) -> list[ConfigurationError]:
@@ -310,9 +295,8 @@ def _ack_room_errors(path: str, links: Sequence[Link], nodes: Sequence[str]) -> 
         lines = [link for link in links if link.node == node]
         sizes[node] = ack_size(Ack(node, 0, 0, digest, (LinkAck(0, 0),) * len(lines)))
         limit_bytes = DATA_BYTES if all(link.type.is_slot for link in lines) else DATAGRAM_MAX_BYTES
-        beat = Beat(
-            node, 0, 0, digest, None, config_digest=digest, macs=bytes(min(_MAC_BYTES * len(lines), 255))
-        )
+        macs = bytes(min(_MAC_BYTES * len(lines), 255))
+        beat = Beat(node, 0, 0, digest, None, config_digest=digest, macs=macs)
         rooms[node] = ack_room_bytes(beat, limit_bytes)
 
     def fits(subset: Sequence[str]) -> bool:
@@ -364,10 +348,6 @@ def overlap_error(path: str, link: Link, earlier: Link, blocks: int = SLOT_BLOCK
     """Return the error of a slot that overlaps the slot of an earlier line."""
     # `blocks`: the size of the lower of the two slots.
     same = f" ({earlier.device} is the same device)" if link.device != earlier.device else ""
-    return ConfigurationError(
-        path,
-        link.line,
-        "offset",
-        f"{link.address} overlaps the slot of line {earlier.line} at {earlier.address}{same}: a slot takes "
-        f"{blocks} blocks of {BLOCK_BYTES} bytes, so offsets are at least {blocks} apart",
-    )
+    problem = f"{link.address} overlaps the slot of line {earlier.line} at {earlier.address}{same}"
+    reason = f"a slot takes {blocks} blocks of {BLOCK_BYTES} bytes, so offsets are at least {blocks} apart"
+    return ConfigurationError(path, link.line, "offset", f"{problem}: {reason}")

@@ -63,9 +63,7 @@ def this_machine() -> MachineFacts:
     """Return the facts of this machine, with its current interfaces."""
     network = read_network()
     interfaces = {
-        interface.name: tuple(
-            str(entry.address) for entry in network.addresses if entry.interface == interface.name
-        )
+        interface.name: tuple(str(a.address) for a in network.addresses if a.interface == interface.name)
         for interface in network.interfaces
     }
     return MachineFacts(interfaces, device_facts)
@@ -94,9 +92,8 @@ def check_machine(
 def objection(link: Link, links: Sequence[Link], node: str, protocol: Protocol) -> str:
     """Return why a link's disk must not be written; "" if it may be, or if the disk is missing."""
     disks = [other for other in links if other.type.is_disk]
-    errors, _ = check_machine(
-        disks, node, machine=MachineFacts({}, device_facts), protocol=protocol, may_be_late=lambda _link: True
-    )
+    machine = MachineFacts({}, device_facts)
+    errors, _ = check_machine(disks, node, machine=machine, protocol=protocol, may_be_late=lambda _link: True)
     return next((error.what for error in errors if error.line == link.line), "")
 
 
@@ -139,12 +136,8 @@ class _MachineCheck:
         if not addresses:
             self._missing(link, "interface", f"{link.device} has no IPv{version} address on {self.node}")
         elif link.type is LinkType.UNICAST and not _has_address(link, addresses):
-            self._note(
-                link,
-                "address",
-                f"{link.address} is not an address of {link.device} here (it has {', '.join(addresses)}): "
-                f"{self.node} will not hear {link.node} on this link",
-            )
+            text = f"{link.address} is not an address of {link.device} here (it has {', '.join(addresses)})"
+            self._note(link, "address", f"{text}: {self.node} will not hear {link.node} on this link")
 
     def check_disk(self, link: Link) -> None:
         facts = self.machine.device(link.device)
@@ -155,9 +148,8 @@ class _MachineCheck:
         if facts.is_image:
             self._note(link, "device", f"{link.device} is an image file")
         if facts.in_use_by:
-            self._error(
-                link, "device", f"{link.device} is {facts.in_use_by}: a link needs a device of its own"
-            )
+            text = f"{link.device} is {facts.in_use_by}: a link needs a device of its own"
+            self._error(link, "device", text)
         if facts.stable_name:
             text = f"{link.device} may be another disk after a boot, {facts.stable_name} is always this one"
             self._note(link, "device", text)
@@ -169,11 +161,7 @@ class _MachineCheck:
         elif end_bytes > facts.size_bytes:
             last = (facts.size_bytes - slot_bytes) // BLOCK_BYTES
             room = f"offsets 0 to {last} fit" if last >= 0 else "not even one slot fits"
-            self._error(
-                link,
-                "offset",
-                f"{link.address} lies behind the end of {link.device}: {room}",
-            )
+            self._error(link, "offset", f"{link.address} lies behind the end of {link.device}: {room}")
         if self._check_overlap(link, facts):
             self._check_sectors(link, facts)
         self._slots.append((link, facts))
@@ -299,6 +287,5 @@ def _in_use_by(number: str) -> str:
 
 def _has_address(link: Link, addresses: Sequence[str]) -> bool:
     """Tell whether the link's interface has the link's address; loopback has all of 127.0.0.0/8."""
-    return link.address in addresses or (
-        link.device == "lo" and ipaddress.ip_address(link.address).is_loopback
-    )
+    is_loopback = link.device == "lo" and ipaddress.ip_address(link.address).is_loopback
+    return is_loopback or link.address in addresses

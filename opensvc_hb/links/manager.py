@@ -11,7 +11,6 @@ Runs in: the thread that owns the object; the threads that it starts report by e
 from __future__ import annotations
 
 from functools import partial
-from types import MappingProxyType
 from typing import Callable, Collection, Iterable, Mapping, Optional, Union
 
 from opensvc_hb.core.model.config import Config, Link, LinkType, Protocol
@@ -69,14 +68,12 @@ def disk_carriers(make_file: Callable[[], DiskFile]) -> Mapping[LinkType, Carrie
 
 
 # Every link type. A new type needs a carrier, a line here, and a name in the monitor file.
-CARRIERS: Mapping[LinkType, CarrierFactory] = MappingProxyType(
-    {
-        LinkType.NET: NetCarrier,
-        LinkType.UNICAST: UnicastCarrier,
-        **disk_carriers(DiskFile),
-        **etcd_carriers(NO_ACCESS),
-    }
-)
+CARRIERS: Mapping[LinkType, CarrierFactory] = {
+    LinkType.NET: NetCarrier,
+    LinkType.UNICAST: UnicastCarrier,
+    **disk_carriers(DiskFile),
+    **etcd_carriers(NO_ACCESS),
+}
 
 
 class Links:
@@ -146,12 +143,9 @@ class Links:
 
     def _connect_slot_listeners(self) -> None:
         """Let heartbeats on a network tell the same node's slot listeners when to expect a write."""
+        slot_listeners = [listener for listener in self._listeners if isinstance(listener, SlotListener)]
         for listener in self._listeners:
-            slots = [
-                other
-                for other in self._listeners
-                if isinstance(other, SlotListener) and other.link.node == listener.link.node
-            ]
+            slots = [other for other in slot_listeners if other.link.node == listener.link.node]
             if isinstance(listener, DatagramListener) and slots:
                 listener.on_beat = partial(_expect_write, slots)
 

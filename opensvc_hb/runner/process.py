@@ -1,6 +1,8 @@
 """The warm action runner: a process with the agent imported, which forks workers for actions.
 
-A thousand takeovers cost a few forks, and no interpreter start. `runner/server/loop` is what it does.
+A thousand takeovers cost a few forks, and no interpreter start. The only thread waits for the daemon and for
+all workers at once. When the daemon is gone (end of the socket) nothing new begins; actions that run finish
+within their limits, their output goes to our stderr, and the process ends.
 
 Runs in: the runner process, started by `runner/client/supervisor` as `python -m opensvc_hb.runner.process
 --fd N`.
@@ -12,29 +14,88 @@ import gc
 import importlib
 import os
 import resource
+import selectors
 import signal
 import socket
 import sys
 import traceback
 from typing import Optional, Sequence
 
+from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.process.memlock import trim_heap
 from opensvc_hb.node import paths
-from opensvc_hb.runner.protocol.messages import Channel, Unable
-from opensvc_hb.runner.server.loop import RunnerLoop
+from opensvc_hb.runner.protocol.messages import Cancel, Channel, Ping, Pong, Ready, Request, Unable, Void
+from opensvc_hb.runner.server.dispatcher import Dispatcher
 from opensvc_hb.runner.worker.action import AgentAdapter
 from opensvc_hb.runner.worker.main import make_first_thread, rebind_streams
-from opensvc_hb.runner.worker.settings import settings_of_this_process
+from opensvc_hb.runner.worker.settings import WorkerSettings, settings_of_this_process
 
 DEFAULT_ADAPTER = "opensvc_hb.agent.preload:warm_agent"
 _COLLECT_AFTER = 10_000  # new objects; Python's own 700 would mean a collection in each start
 
 
+class RunnerLoop:
+    """The loop of the runner process."""
+
+    def __init__(
+        self, channel: Channel, adapter: AgentAdapter, settings: WorkerSettings, max_parallel: Optional[int]
+    ) -> None:
+        self._channel = channel
+        self._selector = selectors.DefaultSelector()
+        self._event_mask = 0
+        self._dispatcher = Dispatcher(channel, self._selector, adapter, settings, max_parallel, boottime)
+        self._draining = False
+
+    def run(self) -> None:
+        # A new worker inherits the mask, so a SIGTERM waits until the worker has reset its signal handlers.
+        signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
+        self._channel.send(Ready())
+        while True:
+            self._channel.flush()
+            if self._draining and not self._channel.is_open():
+                self._dispatcher.abandon()
+            is_flushed = self._channel.broken or not self._channel.queued_bytes
+            if self._draining and self._dispatcher.is_idle and is_flushed:
+                self._dispatcher.close()
+                return
+            self._watch_channel()
+            for key, mask in self._selector.select(self._dispatcher.wait_s()):
+                key.data(mask)
+            self._dispatcher.turn()
+
+    def _watch_channel(self) -> None:
+        events = 0 if self._draining else selectors.EVENT_READ
+        if self._channel.queued_bytes and not self._channel.broken:
+            events |= selectors.EVENT_WRITE
+        if events == self._event_mask:
+            return
+        if self._event_mask:
+            self._selector.unregister(self._channel)
+        if events:
+            self._selector.register(self._channel, events, self._on_channel)
+        self._event_mask = events
+
+    def _on_channel(self, mask: int) -> None:
+        if not mask & selectors.EVENT_READ:
+            return
+        for message in self._channel.receive():
+            if isinstance(message, Request):
+                self._dispatcher.submit(message)
+            elif isinstance(message, Void):
+                self._dispatcher.revoke_starts(message.up_to)
+            elif isinstance(message, Cancel):
+                self._dispatcher.cancel(message.request_id)
+            elif isinstance(message, Ping):
+                self._channel.send(Pong(message.number))
+        if self._channel.at_end:
+            self._draining = True
+            self._dispatcher.drain()
+
+
 def load_adapter(spec: str) -> AgentAdapter:
     module, _, factory = spec.partition(":")
-    adapter: AgentAdapter = getattr(importlib.import_module(module), factory)(
-        paths.root().pinned(), paths.node_name()
-    )
+    make_adapter = getattr(importlib.import_module(module), factory)
+    adapter: AgentAdapter = make_adapter(paths.root().pinned(), paths.node_name())
     return adapter
 
 

@@ -2,7 +2,7 @@
 
 Direct I/O like `dio` if the kernel permits it, as for every block device. Else buffered I/O with a note on
 the link: a write ends with fdatasync, and the cached pages are dropped before each read and write. The kernel
-buffers whole pages, so a write may restore old data of a neighbour's slot; `machine` warns of slots that
+buffers whole pages, so a write may restore old data of a neighbour's slot; `host_check` warns of slots that
 share a page.
 
 Runs in: the thread of one link.

@@ -56,11 +56,8 @@ class DioCarrier(SlotCarrier):
     def read(self) -> bytes:
         content = self.read_blocks(self.extent)
         if len(content) != self.slot_bytes:
-            raise OSError(
-                errno.EIO,
-                f"{self.link.device}: {len(content)} of {self.slot_bytes} bytes at {self.link.address}: "
-                "too small",
-            )
+            size = f"{len(content)} of {self.slot_bytes} bytes at {self.link.address}"
+            raise OSError(errno.EIO, f"{self.link.device}: {size}: too small")
         return content
 
     def write(self, content: bytes) -> None:
@@ -75,16 +72,11 @@ class DioCarrier(SlotCarrier):
     def _check_before_write(self) -> None:
         """Raise OSError if the first write would damage anything but a heartbeat's slot."""
         content = self.read()
-        found = foreign_data_at(
-            self.read_blocks, self.extent, self.wire_format.neighbours, self.link.node, self.cluster_tag
-        )
+        neighbours, device = self.wire_format.neighbours, self.link.device
+        found = foreign_data_at(self.read_blocks, self.extent, neighbours, self.link.node, self.cluster_tag)
         if found:
-            device = self.link.device
-            raise OSError(
-                errno.EMEDIUMTYPE,
-                f"{device} holds {found}: nothing is written there. Is it the heartbeat's disk, and may that "
-                f"be lost? hbmgr clear-disk {device}",
-            )
+            remedy = f"Is it the heartbeat's disk, and may that be lost? hbmgr clear-disk {device}"
+            raise OSError(errno.EMEDIUMTYPE, f"{device} holds {found}: nothing is written there. {remedy}")
         packet = openha_packet.decode(content[: openha_packet.PACKET_BYTES])
         if isinstance(packet, openha_packet.OpenHaPacket) and packet.node.lower() != self.link.node:
             self.note = f"replaced a slot: OpenHA's, of {packet.node}"

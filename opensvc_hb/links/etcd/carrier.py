@@ -74,13 +74,9 @@ class EtcdCarrier(SlotCarrier):
         self.close()
         self.note = ""
         self._role = role
+        urls, limit_s = self.link.device.split(","), min(REQUEST_SHARE * self.link.timeout_s, REQUEST_MAX_S)
         self._client = EtcdClient(
-            self.link.device.split(","),
-            self._access,
-            min(REQUEST_SHARE * self.link.timeout_s, REQUEST_MAX_S),
-            self._addresses,
-            identity=self._identity,
-            distrust_s=self._distrust_s,
+            urls, self._access, limit_s, self._addresses, identity=self._identity, distrust_s=self._distrust_s
         )
         if role is LinkRole.SENDER:
             found = decode_slot(self.read(), self.cluster_tag)

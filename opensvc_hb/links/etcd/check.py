@@ -65,9 +65,7 @@ def placement_notes(
     """Return warnings if etcd runs on a cluster node, or if its password is sent unencrypted."""
     notes: list[str] = []
     hosts = [urlsplit(url).hostname or "" for url in urls]
-    node_hosts = {link.address for link in links if link.type is LinkType.UNICAST} | {
-        link.node for link in links
-    }
+    node_hosts = {link.node for link in links} | {k.address for k in links if k.type is LinkType.UNICAST}
     local = [host for host in hosts if host == "localhost" or host.startswith(_LOOPBACK)]
     on_nodes = [host for host in hosts if host in local_ips or host in node_hosts]
     if local:
@@ -140,20 +138,16 @@ def _expiry_notes(name: str, at: float) -> list[str]:
     if at - time.time() > EXPIRY_WARNING_S:
         return []
     day = time.strftime("%Y-%m-%d", time.gmtime(at))
-    return [
-        f"etcd: a certificate of {name} ends on {day}, and then neither node can use etcd: renew it ({DOCS})"
-    ]
+    effect = "and then neither node can use etcd"
+    return [f"etcd: a certificate of {name} ends on {day}, {effect}: renew it ({DOCS})"]
 
 
 def _report_unwritten(url: str, slots: SlotReplies, node: str, findings: EtcdFindings) -> None:
     """Report the nodes that have not written their slots to this etcd."""
-    missing = [
-        link for link, reply in slots.items() if not any(slot.get("value") for slot in reply.get("kvs", ()))
-    ]
+    missing = [link for link, reply in slots.items() if not any(k.get("value") for k in reply.get("kvs", ()))]
     if any(link.node == node for link in missing):
-        findings.notes.append(
-            f"etcd: {url} has no heartbeat of this node yet: hbmgr reload here, or start the daemon"
-        )
+        remedy = "hbmgr reload here, or start the daemon"
+        findings.notes.append(f"etcd: {url} has no heartbeat of this node yet: {remedy}")
         return
     findings.obstacles.extend(
         f"etcd: {url} has nothing of {link.node} ({link.address}): start its daemon; if that runs, hbmgr "
@@ -168,9 +162,7 @@ def _check_room(url: str, request: SendRequest, slots: SlotReplies, findings: Et
     with contextlib.suppress(RefusedError):  # some releases refuse this to ordinary users
         status = request("maintenance/status", {})
     if any("NOSPACE" in str(error) for error in status.get("errors", ())):
-        findings.obstacles.append(
-            f"etcd: {url}: its database is full, and takes no more writes: see docs/vote.md"
-        )
+        findings.obstacles.append(f"etcd: {url}: its database is full, and takes no more writes: see {DOCS}")
         return
     for link, reply in slots.items():
         for slot in reply.get("kvs", ()):

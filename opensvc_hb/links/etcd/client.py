@@ -23,6 +23,7 @@ import os
 import socket
 import ssl
 import time
+from dataclasses import dataclass, field
 from typing import Any, Callable, Mapping, Optional, Sequence
 from urllib.parse import urlsplit
 
@@ -32,9 +33,8 @@ from opensvc_hb.linux.process.bounded_io import LimitedStream, TooLongError
 
 ROUND_PAUSE_S = 0.2  # the pause after all URLs have failed
 ANSWER_BYTES_MAX = 4 << 20  # twice etcd's usual limit for one request
-_UNAVAILABLE = (4, 14)
-# `_UNAVAILABLE`: gRPC codes after which another member, or a retry, may succeed. These texts mean the same,
-# but have other codes from etcd 3.6 on: the member is being added, or has just started.
+_UNAVAILABLE = (4, 14)  # gRPC codes after which another member, or a retry, may succeed
+# These texts mean the same, with other codes from etcd 3.6 on: the member is being added, or just started.
 _TRY_ANOTHER_TEXTS = ("not supported for learner", "not capable")
 _BAD_TOKEN_TEXTS = ("invalid auth token", "auth store is old", "user name is empty")
 _EXPLANATIONS = (
@@ -68,37 +68,30 @@ class ClusterError(RefusedError):
     """This URL leads to a different etcd cluster than the other URLs."""
 
 
+@dataclass(eq=False)
 class EtcdClient:
-    """Asks one etcd."""
+    """Sends requests to one etcd."""
 
-    def __init__(
-        self,
-        urls: Sequence[str],  # the members, in no order of preference
-        access: Access,  # certificates and credentials
-        timeout_s: float,  # time limit of a request with all retries; name resolution may exceed it
-        # cached addresses by host name; a name is resolved again if its addresses fail
-        addresses: Optional[dict[str, list[str]]] = None,
-        member_urls: Sequence[str] = (),  # URLs that must be members of the same etcd; () for `urls`
-        identity: Optional[EtcdIdentity] = None,  # what is known about the etcd that answered before
-        distrust_s: float = math.inf,  # how long a replaced etcd is refused
-        clock: Callable[[], float] = time.monotonic,  # monotonic seconds
-    ) -> None:
-        self._urls = tuple(urls)
-        self._members = tuple(member_urls) or self._urls
-        self._access = access
-        self._within_s = timeout_s
-        self._clock = clock
+    urls: Sequence[str]  # the members, in no order of preference
+    access: Access  # certificates and credentials
+    timeout_s: float  # time limit of a request with all retries; name resolution may exceed it
+    # cached addresses by host name; a name is resolved again if its addresses fail
+    addresses: dict[str, list[str]] = field(default_factory=dict)
+    member_urls: Sequence[str] = ()  # URLs that must be members of the same etcd; () for `urls`
+    identity: EtcdIdentity = field(default_factory=EtcdIdentity)  # what is known about the previous etcd
+    distrust_s: float = math.inf  # how long a replaced etcd is refused
+    clock: Callable[[], float] = time.monotonic  # monotonic seconds
+
+    def __post_init__(self) -> None:
+        self._members = self.member_urls or self.urls
         self._url_index = 0
         self._connection: Optional[http.client.HTTPConnection] = None
         self._context: Optional[ssl.SSLContext] = None
-        self._addresses = {} if addresses is None else addresses
         self._token: Optional[str] = None  # None: not requested yet; "": etcd needs no login
-        self._identity = identity or EtcdIdentity()
-        self._distrust_s = distrust_s
 
     @property
     def url(self) -> str:
-        return self._urls[self._url_index]
+        return self.urls[self._url_index]
 
     @property
     def certificate_expiry(self) -> str:
@@ -115,9 +108,9 @@ class EtcdClient:
 
     def request(self, path: str, body: Mapping[str, Any]) -> dict[str, Any]:
         """Send a request, trying each URL in turn; raises OSError with a one-line message."""
-        deadline = self._clock() + self._within_s
-        attempt_s = self._within_s / max(2, len(self._urls))
-        has_one_url = len(self._urls) == 1
+        deadline = self.clock() + self.timeout_s
+        attempt_s = self.timeout_s / max(2, len(self.urls))
+        has_one_url = len(self.urls) == 1
         errors: dict[str, str] = {}
         failed = 0
         foreign: dict[str, ClusterError] = {}
@@ -125,13 +118,13 @@ class EtcdClient:
             is_reused = self._connection is not None
             # A new connection may have to log in, which takes long on a busy etcd: a retry would start all
             # over.
-            limit = deadline if has_one_url and not is_reused else min(deadline, self._clock() + attempt_s)
+            limit = deadline if has_one_url and not is_reused else min(deadline, self.clock() + attempt_s)
             try:
                 return self._request_current(path, body, limit)
             except ClusterError as error:
                 explanation, foreign[self.url] = str(error.strerror), error
                 errors[self.url] = explanation.partition(": ")[2]
-                if len(foreign) == len(self._urls):
+                if len(foreign) == len(self.urls):
                     self.close()
                     raise
             except (RefusedError, AccessError):
@@ -144,12 +137,12 @@ class EtcdClient:
             self.close()
             if is_reused and explanation != TIMEOUT_TEXT:
                 continue  # the connection was closed since the last answer, as by a restart
-            self._url_index = (self._url_index + 1) % len(self._urls)
+            self._url_index = (self._url_index + 1) % len(self.urls)
             failed += 1
-            if failed % len(self._urls) == 0:
-                self._addresses.clear()
-                time.sleep(max(0.0, min(ROUND_PAUSE_S, deadline - self._clock())))
-            if self._clock() >= deadline:
+            if failed % len(self.urls) == 0:
+                self.addresses.clear()
+                time.sleep(max(0.0, min(ROUND_PAUSE_S, deadline - self.clock())))
+            if self.clock() >= deadline:
                 raise OSError(errno.EIO, "; ".join(f"{url}: {errors[url]}" for url in sorted(errors)))
 
     def _request_current(self, path: str, body: Mapping[str, Any], deadline: float) -> dict[str, Any]:
@@ -159,16 +152,19 @@ class EtcdClient:
             if len(self._members) > 1:
                 self._count_members(deadline)
         reply = self._request_as_user(path, body, deadline)
-        self._check_identity(reply["header"])
+        header = reply["header"]
+        if self.identity.note_header(str(header.get("cluster_id", "")), int(header.get("revision", 0))):
+            self.addresses.clear()  # another etcd answers: the host name may resolve differently by now
+        self.require_trusted()
         return reply
 
     def _request_as_user(self, path: str, body: Mapping[str, Any], deadline: float) -> dict[str, Any]:
-        if self._access.user and self._token is None:
+        if self.access.user and self._token is None:
             self._token = self._new_token(deadline)
         try:
             return self._post(path, body, deadline)
         except RefusedError as error:
-            if not self._access.user or not any(text in error.server_message for text in _BAD_TOKEN_TEXTS):
+            if not self.access.user or not any(text in error.server_message for text in _BAD_TOKEN_TEXTS):
                 raise
         self._token = self._new_token(deadline)
         return self._post(path, body, deadline)
@@ -179,7 +175,7 @@ class EtcdClient:
         sock = self._open_socket(host, port, deadline)
         if parts.scheme == "https":
             if self._context is None:
-                self._context = self._access.context()
+                self._context = self.access.context()
             try:
                 sock.settimeout(self._remaining_s(deadline))
                 sock = self._context.wrap_socket(sock, server_hostname=host)
@@ -212,17 +208,17 @@ class EtcdClient:
                 break
             # share the time: a URL may hang, and the real request is still to come
             limit_s = self._remaining_s(deadline) / (len(others) - index + 1)
-            other = EtcdClient([url], self._access, limit_s, clock=self._clock)
+            other = EtcdClient([url], self.access, limit_s, clock=self.clock)
             with contextlib.suppress(OSError), contextlib.closing(other):
                 agreeing += other.request("cluster/member/list", {})["header"]["cluster_id"] == cluster
         return 2 * agreeing > len(self._members)
 
     def _open_socket(self, host: str, port: int, deadline: float) -> socket.socket:
         """Connect to a host, trying each of its addresses; the name is resolved unless it is cached."""
-        if host not in self._addresses:
+        if host not in self.addresses:
             found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-            self._addresses[host] = list(dict.fromkeys(str(entry[4][0]) for entry in found))
-        addresses = self._addresses[host]
+            self.addresses[host] = list(dict.fromkeys(str(entry[4][0]) for entry in found))
+        addresses = self.addresses[host]
         for index, address in enumerate(addresses, start=1):
             limit_s = self._remaining_s(deadline) / (len(addresses) - index + 1)
             try:
@@ -238,7 +234,7 @@ class EtcdClient:
     def _new_token(self, deadline: float) -> str:
         """Return a token for our user; "" if etcd requires no authentication."""
         self._token = None
-        credentials = {"name": self._access.user, "password": self._access.password()}
+        credentials = {"name": self.access.user, "password": self.access.password()}
         try:
             return str(self._post("auth/authenticate", credentials, deadline).get("token", ""))
         except RefusedError as error:
@@ -276,28 +272,21 @@ class EtcdClient:
             text = str(body["message"] if "message" in body else body["error"])  # older ones have both
             code = int(body.get("code", 0))
         except (ValueError, KeyError, TypeError):
-            return OSError(
-                errno.EPROTO, f"no etcd of version 3.4 or newer answers there (HTTP status {status})"
-            )
+            problem = f"no etcd of version 3.4 or newer answers there (HTTP status {status})"
+            return OSError(errno.EPROTO, problem)
         explanation = next((explanation for part, explanation in _EXPLANATIONS if part in text), text)
         if code in _UNAVAILABLE or any(part in text for part in _TRY_ANOTHER_TEXTS):
             return OSError(errno.EAGAIN, explanation)
         return RefusedError(f"{self.url}: {explanation}", text)
 
-    def _check_identity(self, header: Mapping[str, Any]) -> None:
-        """Raise RefusedError if the etcd cluster was recently replaced, or its revision went back."""
-        if self._identity.note_header(str(header.get("cluster_id", "")), int(header.get("revision", 0))):
-            self._addresses.clear()  # the host name may resolve differently by now
-        self.require_trusted()
-
     def require_trusted(self) -> None:
         """Raise RefusedError if a different etcd has recently replaced the known one."""
-        reason = self._identity.distrust_reason(self._distrust_s)
+        reason = self.identity.distrust_reason(self.distrust_s)
         if reason:
             raise RefusedError(f"{self.url}: {reason}: it counts after a timeout")
 
     def _remaining_s(self, deadline: float) -> float:
-        left_s = deadline - self._clock()
+        left_s = deadline - self.clock()
         if left_s <= 0:
             raise TimeoutError(errno.ETIMEDOUT, TIMEOUT_TEXT)
         return left_s

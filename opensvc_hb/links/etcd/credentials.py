@@ -64,9 +64,8 @@ class Access:
                 context.load_cert_chain(self.certificate, self.key or None, password=lambda: b"")
             except (OSError, ValueError) as error:
                 expected = "certificate with its key, in PEM format and without a password"
-                raise _unusable_error(
-                    " with ".join(filter(None, (self.certificate, self.key))), expected, error
-                ) from None
+                files = " with ".join(filter(None, (self.certificate, self.key)))
+                raise _unusable_error(files, expected, error) from None
         return context
 
     def password(self) -> str:
@@ -162,10 +161,9 @@ def read_access(file: Configuration) -> tuple[Access, list[ConfigurationError], 
         try:
             access.context()
         except OSError as failure:
-            keyword = (
-                "ca" if access.ca and str(failure.strerror).startswith(f"{access.ca}:") else "certificate"
-            )
-            unusable.append(error(keyword, str(failure.strerror)))
+            why = str(failure.strerror)
+            is_about_ca = access.ca and why.startswith(f"{access.ca}:")
+            unusable.append(error("ca" if is_about_ca else "certificate", why))
     return access, [], unusable
 
 

@@ -10,12 +10,11 @@ one. If another etcd answers than before:
 All lines of one etcd learn of it from the first one. A later daemon learns of it from a file, which exists
 only until another node was seen at the new etcd.
 
-A memory belongs to the thread of one link, then to that of the next one of the same line.
+An `EtcdIdentity` belongs to the thread of one link, then to that of the next one of the same line.
 """
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import threading
 import time
@@ -23,6 +22,7 @@ from pathlib import Path
 from typing import Callable, Optional, Sequence
 
 from opensvc_hb.core.model.config import Link
+from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.node.atomic_file import WriteError, replace_file
 
 LOG = logging.getLogger("links")
@@ -52,7 +52,7 @@ class Endpoint:
 class EtcdIdentity:
     """What a link remembers about its etcd."""
 
-    # `endpoint`: shared with the other links that have the same URLs. `clock`: monotonic seconds.
+    # `store`: shared with the other links that have the same URLs. `clock`: monotonic seconds.
     def __init__(self, store: Optional[Endpoint] = None, clock: Callable[[], float] = time.monotonic) -> None:
         self._endpoint = store or Endpoint()
         self._clock = clock
@@ -143,19 +143,13 @@ class EtcdIdentities:
         self._path = path
         self._clock = clock
         self._lock = threading.Lock()
-        self._endpoints = {urls: Endpoint(True, self._save) for urls in self._load_doubted()}
+        doubted = [] if path is None else bytes_of(path).decode(errors="replace").splitlines()
+        self._endpoints = {urls: Endpoint(True, self._save) for urls in doubted}
         self._identities: dict[str, EtcdIdentity] = {}
 
     def for_link(self, link: Link) -> EtcdIdentity:
         endpoint = self._endpoints.setdefault(link.device, Endpoint(save=self._save))
         return self._identities.setdefault(link.id, EtcdIdentity(endpoint, self._clock))
-
-    def _load_doubted(self) -> Sequence[str]:
-        """Return the URLs of each etcd that the previous daemon had in doubt."""
-        with contextlib.suppress(OSError):
-            text = "" if self._path is None else self._path.read_text(encoding="utf-8", errors="replace")
-            return text.splitlines()
-        return ()
 
     def _save(self) -> None:
         """Save the URLs of each etcd in doubt for the next daemon; a failure is only logged."""

@@ -1,7 +1,7 @@
 """What the two network carriers share: one UDP socket, never blocking.
 
 Answers: how are datagrams read and written, and is the interface still the one we opened?
-`net` and `unicast` say only how their sockets are made.
+`multicast` and `unicast` say only how their sockets are made.
 
 Runs in: the thread of one link.
 """
@@ -138,10 +138,8 @@ class DatagramCarrier(SocketCarrier):
             if kinds is None:
                 socket_filter.detach(sock)
                 return (self._drop_count - previous) % (1 << 32)
-            link, accepts_openha = self.link, self.wire_format.accepts_openha
-            program = socket_filter.build_filter(
-                self.cluster_tag, link_tag(link.id), link.node, kinds, accepts_openha
-            )
+            tags, accepts_openha = (self.cluster_tag, link_tag(self.link.id)), self.wire_format.accepts_openha
+            program = socket_filter.build_filter(*tags, self.link.node, kinds, accepts_openha)
             socket_filter.attach(sock, program)
         except OSError as error:
             LOG.debug("%s: no filter: %s", self.link.id, error.strerror)

@@ -18,14 +18,12 @@ from opensvc_hb.links.wire.codec import RejectReason
 REFUSED_MAX = 100  # rejected datagrams in a quarter of a timeout, after which the filter is set
 
 # Reasons for which the kernel can refuse a datagram as well.
-_FILTERABLE = frozenset(
-    {
-        RejectReason.TOO_SHORT,
-        RejectReason.NOT_OURS,
-        RejectReason.VERSION,
-        RejectReason.FOREIGN_CLUSTER,
-        RejectReason.OPENHA,
-    }
+_FILTERABLE = (
+    RejectReason.TOO_SHORT,
+    RejectReason.NOT_OURS,
+    RejectReason.VERSION,
+    RejectReason.FOREIGN_CLUSTER,
+    RejectReason.OPENHA,
 )
 
 

@@ -20,7 +20,7 @@ from typing import Optional
 from opensvc_hb.links.carrier import Arrival, LinkRole
 from opensvc_hb.links.network.datagram import READ_BYTES, SocketCarrier
 from opensvc_hb.links.network.multicast import NetCarrier
-from opensvc_hb.links.network.socket_filter import Instruction, attach
+from opensvc_hb.links.network.socket_filter import Instruction, attach, require
 
 POLL_SHARE = 0.1  # share of the timeout within which a pulled cable is noticed
 
@@ -29,10 +29,10 @@ _ETH_P_IP, _ETH_P_IPV6 = 0x0800, 0x86DD
 _SIOCGIFFLAGS = 0x8913
 _IFF_RUNNING = 0x40
 
-# BPF instructions: load at an offset, load after the IPv4 header, compare, test bits, return.
+# BPF instructions: load at an offset, load after the IPv4 header, test bits, return.
 _LOAD_BYTE, _LOAD_HALF, _LOAD_WORD = 0x30, 0x28, 0x20
 _LOAD_HALF_AFTER_IP, _LOAD_IP_LENGTH = 0x48, 0xB1
-_IF_EQUAL, _IF_ANY_BIT, _RETURN = 0x15, 0x45, 0x06
+_IF_ANY_BIT, _RETURN = 0x45, 0x06
 
 _UDP = 17
 _UDP_HEADER_BYTES = 8
@@ -94,25 +94,13 @@ class PacketCarrier(SocketCarrier):
 def line_filter(address: str, port: int) -> list[Instruction]:
     """Return the filter that passes whole UDP datagrams to one address and port."""
     group = ipaddress.ip_address(address)
-    checks: list[tuple[Instruction, int]] = []  # (load instruction, required value)
     if group.version == 4:
-        checks = [((_LOAD_BYTE, 0, 0, 9), _UDP), ((_LOAD_WORD, 0, 0, 16), int(group))]
+        code = require(_LOAD_BYTE, 9, _UDP) + require(_LOAD_WORD, 16, int(group))
+        code += [(_LOAD_HALF, 0, 0, 6), (_IF_ANY_BIT, 0, 1, 0x3FFF), (_RETURN, 0, 0, 0)]  # drop fragments
+        code += [(_LOAD_IP_LENGTH, 0, 0, 0), *require(_LOAD_HALF_AFTER_IP, 2, port)]
     else:
-        words = struct.unpack("!4I", group.packed)
-        checks = [((_LOAD_BYTE, 0, 0, 6), _UDP)]
-        checks += [((_LOAD_WORD, 0, 0, 24 + 4 * index), word) for index, word in enumerate(words)]
-        checks += [((_LOAD_HALF, 0, 0, _IPV6_HEADER_BYTES + 2), port)]
-    code = [step for load, value in checks for step in (load, (_IF_EQUAL, 0, 0, value))]
-    if group.version == 4:
-        code += [(_LOAD_HALF, 0, 0, 6), (_IF_ANY_BIT, 0, 0, 0x3FFF)]  # reject fragments
-        code += [(_LOAD_IP_LENGTH, 0, 0, 0), (_LOAD_HALF_AFTER_IP, 0, 0, 2), (_IF_EQUAL, 0, 0, port)]
-    reject_at = len(code) + 1
-    jumps = {_IF_EQUAL: (0, 1), _IF_ANY_BIT: (1, 0)}
-
-    def with_jumps(index: int, step: Instruction) -> Instruction:
-        if step[0] not in jumps:
-            return step
-        if_true, if_false = (reject_at - index - 1 if is_reject else 0 for is_reject in jumps[step[0]])
-        return (step[0], if_true, if_false, step[3])
-
-    return [*(with_jumps(*pair) for pair in enumerate(code)), (_RETURN, 0, 0, READ_BYTES), (_RETURN, 0, 0, 0)]
+        code = require(_LOAD_BYTE, 6, _UDP)
+        for index, word in enumerate(struct.unpack("!4I", group.packed)):
+            code += require(_LOAD_WORD, 24 + 4 * index, word)
+        code += require(_LOAD_HALF, _IPV6_HEADER_BYTES + 2, port)
+    return [*code, (_RETURN, 0, 0, READ_BYTES)]

@@ -19,15 +19,7 @@ import struct
 
 from opensvc_hb.links.carrier import ForeignKind
 from opensvc_hb.links.openha.packet import PACKET_BYTES
-from opensvc_hb.links.wire.codec import (
-    CLUSTER_TAG_AT,
-    DATAGRAM_MIN_BYTES,
-    FORMAT_VERSION,
-    LINK_TAG_AT,
-    MAGIC,
-    NAME_AT,
-    NAME_LENGTH_AT,
-)
+from opensvc_hb.links.wire import codec
 
 # From asm-generic/socket.h; the socket module does not name them.
 _SO_ATTACH_FILTER, _SO_DETACH_FILTER, _SO_MEMINFO = 26, 27, 55
@@ -60,15 +52,15 @@ def build_filter(
         (_IF_EQUAL, 0, 1, openha_length),
         (_RETURN, 0, 0, openha_verdict),
         (_RETURN, 0, 0, _ACCEPT),
-        (_IF_NOT_LESS, 1, 0, _UDP_HEADER_BYTES + DATAGRAM_MIN_BYTES),
+        (_IF_NOT_LESS, 1, 0, _UDP_HEADER_BYTES + codec.DATAGRAM_MIN_BYTES),
         (_RETURN, 0, 0, 0),
-        *_drop_unless(0, MAGIC + bytes([FORMAT_VERSION])),
-        *_load_and_skip(CLUSTER_TAG_AT, cluster_tag[:4], 3),
-        *_load_and_skip(CLUSTER_TAG_AT + 4, cluster_tag[4:], 1),
+        *_drop_unless(0, codec.MAGIC + bytes([codec.FORMAT_VERSION])),
+        *_load_and_skip(codec.CLUSTER_TAG_AT, cluster_tag[:4], 3),
+        *_load_and_skip(codec.CLUSTER_TAG_AT + 4, cluster_tag[4:], 1),
         (_RETURN, 0, 0, _ACCEPT),
-        *_drop_unless(LINK_TAG_AT, link_tag.to_bytes(4, "big")),
-        *_drop_unless(NAME_LENGTH_AT, bytes([len(name)])),
-        *_drop_unless(NAME_AT, name),
+        *_drop_unless(codec.LINK_TAG_AT, link_tag.to_bytes(4, "big")),
+        *_drop_unless(codec.NAME_LENGTH_AT, bytes([len(name)])),
+        *_drop_unless(codec.NAME_AT, name),
         (_RETURN, 0, 0, other_key_verdict),
     ]
 
@@ -79,27 +71,26 @@ def _load_and_skip(offset: int, wanted: bytes, skipped: int) -> list[Instruction
     return [(_LOADS[len(wanted)], 0, 0, _UDP_HEADER_BYTES + offset), (_IF_EQUAL, 0, skipped, value)]
 
 
+def require(load: int, offset: int, value: int) -> list[Instruction]:
+    """Return instructions that drop a packet unless the operation `load` finds this value at `offset`."""
+    return [(load, 0, 0, offset), (_IF_EQUAL, 1, 0, value), (_RETURN, 0, 0, 0)]
+
+
 def _drop_unless(offset: int, wanted: bytes) -> list[Instruction]:
     """Return instructions that drop a datagram unless it has the bytes `wanted` at offset `offset`."""
-    instructions: list[Instruction] = []
+    code: list[Instruction] = []
     while wanted:
         size = next(size for size in _LOADS if size <= len(wanted))
-        value = int.from_bytes(wanted[:size], "big")
-        instructions += [
-            (_LOADS[size], 0, 0, _UDP_HEADER_BYTES + offset),
-            (_IF_EQUAL, 1, 0, value),
-            (_RETURN, 0, 0, 0),
-        ]
+        code += require(_LOADS[size], _UDP_HEADER_BYTES + offset, int.from_bytes(wanted[:size], "big"))
         offset, wanted = offset + size, wanted[size:]
-    return instructions
+    return code
 
 
 def attach(sock: socket.socket, instructions: list[Instruction]) -> None:
     """Attach a BPF filter to the socket, replacing any earlier filter; raises OSError."""
     code = ctypes.create_string_buffer(b"".join(_INSTRUCTION.pack(*op) for op in instructions))
-    sock.setsockopt(
-        socket.SOL_SOCKET, _SO_ATTACH_FILTER, struct.pack("HP", len(instructions), ctypes.addressof(code))
-    )
+    program = struct.pack("HP", len(instructions), ctypes.addressof(code))
+    sock.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
 
 
 def detach(sock: socket.socket) -> None:

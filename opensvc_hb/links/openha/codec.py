@@ -24,16 +24,9 @@ from opensvc_hb.core.model.config import Link
 from opensvc_hb.core.model.events import OpenHaBeatReceived
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.states import State
+from opensvc_hb.links.openha import packet as openha_packet
 from opensvc_hb.links.openha.host import Host
-from opensvc_hb.links.openha.packet import (
-    PACKET_BYTES,
-    SERVICES_MAX,
-    OpenHaPacket,
-    decode,
-    encode,
-    native_part,
-    split,
-)
+from opensvc_hb.links.openha.packet import PACKET_BYTES, SERVICES_MAX, OpenHaPacket, native_part
 from opensvc_hb.links.wire.codec import MAGIC, Opener, OpenResult, Rejected, RejectReason, Sealer
 
 # The longest native beat after an OpenHA packet: with an MTU of 1,500 the datagram then still fits into the
@@ -78,19 +71,17 @@ class OpenHaWriter:
         services = self._services(beat)
         self._has_sent_services = self._has_sent_services or bool(services)
         is_disk = self._link.type.is_disk
-        return encode(
-            OpenHaPacket(
-                node=self._host.name,
-                services=services,
-                elapsed=self._host.elapsed(),
-                pid=self._host.pid,
-                hostid=self._host.hostid,
-                port="" if is_disk else str(self._link.port),
-                address="" if is_disk else self._link.address,
-                # For a disk, C sets this field when it copies the first service.
-                up=int(self._has_sent_services or not is_disk),
-            )
+        packet = OpenHaPacket(
+            node=self._host.name,
+            services=services,
+            elapsed=self._host.elapsed(),
+            pid=self._host.pid,
+            hostid=self._host.hostid,
+            port="" if is_disk else str(self._link.port),
+            address="" if is_disk else self._link.address,
+            up=int(self._has_sent_services or not is_disk),  # on a disk, C sets it with the first service
         )
+        return openha_packet.encode(packet)
 
     def _services(self, beat: Beat) -> tuple[tuple[str, State], ...]:
         """Return the names and states of services: first in the configured order, then the unlisted."""
@@ -129,7 +120,7 @@ class NativeReader:
     def read(self, data: bytes) -> tuple[ReadResult, ...]:
         opened = self._opener.open(native_part(data))
         if len(data) == PACKET_BYTES and isinstance(opened, Rejected):
-            packet = decode(data)
+            packet = openha_packet.decode(data)
             if isinstance(packet, OpenHaPacket) and packet.node.lower() == self._opener.sender:
                 return (Rejected(RejectReason.OPENHA, f"{packet.node!a} runs the C program"),)
         return (opened,)
@@ -151,7 +142,7 @@ class OpenHaReader:
     def read(self, data: bytes) -> tuple[ReadResult, ...]:
         """Decode the native heartbeat, or else the OpenHA packet; rejections are returned as well."""
         # A native beat without a packet is accepted too, if this link reads native beats.
-        packet, native = split(data)
+        packet, native = openha_packet.split(data)
         if native is None and len(data) < PACKET_BYTES and data.startswith(MAGIC):
             packet, native = b"", data
         if native is None or self._opener is None:
@@ -168,14 +159,12 @@ class OpenHaReader:
 
     def decode_packet(self, data: bytes) -> Union[OpenHaBeatReceived, Rejected]:
         """Return the heartbeat in an OpenHA packet; reject a malformed packet, or another sender's."""
-        packet = decode(data)
+        packet = openha_packet.decode(data)
         if isinstance(packet, Rejected):
             return packet
         if packet.node.lower() != self._link.node:
             if packet.node.lower() == self._node:
                 return Rejected(RejectReason.OWN_BEAT, "a structure in our own name")
-            return Rejected(
-                RejectReason.WRONG_SENDER,
-                f"the line is {self._link.node}'s, the structure says {packet.node!a}",
-            )
+            text = f"the line is {self._link.node}'s, the structure says {packet.node!a}"
+            return Rejected(RejectReason.WRONG_SENDER, text)
         return OpenHaBeatReceived(self._link.id, self._link.node, packet.services, packet.elapsed, packet.pid)

@@ -82,25 +82,16 @@ def check_services(names: Iterable[str], protocol: Protocol, path: str) -> tuple
     # `protocol`: the configured one; NATIVE has no limits.
     if protocol is Protocol.NATIVE:
         return ()
-    services = list(names)
-    column = "hb.protocol"
-    remedy = "or set protocol = native once no node runs the C program"
-    errors = []
+    services, problems = list(names), []
     if len(services) > packet.SERVICES_MAX:
-        problem = (
-            f"{protocol.value} carries {packet.SERVICES_MAX} services, this node has "
-            f"{len(services)}: have fewer of them, {remedy}"
-        )
-        errors.append(ConfigurationError(path, 0, column, problem))
+        problems.append(f"{packet.SERVICES_MAX} services, this node has {len(services)}: have fewer of them")
     for name in services:
-        length = len(name.encode())
-        if length > packet.SERVICE_NAME_MAX_BYTES:
-            problem = (
-                f"{protocol.value} carries service names of {packet.SERVICE_NAME_MAX_BYTES} bytes, "
-                f"{name} has {length}: give it a shorter one, {remedy}"
-            )
-            errors.append(ConfigurationError(path, 0, column, problem))
-    return tuple(errors)
+        if (length := len(name.encode())) > packet.SERVICE_NAME_MAX_BYTES:
+            limit = f"service names of {packet.SERVICE_NAME_MAX_BYTES} bytes"
+            problems.append(f"{limit}, {name} has {length}: give it a shorter one")
+    remedy = "or set protocol = native once no node runs the C program"
+    texts = [f"{protocol.value} carries {problem}, {remedy}" for problem in problems]
+    return tuple(ConfigurationError(path, 0, "hb.protocol", text) for text in texts)
 
 
 def _unsupported_columns(

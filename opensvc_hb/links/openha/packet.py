@@ -3,7 +3,7 @@
 Answers: what does one of OpenHA's beats say, and which bytes say that? The same structure travels
 in UDP datagrams and lies in disk slots. It has no magic, version or checksum, and anybody who reaches
 the port can send one: `decode` refuses whatever no program of ours or theirs would have written,
-and the rest is a claim. Any bytes give a `OpenHaPacket` or a `Rejected`.
+and the rest is a claim. Any bytes give an `OpenHaPacket` or a `Rejected`.
 
 Layout, numbers little-endian:
 
@@ -130,17 +130,8 @@ def decode(data: bytes) -> Union[OpenHaPacket, Rejected]:
         services.append((name, State(states[index])))
     hostid, elapsed, pid = _TAIL.unpack_from(data, _TAIL_AT)
     unused = states[max(len(services), _ZEROED_STATES) :]
-    return OpenHaPacket(
-        node=node,
-        services=tuple(services),
-        elapsed=elapsed,
-        pid=pid,
-        hostid=hostid,
-        port=_decode_text(port),
-        address=_decode_text(address),
-        up=up,
-        is_cleared=not unused or any(unused),
-    )
+    port, address, is_cleared = _decode_text(port), _decode_text(address), not unused or any(unused)
+    return OpenHaPacket(node, tuple(services), elapsed, pid, hostid, port, address, up, is_cleared)
 
 
 def is_plausible(data: bytes, node: str) -> bool:

@@ -81,9 +81,8 @@ class LinkThread(ABC):
         self.veto: Callable[[], str] = lambda: ""
         self._stop_at = 0.0
         self._stopped = threading.Event()
-        self._thread = threading.Thread(
-            target=self._run, name=f"{link.type.value}-{direction} {link.device}:{link.address}", daemon=True
-        )
+        name = f"{link.type.value}-{direction} {link.device}:{link.address}"
+        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
     def start(self) -> None:
         """Start the thread; everything that may fail or hang happens in the thread."""
@@ -122,8 +121,7 @@ class LinkThread(ABC):
         self._close_carrier()
 
     def _open_carrier(self) -> None:
-        veto_reason = self.veto()
-        if veto_reason:
+        if veto_reason := self.veto():
             raise OSError(errno.EBUSY, veto_reason)
         self._carrier.open(self._role)
 

@@ -15,6 +15,7 @@ from opensvc_hb.links.network.flood import FloodGate
 from opensvc_hb.links.threads.base import Clock, PutEvent
 from opensvc_hb.links.threads.listener import Listener, Reader
 from opensvc_hb.links.wire.codec import Rejected, RejectReason
+from opensvc_hb.linux.wakeup import poll_one
 
 # Under a flood, the thread checks for drain and stop requests after this many datagrams.
 READS_PER_BATCH = 256
@@ -52,11 +53,7 @@ class DatagramListener(Listener):
     def _is_drained(self) -> bool:
         """Tell whether the socket is empty, and the thread has processed everything."""
         descriptor = self._poll_fd() if self._is_idle and self._is_listening else None
-        if descriptor is None:
-            return False
-        poll = select.poll()
-        poll.register(descriptor, select.POLLIN)
-        return not poll.poll(0) and self._is_idle
+        return descriptor is not None and not poll_one(descriptor, select.POLLIN, 0) and self._is_idle
 
     def _deliver(self, is_drain: bool) -> None:
         backlog_max = self._datagrams.backlog_max
@@ -68,8 +65,7 @@ class DatagramListener(Listener):
             self._process(arrival, max(self._clock() - arrival.age_s, self._emptied_at))
         every_s = self._datagrams.refresh_every_s
         now = self._clock()
-        dropped = self._gate.update(now)
-        if dropped:
+        if dropped := self._gate.update(now):
             self._rejected[RejectReason.FLOOD] += dropped
         if every_s is not None and now >= self._refresh_at and not is_drain:  # a drain goes first
             self._refresh_at = now + every_s

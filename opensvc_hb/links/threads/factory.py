@@ -4,7 +4,7 @@ Three formats (`Protocol`) and two kinds of link make six pairs of sender and li
 at the protocol. If a disk's slots are too close for a native slot after the OpenHA packet, `both` sends only
 the packet on that line.
 
-Pure, except that threads are created (not started); called by `base`.
+Pure, except that threads are created (not started); called by `manager`.
 """
 
 from __future__ import annotations
@@ -15,13 +15,7 @@ from opensvc_hb.core.model.config import Link, LinkType, Protocol
 from opensvc_hb.core.model.messages import Beat, link_tag
 from opensvc_hb.links.carrier import NATIVE_FORMAT, Carrier, CarrierFormat, SlotCarrier
 from opensvc_hb.links.openha import packet
-from opensvc_hb.links.openha.codec import (
-    NativeReader,
-    OpenHaReader,
-    OpenHaSealer,
-    OpenHaWriter,
-    ServiceOrder,
-)
+from opensvc_hb.links.openha.codec import NativeReader, OpenHaReader, OpenHaSealer, OpenHaWriter, ServiceOrder
 from opensvc_hb.links.openha.host import Host
 from opensvc_hb.links.openha.limits import has_native_slot, slot_blocks, slot_extent
 from opensvc_hb.links.openha.slot_watch import OpenHaSlotWatch
@@ -83,9 +77,8 @@ def make_sender(link: Link, carrier: Union[Carrier, SlotCarrier], context: LinkC
 
     if sealer is None:
         return OpenHaSlotSender(carrier, openha_slot, put, clock)
-    if is_native or not link.type.is_disk:
-        return SlotSender(carrier, sealer, _lease_seal(link, context), put, clock)
-    return SlotSender(carrier, sealer, _lease_seal(link, context), put, clock, make_prefix=openha_slot)
+    make_prefix = openha_slot if link.type.is_disk and not is_native else lambda _beat: b""
+    return SlotSender(carrier, sealer, _lease_seal(link, context), put, clock, make_prefix)
 
 
 def make_listener(link: Link, carrier: Union[Carrier, SlotCarrier], ctx: LinkContext) -> Listener:

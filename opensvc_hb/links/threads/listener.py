@@ -30,7 +30,7 @@ from opensvc_hb.core.model.messages import Beat, link_tag
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.links.carrier import Arrival, LinkEnd, LinkRole, SlotCarrier
 from opensvc_hb.links.openha.codec import NativeReader, OpenHaReader, ReadResult, is_unreadable
-from opensvc_hb.links.openha.packet import SLOT_BYTES as STRUCTURE_SLOT_BYTES
+from opensvc_hb.links.openha.packet import SLOT_BYTES as OPENHA_SLOT_BYTES
 from opensvc_hb.links.openha.packet import native_part
 from opensvc_hb.links.openha.slot_watch import OpenHaSlotWatch
 from opensvc_hb.links.threads.base import Clock, LinkThread, PutEvent, error_text
@@ -139,11 +139,9 @@ class Listener(LinkThread):
         """Take the tokens of the pending `drain` calls; to be called before reading."""
         self._wakeup.clear()
         tokens = []
-        while True:
-            try:
-                tokens.append(self._tokens.get_nowait())
-            except queue.Empty:
-                return tokens
+        while not self._tokens.empty():
+            tokens.append(self._tokens.get_nowait())
+        return tokens
 
     def _poll(self, is_drain: bool) -> None:
         try:
@@ -259,7 +257,7 @@ class SlotListener(Listener):
         return max(self._slot.reads_every_s, self._idle_until - self._clock())
 
     def _await_expected(self, tokens: list[int]) -> list[int]:
-        """Wait briefly for an expected write, unless an `drain` call needs a read at once."""
+        """Wait briefly for an expected write, unless a `drain` call needs a read at once."""
         self._late_pause_s *= 2
         if self._late_until is not None and self._clock() >= self._late_until:
             self._late_until = None
@@ -272,7 +270,7 @@ class SlotListener(Listener):
         return tokens
 
     def _await_tokens(self, timeout_s: float) -> list[int]:
-        """Wait for an `drain` call on the queue, because `poll` cannot wait less than a millisecond."""
+        """Wait for a `drain` call on the queue, because `poll` cannot wait less than a millisecond."""
         with contextlib.suppress(queue.Empty):
             return [self._tokens.get(timeout=timeout_s), *self._take_tokens()]
         return self._take_tokens()
@@ -290,8 +288,8 @@ class SlotListener(Listener):
         seen_at = self._clock()
         packet: Union[ev.OpenHaBeatReceived, Rejected, None] = None
         if self._openha_watch is not None:
-            packet = self._openha_watch.on_read(content[:STRUCTURE_SLOT_BYTES], read_at)
-            content = content[STRUCTURE_SLOT_BYTES:]
+            packet = self._openha_watch.on_read(content[:OPENHA_SLOT_BYTES], read_at)
+            content = content[OPENHA_SLOT_BYTES:]
         if packet is not None:
             self._on_change()
         if isinstance(packet, Rejected):

@@ -3,7 +3,7 @@
 A new beat replaces one that was not sent yet. So a hung disk delays no other link, and when it works again it
 gets the present state.
 
-Runs in: the sending thread of one link, except `offer` (any thread).
+Runs in: the sending thread of one link, except `enqueue` (any thread).
 """
 
 from __future__ import annotations
@@ -114,13 +114,11 @@ class Sender(LinkThread):
             if self._stopped.is_set():
                 self._send_final(taken)
                 return
-            if taken is None:
-                taken = self._due_beat()
-            if taken is not None:
-                self._send(taken)
+            if outgoing := taken or self._due_beat():
+                self._send(outgoing)
 
     def _send_final(self, outgoing: Optional[Outgoing]) -> None:
-        """Send the heartbeat offered just before `stop`, because it may be the daemon's last one."""
+        """Send the heartbeat queued just before `stop`, because it may be the daemon's last one."""
         # Not if the thread hung meanwhile: the beat would be stale by now.
         if outgoing is not None and self._clock() - self._stop_at < FINAL_BEAT_WITHIN_S:
             self._send(outgoing)

@@ -4,8 +4,8 @@ After the write the slot is read past every cache and compared: only then `SlotW
 the core counts the lease. It counts from before the beat was offered to any link, so that a node which hears
 that beat on a network knows the lease's age.
 
-A path is read before its first write, because the slot remembers this node's lives even if its store does
-not. A beat below the slot's is not written, since no reader would accept it; the core learns of it
+A path is read before its first write, because the slot remembers this node's incarnations even if its store
+does not. A beat below the slot's is not written, since no reader would accept it; the core learns of it
 (`SlotFound`) and takes a higher incarnation.
 
 If the slot is empty although this daemon wrote it before, the name leads to another disk, which other nodes
@@ -51,11 +51,8 @@ def write_and_read_back(carrier: SlotCarrier, content: bytes) -> None:
     """Write a slot and read it back; raises OSError if the content differs."""
     carrier.write(content)
     if carrier.read() != content:
-        raise OSError(
-            errno.EIO,
-            f"{carrier.link.device}: what is read back from {carrier.link.address} differs: "
-            "written by another node, or the write was lost",
-        )
+        problem = f"{carrier.link.device}: what is read back from {carrier.link.address} differs"
+        raise OSError(errno.EIO, f"{problem}: written by another node, or the write was lost")
 
 
 class SlotSender(Sender):
@@ -132,9 +129,8 @@ class SlotSender(Sender):
         is_behind = (beat.incarnation, beat.sequence) < self._found
         self._blocked = ""
         if is_behind:
-            self._blocked = "not written: it holds incarnation {} sequence {} of this node".format(
-                *self._found
-            )
+            found = "incarnation {} sequence {}".format(*self._found)
+            self._blocked = f"not written: it holds {found} of this node"
             self._put(SlotFound(self.link.id, *self._found))
         return is_behind
 

@@ -25,8 +25,7 @@ from opensvc_hb.linux.json_records import read_record
 from opensvc_hb.linux.process.child import Launch, start_program
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 from opensvc_hb.node.ownership import Holding, without_tags
-from opensvc_hb.runner.client.commands import Close, Commands, Submit
-from opensvc_hb.runner.client.supervisor import Supervisor
+from opensvc_hb.runner.client.supervisor import Close, Commands, Submit, Supervisor
 from opensvc_hb.runner.protocol.messages import Awaits, Evaluated, Finished, Request, Void
 from opensvc_hb.runner.protocol.start_permit import PermitPage
 
@@ -137,13 +136,10 @@ class Runner:
         self._commands.put(action)
 
     def declare(
-        self,
-        callback: Callable[[DeclareAnswer], None],
-        limit_s: float = DECLARE_LIMIT_S,
-        at_once: bool = False,
+        self, reply: Callable[[DeclareAnswer], None], limit_s: float = DECLARE_LIMIT_S, at_once: bool = False
     ) -> None:
         request = Request("", "", 0, ActionVerb.DECLARE, limit_s, at_once=at_once)
-        self._commands.put(Submit(request, lambda finished: callback(_read_declared(finished))))
+        self._commands.put(Submit(request, lambda finished: reply(_read_declared(finished))))
 
     def status(
         self,

@@ -11,17 +11,18 @@ from __future__ import annotations
 
 import logging
 import selectors
+import threading
 from collections import deque
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import Any, Callable, Mapping, NamedTuple, Optional, Sequence
+from typing import Any, Callable, Iterator, Mapping, NamedTuple, Optional, Sequence, Union
 
 from opensvc_hb.core.model.effects import CancelAction
 from opensvc_hb.core.model.events import ActionResult
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.linux.process.child import Launch
 from opensvc_hb.linux.process.table import Processes, list_processes
-from opensvc_hb.runner.client.commands import Command, Commands, Submit
+from opensvc_hb.linux.wakeup import PollableWakeup
 from opensvc_hb.runner.client.runner_process import RunnerProcess
 from opensvc_hb.runner.protocol import messages
 from opensvc_hb.runner.protocol.sessions import Session, SessionTerminator, TerminationState
@@ -33,7 +34,7 @@ _PAUSE_FIRST_S = 0.1
 _PAUSE_LONGEST_S = 5.0
 _STEADY_AFTER_S = 10.0  # if a runner has lived this long, the pause before the next one is reset
 # For this long, the status document that came with a start's result answers status queries.
-_DOCUMENT_VALID_S = 10.0
+_CACHE_S = 10.0
 _CANCELLED = "cancelled before it began"
 _DROPPED_MAX = 1000
 _EXIT_WITHIN_S = 2.0  # time for a runner to exit by itself after its socket has closed
@@ -41,11 +42,54 @@ _FLUSH_WITHIN_S = 1.0  # how long the last requests wait for room in the runner'
 
 
 @dataclass(frozen=True)
-class _Cached:
-    """The status document that a start brought along, and when it came."""
+class Submit:
+    """Command: run this request, and report its progress and its result through the callbacks."""
 
-    document: Mapping[str, Any]
-    at: float
+    request: messages.Request
+    on_finished: Callable[[messages.Finished], None]
+    on_evaluated: Callable[[messages.Evaluated], None] = lambda _evaluated: None
+    on_pending: Callable[[messages.Awaits], None] = lambda _awaits: None
+
+
+@dataclass(frozen=True)
+class Close:
+    """Command: send no more requests, and exit once the runner has replied to all and exited."""
+
+    is_done: threading.Event = field(default_factory=threading.Event)  # set once all requests are sent
+
+
+Command = Union[Submit, messages.Void, CancelAction, Close]
+
+
+class Commands:
+    """The queue of commands from any thread to the runner thread, which watches it in its selector.
+
+    Waking that thread costs more than queueing a command, so it is woken once for all queued commands.
+    """
+
+    def __init__(self) -> None:
+        self._queue: deque[Command] = deque()
+        self._wakeup = PollableWakeup()
+        self._is_signalled = False
+
+    def fileno(self) -> int:
+        return self._wakeup.fileno()
+
+    def put(self, command: Command) -> None:
+        self._queue.append(command)
+        if not self._is_signalled:
+            self._is_signalled = True
+            self._wakeup.notify()
+
+    def take(self) -> Iterator[Command]:
+        """Yield and remove all queued commands, including those added during the iteration."""
+        self._wakeup.clear()
+        self._is_signalled = False  # from here on, the next `put` wakes the runner thread again
+        while self._queue:
+            yield self._queue.popleft()
+
+    def close(self) -> None:
+        self._wakeup.close()
 
 
 class _PendingRequest:
@@ -57,15 +101,10 @@ class _PendingRequest:
         self.cancelled = False
         self.runner_deaths = 0
 
-    def reduce_to_check(self) -> None:
-        """Reduce the request to the check of its result, because the start itself has succeeded."""
-        self.request = replace(self.request, verb=ActionVerb.EXAMINE, begin_by=None, was_started=True)
-
 
 class _Orphan(NamedTuple):
     """A request that a runner had begun when it died: its processes are ended, then it is answered."""
 
-    pending: _PendingRequest
     terminator: SessionTerminator
     reason: str
 
@@ -91,7 +130,8 @@ class Supervisor:
         self._orphans: dict[int, _Orphan] = {}
         # IDs of cancelled actions that were not found: they have finished, or their request is on its way.
         self._early_cancels: deque[int] = deque(maxlen=_DROPPED_MAX)
-        self._cache: dict[str, _Cached] = {}
+        # By svcname: the status document that came with a start's result, and when it came.
+        self._cache: dict[str, tuple[Mapping[str, Any], float]] = {}
         self._next_id = 1
         self._child: Optional[RunnerProcess] = None
         self._event_mask = 0
@@ -119,10 +159,8 @@ class Supervisor:
             self._watch(self._child)
         for key, _mask in self._selector.select(self._wait_s()):
             key.data()
-        if self._child is not None:
-            reason = self._child.check(self.clock(), bool(self._pending))
-            if reason:
-                self._on_runner_lost(reason)
+        if self._child is not None and (reason := self._child.check(self.clock(), bool(self._pending))):
+            self._on_runner_lost(reason)
         self._terminate_orphans()
 
     def _wait_s(self) -> Optional[float]:
@@ -179,10 +217,10 @@ class Supervisor:
         """Answer a status query from what recent starts reported; return the remaining services."""
         uncached: list[str] = []
         for svcname in (command.request.svcname, *command.request.others):
-            cached = self._cache.pop(svcname, None)
-            age_s = self.clock() - cached.at if cached else 0.0
-            if cached and command.request.verb is ActionVerb.STATUS and age_s <= _DOCUMENT_VALID_S:
-                command.on_evaluated(messages.Evaluated(0, svcname, status_text(cached.document), "", age_s))
+            document, at = self._cache.pop(svcname, (None, 0.0))
+            age_s = self.clock() - at
+            if document is not None and command.request.verb is ActionVerb.STATUS and age_s <= _CACHE_S:
+                command.on_evaluated(messages.Evaluated(0, svcname, status_text(document), "", age_s))
             else:
                 uncached.append(svcname)
         return tuple(uncached)
@@ -224,12 +262,12 @@ class Supervisor:
 
     def _on_channel(self, child: RunnerProcess) -> None:
         try:
-            messages = child.channel.receive()
+            received = child.channel.receive()
         except ValueError as error:
             self._on_runner_lost(str(error))
             return
         child.on_message(self.clock())
-        for message in messages:
+        for message in received:
             self._handle_message(child, message)
         if child.channel.at_end:
             self._on_runner_lost(child.reason, _EXIT_WITHIN_S)
@@ -247,16 +285,12 @@ class Supervisor:
                 if pending.cancelled and message.outcome is ActionResult.NOT_RUN:  # it must not be retried
                     message = replace(message, outcome=ActionResult.TIMED_OUT, detail=_CANCELLED)
                 if message.document is not None and pending.request.is_action:
-                    self._cache[pending.request.svcname] = _Cached(message.document, self.clock())
+                    self._cache[pending.request.svcname] = (message.document, self.clock())
                 pending.command.on_finished(message)
-        elif isinstance(message, messages.Evaluated):
-            pending = self._pending.get(message.request_id)
-            if pending is not None:
-                pending.command.on_evaluated(message)
-        elif isinstance(message, messages.Awaits):
-            pending = self._pending.get(message.request_id)
-            if pending is not None:
-                pending.command.on_pending(message)
+        elif isinstance(message, messages.Evaluated) and message.request_id in self._pending:
+            self._pending[message.request_id].command.on_evaluated(message)
+        elif isinstance(message, messages.Awaits) and message.request_id in self._pending:
+            self._pending[message.request_id].command.on_pending(message)
         elif isinstance(message, messages.Ready):
             child.on_ready()
             self._send_unsent()
@@ -302,10 +336,11 @@ class Supervisor:
                 continue
             session = in_flight.get(request_id)
             if session is not None:
-                self._orphans[request_id] = _Orphan(pending, SessionTerminator(session, now), reason)
+                self._orphans[request_id] = _Orphan(SessionTerminator(session, now), reason)
                 continue
-            if request_id in in_flight:
-                pending.reduce_to_check()
+            if request_id in in_flight:  # the start has succeeded, so only the check of its result is left
+                request = pending.request
+                pending.request = replace(request, verb=ActionVerb.EXAMINE, begin_by=None, was_started=True)
             self._unsent[request_id] = pending
             pending.runner_deaths += 1
             if pending.cancelled:
@@ -316,9 +351,8 @@ class Supervisor:
 
     def _reject(self, request_id: int, outcome: ActionResult, detail: str) -> None:
         self._unsent.pop(request_id, None)
-        self._pending.pop(request_id).command.on_finished(
-            messages.Finished(request_id, outcome, detail=detail)
-        )
+        finished = messages.Finished(request_id, outcome, detail=detail)
+        self._pending.pop(request_id).command.on_finished(finished)
 
     def _terminate_orphans(self) -> None:
         """End the actions of a dead runner, and report each as failed once its processes are gone."""
@@ -336,7 +370,5 @@ class Supervisor:
             if progress is TerminationState.LEFT_BEHIND:
                 pids = " ".join(str(process.pid) for process in orphan.terminator.remaining)
                 detail += f"; these processes of it survive SIGKILL: {pids}"
-            del self._pending[request_id], self._orphans[request_id]
-            orphan.pending.command.on_finished(
-                messages.Finished(request_id, ActionResult.FAILED, detail=detail)
-            )
+            del self._orphans[request_id]
+            self._reject(request_id, ActionResult.FAILED, detail)

@@ -30,14 +30,9 @@ class InflightLog:
 
     def read(self) -> dict[int, Optional[Session]]:
         """Map each begun request to its worker's session, or to None for a successful start."""
-        sessions: dict[int, Optional[Session]] = {}
-        size = os.fstat(self.descriptor).st_size
-        data = os.pread(self.descriptor, size, 0)
-        for request_id, pid, started, since in _ENTRY.iter_unpack(
-            data[: len(data) // _ENTRY.size * _ENTRY.size]
-        ):
-            sessions[request_id] = Session(pid, started, since) if pid else None
-        return sessions
+        data = os.pread(self.descriptor, os.fstat(self.descriptor).st_size, 0)
+        entries = _ENTRY.iter_unpack(data[: len(data) // _ENTRY.size * _ENTRY.size])
+        return {request_id: Session(pid, *ticks) if pid else None for request_id, pid, *ticks in entries}
 
     def truncate(self) -> None:
         """Empty the log if it has grown large; call this only while no request is pending."""

@@ -129,7 +129,7 @@ class Warned:
 
 @dataclass(frozen=True)
 class Finished:
-    """The request has ended; see `core.events.ActionFinished` for the fields."""
+    """The request has ended; see `ActionFinished` for the fields."""
 
     request_id: int
     outcome: ActionResult
@@ -170,12 +170,8 @@ def decode(line: bytes) -> Message:
     try:
         fields = json.loads(line.decode())  # given bytes, json would first guess the encoding
         cls = _CLASSES[fields.pop("message")]
-        message: Message = cls(
-            **{
-                name: _FROM_JSON[name](value) if name in _FROM_JSON else value
-                for name, value in fields.items()
-            }
-        )
+        fields.update({name: convert(fields[name]) for name, convert in _FROM_JSON.items() if name in fields})
+        message: Message = cls(**fields)
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise ValueError(f"not a runner's message ({error}): {line[:80]!r}") from error
     return message

@@ -1,8 +1,8 @@
 """Until when may starts begin? The daemon writes that to a shared page after each turn; workers read it.
 
 An order cannot carry this permit: on a busy machine it may wait longer than a permit lasts.
-`core.permission` defines what the page means.
-Runs in: the daemon's monitor thread (`PermitPage`), workers of the runner process (`may_still_begin`).
+`core/peers/start_permit` defines what the page means.
+Runs in: the daemon's event loop (`PermitPage`), workers of the runner process (`may_still_begin`).
 """
 
 from __future__ import annotations

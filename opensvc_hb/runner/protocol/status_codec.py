@@ -39,14 +39,10 @@ def read_status(text: str) -> dict[str, Any]:
 
 def service_report(service: str, document: Mapping[str, Any]) -> ResourcesReported:
     health = health_of(probes_of(document))
-    failed = None if document.get("in_hand") else health.failed
+    is_in_action, reports = document.get("in_hand"), resource_reports(document)
+    failed, missing = (None, None) if is_in_action else (health.failed, str(document.get("lacks", "")))
     return ResourcesReported(
-        service,
-        health.avail,
-        resource_reports(document),
-        failed=failed,
-        all_up=health.all_up,
-        missing=None if document.get("in_hand") else str(document.get("lacks", "")),
+        service, health.avail, reports, failed=failed, all_up=health.all_up, missing=missing
     )
 
 

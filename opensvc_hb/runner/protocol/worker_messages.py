@@ -22,7 +22,7 @@ class Report(NamedTuple):
     """A worker's report; a later line overrides an earlier one, field by field (`Job.merge_report`)."""
 
     exit_status: Optional[int] = None  # of start, stop and announce, as soon as it is known
-    avail: Optional[str] = None  # value of `core.states.Avail`, after start, stop and verify
+    avail: Optional[str] = None  # value of `Avail`, after start, stop and verify
     because: Optional[str] = None  # the reason for `avail`
     # after the check of a start, the resources not up yet: [rid, seconds allowed from the start's end]
     awaits: Sequence[Sequence[Any]] = ()

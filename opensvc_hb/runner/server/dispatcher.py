@@ -75,9 +75,8 @@ class Dispatcher:
         self._throttle = Throttle(clock)
         callbacks = (self._output.feed, self._on_reports, self._on_exit)
         self._listener = WorkerListener(selector, *callbacks, clock)
-        self._workers = WorkerPool(
-            adapter, settings, self._size, self._throttle.max_busy + _SPARE, clock, self._listener.listen_to
-        )
+        free_max = self._throttle.max_busy + _SPARE
+        self._workers = WorkerPool(adapter, settings, self._size, free_max, clock, self._listener.listen_to)
         self._cannot_fork = False
         self._draining = False
 
@@ -177,11 +176,10 @@ class Dispatcher:
             work = self._queue.next(self._may_begin_action(), prefetched)
             if work is None:
                 return
-            self._begin(self._create_job(work) if isinstance(work, Request) else work)
-
-    def _create_job(self, request: Request) -> Job:
-        job = self._jobs[request.request_id] = Job(request, self._clock() + request.limit_s)
-        return job
+            if isinstance(work, Request):
+                work = Job(work, self._clock() + work.limit_s)
+                self._jobs[work.request.request_id] = work
+            self._begin(work)
 
     def _begin(self, job: Job) -> None:
         try:
@@ -203,16 +201,12 @@ class Dispatcher:
         is_exhausted = error.errno in (errno.ENFILE, errno.EAGAIN, errno.ENOMEM)
         should_wait = is_exhausted and bool(self._job_by_pid) and job.request.is_action
         self._cannot_fork = self._cannot_fork or should_wait
-        if job.order.verb is ActionVerb.EXAMINE:
-            if should_wait:
-                self._queue.put_back(job)
-            else:
-                self._end(job, ActionResult.FAILED, f"what became of the start cannot be looked at: {error}")
-            return
-        del self._jobs[job.request.request_id]
         if should_wait:
-            self._queue.put_back(job.request)
+            self._put_back(job)
+        elif job.order.verb is ActionVerb.EXAMINE:
+            self._end(job, ActionResult.FAILED, f"what became of the start cannot be looked at: {error}")
         else:
+            del self._jobs[job.request.request_id]
             self._reject(job.request, ActionResult.FAILED, f"cannot begin: {error}")
 
     # --- reports of workers ----------------------------------------------------------------
@@ -253,7 +247,9 @@ class Dispatcher:
             job.termination.poll_at = self._clock()  # other processes may remain in the session
             self._check_by(job.termination.poll_at)
         elif worker_exit.signal_number and job.request.request_id in untaken:
-            self._requeue(job, worker)
+            self._throttle.on_finish(job.request.request_id)  # the worker was killed before it took the order
+            self._release_worker(worker)
+            self._put_back(job)
         elif worker_exit.signal_number:
             name = signal.Signals(worker_exit.signal_number).name
             if self._draining:
@@ -262,10 +258,8 @@ class Dispatcher:
         else:
             self._on_job_done(job)
 
-    def _requeue(self, job: Job, worker: Worker) -> None:
-        """Requeue a job whose worker was killed before it took the order."""
-        self._throttle.on_finish(job.request.request_id)
-        self._release_worker(worker)
+    def _put_back(self, job: Job) -> None:
+        """Queue a job again that no worker has begun."""
         if job.order.verb is ActionVerb.EXAMINE:
             job.worker = job.session = None
             self._queue.put_back(job)
@@ -352,9 +346,8 @@ class Dispatcher:
             self._workers.set_free(worker, job.request.verb is not ActionVerb.STATUS)
 
     def _finish(self, job: Job) -> None:
-        request = job.request
-        del self._jobs[request.request_id]
-        self._forget(request)
+        del self._jobs[job.request.request_id]
+        self._forget(job.request)
         self._output.send_result(job)
 
     def _reap(self, worker: Worker) -> None:

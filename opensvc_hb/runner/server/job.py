@@ -145,14 +145,8 @@ def job_result(job: Job) -> Finished:
             detail = report.because or job.error_text
     elif report.exit_status is not None and report.avail is None:
         detail += f"; {job.request.verb.value} had ended with status {report.exit_status}"
-    return Finished(
-        job.request.request_id,
-        outcome,
-        Avail(report.avail) if report.avail else Avail.UNKNOWN,
-        report.exit_status or 0,
-        detail,
-        report.document,
-    )
+    avail = Avail(report.avail) if report.avail else Avail.UNKNOWN
+    return Finished(job.request.request_id, outcome, avail, report.exit_status or 0, detail, report.document)
 
 
 def _is_abandoned(job: Job) -> bool:

@@ -74,13 +74,9 @@ class WorkerListener:
         while self._on_result(worker):
             pass
         total = 0
-        while total < _DRAIN_BYTES:
-            count = self._on_output(worker)
-            if not count:
-                break
+        while total < _DRAIN_BYTES and (count := self._on_output(worker)):
             total += count
-        rest = worker.output_lines.take_partial()
-        if rest:
+        if rest := worker.output_lines.take_partial():
             self.handle_output(worker, [rest])
 
     def close(self, worker: Worker) -> None:

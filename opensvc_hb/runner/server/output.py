@@ -14,6 +14,7 @@ import select
 from typing import Callable, Mapping, Sequence
 
 from opensvc_hb.core.model.events import ActionResult
+from opensvc_hb.linux.wakeup import poll_one
 from opensvc_hb.runner.protocol.messages import Channel, Finished, Printed, Request, Warned
 from opensvc_hb.runner.protocol.worker_messages import SEPARATOR
 from opensvc_hb.runner.server.job import Job, job_result
@@ -117,8 +118,6 @@ class Output:
 
 def _log(text: str) -> None:
     """Write a line to stderr unless that would block: its reader may have ended with the daemon."""
-    poll = select.poll()
-    poll.register(2, select.POLLOUT)
     with contextlib.suppress(OSError):
-        if poll.poll(0):
+        if poll_one(2, select.POLLOUT, 0):
             os.write(2, text.encode(errors="replace")[: select.PIPE_BUF - 1] + b"\n")

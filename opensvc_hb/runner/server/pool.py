@@ -146,12 +146,9 @@ class WorkerPool:
         return self._free.pop() if self._free else self._fork()
 
     def set_free(self, worker: Worker, is_kept: bool = True, prefetched: Sequence[str] = ()) -> None:
-        """Put a worker into the pool of free workers.
-
-        Args:
-            is_kept: for a moment; otherwise it is only for what waits already.
-            prefetched: services that it has just read for starts to come; it is then kept for longer.
-        """
+        """Put a worker into the pool of free workers."""
+        # `is_kept`: the worker is kept for a moment; otherwise it only serves requests that wait already.
+        # `prefetched`: services that the worker has just read for coming starts; it is then kept for longer.
         worker.prefetched.update(prefetched)
         worker.free_since = self.clock() - (0.0 if is_kept else IDLE_S) + (PREFETCH_S if prefetched else 0.0)
         self._free.append(worker)

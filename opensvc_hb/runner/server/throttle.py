@@ -13,6 +13,7 @@ Runs in: the runner process.
 from __future__ import annotations
 
 import os
+from pathlib import Path
 from typing import Callable
 
 BUSY_S = 0.05  # an action counts as busy for this long after it began
@@ -26,11 +27,7 @@ _BUSY_PER_PROCESSOR = 2
 
 def runnable_threads() -> int:
     """Return the number of runnable threads on the machine, including this one (/proc/loadavg)."""
-    descriptor = os.open("/proc/loadavg", os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        return int(os.read(descriptor, 128).split()[3].partition(b"/")[0])
-    finally:
-        os.close(descriptor)
+    return int(Path("/proc/loadavg").read_bytes().split()[3].partition(b"/")[0])
 
 
 class Throttle:

@@ -21,6 +21,7 @@ import signal
 import sys
 import threading
 import time
+from pathlib import Path
 from typing import Any
 
 from opensvc_hb.linux.process.priority import set_priority
@@ -102,16 +103,20 @@ class Baseline:
 
 
 def _is_single_threaded() -> bool:
-    if threading.active_count() == 1 and len(os.listdir("/proc/self/task")) == 1:  # noqa: PTH208  # names only
+    if threading.active_count() == 1 and _task_count() == 1:
         return True
     deadline = time.monotonic() + _THREAD_EXIT_S
     for thread in threading.enumerate():
         if thread is not threading.current_thread():
             thread.join(max(0.0, deadline - time.monotonic()))
     # Python forgets a thread slightly before the kernel does, and there is no event to wait for.
-    while len(os.listdir("/proc/self/task")) > 1 and time.monotonic() < deadline:  # noqa: PTH208
+    while _task_count() > 1 and time.monotonic() < deadline:
         time.sleep(0.0002)
-    return threading.active_count() == 1 and len(os.listdir("/proc/self/task")) == 1  # noqa: PTH208
+    return threading.active_count() == 1 and _task_count() == 1
+
+
+def _task_count() -> int:
+    return len(os.listdir("/proc/self/task"))  # noqa: PTH208  # names only
 
 
 def _reaped_all() -> bool:
@@ -135,16 +140,8 @@ def _descriptors() -> dict[str, str]:
 
 def _signals_and_rights() -> bytes:
     """Return the lines of /proc/self/status on signals, capabilities and processor affinity."""
-    text = _read("/proc/self/status")
+    text = Path("/proc/self/status").read_bytes()
     return text[text.index(b"SigBlk:") : text.index(b"\nvoluntary_ctxt_switches:")]
-
-
-def _read(path: str) -> bytes:
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        return os.read(descriptor, 65536)
-    finally:
-        os.close(descriptor)
 
 
 def _fixed_attributes() -> tuple[Any, ...]:
@@ -156,5 +153,5 @@ def _fixed_attributes() -> tuple[Any, ...]:
         os.getresgid(),
         os.getgroups(),
         os.sched_getscheduler(0),
-        _read("/proc/self/oom_score_adj"),
+        Path("/proc/self/oom_score_adj").read_bytes(),
     )

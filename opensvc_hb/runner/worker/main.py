@@ -24,12 +24,14 @@ import signal
 import sys
 import threading
 from dataclasses import dataclass
-from typing import Any, NoReturn, Optional, Sequence
+from functools import partial
+from typing import NoReturn, Optional, Sequence
 
 from opensvc_hb.core.model.states import CHANGING, ActionVerb
 from opensvc_hb.linux.libc import libc
 from opensvc_hb.linux.process.cgroups import Groups
 from opensvc_hb.linux.process.table import read_pid, ticks_now
+from opensvc_hb.linux.wakeup import poll_one
 from opensvc_hb.runner.protocol.inflight_log import log_begin, log_started
 from opensvc_hb.runner.protocol.messages import Request, decode
 from opensvc_hb.runner.protocol.sessions import Session
@@ -74,7 +76,7 @@ def run_worker(adapter: AgentAdapter, descriptors: Descriptors, settings: Worker
             if order.verb is not ActionVerb.EXAMINE:
                 session = Session(process.pid, process.started_ticks, ticks_now())
                 log_begin(settings.inflight_log, order.request_id, session)
-            if _is_runner_gone(descriptors.orders):
+            if poll_one(descriptors.orders, 0, 0):  # hung up: the runner is gone
                 break  # the daemon may have read the log before our entry, and will retry
             orders_left -= 1
             is_free = _handle_order(order, adapter, settings, descriptors, baseline, orders_left > 0)
@@ -92,21 +94,13 @@ def run_worker(adapter: AgentAdapter, descriptors: Descriptors, settings: Worker
 
 def _next_order(descriptor: int, groups: Optional[Groups]) -> bytes:
     """Return the next order, waiting outside any service's control group; b"" if the worker must end."""
-    poll = select.poll()
-    poll.register(descriptor, select.POLLIN)
-    ready = poll.poll(0)
-    if not ready:
+    events = poll_one(descriptor, select.POLLIN, 0)
+    if not events:
         if groups is not None and not groups.leave():
             return b""
         _set_name(_IDLE_NAME)
-    ((_descriptor, events),) = ready or poll.poll()
+        events = poll_one(descriptor, select.POLLIN, None)
     return b"" if events & select.POLLHUP else os.read(descriptor, _READ_BYTES)
-
-
-def _is_runner_gone(orders: int) -> bool:
-    poll = select.poll()
-    poll.register(orders, 0)
-    return bool(poll.poll(0))
 
 
 def _handle_order(
@@ -133,10 +127,8 @@ def _handle_order(
     sys.stdout.flush()
     sys.stderr.flush()
     can_leave_group = groups is None or groups.can_leave or groups.leave()
-    is_reusable = (
-        may_continue and can_leave_group and order.verb not in (ActionVerb.DECLARE, ActionVerb.COMPARE)
-    )
-    free = is_reusable and result.is_clean and baseline.restore(result.is_kept)
+    is_last = not may_continue or order.verb in (ActionVerb.DECLARE, ActionVerb.COMPARE)
+    free = not is_last and can_leave_group and result.is_clean and baseline.restore(result.is_kept)
     hangs = threading.active_count() > 1
     send(result.report._replace(complete=True, free=free or None, hangs=hangs or None))
     return free
@@ -182,8 +174,8 @@ def _set_name(name: str) -> None:
 def rebind_streams() -> None:
     """Rebind Python's standard streams to the descriptors 0, 1 and 2, which each worker redirects."""
     sys.stdin = open(0, closefd=False)  # noqa: SIM115  # the process's own, open until it ends
-    sys.stdout = _text_writer(1)
-    sys.stderr = _text_writer(2)
+    text_writer = partial(open, buffering=1, encoding="utf-8", errors="backslashreplace", closefd=False)
+    sys.stdout, sys.stderr = text_writer(1, "w"), text_writer(2, "w")
 
 
 def make_first_thread() -> None:
@@ -191,10 +183,3 @@ def make_first_thread() -> None:
     thread = threading.Thread(target=int)
     thread.start()
     thread.join()
-
-
-def _text_writer(descriptor: int) -> Any:
-    """Return a line-buffered text stream that escapes any character it cannot encode."""
-    return open(  # a standard stream, open until the process exits
-        descriptor, "w", buffering=1, encoding="utf-8", errors="backslashreplace", closefd=False
-    )

@@ -36,18 +36,12 @@ def settings_of_this_process(
     lock_directories: tuple[Path, ...], files_max: int, inflight_log: int, permit: int
 ) -> WorkerSettings:
     changeable = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
-    changed = [int(number) for number in changeable if signal.getsignal(number) is not signal.SIG_DFL]
+    changed = tuple(sorted(int(sig) for sig in changeable if signal.getsignal(sig) is not signal.SIG_DFL))
     try:
         is_protected = int(OOM_ADJUSTMENT.read_text()) < 0
     except OSError:
         is_protected = False
+    groups, ancestors = setup_service_groups(), with_ancestors(os.getppid()) - {0}
     return WorkerSettings(
-        lock_directories,
-        files_max,
-        setup_service_groups(),
-        with_ancestors(os.getppid()) - {0},
-        inflight_log,
-        permit,
-        tuple(sorted(changed)),
-        is_protected,
+        lock_directories, files_max, groups, ancestors, inflight_log, permit, changed, is_protected
     )

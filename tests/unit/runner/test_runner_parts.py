@@ -17,7 +17,7 @@ from opensvc_hb.core.model.states import ActionVerb, Avail
 from opensvc_hb.linux.process.line_channel import LineSplitter
 from opensvc_hb.linux.process.scope import enter_scope
 from opensvc_hb.linux.process.table import Process, list_processes, read_pid, signal_process
-from opensvc_hb.runner.client.commands import Commands
+from opensvc_hb.runner.client.supervisor import Commands
 from opensvc_hb.runner.protocol.messages import (
     Cancel,
     Channel,
