@@ -40,7 +40,7 @@ from opensvc_hb.linux.managers.external_manager import (
 from opensvc_hb.linux.managers.libvirt_files import disk_files, firmware_files, machine_processes
 from opensvc_hb.linux.process.table import Process
 
-from .._external_manager import ExternallyManagedResource
+from .._external_manager import ExternallyManagedResource, reply_without_manager
 from .._keywords import CHECK, TIMEOUT, matching, optional_word
 from .._places import file_error
 from ._firmware import FirmwareCopies
@@ -99,7 +99,7 @@ class Machine(ExternallyManaged):
         try:
             result = self.virsh("domstate", self.virsh_id, "--reason")
         except ActionError as error:
-            return ManagerReply(ReportedState.UNKNOWN if self.processes() else ReportedState.DOWN, str(error))
+            return reply_without_manager(self, str(error))
         match = _DOMSTATE.fullmatch(result.stdout.strip())
         state, self.reason = match.groups("") if match is not None else (result.stdout.strip(), "")
         self.is_off = state == "shut off"
@@ -108,15 +108,12 @@ class Machine(ExternallyManaged):
             # restarted.
             with contextlib.suppress(OSError):
                 self.set_started(started=False)
-        if result.status == 0:
-            detail = "" if state in ("running", "shut off") else f"libvirt calls it {state}"
-            detail = "it may have been moved to another node" if self.may_have_moved else detail
-            return ManagerReply(
-                _STATES.get(state, ReportedState.UNKNOWN), detail, is_stopping=state == "in shutdown"
-            )
-        return ManagerReply(
-            ReportedState.UNKNOWN if self.processes() else ReportedState.DOWN, " ".join(result.stderr.split())
-        )
+        if result.status != 0:
+            return reply_without_manager(self, result.error_text)
+        detail = "" if state in ("running", "shut off") else f"libvirt calls it {state}"
+        detail = "it may have been moved to another node" if self.may_have_moved else detail
+        is_stopping = state == "in shutdown"
+        return ManagerReply(_STATES.get(state, ReportedState.UNKNOWN), detail, is_stopping)
 
     @property
     def _started_flag(self) -> Path:
@@ -141,13 +138,13 @@ class Machine(ExternallyManaged):
     def order_start(self, limit_s: float) -> None:
         result = self.virsh("start", self.virsh_id, "--force-boot", limit_s=limit_s)
         if result.status != 0:
-            raise ManagerError(f"virsh start {self.name}: {' '.join(result.stderr.split())}")
+            raise ManagerError(f"virsh start {self.name}: {result.error_text}")
 
     def order_stop(self) -> None:
         """Ask the guest to shut down."""
         result = self.virsh("shutdown", self.virsh_id, limit_s=ORDER_LIMIT_S)
         if result.status != 0:
-            raise ManagerError(f"virsh shutdown {self.name}: {' '.join(result.stderr.split())}")
+            raise ManagerError(f"virsh shutdown {self.name}: {result.error_text}")
 
 
 class KvmMachine(ExternallyManagedResource):
@@ -197,7 +194,7 @@ class KvmMachine(ExternallyManagedResource):
             self.context.info(f"virsh define {self._xml_copy}")
             result = machine.virsh("define", str(self._xml_copy), limit_s=ORDER_LIMIT_S)
             if result.status != 0:
-                raise CannotStartError(f"virsh define {self._xml_copy}: {' '.join(result.stderr.split())}")
+                raise CannotStartError(f"virsh define {self._xml_copy}: {result.error_text}")
         if machine.autostart_link.is_symlink():
             self.context.info(f"virsh autostart --disable {machine.name}")
             machine.virsh("autostart", "--disable", machine.virsh_id)
@@ -291,7 +288,7 @@ class KvmMachine(ExternallyManagedResource):
         try:
             result = self.managed.virsh("version")
             if result.status != 0:
-                concerns.append(Concern(" ".join(result.stderr.split()), prevents=True))
+                concerns.append(Concern(result.error_text, prevents=True))
         except ActionError as error:
             concerns.append(Concern(f"libvirt does not answer: {error}", prevents=True))
         missing = (self.lacks(), *(file_error(self.context, path) for path in disk_files(self._definition())))

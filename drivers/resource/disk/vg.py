@@ -68,11 +68,9 @@ class DiskVg(Resource):
             group = lvm.volume_group(self.context, self.name)
             settings = lvm.lvm_settings(self.context) if group is not None else {}
         except ActionError as error:
-            self.say(str(error))
-            return Status.WARN
+            return self.report(Status.WARN, str(error))
         if group is None:
-            self.say(self._not_found_text())
-            return Status.DOWN
+            return self.report(Status.DOWN, self._not_found_text())
         status = Status.UP if group.is_up else Status.DOWN
         if group.missing_count:
             self.say(self._missing(group))
@@ -99,10 +97,9 @@ class DiskVg(Resource):
             self._exported_text() if group.is_exported else "",
             lvm.volume_list_warning(group, settings, self.tag),
         )
+        is_foreign = group.active and self._foreign_tags(group)
         advice = (
-            f"{self._foreign_active_text(group)}: run vgchange -a n {self.name}"
-            if group.active and self._foreign_tags(group)
-            else "",
+            f"{self._foreign_active_text(group)}: run vgchange -a n {self.name}" if is_foreign else "",
             lvm.boot_warning(group, settings, self.tag, self._has_generator()),
             *self._unknown_tags(group),
         )
@@ -261,21 +258,21 @@ class DiskVg(Resource):
         argv = ["vgchange", "-a", "n", self.name]
         result = run_retrying(self.context, argv, self.context.limit_s("stop"), self.retry_s)
         if result.status != 0:
-            raise ActionError(f"{self.name} cannot be deactivated: {' '.join(result.stderr.split())}")
+            raise ActionError(f"{self.name} cannot be deactivated: {result.error_text}")
 
     def _remove_orphans(self) -> None:
         """Remove active volumes whose disks are lost with dmsetup, because LVM cannot."""
         problem = f"{self.name} cannot be found on any disk, and is active"
         left = lvm.active_devices(self.name, self.sys_path)
         self.context.warning(f"{problem}: its volumes are removed from the kernel")
+        limit_s = self.context.limit_s("stop")
         while left:
             results = [
-                run_logged(self.context, ["dmsetup", "remove", "--retry", name], self.context.limit_s("stop"))
-                for name in left
+                run_logged(self.context, ["dmsetup", "remove", "--retry", name], limit_s) for name in left
             ]
             before, left = left, lvm.active_devices(self.name, self.sys_path)
             if len(left) == len(before):  # a volume below another one is removed in the next round
-                reason = " ".join(" ".join(result.stderr.split()) for result in results)
+                reason = " ".join(result.error_text for result in results)
                 raise ActionError(f"{problem}: {', '.join(left)}: {reason}")
 
     def _remove_tag(self) -> None:
