@@ -75,8 +75,11 @@ def with_orders(module):
 
 
 def with_reasons(module):
-    """Patch `core.freezer`: leave a mark when the agent's daemon, not a person, freezes the node."""
-    freeze = module.Freezer.node_freeze
+    """Patch `core.freezer`: leave a mark when the agent's daemon, not a person, freezes the node.
+
+    A thaw also ends the standby that a drain began.
+    """
+    freeze, thaw = module.Freezer.node_freeze, module.Freezer.node_thaw
 
     def node_freeze(self):
         flag_path = self.node_flag + BY_ITSELF
@@ -89,7 +92,11 @@ def with_reasons(module):
             pass
         return freeze(self)
 
-    module.Freezer.node_freeze = node_freeze
+    def node_thaw(self):
+        thaw(self)
+        refuses("thaw", "order_node", "online")
+
+    module.Freezer.node_freeze, module.Freezer.node_thaw = node_freeze, node_thaw
 
 
 def with_checks(module):
@@ -100,9 +107,7 @@ def with_checks(module):
         is_local_shutdown = verb in ("drain", "daemon_shutdown") and not (self.options.server or self.options.node)
         if is_local_shutdown and refuses(verb, "leave_node", verb == "drain"):
             return 1
-        status = act(self, verb, options)
-        waits = is_local_shutdown and verb == "drain" and not status and getattr(self.options, "wait", False)
-        return 1 if waits and refuses(verb, "wait_until_drained", None) else status
+        return act(self, verb, options)
 
     def create_service(self, paths, options):
         # `deploy` and `create` replace the file first; without a source, by an empty one.

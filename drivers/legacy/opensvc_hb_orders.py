@@ -15,7 +15,7 @@ from opensvc_hb_daemon import DaemonError, DaemonSlow, UnknownVerb
 STARTED = os.path.dirname(SOCKET) + "/%s.started"
 """The daemon's flag of a service that runs here: see `linux/tracking/started_flag.py`."""
 PROBED_WITHIN_S = 30
-DRAINED_WITHIN_S = 660  # longer than the usual `stop_timeout`
+DRAIN = "om node drain"  # the reason of the standby that `om node thaw` ends
 RUNS_HERE = ("STARTED", "STARTING", "START_READY", "FROZEN_START")
 IDLE = ("STOPPED", "FROZEN_STOP")
 FROZEN = ("FROZEN_STOP", "FROZEN_START")
@@ -131,17 +131,24 @@ def leave_node(is_drain):
             DAEMON.instance_now(name)  # raises if the daemon is down: nothing can be handed over
             if not is_drain:
                 shut_down(name, "om daemon shutdown", False)
+    if is_drain and not is_halting():
+        order_node("standby")
 
 
-def wait_until_drained(_argument):
-    """Wait until no service runs or stops here: the agent's `drain --wait` returns before that."""
-    for _ in range(DRAINED_WITHIN_S):
-        instances = DAEMON.ask({"request": "instances"}, ORDER_S).get("instances") or {}
-        left = sorted(name for name in instances if instances[name].get("state") not in IDLE)
-        if not left:
+def order_node(request):
+    """Order a drain's forced `standby`, or end it by `online`; without a daemon do nothing."""
+    try:
+        status = DAEMON.ask({"request": "status"}, PROBED_WITHIN_S).get("status") or {}
+    except DaemonError as error:
+        if str(error) == NOT_RUNNING:
             return
-        time.sleep(1)
-    raise DaemonError("%s has not left this node: see hbmgr status" % ", ".join(left))
+        raise
+    reason = status.get("standby", {}).get(status.get("node"), {}).get("why")  # None if the node is online
+    if request == "standby" or reason == DRAIN:
+        reason = DRAIN if reason is None else ""  # an operator's own standby outlasts the thaw
+        reply = DAEMON.ask({"request": request, "force": True, "reason": reason}, ORDER_S)
+        if not reply.get("ok"):
+            raise DaemonError(reply.get("error"))
 
 
 def shut_down(name, reason, is_drained):

@@ -83,7 +83,8 @@ class EventLoop:
     def _unwrap(self, item: Item) -> Optional[ev.Event]:
         if isinstance(item, OperatorRequest):
             event = item.event
-            assert isinstance(event, (ev.CommandGiven, ev.PeerConfirmedDead, ev.DaemonStopping)), event
+            orders = (ev.CommandGiven, ev.PeerConfirmedDead, ev.StandbyGiven, ev.DaemonStopping)
+            assert isinstance(event, orders), event
             if event.command_id is not None:
                 self.executor.expect_reply(event.command_id, item.reply)
             return event

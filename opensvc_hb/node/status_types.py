@@ -111,6 +111,7 @@ class NodeStatus(TypedDict, total=False):  # the whole document; empty if no dae
     alarms: list[AlarmStatus]
     notes: list[str]
     takeovers: int
+    standby: dict[str, Order]  # by node, for the nodes in standby; without `word`
     notify: Optional[NotifyStatus]
     other_alarms: int  # added by `hbmgr status SVC`: the number of alarms that it leaves out
 

@@ -232,7 +232,7 @@ def test_table_cache_changes_no_byte_and_no_entry(given_tables, random):
         table = tuple(mixed[name] for name in sorted(mixed))
         data = encoder.encode(table)
         assert data == wire_table.TableEncoder().encode(table)
-        assert decoder.decode(data) == table
+        assert decoder.decode(data) == (table, ())
         last = table
 
 
@@ -241,9 +241,9 @@ def test_unchanged_entry_is_reused():
     encoder, decoder = wire_table.TableEncoder(), wire_table.TableDecoder()
     table = make_table(1000)
     changed = (replace(table[0], epoch=table[0].epoch + 1), *table[1:])
-    first = decoder.decode(encoder.encode(table))
+    first, _ = decoder.decode(encoder.encode(table))
     with pytest.raises(wire_head.MalformedError):
         decoder.decode(b"junk")
-    second = decoder.decode(encoder.encode(changed))
+    second, _ = decoder.decode(encoder.encode(changed))
     assert second == changed
     assert [one is other for one, other in zip(first, second)] == [False] + [True] * 999

@@ -50,7 +50,7 @@ DAILY: Sequence[tuple[str, Sequence[str]]] = (
     ("run a service", ("add", "on", "retry", "remove")),
     ("move a service", ("switch", "drill")),
     ("end a service, or work on it", ("off", "hold")),
-    ("work on this node", ("leave", "reload")),
+    ("work on this node", ("standby", "online", "leave", "reload")),
 )
 
 STOP_VERBS_HELP = (
@@ -233,6 +233,11 @@ def _add_node(add: AddCommandParser) -> None:
     sub.add_argument("node", metavar="NODE")
     sub.add_argument("--reason", required=True, help="how you know; it is kept in the journal")
     sub.add_argument("--force", action="store_true", help="although beats arrive that our key does not open")
+    standby = add("standby", "move a node's services away; it starts none until online")
+    standby.add_argument("--force", action="store_true", help="stop the services that cannot move")
+    for command in (standby, add("online", "end a node's standby")):
+        command.add_argument("node", nargs="?", metavar="NODE", help="(this node)")
+        command.add_argument("--reason", default="", help="why, for the journal and the next colleague")
     leave = add("leave", "hand the services to the other nodes, and end the daemon")
     leave.add_argument("--force", action="store_true", help="although a service does not stop")
     reload = add("reload", "have the daemon read its files again")

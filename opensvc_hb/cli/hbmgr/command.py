@@ -53,7 +53,7 @@ def run(argv: Sequence[str]) -> ExitCode:
     node_root = root()
     if options.command in _NEED_A_CLUSTER and options.format != "json" and is_unconfigured(node_root):
         raise NoCluster
-    if options.run in (_run_verb, _leave):
+    if options.run in (_run_verb, _leave, _standby):
         os.chdir("/")  # the working directory would keep a service's file system busy
     code: ExitCode = options.run(options, node_root)
     return code
@@ -124,7 +124,7 @@ def _check_stop(options: argparse.Namespace, node_root: Root, names: Optional[li
     if not options.force:
         results = query_daemon(node_root, {"request": "instances", "services": names}).get("instances", {})
         svcnames = [one["service"] for one in results.values() if one["state"] in ("STARTED", "FROZEN_START")]
-        check_stop(node_root, svcnames, by_daemon=True, obstacles=options.command == "leave")
+        check_stop(node_root, svcnames, by_daemon=True, obstacles=options.command in ("leave", "standby"))
 
 
 def _show_progress(
@@ -164,6 +164,16 @@ def _leave(options: argparse.Namespace, node_root: Root) -> ExitCode:
     _warn_of_downtime(options, node_root, None)
     with _show_progress(options, node_root, None):
         return send_order(options, node_root, {"request": "leave", "may_stay": not options.force})
+
+
+def _standby(options: argparse.Namespace, node_root: Root) -> ExitCode:
+    if options.node is not None and not options.node.strip():
+        raise WrongInvocation(f"{options.command}: the name of the node is empty")
+    if options.command == "standby" and options.node in (None, node_name()):
+        _check_stop(options, node_root, None)
+    message = {key: getattr(options, key, False) for key in ("node", "reason", "force")}
+    with _show_progress(options, node_root, None):
+        return send_order(options, node_root, {"request": options.command, **message})
 
 
 def _reload(options: argparse.Namespace, node_root: Root) -> ExitCode:
@@ -321,6 +331,8 @@ HANDLERS: Mapping[str, Run] = {
     "verb": _run_verb,
     "confirm-dead": _confirm_dead,
     "leave": _leave,
+    "standby": _standby,
+    "online": _standby,
     "reload": _reload,
     "config": _config_check,
     "check": _check,

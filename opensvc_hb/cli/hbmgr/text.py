@@ -44,7 +44,7 @@ _STATE_COLOURS = {
 def status_text(document: st.NodeStatus, colours: bool = False, zone: Optional[tzinfo] = None) -> str:
     """Return the status page: alarms, this node, peers, links, services, notes."""
     document = escape_document(document)
-    text, notes = verdict(document)
+    text, notes = verdict(document, zone)
     lines = [_paint(text, _RED if document["alarms"] else _YELLOW if notes else _GREEN, colours)]
     lines += [line for note in notes for line in wrapped("note  ", 6, note)]
     lines += [
@@ -61,12 +61,20 @@ def status_text(document: st.NodeStatus, colours: bool = False, zone: Optional[t
     return "\n".join(lines) + "\n"
 
 
-def verdict(document: st.NodeStatus) -> tuple[str, list[str]]:
-    """Return the status in a few words; if there is no alarm, also the notes that keep it from being well."""
+def verdict(document: st.NodeStatus, zone: Optional[tzinfo] = None) -> tuple[str, list[str]]:
+    """Return the status in a few words; also notes on standby and, without an alarm, on takeovers."""
     if count := len(grouped_alarms(document)):
-        return "1 alarm" if count == 1 else f"{count} alarms", []
-    notes = takeover_notes(document)
-    return "no alarm, but not every service is protected" if notes else "all is well", notes
+        return "1 alarm" if count == 1 else f"{count} alarms", standby_notes(document, zone)
+    notes, standby = takeover_notes(document), standby_notes(document, zone)
+    text = "no alarm, but a node is in standby" if standby else "all is well"
+    return "no alarm, but not every service is protected" if notes else text, [*standby, *notes]
+
+
+def standby_notes(document: st.NodeStatus, zone: Optional[tzinfo] = None) -> list[str]:
+    return [
+        f"{node} is in standby{attribution(order, zone)}; to end that: hbmgr online {node}"
+        for node, order in document.get("standby", {}).items()
+    ]
 
 
 def takeover_notes(document: st.NodeStatus) -> list[str]:

@@ -38,7 +38,7 @@ TARGET_BY_VERB: Mapping[Verb, TargetState] = {
 CONSENT_RULE_ID = "U7"  # the row of `takeover = ask`; `on` gives consent, as `start` does
 
 # Rows that hold a service for a bounded time: a start, or another row, follows.
-_TRANSIENT_RULE_IDS = frozenset({"S3", "S4", "U1", "U2", "U3", "U9", "W1"})
+_TRANSIENT_RULE_IDS = frozenset({"S3", "S4", "U1", "U2", "U3", "U9", "W1", "Y2"})
 
 # The reply waits for this many starts and stops at their time limits; nodes may retry in turn for ever.
 AWAITED_ATTEMPTS = 2

@@ -81,6 +81,7 @@ def on_start(turn: Turn, event: DaemonStarted) -> None:
         + (event.config.beat_interval_s if event.lease_until is None and not check else 0.0),
         dup_check=check,
         duplicates=duplicate_node.initial_signs(event),
+        standby=event.stored.standby,
     )
     turn.state = state
     turn.instances = {}

@@ -26,6 +26,7 @@ from opensvc_hb.core.model.link_events import (
     SlotView,
     SlotWritten,
 )
+from opensvc_hb.core.model.standby import StandbyOrder
 from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, Verb
 from opensvc_hb.core.model.stored_state import Stored, StoredInstance, StoredPeer
 
@@ -139,6 +140,14 @@ class PeerConfirmedDead(Event):
     who: str
     reason: str
     force: bool = False
+
+
+@dataclass(frozen=True)
+class StandbyGiven(Event):
+    """An operator puts a node into standby, or ends its standby."""
+
+    command_id: int
+    order: StandbyOrder  # its number is 0 until the core has given it
 
 
 Order = Union[CommandGiven, PeerConfirmedDead]  # an operator's order, which gets a `Reply`

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Optional
 
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.standby import StandbyOrders
 from opensvc_hb.core.model.states import PERMISSIVE, UP, State
 from opensvc_hb.core.model.target import TargetOrder
 
@@ -130,6 +131,7 @@ class Beat:
     # MAC addresses of the sender's node, 6 bytes each; b"" if unknown. If that node hangs, its peers
     # recognise its answers to ARP by these.
     macs: bytes = b""
+    standby: StandbyOrders = ()  # travels with `table`, and is part of its digest
 
     def ack_for(self, node: str) -> Optional[Ack]:
         """Return the sender's acknowledgement for `node`; None if the beat has none."""
@@ -166,7 +168,7 @@ def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
         else entry
         for entry in announced.table or ()
     )
-    digest = table_digest(table)
+    digest = table_digest(table, announced.standby)
     acquired = {ack.node for ack in newest.acks if ack.lease_acquired}
     return replace(
         announced,
@@ -198,7 +200,7 @@ def digest_line(entry: Entry) -> str:
     return f"{line} {entry.problem}" if entry.problem else line
 
 
-def table_digest(table: Table) -> bytes:
+def table_digest(table: Table, standby: StandbyOrders = ()) -> bytes:
     """Return the digest of a table, `DIGEST_BYTES` bytes long."""
-    text = "\n".join(digest_line(entry) for entry in table)
+    text = "\n".join([*map(digest_line, table), *map(repr, standby)])
     return hashlib.blake2b(text.encode(), digest_size=DIGEST_BYTES).digest()

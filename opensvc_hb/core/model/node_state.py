@@ -11,11 +11,12 @@ from typing import Mapping, Optional
 
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.duplicate_check import DuplicateCheck
-from opensvc_hb.core.model.events import OpenHaBeatReceived, Order, SlotView, StopKind
+from opensvc_hb.core.model.events import OpenHaBeatReceived, Order, SlotView, StandbyGiven, StopKind
 from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.messages import Entry, Table
 from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.standby import StandbyOrders, order_for
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.stored_state import StoredInstance
 from opensvc_hb.core.model.summary import Summary
@@ -219,6 +220,7 @@ class Peer:
     awaits_first_table: bool = False  # whether the first table of the peer's new incarnation is still missing
     table: Mapping[str, Entry] = field(default_factory=dict)  # the peer's instances at `settled_sequence`
     table_digest: bytes = b""  # the digest of `table`; b"" before the first table
+    standby: StandbyOrders = ()  # the standby orders that came with the peer's last table
     table_current: bool = False  # whether `table` is also the table of the newest beat
     services: Optional[frozenset[str]] = None  # the services in the peer's last complete table, if any
     ack: PeerAck = PeerAck()  # the peer's acknowledgement of our beats
@@ -369,6 +371,13 @@ class NodeState:
     prefetched: Mapping[str, float] = field(default_factory=dict)
     last_seq: Optional[int] = None  # the sequence of our final beat; its ack lets the daemon exit
     shutdown: Shutdown = Shutdown()  # the request to stop this daemon
+    standby: StandbyOrders = ()  # the newest known order for each node; it is stored
+    standby_at: float = 0.0  # the time when this daemon learned the order for its own node
+    standby_commands: tuple[StandbyGiven, ...] = ()  # the commands that wait for an answer
+
+    def in_standby(self, node: str = "") -> bool:
+        """Tell whether a node, by default this one, is in standby or is entering it."""
+        return bool(self.standby) and order_for(self.standby, node or self.config.node).is_standby
 
 
 def new_node(config: Config) -> NodeState:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Mapping, Optional
 
+from opensvc_hb.core.model.standby import StandbyOrders
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetOrder
 
@@ -60,3 +61,4 @@ class Stored:
     incarnation: int = 0
     instances: Mapping[str, StoredInstance] = field(default_factory=dict)
     peers: Mapping[str, StoredPeer] = field(default_factory=dict)
+    standby: StandbyOrders = ()

@@ -8,6 +8,7 @@ from typing import Any, Mapping, Optional
 from opensvc_hb.core.model.config import Config
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.messages import Entry, Table
+from opensvc_hb.core.model.standby import StandbyOrders
 from opensvc_hb.core.model.stored_state import StoredInstance
 
 
@@ -35,6 +36,7 @@ class Summary:
     lease_expired: bool
     disputed: frozenset[str]
     peer_may_ignore_targets: bool  # see the function of this name
+    standby: StandbyOrders
     parts: Mapping[str, InstanceSummary]  # by name, in order
     table: Table
     digest: bytes  # the table's digest

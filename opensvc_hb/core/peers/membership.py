@@ -149,7 +149,7 @@ def _apply_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         turn.persist()  # before we acknowledge it: the peer's lease then relies on the longer T
     if table is not None and beat.table_digest != peer.table_digest:
         _note_changes(turn, peer, table, beat)
-        peer = replace(peer, table=table, table_digest=beat.table_digest)
+        peer = replace(peer, table=table, table_digest=beat.table_digest, standby=beat.standby)
         peer = _note_maintenance(turn, peer)
     services = peer.services if beat.partial or not is_current else frozenset(peer.table)
     if services != peer.services:

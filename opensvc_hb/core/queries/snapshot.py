@@ -52,6 +52,7 @@ def make_beat(state: NodeState) -> Beat:
         or bool(state.orphans or state.inherited or state.abandoned),
         macs=state.mac_addresses,
         sent_at=state.step_at,
+        standby=state.standby,
     )
 
 
@@ -96,7 +97,7 @@ def make_record(state: NodeState) -> Stored:
         )
         for p in state.peers.values()
     }
-    return Stored(state.incarnation, instances, peers)
+    return Stored(state.incarnation, instances, peers, state.standby)
 
 
 def record_sent(sent: tuple[Sent, ...], sequence: int, at: float, longest_s: float) -> tuple[Sent, ...]:

@@ -87,7 +87,7 @@ def summary_of(state: NodeState) -> Summary:
     parts = {name: _part(state, state.instances[name], hide_stopped) for name in sorted(state.instances)}
     groups = _group_members(parts, {group for part in parts.values() for group in part.groups})
     key = (state.config, state.unconfirmed_from is None, state.lease.is_expired, state.disputed, hide_stopped)
-    return Summary(state.instances, *key, parts, *_table_and_digest(parts), **groups)
+    return Summary(state.instances, *key, state.standby, parts, *_table_and_digest(state, parts), **groups)
 
 
 def is_current(summary: Summary, state: NodeState, instances: Mapping[str, Instance]) -> bool:
@@ -101,6 +101,7 @@ def _is_usable(summary: Summary, state: NodeState) -> bool:
         and summary.confirmed is (state.unconfirmed_from is None)
         and summary.lease_expired is state.lease.is_expired
         and summary.disputed == state.disputed
+        and summary.standby is state.standby
         and summary.peer_may_ignore_targets is peer_may_ignore_targets(state)
     )
 
@@ -112,14 +113,15 @@ def _updated(old: Summary, state: NodeState) -> Summary:
     parts.update((name, _part(state, state.instances[name], old.peer_may_ignore_targets)) for name in changed)
     moved = {group for name in changed for group in old_parts[name].groups.keys() ^ parts[name].groups.keys()}
     is_same_table = all(old_parts[name].entry == parts[name].entry for name in changed)
-    table, digest = (old.table, old.digest) if is_same_table else _table_and_digest(parts)
+    table, digest = (old.table, old.digest) if is_same_table else _table_and_digest(state, parts)
     groups = _group_members(parts, moved)
     return replace(old, instances=state.instances, parts=parts, table=table, digest=digest, **groups)
 
 
-def _table_and_digest(parts: Mapping[str, InstanceSummary]) -> tuple[Table, bytes]:
+def _table_and_digest(state: NodeState, parts: Mapping[str, InstanceSummary]) -> tuple[Table, bytes]:
     table = tuple([part.entry for part in parts.values() if part.entry is not None])
     lines = [part.line for part in parts.values() if part.entry is not None]
+    lines += [repr(order).encode() for order in state.standby]
     return table, hashlib.blake2b(b"\n".join(lines), digest_size=DIGEST_BYTES).digest()
 
 
@@ -191,7 +193,8 @@ def _entry(node: NodeState, instance: Instance, hides_stopped: bool) -> Entry:
         target=instance.target,
         file_digest=_file_digest(service, instance),
         problem=_problem_text(instance, "" if service is None else obstacle(service, instance))
-        or lease_block(node, instance),
+        or lease_block(node, instance)
+        or ("it is in standby" if instance.state in IDLE and node.in_standby() else ""),
         monitor_moves=len(instance.monitored.moves),
         start_failed=instance.next_start.last_error is not None,
         file_mtime=0 if service is None else service.file_at,

@@ -57,8 +57,12 @@ _UNHEARD_TEXTS: Mapping[Liveness, str] = {
 }
 
 
+def _standby(state: NodeState, _name: str, node: str) -> str:
+    return f"{node} is in standby" if state.in_standby(node) else ""
+
+
 # Each takes a service's name and a node, and returns why the service must not start there, or "".
-_EXCLUSIONS: tuple[Callable[[NodeState, str, str], str], ...] = ()
+_EXCLUSIONS: tuple[Callable[[NodeState, str, str], str], ...] = (_standby,)
 
 
 def exclusion(state: NodeState, name: str, node: str) -> str:

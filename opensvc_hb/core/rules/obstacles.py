@@ -47,6 +47,18 @@ LEASE_EXPIRED: tuple[Rule, ...] = (
     ),
 )
 
+STANDBY: tuple[Rule, ...] = (
+    Rule("Y1", Verdict.WITHDRAW, "this node is in standby: withdraw", Condition(own=OFFERING, standby=True)),
+    Rule(
+        "Y3",
+        Verdict.HOLD,
+        "no other node runs it or can take it, and this node is in standby: it starts nothing",
+        Condition(own=IDLE, standby=True, stranded=True),
+        alarm=True,
+    ),
+    Rule("Y2", Verdict.HOLD, "this node is in standby: it starts nothing", Condition(own=IDLE, standby=True)),
+)
+
 # The service's file is missing or invalid, or its replica here is unusable.
 CANNOT_START_HERE: tuple[Rule, ...] = (
     Rule(

@@ -140,6 +140,8 @@ class Situation:
     peer_first: bool = False  # this node could start, but the peer has precedence
     # the peer had another configuration, and may not know that this node may run the service too
     config_mismatch: bool = False
+    standby: bool = False  # this node is in standby
+    stranded: bool = False  # this node is in standby, and no peer has the service or could take it
 
 
 @dataclass(frozen=True)
@@ -175,6 +177,8 @@ class Condition:
     retry: Optional[Retry] = None
     peer_first: Optional[bool] = None
     config_mismatch: Optional[bool] = None
+    standby: Optional[bool] = None
+    stranded: Optional[bool] = None
 
 
 @dataclass(frozen=True)

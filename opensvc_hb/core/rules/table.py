@@ -37,6 +37,7 @@ RULES: tuple[Rule, ...] = (
     *obstacles.DAEMON_STOPPING,
     *obstacles.DUPLICATE_NAME,
     *obstacles.LEASE_EXPIRED,
+    *obstacles.STANDBY,
     *obstacles.CANNOT_START_HERE,
     # May the service start here?
     *peer_alive.PEER_HEARD,

@@ -21,6 +21,7 @@ from opensvc_hb.core.peers import duplicate_node, fencing, openha_peer
 from opensvc_hb.core.peers.membership import PERMISSION_SHARE
 from opensvc_hb.core.queries.health import summary
 from opensvc_hb.core.queries.owners import lists_same_nodes, rivals
+from opensvc_hb.core.queries.standby import runs_nowhere
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.rules import retry
@@ -175,6 +176,8 @@ def _local_situation(state: NodeState, instance: Instance, now: float) -> Situat
         duplicate=duplicate_node.check_state(state),
         refused=bool(refusal(state, instance.service)),
         retry=retry.retry_state(state, instance, now),
+        standby=state.in_standby(),
+        stranded=state.in_standby() and runs_nowhere(state, instance.service, now),
     )
 
 

@@ -13,6 +13,7 @@ from opensvc_hb.core.model.node_state import NodeState, Phase
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.queries import standby
 from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
 from opensvc_hb.core.services import resource_monitor, switchover
@@ -21,7 +22,7 @@ from opensvc_hb.core.turn import Turn, decision_inputs
 
 # In the order of precedence: standby, hard relations, checks, failback. Each is pure, and is asked at every
 # evaluation of a running service.
-_PLANNERS: tuple[Callable[[NodeState, Instance], Optional[Move]], ...] = ()
+_PLANNERS: tuple[Callable[[NodeState, Instance], Optional[Move]], ...] = (standby.plan_move,)
 
 
 def wanted_move(state: NodeState, instance: Instance, now: float) -> Optional[Move]:

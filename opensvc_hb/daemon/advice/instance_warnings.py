@@ -45,7 +45,8 @@ def warnings_of(state: NodeState, instance: Instance) -> Iterator[str]:
         yield from [f"unprotected: {reason}"] if reason else []
         return
     peers = [state.peers[node] for node in state.config.services[name].nodes if node in state.peers]
-    yield from (f"{peer.node} is silent" for peer in peers if peer.liveness is Liveness.UNKNOWN)
+    silent = (peer.node for peer in peers if peer.liveness is Liveness.UNKNOWN)
+    yield from (f"{node} is silent" for node in silent if not state.in_standby(node))
     entries = [peer.table.get(name) for peer in peers if peer.liveness is Liveness.ALIVE]
     is_wanted = not frozen_by_target(instance) and (
         instance.target is None or instance.target.state is TargetState.ON

@@ -56,6 +56,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
     "U20": _ONLY_IF_DEAD,
     "U14": (_ONLY_IF_DEAD[0], f"{_ONLY_IF_DEAD[1]} --force"),
     "U15": ("repair the link that fails:", "hbmgr links"),
+    "Y3": ("to start it here:", "hbmgr online"),
 }
 
 

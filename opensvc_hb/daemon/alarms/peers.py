@@ -54,6 +54,8 @@ def removed_but_running(inputs: AlarmInput) -> Iterator[Alarm]:
 def unheard_peers(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report each node that is not heard on every link, or does not hear us."""
     for peer in inputs.state.peers.values():
+        if inputs.state.in_standby(peer.node) and peer.liveness in (Liveness.UNKNOWN, Liveness.WAITING):
+            continue  # a node in standby may be off
         alarm = _liveness_text(inputs, peer)
         if alarm is not None:
             yield alarm._replace(subject=peer.node)

@@ -17,6 +17,7 @@ from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.effects import Reply
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.standby import Stage, StandbyOrder
 from opensvc_hb.core.model.states import Avail, ProbeStatus, Verb
 from opensvc_hb.core.storage.replica import EXIT_STATUS, write_proof
 from opensvc_hb.daemon.access.connection import PeerCredentials, error_answer
@@ -289,6 +290,15 @@ class RequestHandler:
         )
         self._inbox.put(OperatorRequest(event, _Collector(1, reply).add))
 
+    def _standby(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
+        """Handle `{"request": "standby" | "online"}`. Optional keys: "node", "force" and "reason"."""
+        node = printable(str(request.get("node") or self._state().config.node).lower(), NAME_MAX)
+        stage = Stage.FORCED if request.get("force") is True else Stage.ENTERING
+        texts = user_name(peer.uid), wall_text(), printable(str(request.get("reason") or ""))
+        order = StandbyOrder(node, 0, stage if request["request"] == "standby" else Stage.ONLINE, "", *texts)
+        event = ev.StandbyGiven(next(self._ids), order)
+        self._inbox.put(OperatorRequest(event, _Collector(1, reply).add))
+
     def _leave(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         self._journal_order("leave", peer)
         kind = ev.StopKind.TRY_LEAVE if request.get("may_stay") is True else ev.StopKind.LEAVE
@@ -365,6 +375,8 @@ _ORDERS: Mapping[str, Callable[[RequestHandler, Mapping[str, object], PeerCreden
     "changed": RequestHandler._changed,
     "confirm-dead": RequestHandler._confirm_dead,
     "leave": RequestHandler._leave,
+    "standby": RequestHandler._standby,
+    "online": RequestHandler._standby,
     "reload": RequestHandler._reload,
     "split-brain": RequestHandler._split_brain,
 }

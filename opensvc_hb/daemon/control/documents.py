@@ -75,6 +75,11 @@ def status_document(
         "alarms": [alarm_document(alarm) for alarm in alarms(inputs)],
         "notes": [*problems.warnings, *standing_notes(state.config)],
         "takeovers": problems.takeovers,
+        "standby": {
+            order.node: st.Order(who=order.who, why=order.reason, when=order.wall, node=order.given_on)
+            for order in state.standby
+            if order.is_standby and order.node in state.config.nodes
+        },
         "notify": problems.notify,
     }
 
@@ -286,7 +291,7 @@ def instance_document(state: NodeState, instance: Instance) -> dict[str, Any]:
         "service": state.config.services[instance.service].svcname,
         "state": instance.state.name if instance.verified else State.UNKNOWN.name,
         "wish": target_document(instance.target),
-        "notes": _instance_notes(state),
+        "notes": [*_standby_notes(state, instance.service), *_instance_notes(state)],
         "warnings": list(warnings_of(state, instance)),
         "copies": compare_copies(state, instance),
         "newer_copies": newer_copies(state, instance),
@@ -309,6 +314,11 @@ def _peers_by_mac(state: NodeState, service: str) -> dict[str, dict[str, Any]]:
         for peer in state.peers.values()
         for offset in range(0, len(peer.mac_addresses), MAC_BYTES)
     }
+
+
+def _standby_notes(state: NodeState, name: str) -> list[str]:
+    orders = (order for order in state.standby if order.node in state.config.services[name].nodes)
+    return [f"{order.text} (since {order.wall})" for order in orders if order.is_standby]
 
 
 def _instance_notes(state: NodeState) -> list[str]:

@@ -25,6 +25,7 @@ _HELP = {
     "started_timestamp_seconds": "When the daemon began.",
     "alarms": "Alarms that hbmgr status shows here.",
     "takeovers_total": "Services taken over here from a node that is gone, since the daemon began.",
+    "node_standby": "Whether a node, this one or another, is in standby.",
     "peer_alive": "Whether the other node is heard, and hears this one.",
     "peer_last_beat_age_seconds": "Age of the newest beat from the other node.",
     "lease_left_seconds": "What is left until the services here begin to end.",
@@ -42,7 +43,7 @@ _HELP = {
 
 def metrics_text(document: NodeStatus, now_s: float) -> str:
     """Return all metrics of a status; `now_s` is in seconds since 1970, as Prometheus counts them."""
-    peers, lease = document["peers"], document["lease"]
+    peers, lease, standby = document["peers"], document["lease"], document.get("standby", ())
     notify: Mapping[str, object] = document.get("notify") or {}
     ages = {name: peer["last_beat_age_s"] for name, peer in peers.items()}
     return _render(
@@ -53,6 +54,7 @@ def metrics_text(document: NodeStatus, now_s: float) -> str:
             "started_timestamp_seconds": [({}, round(now_s - document["running_for_s"], 3))],
             "alarms": [({}, len(document["alarms"]))],
             "takeovers_total": [({}, document.get("takeovers", 0))],
+            "node_standby": [({"node": n}, n in standby) for n in (document["node"], *peers)],
             "peer_alive": [({"peer": name}, peer["liveness"] == "alive") for name, peer in peers.items()],
             "peer_last_beat_age_seconds": [({"peer": n}, age) for n, age in ages.items() if age is not None],
             "lease_left_seconds": [({}, lease["left_s"])] if lease and lease["left_s"] is not None else [],

@@ -16,6 +16,7 @@ from itertools import compress
 from operator import is_not
 from typing import Any, Iterable, Mapping, Optional, Union
 
+from opensvc_hb.core.model.standby import orders_from_json
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.stored_state import Stored, StoredInstance, StoredPeer
 from opensvc_hb.core.model.target import TargetOrder, TargetState
@@ -159,16 +160,19 @@ def _payload(stored: Stored, text_length: Optional[int], cache: RecordCache) -> 
             for name, peer in stored.peers.items()
         }
     )
-    content = f'{{"incarnation":{stored.incarnation},"instances":{instances},"peers":{peers}}}'
+    orders = [order._replace(reason=order.reason[:text_length]) for order in stored.standby]
+    standby = f',"standby":{_json(orders)}' if orders else ""
+    content = f'{{"incarnation":{stored.incarnation},"instances":{instances},"peers":{peers}{standby}}}'
     # An operator's text may hold bytes that were no UTF-8 on the command line: keep them.
     return content.encode("utf-8", "surrogatepass")
 
 
 def _decode_payload(payload: bytes) -> Stored:
-    """Decode a payload; raises KeyError, TypeError, ValueError or AttributeError."""
+    """Decode a payload; raises LookupError, TypeError, ValueError or AttributeError."""
     content = json.loads(payload.decode("utf-8", "surrogatepass"))
     return Stored(
         incarnation=content["incarnation"],
+        standby=orders_from_json(content.get("standby", ())),
         instances={
             name: StoredInstance(
                 state=State[fields["state"]],
@@ -240,7 +244,7 @@ def decode_copy(data: bytes) -> Union[Copy, Unreadable]:
         return Unreadable("checksum does not match")
     try:
         return Copy(generation, copy_bytes, _decode_payload(payload))
-    except (KeyError, TypeError, ValueError, AttributeError) as error:
+    except (LookupError, TypeError, ValueError, AttributeError) as error:
         return Unreadable(f"checksum matches, content does not: {error!r}")
 
 

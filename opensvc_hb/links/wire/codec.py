@@ -219,7 +219,7 @@ class Sealer:
 
     def _compressed(self, beat: Beat) -> bytes:
         assert beat.table is not None, "only a beat with a table is asked for it"
-        table = self._tables.encode(beat.table)
+        table = self._tables.encode(beat.table, beat.standby)
         if len(table) > TABLE_COMPRESSED_MAX_BYTES:
             raise BeatTooLargeError(f"the table of {len(beat.table)} services is too large to be sent")
         return table
@@ -373,7 +373,8 @@ class Opener:
         self._assembly = None
         self._last_is_complete = True
         try:
-            return replace(beat, table=self._tables.decode(assembly.joined()))
+            entries, standby = self._tables.decode(assembly.joined())
+            return replace(beat, table=entries, standby=standby)
         except MalformedError as error:
             if is_new:
                 # The head is authentic and new, so the beat counts although its table is malformed.
@@ -434,7 +435,8 @@ def open_captured(data: bytes, keyring: Keyring) -> Union[Beat, Rejected]:
         total, start = _PIECE.unpack_from(tail)
         piece = tail[_PIECE.size :]
         is_complete = start == 0 and len(piece) == total
-        return replace(beat, table=table.TableDecoder().decode(piece)) if is_complete else beat
+        entries, standby = table.TableDecoder().decode(piece) if is_complete else (None, ())
+        return replace(beat, table=entries, standby=standby)
     except (MalformedError, struct.error) as error:
         return Rejected(RejectReason.MALFORMED, str(error))
 

@@ -25,15 +25,18 @@ from os.path import commonprefix
 from typing import Mapping, Sequence
 
 from opensvc_hb.core.model.messages import Entry, Table
+from opensvc_hb.core.model.standby import StandbyOrders
 from opensvc_hb.core.model.states import State
 from opensvc_hb.links.wire.ack_rotation import AckRotation
 from opensvc_hb.links.wire.head import MalformedError, decode_name
 from opensvc_hb.links.wire.target_notes import (
     NOTE_FLAG,
+    STANDBY_POSITION,
     NotesDecoder,
     NotesEncoder,
     parse_digests,
     parse_lines,
+    parse_standby,
     parse_times,
     target_of,
 )
@@ -66,17 +69,18 @@ class TableEncoder:
         self.rotations: dict[int, AckRotation] = {}
         self._lock = threading.Lock()
         self._table: Table = ()
+        self._standby: StandbyOrders = ()
         self._parts: list[bytes] = []
         self._notes = NotesEncoder()
         self._encoded = _compressed([])
 
-    def encode(self, table: Table) -> bytes:
+    def encode(self, table: Table, standby: StandbyOrders = ()) -> bytes:
         """Return the table, compressed; equal tables give equal bytes in one process."""
         with self._lock:
-            if table is not self._table:
+            if table is not self._table or standby != self._standby:
                 self._parts = _encode_entries(table, self._table, self._parts)
-                self._encoded = _compressed([*self._parts, *self._notes.encode(table)])
-                self._table = table
+                self._encoded = _compressed([*self._parts, *self._notes.encode(table, standby)])
+                self._table, self._standby = table, standby
             return self._encoded
 
 
@@ -86,18 +90,19 @@ class TableDecoder:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._data = b""
-        self._table: Table = ()
+        self._decoded: tuple[Table, StandbyOrders] = (), ()
         self._cache: dict[_Key, Entry] = {}
         self._notes = NotesDecoder()
 
-    def decode(self, data: bytes) -> Table:
-        """Decode a table; the data is never decompressed beyond `TABLE_MAX_BYTES`."""
+    def decode(self, data: bytes) -> tuple[Table, StandbyOrders]:
+        """Decode a table and its orders; the data is never decompressed beyond `TABLE_MAX_BYTES`."""
         # Raises MalformedError if the bytes are no table.
         with self._lock:
             if data != self._data:
-                rows = _decode(decompressed(data), self._cache, self._notes)
-                self._data, self._table, self._cache = data, tuple(entry for _key, entry in rows), dict(rows)
-            return self._table
+                rows, standby = _decode(decompressed(data), self._cache, self._notes)
+                self._data, self._cache = data, dict(rows)
+                self._decoded = tuple(entry for _key, entry in rows), standby
+            return self._decoded
 
 
 def _compressed(parts: Sequence[bytes]) -> bytes:
@@ -144,7 +149,9 @@ def decompressed(data: bytes) -> bytes:
     return plain
 
 
-def _decode(plain: bytes, cache: Mapping[_Key, Entry], decoder: NotesDecoder) -> list[tuple[_Key, Entry]]:
+def _decode(
+    plain: bytes, cache: Mapping[_Key, Entry], decoder: NotesDecoder
+) -> tuple[list[tuple[_Key, Entry]], StandbyOrders]:
     """Decode the entries of a table, in order; entries found in `cache` are reused."""
     entries: list[tuple[bytes, bytes]] = []
     notes: Mapping[int, bytes] = {}
@@ -186,7 +193,8 @@ def _decode(plain: bytes, cache: Mapping[_Key, Entry], decoder: NotesDecoder) ->
         )
         for at, (raw, digest, numbers) in enumerate(zip(entries, digests, zip(*columns)))
     ]
-    return [(key, cache.get(key) or _decode_entry(*key)) for key in keys]
+    standby = parse_standby(notes.get(STANDBY_POSITION, b""))
+    return [(key, cache.get(key) or _decode_entry(*key)) for key in keys], standby
 
 
 def _decode_entry(

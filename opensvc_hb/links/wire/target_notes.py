@@ -13,17 +13,20 @@ Notes rarely change: encoder and decoder cache the last ones. Called by `table`,
 
 from __future__ import annotations
 
+import json
 from functools import lru_cache
 from itertools import chain
 from typing import Mapping, Optional, Sequence
 
 from opensvc_hb.core.model.messages import FILE_DIGEST_CHARS, Table
+from opensvc_hb.core.model.standby import StandbyOrders, orders_from_json
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.links.wire.head import MalformedError
 from opensvc_hb.links.wire.varint import decode_varint, varint
 
 NOTE_FLAG = 0x80  # the flag that marks a note
+STANDBY_POSITION = 1 << 20  # the note with the nodes' standby orders, as JSON; no table is that long
 
 _NAME_PREFIX = b"\x01"  # the first byte of a note's name; the text follows it
 _NAME_MAX_BYTES = 63
@@ -40,7 +43,7 @@ class NotesEncoder:
         self._targets: list[Optional[TargetOrder]] = []
         self._notes: list[bytes] = []
 
-    def encode(self, table: Table) -> list[bytes]:
+    def encode(self, table: Table, standby: StandbyOrders) -> list[bytes]:
         """Encode a table's notes (targets, file digests and more), split into pieces as needed."""
         goals = [entry.target for entry in table]
         if goals != self._targets:
@@ -57,7 +60,8 @@ class NotesEncoder:
             _format_lines([int(entry.start_failed) for entry in table]),
         )
         extras = (_extra_notes(index, text) for index, text in enumerate(texts, start=len(table)))
-        return list(chain(self._notes, *extras))
+        orders = _extra_notes(STANDBY_POSITION, json.dumps(standby) if standby else "")
+        return list(chain(self._notes, *extras, orders))
 
 
 class NotesDecoder:
@@ -88,6 +92,13 @@ def target_of(note: bytes) -> Optional[TargetOrder]:
         raise MalformedError("a note says no wish")
     state, node, who, wall, reason = fields
     return TargetOrder(_TARGET_STATES[state], count, node, who, reason, wall)
+
+
+def parse_standby(note: bytes) -> StandbyOrders:
+    try:
+        return orders_from_json(json.loads(note[1:] or b"[]"))
+    except (LookupError, ValueError, TypeError, OverflowError, RecursionError):
+        raise MalformedError("a note has no valid standby orders") from None
 
 
 def parse_digests(note: bytes, count: int) -> list[str]:

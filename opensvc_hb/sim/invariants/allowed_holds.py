@@ -88,11 +88,13 @@ HOLDS: Mapping[str, Hold] = {
     "O9": Hold("nobody asked to have it watched", "retry {service} on {node}", _always),
     "O17": Hold("somebody has it up there", "switch {service} on {node}", _always),
     "S4": Hold("the same, on the other node", "", _always),
+    "Y2": Hold("somebody works on this node", "standby {node} on {node} online", _always),
+    "Y3": Hold("the same, and no other node can take it", "standby {node} on {node} online", _always),
 }
 
 # By row id, when the other node is gone for good.
 HOLDS_WITHOUT_PEER: Mapping[str, Hold] = {
-    **{row: HOLDS[row] for row in ("O4", "O5", "D11", "O6", "O7", "O9")},
+    **{row: HOLDS[row] for row in ("O4", "O5", "D11", "O6", "O7", "O9", "Y3")},
     "O15": Hold("each try takes the disks of a silent node", "confirm-dead {peer} on {node}", _may_not_retry),
     "U7": Hold("takeover = ask", "start {service} on {node}", _always),
     "U6": Hold("it may run there without a daemon", "confirm-dead {peer} on {node}", _always),

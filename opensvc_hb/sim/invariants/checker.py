@@ -18,6 +18,7 @@ from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import TakeoverPolicy
 from opensvc_hb.core.model.instance import Instance, Purpose
 from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer, Phase
+from opensvc_hb.core.model.standby import Stage, order_for
 from opensvc_hb.core.model.states import CANCELLABLE, FROZEN, RUNNING, ActionVerb, Avail, ProbeStatus, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
@@ -226,6 +227,8 @@ class Checker:
                 previous = last.instances.get(name)
                 if previous is not None and previous.state is not instance.state and name not in commanded:
                     self._check_freeze_kept(name, previous, instance)
+        order, stored = order_for(core.standby, node), order_for(host.stored.standby, node)
+        self.must(order >= stored, f"{node} has lost {stored}", "standby forgotten")
         self._last[node] = (host.run_id, core)
         self._failbacks.check(node, core)
         if core.phase in (Phase.RUNNING, Phase.RESTARTING, Phase.LEAVING):
@@ -257,6 +260,8 @@ class Checker:
                     commanded.append(effect.service)
                 if effect.rule:
                     self.rules[effect.rule] = self.rules.get(effect.rule, 0) + 1
+                    is_forced = order_for(core.standby, node).stage is not Stage.ENTERING
+                    self.must(is_forced or effect.rule != "Y7", "only a forced standby stops a service")
                     self._suspended.on_journal_entry(node, effect)
             elif isinstance(effect, fx.Persist):
                 self.must(index == 0, "what must be stored is stored before anything else")
@@ -323,6 +328,9 @@ class Checker:
             return
         self.must(
             instance.state is State.STARTING, f"{node} starts what it does not announce as STARTING", "start"
+        )
+        self.must(
+            not core.in_standby(), f"{node} starts {name}, and knows of {core.standby}", "started in standby"
         )
         target = known_target(core, name)
         is_on = target is None or target.state is TargetState.ON

@@ -56,6 +56,7 @@ class FailbackChecker:
                 and instance.next_start.paused_until is None
                 and not core.lease.is_expired
                 and core.dup_check is None
+                and not core.in_standby()
                 and not core.config.services[service].obstacle
                 and (target is None or target.state is TargetState.ON)
             )

@@ -14,6 +14,7 @@ from typing import Callable, Optional
 
 from opensvc_hb.core.model.instance import Instance, Purpose
 from opensvc_hb.core.model.node_state import Phase
+from opensvc_hb.core.model.standby import order_for
 from opensvc_hb.core.model.states import FROZEN, UNDER_WAY, UP, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.remedy import retry_verb
@@ -172,6 +173,9 @@ class LivenessPhase:
         for node, host in self._nodes().items():
             if host.core is None or host.core.phase is not Phase.RUNNING:
                 return f"the daemon of {node} does not run"
+            known = {other.core.standby for other in self._nodes().values() if other.core is not None}
+            if len(known) > 1 or order_for(host.core.standby, node).is_entering:
+                return f"the standby orders are not agreed and complete: {known}"
             for name in self._services_of(node):
                 instance = host.core.instances.get(name)
                 if instance is None:

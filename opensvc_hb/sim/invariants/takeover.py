@@ -39,7 +39,7 @@ class TakeoverChecker:
             self._probing_until[node] = self._world.now  # the services are still being probed
             return
         off = {name: host for name, host in hosts.items() if not host.is_on}
-        if not off or len(hosts) != len(core.config.nodes):
+        if not off or core.in_standby() or len(hosts) != len(core.config.nodes):
             return
         overdue = {name: self._overdue_s(node, core, calm_since, late_s, host) for name, host in off.items()}
         for name, instance in core.instances.items():

@@ -23,9 +23,19 @@ def with_placement(spec: Spec, random: Random) -> Spec:
 class PlacementScenarios(NearTimeoutScenarios):
     """All scenarios, including those about the choice of a node."""
 
+    def standby(self, node: str) -> list[str]:
+        """A node goes into standby, perhaps just before a reboot or a start; most standbys are ended."""
+        order = f"standby {node} on {self.random.choice(self.spec.node_names)}"
+        off_s, back_s, online_s = sorted(self._time(0.0, 6.0) for _ in range(3))
+        off = f"+{off_s:.4f} {self.random.choice(['kill', 'leave'])} {node}"
+        lines = [f"stop {self._service()} on {node}", off, f"+{online_s:.4f} {order} online"]
+        first = f"{order} {self.random.choice(['entering', 'entering', 'forced'])}"
+        return [*(line for line in lines if self.random.random() < 0.6), first, f"+{back_s:.4f} boot {node}"]
+
     def placement_pool(self) -> list[tuple[Callable[[str], list[str]], float]]:
         """Return the scenarios that only the profile `placement` has, with their weights."""
         return [
             (self.set_target, 0.7),
+            (self.standby, 1.5),
             (self.switched_in_vain, 0.7),
         ]

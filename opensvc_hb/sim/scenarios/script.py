@@ -36,6 +36,7 @@ does nothing, and says so. That keeps a schedule meaningful when lines are dropp
     VERB SVC on NODE [force]     freeze-stop, freeze-start, unfreeze, force-start, force-stop, start, stop,
                                  switch
     confirm-dead NODE on OTHER
+    standby NODE on OTHER entering|forced|online
     action SVC start|stop|verify|restart on NODE takes 60s | fails | hangs | dirty | works
                                  a start: late 9s (ready so much later); a stop: keeps (something held)
     agent SVC on NODE blind | sees
@@ -66,8 +67,9 @@ from dataclasses import dataclass, replace
 from typing import Callable, Iterator, Mapping, Optional
 
 from opensvc_hb.core.model.config import Service
-from opensvc_hb.core.model.events import PeerConfirmedDead, StopKind
+from opensvc_hb.core.model.events import PeerConfirmedDead, StandbyGiven, StopKind
 from opensvc_hb.core.model.node_state import is_stopping
+from opensvc_hb.core.model.standby import Stage, StandbyOrder
 from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, Verb
 from opensvc_hb.core.model.stored_state import Stored
 from opensvc_hb.errors import HbError
@@ -337,6 +339,13 @@ class ScriptRunner:
         _require(not (self.is_honest and self._host(dead).is_on))
         _require(self._host(node).core)
         self.world.post(node, PeerConfirmedDead(self.world.timeline.next_id(), dead, "operator", "seen dead"))
+
+    def _do_standby(self, subject: str, _on: str, node: str, stage: str) -> None:
+        _require(self._host(node).core)
+        order = StandbyOrder(subject, 0, Stage[stage.upper()], who="operator")
+        command = StandbyGiven(self.world.timeline.next_id(), order)
+        self.world.orders[command.command_id] = (node, self._host(node).run_id, f"standby {subject}")
+        self.world.post(node, command)
 
     def _do_action(self, name: str, verb: str, _on: str, node: str, how: str, seconds: str = "") -> None:
         faults = self.world.faults

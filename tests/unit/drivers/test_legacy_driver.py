@@ -52,6 +52,7 @@ class Daemon:
         self.path = str(path)
         self.state, self.peer, self.error, self.pause_s = "STARTED", "STOPPED", "", 0.0
         self.orders = []
+        self.standby = {}
         self.wish, self.warnings, self.changes = None, [], 0
         self.verbs = set("on off hold start stop switch freeze-start freeze-stop unfreeze".split())  # noqa: SIM905
         self._listener = socket.socket(socket.AF_UNIX)
@@ -85,6 +86,13 @@ class Daemon:
             return {"ok": True}
         if self.state in ("STARTS_UP", "STRANGER") or request.get("service", "web") != "web":
             return {"ok": False, "code": 8 if self.state == "STARTS_UP" else 3, "error": self.state}
+        if request.get("request") == "status":
+            return {"ok": True, "status": {"node": "n1", "standby": self.standby}}
+        if request.get("request") in ("standby", "online"):
+            self.orders.append(f"{request['request']} force" if request["force"] else request["request"])
+            why = request["reason"] or self.standby.get("n1", {}).get("why", "")
+            self.standby = {"n1": {"why": why}} if request["request"] == "standby" else {}
+            return {"ok": True}
         if request.get("request") == "instances":
             return {"ok": True, "instances": {"web": one}}
         if request.get("request") == "instance":
@@ -415,7 +423,8 @@ HERE = os.uname().nodename.lower()
         ("STRANGER", "node daemon_shutdown marked", "agent"),
         ("DOWN", "node daemon_shutdown marked halting", "agent"),
         ("DOWN", "node drain marked", "refused"),
-        ("STARTED UNKNOWN", "node drain marked", "agent"),
+        ("STARTED UNKNOWN", "node drain marked", "standby force, agent"),
+        ("DOWN", "node drain", "agent"),
         ("STARTED", "web boot", ""),
         ("STARTED", "web toc local", ""),
         ("STARTED", "web pg_kill", "refused"),
@@ -509,6 +518,7 @@ FREEZER = """
 import os
 class Freezer(object):
     node_flag = os.environ["FLAG"]
+    def node_thaw(self): pass
     def node_freeze(self):
         open(self.node_flag, "a").close()
 """
@@ -545,15 +555,20 @@ def test_a_node_that_agent_2_1_freezes_by_itself_is_not_frozen_by_a_person(tmp_p
 
 
 DRAINED = """
-import opensvc_hb_orders as orders
-states = ["STARTED", "STOPPING", "FROZEN_STOP"]
-orders.DAEMON.ask = lambda *_: {"instances": {"web": {"state": states.pop(0)}}}
-orders.time.sleep = lambda _seconds: None
-orders.wait_until_drained(None)
-print(len(states))
+import types, opensvc_hb_hook, opensvc_hb_orders
+opensvc_hb_orders.is_halting = lambda: False
+opensvc_hb_orders.leave_node(True)
+Freezer = type("Freezer", (), {"node_freeze": None, "node_thaw": lambda self: print("thawed")})
+opensvc_hb_hook.with_reasons(types.SimpleNamespace(Freezer=Freezer))
+Freezer().node_thaw()
 """
 
 
-def test_a_drain_with_wait_ends_only_when_the_service_has_stopped():
-    """People type `om node drain --wait && reboot`."""
-    assert subprocess.check_output([sys.executable, "-B", "-c", DRAINED], cwd=DRIVER.parent) == b"0\n"
+@pytest.mark.parametrize("standby", [{}, {"n1": {"why": "new disks"}}, {"n1": {"why": ""}}])
+def test_a_thaw_ends_the_standby_of_a_drain_and_no_other(tmp_path, standby):
+    """An operator's own standby outlasts a drain and a thaw, with its reason."""
+    daemon = Daemon(tmp_path / "hb.sock")
+    daemon.standby = standby
+    argv, environment = [sys.executable, "-B", "-c", DRAINED], {"OPENSVC_HB_SOCKET": daemon.path}
+    assert subprocess.check_output(argv, cwd=DRIVER.parent, env=environment) == b"thawed\n"
+    assert (daemon.orders[0], daemon.standby) == ("standby force", standby)

@@ -58,7 +58,7 @@ def test_steady_beat_is_small(record_property):
 def test_table_carries_modification_times_of_files(times):
     """Of those that have changed lately."""
     table = tuple(replace(entry, file_mtime=at) for entry, at in zip(make_table(3), times))
-    assert TableDecoder().decode(TableEncoder().encode(table)) == table
+    assert TableDecoder().decode(TableEncoder().encode(table)) == (table, ())
 
 
 @pytest.mark.parametrize(("services", "datagrams_max"), [(2, 1), (100, 1), (1000, 9)])

@@ -17,7 +17,7 @@ from opensvc_hb.cli.hbmgr.check.timeout_advice import timeout_notes
 from opensvc_hb.cli.hbmgr.drill import last_moves
 from opensvc_hb.cli.hbmgr.drop_in import has_systemd
 from opensvc_hb.cli.hbmgr.provisioning.heartbeat_disks import disk_obstacles
-from opensvc_hb.cli.hbmgr.text import takeover_notes, verdict
+from opensvc_hb.cli.hbmgr.text import standby_notes, takeover_notes, verdict
 from opensvc_hb.client import is_locked
 from opensvc_hb.core.model.config import Config, LinkType, ResetKind, Service
 from opensvc_hb.daemon.advice.failure_forecast import Outlook, forecast
@@ -328,10 +328,11 @@ def takeover_obstacles(status: NodeStatus) -> Iterator[str]:
     for name, service in status.get("services", {}).items():
         for node, there in service["instances"].items():
             reason, peer = service.get("cannot_start", {}).get(node), status["peers"].get(node)
-            is_standby = peer and peer["liveness"] == "alive" and status["node"] in runs_on(service)
+            is_online = peer and peer["liveness"] == "alive" and node not in status.get("standby", ())
+            is_spare = is_online and status["node"] in runs_on(service)
             if there["state"] == "STOP_FAILED":
                 yield f"{name}: its stop failed on {node}, so no node starts it; there: hbmgr status {name}"
-            elif is_standby and reason and there["last_heard_state"] not in (None, "FROZEN_STOP"):
+            elif is_spare and reason and there["last_heard_state"] not in (None, "FROZEN_STOP"):
                 yield f"{name}: nobody could take it now: {reason}"
 
 
@@ -340,4 +341,4 @@ def caveats(status: NodeStatus) -> list[str]:
     if not status:
         return ["no daemon answers here, so nothing shows that a takeover would work: hbmgr status"]
     alarms = [f"the daemon reports {verdict(status)[0]}: hbmgr status"] if status["alarms"] else []
-    return [*alarms, *takeover_notes(status)]
+    return [*alarms, *standby_notes(status), *takeover_notes(status)]

@@ -117,7 +117,8 @@ def _nodes_html(document: NodeStatus) -> Iterator[str]:
         heard = (
             f"{peer_text(peer['liveness'])}, last beat {duration_text(age)}{'' if age is None else ' ago'}"
         )
-        by_node[name] = (heard, "" if peer["liveness"] == "alive" else "bad")
+        is_fine = peer["liveness"] == "alive" or name in document.get("standby", ())
+        by_node[name] = (heard, "" if is_fine else "bad")
     for node, (text, kind) in by_node.items():
         names = [name for name, service in document["services"].items() if node in runs_on(service)]
         yield f"<h2>{escape(node)} <small{_class_attribute(kind)}>{escape(text)}</small></h2>"

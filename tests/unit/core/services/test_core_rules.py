@@ -125,16 +125,17 @@ def test_the_table_has_a_row_for_every_situation():
 def test_every_row_is_reached():
     """No row is hidden behind those above it."""
     varied = [
-        "wish",
-        "again",
+        "target",
+        "retry_requested",
         "released",
-        "lost",
+        "disks",
         "obstructed",
-        "namesake",
+        "duplicate",
         "refused",
         "retry",
-        "later",
-        "estranged",
+        "peer_first",
+        "config_mismatch",
+        "standby",
     ]
     others = {rule.id for rule in RULES if any(getattr(rule.when, name) for name in varied)}
     assert {rule.id for _, rule in whole_product()} == {rule.id for rule in RULES} - others

@@ -1,0 +1,148 @@
+"""`standby` and `online`, typed on any node: how does the order spread, and what is the answer?
+
+Only the node itself decides whether its services can leave. It completes the order, or calls it off.
+"""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.model.events import StandbyGiven
+from opensvc_hb.core.model.instance import Instance, Purpose, obstacle
+from opensvc_hb.core.model.node_state import OVERDUE, Liveness, Peer, Phase
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.standby import Stage, StandbyOrder, order_for
+from opensvc_hb.core.model.states import RUNNING, UNDER_WAY, UP, State
+from opensvc_hb.core.model.target import one_line
+from opensvc_hb.core.queries.standby import runs_nowhere
+from opensvc_hb.core.queries.takeover_candidates import refusal, why_no_candidate
+from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
+from opensvc_hb.core.services.placement import wanted_move
+from opensvc_hb.core.turn import Turn, begin_stop
+from opensvc_hb.core.writers import pending_stop
+from opensvc_hb.errors import ExitCode
+
+
+def on_command(turn: Turn, event: StandbyGiven) -> None:
+    if event.order.node in turn.config.nodes:
+        turn.update(standby_commands=(*turn.state.standby_commands, event))
+    else:
+        text = f"{event.order.node}: no such node (have {', '.join(turn.config.nodes)})"
+        turn.reply(event.command_id, ExitCode.NOT_RUNNING, text)
+
+
+def learn_orders(turn: Turn, _event: object) -> None:
+    """Take the newer orders of the peers; call off the standby of a node that cannot obey."""
+    for peer in turn.peers.values():
+        for order in peer.standby:
+            _apply(turn, order)
+        is_old = not peer.standby and turn.state.standby and _has_read(turn, peer)  # it repeats no order
+        if (is_old or peer.is_openha) and turn.state.in_standby(peer.node):
+            why = "its program knows no standby: upgrade it, or type hbmgr leave there"
+            _apply(turn, order_for(turn.state.standby, peer.node)._replace(stage=Stage.REFUSED, reason=why))
+
+
+def _has_read(turn: Turn, peer: Peer) -> bool:
+    return peer.table_current and peer.ack.table_digest == turn.summary().digest
+
+
+def _apply(turn: Turn, order: StandbyOrder, rule: str = "") -> None:
+    """Store and announce an order, unless a newer one is known."""
+    old = order_for(turn.state.standby, order.node)
+    if order <= old:
+        return
+    turn.update(standby=tuple(sorted({*turn.state.standby, order} - {old})))
+    if order.node == turn.config.node and order.number > old.number:
+        turn.update(standby_at=turn.now)
+    if order.text != old.text:
+        turn.journal("", "node", order.text, PLACEMENT_RULES.get(rule, ""), rule)
+    turn.persist()
+    turn.send()
+    turn.mark_all_dirty()
+
+
+def progress(turn: Turn) -> None:
+    """Give the operators' orders, advance this node's own standby, and answer the operators."""
+    if any(peer.liveness is Liveness.UNPROVEN for peer in turn.peers.values()):
+        return  # that peer may know a newer order, or be able to take a service
+    waiting = turn.state.standby_commands
+    commands = [c if c.order.number else replace(c, order=_give(turn, c.order)) for c in waiting]
+    order = order_for(turn.state.standby, turn.config.node)
+    if order.is_entering and turn.state.phase is Phase.RUNNING:
+        _enter(turn, order)
+    turn.update(standby_commands=())
+    for command in commands:
+        if answer := _answer(turn, command.order):
+            turn.reply(command.command_id, *answer)
+        else:
+            on_command(turn, command)
+
+
+def _give(turn: Turn, order: StandbyOrder) -> StandbyOrder:
+    """Give an order, unless it only repeats the present one; return it with its number."""
+    old, peer = order_for(turn.state.standby, order.node), turn.peers.get(order.node)
+    reason = one_line(order.reason) or (old.reason if old.is_standby == order.is_standby else "")
+    is_new = order.is_standby != old.is_standby or order.stage is Stage.FORCED or reason != old.reason
+    order = order._replace(number=old.number + 1, given_on=turn.config.node, reason=reason)
+    if order.is_standby and peer is not None and peer.liveness in (*OVERDUE, Liveness.LEFT):
+        order = order._replace(stage=Stage.STANDBY)  # that node cannot answer
+    elif order.stage is Stage.ENTERING and old.is_standby:
+        order = order._replace(stage=old.stage)  # a repeated order must not be called off
+    if is_new:
+        _apply(turn, order)
+    return order
+
+
+def _enter(turn: Turn, order: StandbyOrder) -> None:
+    """Call the standby off if a service would run nowhere, or complete it once all services have left."""
+    problems = {name: _problem(turn, instance) for name, instance in turn.instances.items()}
+    stuck = {name: why for name, why in problems.items() if why}
+    if stuck and order.stage is Stage.ENTERING:
+        why = one_line("; ".join(f"{name} would run nowhere ({why})" for name, why in stuck.items()))
+        _apply(turn, order._replace(stage=Stage.REFUSED, reason=f"{why}; see --force"), "Y6")
+        return
+    running = [name for name in stuck if turn.instances[name].state in UP]
+    for name in running:
+        instance, end_state = pending_stop.prepare(turn.instances[name], Purpose.OPERATOR)
+        begin_stop(turn, instance, Purpose.OPERATOR, end_state, order.text, "Y7", "operator")
+    if not running and None not in problems.values():
+        _apply(turn, order._replace(stage=Stage.STANDBY))
+
+
+def _problem(turn: Turn, instance: Instance) -> Optional[str]:
+    """Return why a service prevents this node's standby; "" if it does not; None while it is moving."""
+    state, name = turn.current(), instance.service
+    if instance.action is not None and (instance.state in RUNNING or not instance.verified):
+        return None
+    if instance.state in RUNNING:
+        move = wanted_move(state, instance, turn.now)
+        if move is None:
+            return refusal(state, name) or f"it is {instance.state.name} on {state.config.node}"
+        return move.text if move.is_alarm else None
+    states = {peer.state_of(name) for peer in turn.peers.values() if peer.liveness is Liveness.ALIVE}
+    if states & UP or instance.state is State.FROZEN_STOP or obstacle(state.config.services[name], instance):
+        return ""
+    if instance.switchover.until is not None or states & UNDER_WAY:
+        return None
+    if State.START_FAILED in states:
+        return "its start failed on another node"
+    return why_no_candidate(state, name) if runs_nowhere(state, name, turn.now) else ""
+
+
+def _answer(turn: Turn, given: StandbyOrder) -> Optional[tuple[ExitCode, str]]:
+    """Return the result of an order; None until the node has obeyed and all heard peers know that."""
+    node, order, peer = given.node, order_for(turn.state.standby, given.node), turn.peers.get(given.node)
+    heard = [p for p in turn.peers.values() if p.liveness is Liveness.ALIVE]
+    is_heard = peer is None or peer.liveness is Liveness.ALIVE
+    if (is_heard and order.is_entering) or not all(p.is_openha or _has_read(turn, p) for p in heard):
+        return None
+    if order.is_standby != given.is_standby:
+        return ExitCode.REFUSED, order.text
+    text = f"{node} is in standby until hbmgr online {node}" if order.is_standby else f"{node} is online"
+    text += "" if is_heard else "; it is not heard now, and obeys as soon as it is"
+    table = turn.summary().table if peer is None else () if peer.is_gone else peer.table.values()
+    if order.is_standby and (active := ", ".join(e.service for e in table if e.state in RUNNING)):
+        return ExitCode.FAILED if is_heard else ExitCode.UNKNOWN, f"{text}; still active there: {active}"
+    if order.is_standby and (old := " and ".join(p.node for p in heard if not p.standby)):
+        text += f"; the program on {old} knows no standby, and raises alarms while {node} is off"
+    return ExitCode.DONE, text

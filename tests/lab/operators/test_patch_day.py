@@ -1,0 +1,69 @@
+"""A patch day on three nodes: standby, reboot and online for each node in turn, without an alarm."""
+
+from __future__ import annotations
+
+import pytest
+import released
+from lab_config import ProbeService
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly]
+
+RING = {"a": ("n1", "n2", "n3"), "b": ("n2", "n3", "n1"), "c": ("n3", "n1")}
+TIMEOUT_S = 3.0
+
+
+def places(lab):
+    return {name: sorted({span.node for span in lab.living(name)}) for name in RING}
+
+
+@pytest.mark.timeout(300)
+def test_a_patch_day_raises_no_alarm_and_ends_with_each_service_on_its_first_node(lab_of_three):
+    """Each standby is typed on another node; the services have `failback`."""
+    lab, home = lab_of_three, {name: [nodes[0]] for name, nodes in RING.items()}
+    more = "[hb#0]\nfailback = 3\nmax_moves = 9\n"
+    lab.configure(TIMEOUT_S, [ProbeService(name, nodes=nodes, more=more) for name, nodes in RING.items()])
+    lab.start_daemons()
+    for name, nodes in RING.items():
+        for node in map(lab.node, nodes):
+            lab.wait(lambda node=node, name=name: name in node.status()["services"], "the service is known")
+            node.hbmgr("unfreeze", name).check()
+        lab.wait_state(nodes[0], name, "STARTED")
+    for name in ("n1", "n2", "n3"):
+        others = [node for node in lab.nodes if node.name != name]
+
+        def is_quiet(nodes=others):
+            assert [alarm for node in nodes for alarm in node.status()["alarms"]] == []
+            return True
+
+        others[0].hbmgr("standby", name, "--reason", "new kernel").check()
+        assert all(len(nodes) == 1 and name not in nodes for nodes in places(lab).values())
+        moved = next(service for service in RING if home[service] == [name])
+        story = " ".join(lab.node(name).hbmgr("events", moved).check().out.split())
+        assert f"standby of {name} by root on {others[0].name}: new kernel" in story
+        lab.node(name).kill()
+        lab.hold(is_quiet, 2 * TIMEOUT_S, "no alarm while the node is off")
+        lab.boot(name)
+        lab.node(name).start_daemon()
+        lab.wait(lambda name=name: lab.node(name).status()["phase"] == "running", "it has booted")
+        assert f"{name} is in standby by root" in lab.node(name).hbmgr("status").out
+        lab.node(name).hbmgr("online").check()
+        lab.wait(lambda: places(lab) == home, "each service is on its first node")
+        is_quiet(lab.nodes)
+    assert lab.overlaps() == [], lab.report()
+
+
+def test_a_node_of_the_last_release_takes_the_services_and_refuses_a_standby(lab):
+    """The older node reads why it cannot hand a service back."""
+    lab.configure(TIMEOUT_S, [ProbeService("web")])
+    n1, n2 = lab.nodes
+    source = released.unpack(lab.workdir / "released", released.LATER)
+    n2.runs_from(released.install(source, lab.workdir / "installed"))
+    lab.start_daemons()
+    lab.hand_over("web")
+    refused = n1.hbmgr("standby", "n2")
+    assert (refused.status, "knows no standby" in refused.err) == (5, True)
+    assert "the program on n2 knows no standby" in n1.hbmgr("standby").check().out
+    assert n2.state("web") == "STARTED"
+    assert "it is in standby" in n2.hbmgr("switch", "web").err
+    n1.hbmgr("online").check()
+    n1.hbmgr("switch", "web", "--to", "n1").check()

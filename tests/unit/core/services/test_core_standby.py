@@ -1,0 +1,195 @@
+"""`standby` and `online` in a simulated cluster: the answers, the moves, the alarms and the screens."""
+
+import zlib
+
+import pytest
+from conversation import Play
+
+from opensvc_hb.cli.hbmgr.check.command import caveats, takeover_obstacles
+from opensvc_hb.cli.hbmgr.text import status_text
+from opensvc_hb.cli.hbmgr.web.page import status_page
+from opensvc_hb.core.commands import standby_commands
+from opensvc_hb.core.model.events import StandbyGiven
+from opensvc_hb.core.model.standby import Stage, StandbyOrder
+from opensvc_hb.core.model.stored_state import Stored
+from opensvc_hb.daemon.alarms.alarm_input import DaemonProblems
+from opensvc_hb.daemon.control.documents import instance_document, status_document
+from opensvc_hb.daemon.notifications.metrics import metrics_text
+from opensvc_hb.daemon.store.format import copy_bytes_for, decode_copy, encode_copy
+from opensvc_hb.links.wire.head import MalformedError
+from opensvc_hb.links.wire.table import TableDecoder, TableEncoder
+
+pytestmark = pytest.mark.patient
+
+ORDER = StandbyOrder("deb1", 3, Stage.STANDBY, "deb2", "anna", "2026-01-02T03:04:05+00:00", "größer " * 25)
+
+
+class Cluster(Play):
+    """A cluster whose services run on deb1."""
+
+    def __init__(self, nodes="deb1 deb2", services="svc1,svc2"):
+        super().__init__()
+        self.do(f"cluster {nodes} links=net,dio services={services}", "booted")
+        self.do(*(f"on {name} on deb1" for name in services.split(",")), "run 10s")
+        assert self.places() == ["deb1"] * len(services.split(","))
+
+    def do(self, *lines):
+        return self.perform("\n".join(lines))
+
+    def order(self, node, stage=Stage.ENTERING, on="deb1", reason=""):
+        """Give an order, and return its only answer."""
+        order = StandbyOrder(node, 0, stage, "", "anna", ORDER.wall, reason)
+        self.world.post(on, StandbyGiven(self.world.timeline.next_id(), order))
+        (answer,) = [line for line in self.do("run 40s").splitlines() if " answers: " in line]
+        return answer.partition(" answers: ")[2]
+
+    def places(self):
+        names = sorted(self.world.hosts["deb1"].config.services)
+        return [" ".join(self.world.nodes_running(name)) for name in names]
+
+    def status(self, node):
+        core = self.world.hosts[node].core
+        return status_document(core, {}, DaemonProblems(), core.step_at)
+
+    def alarms(self, node):
+        return [(alarm["subject"], alarm["command"]) for alarm in self.status(node)["alarms"]]
+
+
+@pytest.mark.parametrize("on", ["deb1", "deb2", "deb3"])
+def test_standby_from_any_node_moves_the_services_and_can_be_typed_twice(on):
+    """The node in standby is no target of a switch until it is online."""
+    cluster = Cluster("deb1 deb2 deb3")
+    for _ in range(2):
+        assert cluster.order("deb1", on=on) == "DONE deb1 is in standby until hbmgr online deb1"
+        assert cluster.places() == ["deb2", "deb2"]
+    assert "deb1 is in standby" in cluster.do("switch svc1 on deb1", "run 1s")
+    for _ in range(2):
+        assert cluster.order("deb1", Stage.ONLINE, on) == "DONE deb1 is online"
+    assert [cluster.status(node)["standby"] for node in cluster.world.hosts] == [{}] * 3
+
+
+@pytest.mark.parametrize("on", ["deb1", "deb2"])
+@pytest.mark.parametrize(
+    "cause", ["freeze-stop svc2 on deb2", "freeze-start svc2 on deb1", "agent-freeze svc2 on deb1"]
+)
+def test_a_service_that_cannot_move_refuses_the_standby_and_force_stops_it(on, cause):
+    """A refusal moves nothing, not even the service that could move."""
+    cluster = Cluster()
+    cluster.do(cause, "run 2s")
+    answer = cluster.order("deb1", on=on)
+    assert answer.startswith(f"REFUSED standby of deb1 by anna on {on} was refused")
+    assert "svc2 would run nowhere" in answer
+    assert (cluster.places(), cluster.status("deb2")["standby"]) == (["deb1", "deb1"], {})
+    assert cluster.order("deb1", Stage.FORCED, on).startswith("DONE")
+    assert cluster.places() == ["deb2", "" if cause.startswith("freeze-stop") else "deb2"]
+
+
+@pytest.mark.parametrize("fault", ["start on deb2 fails", "stop on deb1 keeps"])
+def test_a_failed_move_calls_the_standby_off_and_the_service_comes_back(fault):
+    """Otherwise the node that could run the service would refuse to."""
+    cluster = Cluster(services="svc1")
+    cluster.do(f"action svc1 {fault}")
+    assert cluster.order("deb1").startswith("REFUSED standby of deb1 by anna on deb1 was refused: svc1")
+    assert cluster.world.state("deb1", "svc1") == "STARTED"
+
+
+def test_two_nodes_that_enter_standby_at_once_leave_no_service_down():
+    """Each node finds the other one ready at first."""
+    cluster = Cluster()
+    cluster.do("switch svc2 on deb1", "run 10s")
+    cluster.do("standby deb1 on deb1 entering", "standby deb2 on deb2 entering", "run 40s")
+    assert all(cluster.places())
+
+
+@pytest.mark.parametrize("how", ["kill", "leave"])
+def test_a_node_in_standby_is_off_without_an_alarm_and_stays_in_standby(how):
+    """The node has lost its store, learns the order from its peers, and stores it again."""
+    cluster = Cluster("deb1 deb2 deb3")
+    cluster.order("deb1")
+    cluster.do(f"{how} deb1", "run 30s", "kill deb1" if how == "leave" else "run 1s")
+    assert cluster.alarms("deb2") == cluster.alarms("deb3") == []
+    cluster.do("lose-store deb1", "boot deb1", "run 20s", "kill deb2", "kill deb3", "kill deb1")
+    cluster.do("boot deb1", "run 200s")
+    assert (cluster.places(), list(cluster.status("deb1")["standby"])) == (["", ""], ["deb1"])
+
+
+def test_if_the_last_active_node_dies_the_alarm_names_online_and_a_second_standby_changes_nothing():
+    """A restart of the peer's daemon raises no alarm. A repeated order is never called off."""
+    cluster = Cluster(services="svc1")
+    cluster.order("deb1")
+    assert "alarm Y3" not in cluster.do("daemon-stop deb2", "run 2s", "daemon-start deb2", "run 10s")
+    cluster.do("kill deb2", "run 30s")
+    assert cluster.order("deb1", reason="again").startswith("DONE")
+    assert (cluster.places(), cluster.alarms("deb1")[0]) == ([""], ("Y3", "hbmgr online"))
+    cluster.order("deb1", Stage.ONLINE)
+    assert cluster.places() == ["deb1"]
+
+
+def test_a_service_that_is_added_later_starts_on_the_other_node():
+    """The command `on` waits for that start, even if it is typed on the node in standby."""
+    cluster = Cluster(services="svc1")
+    cluster.order("deb1")
+    cluster.do(*(f"configure {node} services=svc1,svc2" for node in ("deb1", "deb2")), "run 5s")
+    assert "DONE svc2: on: STARTED on deb2" in cluster.do("on svc2 on deb1", "run 10s")
+
+
+def test_a_dead_node_can_be_put_into_standby():
+    """The node obeys when it returns."""
+    cluster = Cluster()
+    cluster.do("kill deb1", "run 30s")
+    assert "not heard now" in cluster.order("deb1", on="deb2")
+    assert cluster.alarms("deb2") == []
+    cluster.do("boot deb1", "run 20s")
+    assert list(cluster.status("deb1")["standby"]) == ["deb1"]
+
+
+def test_an_unknown_node_is_refused():
+    """The answer lists the nodes."""
+    assert Cluster().order("deb9") == "NOT_RUNNING deb9: no such node (have deb1, deb2)"
+
+
+def test_a_node_of_an_older_release_is_not_put_into_standby_but_takes_services(monkeypatch):
+    """Such a node acknowledges a table, and ignores the orders in it."""
+    cluster, apply = Cluster(), standby_commands._apply
+    monkeypatch.setattr(
+        standby_commands, "_apply", lambda turn, *how: turn.config.node == "deb2" or apply(turn, *how)
+    )
+    assert "its program knows no standby" in cluster.order("deb2")
+    assert cluster.status("deb1")["standby"] == {}
+    assert "the program on deb2 knows no standby, and raises alarms" in cluster.order("deb1")
+    assert cluster.places() == ["deb2", "deb2"]
+
+
+@pytest.mark.parametrize("node", ["deb1", "deb2"])
+def test_every_screen_shows_who_when_and_why(node):
+    """A standby is intended, so it is neither an alarm nor an error of the check."""
+    cluster = Cluster()
+    cluster.order("deb1", reason="new kernel")
+    status, core = cluster.status(node), cluster.world.hosts[node].core
+    hb_line = instance_document(core, core.instances["svc1"])["notes"][0]
+    for screen in (status_text(status), status_page(status, [], ""), *caveats(status)[:1], hb_line):
+        assert all(
+            word in " ".join(screen.split()) for word in ("standby", "anna", "2026-01-0", "new kernel")
+        )
+    assert list(takeover_obstacles(status)) == status["alarms"] == []
+    metrics = metrics_text(status, 0.0)
+    assert 'node_standby{node="deb1"} 1' in metrics
+    assert 'node_standby{node="deb2"} 0' in metrics
+
+
+def test_orders_survive_the_store_and_the_wire_even_without_services():
+    """The reason is longer than one note, and is not ASCII."""
+    stored = Stored(1, standby=(ORDER,))
+    assert decode_copy(encode_copy(stored, 1, copy_bytes_for(0))).stored == stored
+    encoder, decoder = TableEncoder(), TableDecoder()
+    for orders in ((ORDER,), (ORDER._replace(stage=Stage.ONLINE),), ()):
+        assert decoder.decode(encoder.encode((), orders)) == ((), orders)
+
+
+@pytest.mark.parametrize("junk", [[[]], [["deb1", "x", 1]], [["deb1", 1, 99]], [5]])
+def test_invalid_orders_make_a_table_malformed(junk):
+    """The decoder raises only its own exception."""
+    data = TableEncoder().encode((), junk)
+    assert b"[" in zlib.decompress(data)
+    with pytest.raises(MalformedError):
+        TableDecoder().decode(data)
