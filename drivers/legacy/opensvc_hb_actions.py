@@ -13,7 +13,7 @@ MONITOR = "monitor"  # the action is skipped: the daemon's resource monitor deci
 REFUSED = "refused"
 
 MEANINGS = {
-    ORDER: "start stop restart switch takeover move shutdown freeze thaw",
+    ORDER: "start stop restart switch takeover move giveback shutdown freeze thaw",
     WHEN_OFF: "delete deploy provision purge unprovision",
     WHEN_IDLE: "boot",
     MONITOR: "resource_monitor toc",
@@ -27,7 +27,7 @@ HARMLESS_PREFIXES = ("collector_", "compliance_", "json_", "print", "push", "syn
 
 _BY_RID = "for maintenance type hbmgr hold {0}, then start or stop with --rid"
 INSTEAD = {
-    "type switch --to NODE": "giveback migrate",
+    "type switch --to NODE": "migrate",
     "type stop, then sync resync, then start": "resync",
     "the heartbeat runs one instance: remove [hb#N] to have more": "scale",
     "type hbmgr off {0} to end it, or hbmgr hold {0} and name resources with --rid": "pg_freeze pg_kill",

@@ -80,6 +80,8 @@ def give_order(name, action, options, log, by_agent):
         if action == "move" and not to:
             raise DaemonError("name the node: move --to NODE")
         log.info(DAEMON.order("switch", name, reason, to=to or ("" if runs_here(name) else local_node)))
+    elif action == "giveback":
+        log.info(DAEMON.order(action, name, reason))
     elif is_local and action in ("stop", "restart") and known(name).get("state") in IDLE:
         log.info("%s does not run here: nothing was done" % name)
     elif action == "restart":

@@ -1,4 +1,4 @@
-"""svcmgr switch and freezestop: who moves a service that a heartbeat drives, and one that none does?
+"""svcmgr switch, giveback and freezestop: who moves a service that a heartbeat drives, or that none does?
 
 The daemon moves a service that the heartbeat drives, with or without --cluster. Another service is stopped
 here, and started on the other node by its svcmgr over ssh; a stop that fails is undone.
@@ -28,12 +28,12 @@ COMMAND_LIMIT_S = 7 * 86400.0
 SSH_EXTRA_S = 120.0
 
 NO_DESTINATION = "a destination node must be provided for the switch action"
-NO_HEARTBEAT = "no heartbeat drives this service: use stop, then freeze"
+NO_HEARTBEAT = "no heartbeat drives this service: use "
 
 
 @dataclass(eq=False)
 class Handover:
-    """The two actions, on one service after another."""
+    """These actions, on one service after another."""
 
     loader: Loader  # loads this node's services
     options: Options  # as on the command line
@@ -68,13 +68,15 @@ class Handover:
             log.error(f"the stop failed, so it was started here again{'' if is_back else ', in vain'}")
         return stop_status or self._start_remotely(service, self.destination)
 
-    def freezestop(self, svcname: str) -> int:
-        """Stop and freeze a service on this node through the daemon; return an exit code."""
+    def order(self, svcname: str, verb: str) -> int:
+        """Have the daemon do `freeze-stop` or `giveback`; return an exit code."""
         # Raises HbError: there is no such service, or its file is refused.
         if not _is_driven(self.loader.service(svcname, self.options.cluster)):
-            self.loader.log(svcname).error(NO_HEARTBEAT)
+            self.loader.log(svcname).error(
+                NO_HEARTBEAT + ("switch --to NODE" if verb == "giveback" else "stop, then freeze")
+            )
             return int(ExitCode.FAILED)
-        return self._send_order(svcname, "freeze-stop")
+        return self._send_order(svcname, verb)
 
     def _destination_error(self, service: Service, is_driven: bool) -> str:
         if self.destination not in (*service.nodes, *service.drpnodes):

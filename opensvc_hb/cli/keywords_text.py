@@ -43,6 +43,7 @@ def all_tables(finder: DriverFinder) -> tuple[list[Table], list[str]]:
         Table("every resource on disks", ("reservation",), on_disks, sections.RESERVATION_KEYWORDS),
         Table("[subset#TYPE:NAME]", ("subset",), subset, sections.SUBSET_KEYWORDS),
         Table("[stonith#N]", (sections.STONITH,), stonith, sections.STONITH_KEYWORDS),
+        Table("[check#N]", ("check",), "What every node checks: docs/placement.md.", sections.CHECK_KEYWORDS),
     ]
     problems: list[str] = []
     by_keywords: dict[tuple[Any, ...], list[type[Resource]]] = {}

@@ -146,7 +146,8 @@ class _Command:
             **sync_commands.handlers(loader, line, cluster, self.progress),
             "switch": lambda svcname: self._handover().switch(svcname),
             "resource_monitor": self._resource_monitor,
-            "freezestop": lambda svcname: self._handover().freezestop(svcname),
+            "freezestop": lambda svcname: self._handover().order(svcname, "freeze-stop"),
+            "giveback": lambda svcname: self._handover().order(svcname, "giveback"),
         }
 
     def run_on(self, svcname: str) -> int:

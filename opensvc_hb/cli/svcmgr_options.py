@@ -65,6 +65,7 @@ ACTION_HELP: Mapping[str, str] = {
     "edit_config": "edit the service's file; it is replaced when the new text is right",
     "logs": "print the service's log",
     "switch": "stop the service here and start it on another node",
+    "giveback": "have the heartbeat move the service to the first of its nodes that can take it",
     "resource_monitor": "look at the monitored resources, restart one that is down, tell the heartbeat",
     "freezestop": "have the heartbeat stop the service here, and keep it stopped",
     "stonith": "switch another node off by [stonith#N], if the heartbeat does not hear it",

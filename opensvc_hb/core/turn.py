@@ -40,7 +40,6 @@ from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.snapshot import make_beat, make_record, record_sent
 from opensvc_hb.core.queries.summarise import is_current, summary_of
 from opensvc_hb.core.queries.takeover_candidates import (
-    TakeoverReadiness,
     candidates,
     outage_reason,
     why_no_candidate,
@@ -366,6 +365,7 @@ GOAL_STATES: Mapping[Verb, frozenset[State]] = {
     Verb.FORCE_START: frozenset({State.STARTED}),
     Verb.FORCE_STOP: frozenset({State.STOPPED}),
     Verb.SWITCH: frozenset(),
+    Verb.GIVEBACK: frozenset(),
 }
 
 
@@ -402,7 +402,7 @@ def _restart_note(turn: Turn, instance: Instance) -> str:
     name = instance.service
     problem = obstacle(turn.config.services[name], instance) or instance.health.missing_prerequisite
     peers = candidates(turn.current(), name)
-    others = " or ".join(item.node for item in peers if item.readiness is TakeoverReadiness.READY)
+    others = " or ".join(item.node for item in peers if item.can_take(even_unfit=True))
     if not others and problem:
         return f"it starts nowhere now: here {problem}; {why_no_candidate(turn.current(), name)}"
     if not others:

@@ -205,7 +205,7 @@ class EffectExecutor:
         elif isinstance(effect, fx.WatchServices):
             self.statuses.watch(svcname for _name, svcname in effect.services)
         elif isinstance(effect, fx.ProbeService):
-            self.statuses.probe_next(effect.svcname)
+            self.statuses.probe_next(effect.svcname, False)  # a running evaluation may answer sooner
         elif isinstance(effect, (fx.FenceNode, fx.CancelFencing)):
             self.fence(effect)
         elif isinstance(effect, fx.ResetNode):

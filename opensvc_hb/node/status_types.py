@@ -91,6 +91,8 @@ class ServiceStatus(TypedDict, total=False):
     instances: dict[str, InstanceStatus]
     rule: RuleStatus
     monitored: list[MonitorStatus]
+    checks: dict[str, str]  # the last result of each check here: up, down or unknown
+    placement: Optional[RuleStatus]  # why it moves, stays, or is away from its first node; the ID may be ""
     cannot_start: dict[str, str]  # for each node, why it could not start the service; "" if it could
 
 

@@ -167,12 +167,12 @@ class Configuration:
         """Return the entry that applies for a keyword, considering scopes and [DEFAULT]; else None."""
         # As with the agents, an inherited key with a more specific scope beats the section's own key with a
         # less specific one. `scopes`: the possible `key@...`, in the order tried (`agent/config/scopes`);
-        # () for a keyword that cannot be scoped.
+        # () for a keyword that cannot be scoped. A [check#N] inherits nothing.
         if keyword not in self.keywords:
             return None
         keys = [f"{keyword}@{scope}" for scope in scopes] if keyword in self.scoped else []
         for key in (*keys, keyword):
-            for source in (section, DEFAULT):
+            for source in (section,) if section.startswith("check#") else (section, DEFAULT):
                 entry = self.own(source, key)
                 if entry is not None:
                     return entry

@@ -7,7 +7,7 @@ start and stop, not the reverse.
 
 from __future__ import annotations
 
-from opensvc_hb.agent.resource import Keyword, Kind, Resource, Status
+from opensvc_hb.agent.resource import Keyword, Kind, Resource, Status, seconds
 
 UNDETERMINED = "unable to determine cluster service state"
 NOT_RUNNING = "open-ha daemons are not running"
@@ -39,6 +39,12 @@ class HbOpenHa(Resource):
             "The service's name in the heartbeat; by default its own name.",
             convert=heartbeat_name,
             kind=Kind.WORD,
+        ),
+        Keyword(
+            "failback",
+            "Seconds for which an earlier node must be ready before the service returns there; default no.",
+            convert=lambda text: 0.0 if text.lower() == "no" else seconds(text),
+            kind=Kind.NUMBER,
         ),
     )
 

@@ -22,13 +22,14 @@ from opensvc_hb.core.model.messages import FILE_DIGEST_CHARS
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.node.ownership import Holding
 from opensvc_hb.parsing.ini import DEFAULT
-from opensvc_hb.parsing.values import Kind
+from opensvc_hb.parsing.values import Kind, seconds
 
 HEARTBEAT_TYPE = "openha"
 _A_MONTH_S = 30 * 86400
 
 _TYPE = Keyword("type", "", kind=Kind.WORD)
 _NAME = Keyword("name", "", kind=Kind.WORD)
+_FAILBACK = Keyword("failback", "", seconds)
 _BY_NAME = {keyword.name: keyword for keyword in (*DEFAULT_KEYWORDS, *RESOURCE_KEYWORDS)}
 
 
@@ -76,6 +77,7 @@ def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
                 obstacle=first_error,
                 file=file_digest(config),
                 file_at=written_at(config),
+                failback_s=_value(config, section, _FAILBACK) or 0.0,  # `no` is not a number
             )
     return None
 

@@ -108,11 +108,14 @@ def declare(loader: Loader, lookup_s: float = LOOKUP_S) -> Declarations:
 def _with_resources(declaration: Declaration, service: Optional[Service], problems: list[str]) -> Declaration:
     """Add the resources' holdings and monitoring to a declaration; `problems` collects their errors."""
     obstacle = "" if service is not None else problems[0] if problems else "its file cannot be read"
+    checks = () if service is None else service.checks
     return replace(
         declaration,
         holds=file_holdings(service, errors=problems),
         monitoring=monitoring_of(service),
         obstacle=obstacle,
+        required_checks=tuple(check.rid for check in checks if not check.optional),
+        check_timeout_s=max((check.timeout_s for check in checks), default=0.0),
         fences=service.fences if service is not None else (),
         reserves=service is not None and bool(service.reservations),
         replicates=replica_names(service),

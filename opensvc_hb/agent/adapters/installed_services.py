@@ -165,10 +165,12 @@ class InstalledServices:
         return str(ConfigurationError(config.file.path, entry.line, f"{DEFAULT}.autostart_node", problem))
 
     def _ignored(self, config: ResolvedConfig) -> Iterator[str]:
-        """Report disk sections in the older syntax, which agent 2.1 ignores when it starts the service."""
+        """Report checks, and disk sections in the older syntax, which agent 2.1 ignores at a start."""
         for section, line in config.file.section_lines.items():
             family, _, number = section.partition("#")
             kind = OLD_DISK_SECTIONS.get(family)
+            if family == "check":
+                yield f"{config.file.path}:{line}: {section}: only the embedded agent runs checks: remove it"
             if self._agent.family is Family.V2 and kind:
                 problem = f"{self._agent.name} ignores it: write [disk#{number}] and type = {kind}"
                 yield str(ConfigurationError(config.file.path, line, section, problem))

@@ -18,10 +18,12 @@ from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.config.scopes import scopes_of
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, fault_text
+from opensvc_hb.agent.monitoring.checks import run_checks
 from opensvc_hb.agent.resource import Concern
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.service.writable_programs import permission_notices
+from opensvc_hb.core.queries.health import CHECK_RESULTS
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.node.ownership import HoldingKind
@@ -87,6 +89,9 @@ def _service_findings(loader: Loader, service: Service, file: Configuration) -> 
                 yield Finding(_with_location(file, scopes, member.rid, text.keyword, text), prevents)
             elif not member.monitor and service.of_group("hb"):
                 yield Finding(_with_location(file, scopes, member.rid, text.keyword, text), is_hint=True)
+    for rid, status, detail in run_checks(service):
+        text = f"{CHECK_RESULTS[status]} here ({detail})"
+        yield Finding(_with_location(file, scopes, rid, "check", text), status == "unknown", status == "down")
     yield from _command_findings(service, file, scopes)
     yield from (Finding(str(notice)) for notice in permission_notices(service, file))
 

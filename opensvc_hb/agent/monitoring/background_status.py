@@ -10,6 +10,7 @@ import time
 from typing import Any
 
 from opensvc_hb.agent.drivers import DRIVER_ERRORS
+from opensvc_hb.agent.monitoring.checks import run_checks
 from opensvc_hb.agent.monitoring.resource_monitor import is_busy, restarted_members
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.service.holdings import all_holds_of, protect
@@ -37,6 +38,9 @@ def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
         document["lacks"] = _missing_prerequisite(loader, service)
     elif not busy and is_started(root, svcname):
         _reannounce(loader, service)
+    if service.checks:
+        target = loader.ask_daemon({"request": "instance", "service": svcname}).get("wish") or {}
+        document["checks"] = [] if target.get("word") == "off" else run_checks(service)
     return document
 
 

@@ -21,7 +21,7 @@ from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, NoDriver, faul
 from opensvc_hb.agent.resource import Resource, ResourceContext
 from opensvc_hb.agent.service import declared_keywords
 from opensvc_hb.agent.service.declared_keywords import COMMON_BY_NAME, TYPE, SectionKeywords, suggest_keyword
-from opensvc_hb.agent.service.model import Service, ServiceResource, log_name, subset_names
+from opensvc_hb.agent.service.model import Check, Service, ServiceResource, log_name, subset_names
 from opensvc_hb.errors import SHOWN_MAX, ConfigurationError, ConfigurationErrors
 from opensvc_hb.parsing.fence_arguments import FENCE_AGENT_NAME, fence_agent_args
 from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry, Notice
@@ -99,8 +99,9 @@ class ServiceBuilder:
         members: list[ServiceResource] = []
         parallel: set[str] = set()
         fences: list[tuple[str, ...]] = []
+        checks = {name: self._check(name) for name in self.file.sections if name.startswith("check#")}
         for section in self.file.sections:
-            if section in (DEFAULT, ENV, *INTERNAL_SYNCS):
+            if section in (DEFAULT, ENV, *INTERNAL_SYNCS) or section in checks:
                 continue
             if subset_name(section):
                 if self._read_section(section, declared_keywords.SUBSET_SECTION).get("parallel"):
@@ -132,6 +133,7 @@ class ServiceBuilder:
             defaults=defaults,
             notices=tuple(self.notices),
             fences=tuple(fences),
+            checks=tuple(filter(None, checks.values())),
         )
 
     def _service_type(self, defaults: Mapping[str, Any]) -> str:
@@ -230,6 +232,15 @@ class ServiceBuilder:
             triggers={name: values[name] for name in filter(values.get, _TRIGGER_NAMES)},
         )
 
+    def _check(self, section: str) -> Optional[Check]:
+        """Return the check of a section; None if it is disabled here."""
+        values = self._read_section(section, declared_keywords.CHECK_SECTION)
+        problem = "timeout is at most 20" if values["timeout"] > 20 else sections.section_name_error(section)
+        if problem:  # both calls of a check must fit into the time of a status
+            self._error(self.file.section_lines[section], section, problem)
+        check = Check(section, values["check"], values["timeout"], values["optional"])
+        return None if self._is_disabled(values) else check
+
     def _fence_command(self, section: str) -> tuple[str, ...]:
         """Return the fence command of a stonith section; () if the section is invalid or disabled."""
         kind = str(self._value(section, TYPE) or "").lower()
@@ -324,6 +335,9 @@ class ServiceBuilder:
             # the service would still run, and other nodes could write to its disks
             remedy = f"write {_SCSIRESERV_NAMES[0]}" if _SCSIRESERV_NAMES[0] in known else "remove it"
             self._error(entry.line, where, f"no disk would be reserved by this: {remedy}")
+            return
+        if family == "check" and entry.keyword in COMMON_BY_NAME:
+            self._error(entry.line, where, "a check runs on all nodes, and nothing starts or stops it")
             return
         foreign = foreign_keywords.classify_keyword(drivers.group_of(family), entry.keyword)
         if foreign is None:

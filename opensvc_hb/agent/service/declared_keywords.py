@@ -79,6 +79,7 @@ def is_on_disks(driver: type[Resource]) -> bool:
 TYPE = Keyword("type", "Chooses the driver.", scopable=True, kind=Kind.WORD)
 DEFAULT_SECTION = _index_keywords(DEFAULT_KEYWORDS)
 SUBSET_SECTION = _index_keywords(sections.SUBSET_KEYWORDS)
+CHECK_SECTION = _index_keywords(sections.CHECK_KEYWORDS)
 STONITH_SECTION = _index_keywords((*sections.STONITH_KEYWORDS, *RESOURCE_KEYWORDS))
 COMMON = (*RESOURCE_KEYWORDS, *RESERVATION_KEYWORDS)
 COMMON_BY_NAME = {
@@ -89,7 +90,7 @@ COMMON_BY_NAME = {
 def find_keyword(finder: DriverFinder, config: ResolvedConfig, section: str, keyword: str) -> Keyword:
     """Return the declaration of a keyword in a section; an unknown keyword gets a minimal one."""
     family = section.partition("#")[0]
-    known = COMMON_BY_NAME.get(keyword)
+    known = (CHECK_SECTION.by_name if family == "check" else COMMON_BY_NAME).get(keyword)
     if section != DEFAULT and family != ENV:
         try:
             type_name = config.value(section, TYPE) or ""

@@ -55,6 +55,15 @@ class ServiceResource(NamedTuple):
         return section_name(name) in (self.rid, self.rid.partition("#")[0], self.group)
 
 
+class Check(NamedTuple):
+    """An enabled [check#N]. It is no resource: nothing starts or stops it, and no status counts it."""
+
+    rid: str
+    argv: tuple[str, ...]
+    timeout_s: float
+    optional: bool
+
+
 class Service(NamedTuple):
     """A service as this node sees it."""
 
@@ -69,6 +78,7 @@ class Service(NamedTuple):
     defaults: Mapping[str, Any]  # the values of [DEFAULT] on this node, converted, by keyword
     notices: tuple[Notice, ...] = ()
     fences: tuple[tuple[str, ...], ...] = ()  # the fence commands, one for each [stonith#N]
+    checks: tuple[Check, ...] = ()
 
     @property
     def enabled(self) -> list[ServiceResource]:

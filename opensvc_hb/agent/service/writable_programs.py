@@ -50,6 +50,7 @@ def find_password(file: Configuration) -> Optional[Entry]:
 
 def _programs(service: Service) -> Iterator[tuple[str, str, str]]:
     """Yield the section, keyword and path of each program that runs as root for a service."""
+    yield from ((check.rid, "check", check.argv[0]) for check in service.checks if "/" in check.argv[0])
     commands: Sequence[str] = service.defaults["pre_monitor_action"]
     if commands:
         yield DEFAULT, "pre_monitor_action", commands[0]

@@ -32,6 +32,7 @@ VERBS: Mapping[str, str] = {
     "force-start": "declare a service STARTED here; runs nothing",
     "force-stop": "declare a service STOPPED here after a failure; runs nothing",
     "switch": "move a service to another node; with --to NODE, on any node",
+    "giveback": "move a service to the first of its nodes that can take it",
 }
 
 # Verbs that apply to a service on all its nodes; they have no --force.
@@ -48,7 +49,7 @@ DAILY: Sequence[tuple[str, Sequence[str]]] = (
     ("show the state", ("status", "links", "check", "web")),
     ("show the history", ("events", "report")),
     ("run a service", ("add", "on", "retry", "remove")),
-    ("move a service", ("switch", "drill")),
+    ("move a service", ("switch", "giveback", "drill")),
     ("end a service, or work on it", ("off", "hold")),
     ("work on this node", ("standby", "online", "leave", "reload")),
 )
@@ -207,6 +208,10 @@ def _add_service(add: AddCommandParser) -> None:
     new.add_argument(
         "--kw", action="append", default=[], metavar="SECTION.KEYWORD=TEXT", help="what else it says"
     )
+    new.add_argument(
+        "--check", action="append", default=[], metavar="COMMAND", help="exits with 0 on a fit node"
+    )
+    new.add_argument("--failback", metavar="SECONDS", help="after which it returns to its first node")
     new.add_argument("--start", action="store_true", help="start it, too")
     new.add_argument("--dry-run", action="store_true", help="show the file and the steps; write nothing")
     remove = add("remove", "stop a service on all nodes and remove its file; its data stay")

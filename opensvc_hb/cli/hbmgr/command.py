@@ -105,7 +105,7 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
         if not options.to.strip():
             raise WrongInvocation("switch: the name of the node after --to is empty")
         message["to"] = options.to.strip()
-    if options.command == "switch" or (options.command in _STOPS and sys.stdin.isatty()):
+    if options.command in ("switch", "giveback") or (options.command in _STOPS and sys.stdin.isatty()):
         _check_stop(options, node_root, services)
     if options.command in ("stop", "freeze-stop"):
         _warn_of_downtime(options, node_root, services)

@@ -285,8 +285,11 @@ def _successors_text(service: st.ServiceStatus) -> str:
 def _detail_lines(node: str, service: st.ServiceStatus, zone: Optional[tzinfo]) -> list[str]:
     """Return the lines below a service: since when it runs here, its rule, its freeze, its action."""
     own = service["instances"][node]
-    rule = service["rule"]
-    texts = [f"{rule['id']} {rule['sentence']}".strip()]
+    texts = [
+        f"{rule['id']} {rule['sentence']}".strip()
+        for rule in (service["rule"], service.get("placement"))
+        if rule
+    ]
     if origin := own.get("origin"):
         texts.insert(0, _origin_text(origin, zone))
     if len(service["nodes"]) > 2:  # with two nodes the successor is obvious

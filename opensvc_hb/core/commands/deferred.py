@@ -35,6 +35,7 @@ _DEPENDS_ON_PEERS: Mapping[Verb, frozenset[State]] = {
     Verb.FREEZE_START: _NOT_STARTED,
     Verb.FORCE_START: _ALL_STATES - {State.STARTED},
     Verb.SWITCH: frozenset({State.STARTED}),
+    Verb.GIVEBACK: frozenset({State.STARTED}),
     Verb.RETRY: _ALL_STATES - FAILED,
 }
 

@@ -37,6 +37,7 @@ from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.peers.fencing import declare_dead
 from opensvc_hb.core.peers.openha_peer import never_starts
 from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.queries.ranking import ranked_nodes
 from opensvc_hb.core.queries.silence_times import unreadable_until
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import refusal, thaw_hint, why_no_candidate, why_not_on
@@ -55,7 +56,7 @@ from opensvc_hb.errors import ExitCode
 _ALIVE = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.NOT_UNDERSTOOD)
 _MAY_RUN_THERE = UP | UNDER_WAY
 # Verbs that have no effect while the agent refuses to act.
-_AGENT_VERBS = frozenset({Verb.START, Verb.STOP, Verb.SWITCH, Verb.FREEZE_STOP})
+_AGENT_VERBS = frozenset({Verb.START, Verb.STOP, Verb.SWITCH, Verb.GIVEBACK, Verb.FREEZE_STOP})
 
 
 def run_command(turn: Turn, event: CommandGiven) -> None:
@@ -269,14 +270,31 @@ def _switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     if event.to == turn.config.node:
         turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: already STARTED on {event.to}")
         return
-    why = why_not_on(turn.current(), instance.service, event.to) if event.to else ""
-    why_none = "" if event.to else why_no_candidate(turn.current(), instance.service)
+    why = why_not_on(turn.current(), instance.service, event.to, event.force) if event.to else ""
+    why_none = "" if event.to else why_no_candidate(turn.current(), instance.service, event.force)
     if why or why_none:
         why = why or f"since nobody could take it: {why_none}"
         _refuse(turn, event, ExitCode.REFUSED, f"it stays here, {why}")
         return
     instance = _add_waiter(turn, instance, event)
     begin_move(turn, instance, event.to, _command_text(event), kind="operator", force=event.force)
+
+
+def _giveback(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+    """Handle `giveback`: switch the service to the best node that can take it, wherever it runs."""
+    name, peer = instance.service, remote_switch.running_peer(turn, instance.service)
+    runs_on = turn.config.node if instance.state in UP else "" if peer is None else peer.node
+    reason, obstacles = event.reason or "giveback", ""
+    for node in ranked_nodes(turn.current(), name) if runs_on else ():
+        if node == runs_on:
+            break
+        why = remote_switch.switch_obstacle(turn, instance, node)
+        if not why:
+            _switch(turn, instance, replace(event, verb=Verb.SWITCH, to=node, reason=reason))
+            return
+        obstacles += f"; {why}"
+    text = f"it stays on {runs_on}, its best node now" if runs_on else "it runs on no node that is heard"
+    turn.reply(event.command_id, ExitCode.DONE, f"{name}: {text}{obstacles}")
 
 
 def _start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
@@ -392,6 +410,7 @@ _VERB_HANDLERS: Mapping[Verb, Callable[[Turn, Instance, CommandGiven], None]] = 
     Verb.FORCE_START: _force_start,
     Verb.FORCE_STOP: _force_stop,
     Verb.SWITCH: _switch,
+    Verb.GIVEBACK: _giveback,
 }
 
 

@@ -165,6 +165,7 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
         until_on = record.until_on or (record.frozen_by, record.frozen_reason) == ("", NEW_SERVICE_REASON)
         freeze_texts = (record.frozen_by, record.frozen_reason, record.frozen_wall)
         freeze = Freeze(*freeze_texts, until_on, record.frozen_taken)
+    moves = tuple(min(at, turn.now) for at in record.moves)
     instance = Instance(
         service=name,
         state=stored_state,
@@ -176,7 +177,7 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
         freeze=None if will_freeze else freeze,
         lease_exempt=record.lease_exempt and stored_state is State.FROZEN_START,
         target=record.target,
-        monitored=MonitoredResources(moves=tuple(min(at, turn.now) for at in record.moves)),
+        monitored=MonitoredResources(moves=moves, owed_to=frozenset(record.owed_to)),
         uninformed=frozenset(record.uninformed_peers) | uninformed_peers(turn.current(), name, is_new),
     )
     instance = pending_stop.then_become(instance, record.ends_as, freeze if will_freeze else None)

@@ -171,11 +171,14 @@ class Service:
     # daemon's actions
     is_disabled: bool = False
     asks_ahead: bool = False  # one of its drivers has slow checks that can run before a start (prefetch)
+    required_checks: tuple[str, ...] = ()  # the IDs of the checks that are not optional
+    check_timeout_s: float = 0.0  # the longest timeout of a check; 0 without checks
+    failback_s: float = 0.0  # 0 for no failback
 
     @property
     def has_start_order(self) -> bool:
         """Whether a node lets better nodes start first; otherwise the offers of the two nodes decide."""
-        return len(self.nodes) > 2
+        return len(self.nodes) > 2 or bool(self.required_checks)
 
     def role(self, node: str) -> Role:
         return Role.PRIMARY if self.nodes[0] == node else Role.SECONDARY
@@ -195,6 +198,7 @@ class Policies:
     fence_delay_s: float = 5.0
     # reset this node if a peer has acquired its lease unnoticed (poison pill)
     resets_at_once: bool = False
+    monitor_interval_s: float = 10.0
 
 
 @dataclass(frozen=True)

@@ -175,6 +175,7 @@ class ResourcesReported(Event):
     failed: Optional[tuple[ResourceReport, ...]] = None
     all_up: bool = False  # every needed resource reports that it is up
     missing: Optional[str] = None  # why a start here would fail; None if not checked
+    checks: Optional[tuple[ResourceReport, ...]] = None  # the results of `[check#N]`; None without a status
 
 
 @dataclass(frozen=True)

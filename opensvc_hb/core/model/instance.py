@@ -189,6 +189,7 @@ class Move:
     delay_s: float = 0.0  # how long this rule and this peer must apply without a break
     is_alarm: bool = False
     is_counted: bool = True  # whether `max_moves` counts and limits the move
+    is_serial: bool = False  # whether the move waits while another service stops here or is handed over
     since: float = 0.0  # since when this rule and this peer apply; a planner does not set it
 
     @property
@@ -204,6 +205,8 @@ class InstanceHealth:
     all_up: bool = False  # whether each needed resource is up
     missing_prerequisite: str = ""  # the reason why a start would fail here; it never prevents a takeover
     failed_check: str = ""  # the check that makes this node unfit, beginning with its ID; "" for none
+    checks: tuple[ResourceReport, ...] = ()  # the last result of each check
+    passing_since: Optional[float] = None  # since when the checks of this unfit node pass again
     detail: str = ""  # the message of the last action, for people
     status_unknown: bool = False  # whether the probe of a FROZEN_STOP failed; beats then announce UNKNOWN
     force_started: bool = False  # whether only `force-start` says that it runs; then nothing is restarted
@@ -229,7 +232,7 @@ class Instance:
     pending: tuple[Waiter, ...] = ()  # the operators' commands that wait for an answer
     contested: bool = False  # whether a peer may have run it too; its addresses are then announced again
     holding_rule_id: str = ""  # the ID of the rule that last held the instance; the journal gets only changes
-    monitored: MonitoredResources = NO_RECORDS  # the monitored resources, with their restarts and the moves
+    monitored: MonitoredResources = NO_RECORDS  # the monitored resources, and the automatic moves
     target: Optional[TargetOrder] = None  # the newest known target; None if no operator has set one
     replica: Optional[Replica] = None  # this node's copy of replicated disks; None before the first probe
     uninformed: frozenset[str] = frozenset()  # peers that do not know yet that this node has the service

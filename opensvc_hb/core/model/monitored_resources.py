@@ -42,10 +42,11 @@ class WatchedResource:
 
 @dataclass(frozen=True)
 class MonitoredResources:
-    """All of an instance's monitored resources."""
+    """All of an instance's monitored resources, and its automatic moves, past and owed."""
 
     resources: tuple[WatchedResource, ...] = ()
-    moves: tuple[float, ...] = ()  # the times of the moves that the monitor of this node began, oldest first
+    moves: tuple[float, ...] = ()  # the times of the moves that this node began by itself, oldest first
+    owed_to: frozenset[str] = frozenset()  # the earlier nodes that were away during this run; see `failback`
     paused_until: Optional[float] = None  # the earliest time of the next restart; None for no pause
     is_prepared: bool = False  # `pre_monitor_action` has run
 

@@ -69,6 +69,7 @@ class Verb(enum.Enum):
     FORCE_START = "force-start"
     FORCE_STOP = "force-stop"
     SWITCH = "switch"  # not in OpenHA: stop the service here and leave it to the next node
+    GIVEBACK = "giveback"  # not in OpenHA: a switch to the service's best node
     ON = "on"  # not in OpenHA, like the verbs below: a target for the service on all its nodes
     OFF = "off"
     HOLD = "hold"

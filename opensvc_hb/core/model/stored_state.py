@@ -34,6 +34,7 @@ class StoredInstance:
     ends_as: Optional[State] = None
     uninformed_peers: tuple[str, ...] = ()  # as in `Instance`
     moves: tuple[float, ...] = ()  # `MonitoredResources.moves`, by the clock of the boot that stored them
+    owed_to: tuple[str, ...] = ()  # as in `MonitoredResources`
     start_error: Optional[str] = None  # `NextStart.last_error`
 
 

@@ -46,12 +46,12 @@ class Summary:
     being_probed: tuple[str, ...] = ()  # instances with a running action of `PROBING_ACTIONS`
     offering: tuple[str, ...] = ()  # instances with an open offer
     handing: tuple[str, ...] = ()  # instances that are being switched to another node
-    moving: tuple[str, ...] = ()  # instances that wait for an automatic move
+    moving: tuple[str, ...] = ()  # instances with a `Move`
     moved: tuple[str, ...] = ()  # those that the monitor of this node has moved lately
     requesting: tuple[str, ...] = ()  # instances with an open request to a peer for a switch
     paused: tuple[str, ...] = ()  # instances whose start is postponed, or whose disks were just taken
     pausing: tuple[str, ...] = ()  # instances that wait before the next restart of a resource
-    # started instances with monitored resources: hb name and svcname
+    # instances with checks, and started ones with monitored resources: hb name and svcname
     watched: tuple[tuple[str, str], ...] = ()
     idle: tuple[str, ...] = ()  # instances that a decision may start
     awaiting_exemption: tuple[str, ...] = ()  # FROZEN_START instances not acknowledged by all peers

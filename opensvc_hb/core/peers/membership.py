@@ -199,6 +199,8 @@ def _note_changes(turn: Turn, peer: Peer, table: dict[str, Entry], beat: Beat) -
         instance = turn.instances.get(name)
         if instance is None:
             continue
+        if entry.failed_check and entry.state is State.STARTED:  # the fault may be common to all nodes
+            turn.effects.append(fx.ProbeService(name, turn.config.services[name].svcname))
         epoch = max(entry.epoch, entry.highest_epoch)
         if epoch > instance.highest_epoch:
             turn.put(replace(instance, highest_epoch=epoch))
@@ -213,7 +215,7 @@ def _note_changes(turn: Turn, peer: Peer, table: dict[str, Entry], beat: Beat) -
                 sent_at_s=beat.sent_at or None,
             )
             turn.journal(name, "peer state", f"{peer.node}: {old_state} -> {entry.state.name}", facts=facts)
-    turn.dirty.update(set(peer.table) - set(table))
+    turn.dirty.update(set(peer.table) - set(table), turn.summary().moving)
     turn.send()  # our acknowledgement is what the peer may be waiting for
 
 

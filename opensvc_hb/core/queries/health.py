@@ -88,6 +88,7 @@ _STATUS_BY_TEXT: Mapping[str, AgentStatus] = {
 ALARM_PREFIX = "alarm: "
 # Prefix of the message of a resource that was stopped cleanly; the rest names who is working on it.
 STOPPED_TEXT = "stopped cleanly, not by the cluster"
+CHECK_RESULTS = {"up": "passes", "down": "fails", "unknown": "cannot be run"}  # by `ProbeStatus` value
 _IGNORED_GROUPS = ("hb#", "sync#", "stonith#", "task#")
 
 
@@ -133,6 +134,10 @@ def alarms_of(document: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
 
 def _messages(log: str) -> list[str]:
     return [line.partition(": ")[2] for line in log.split("\n")]
+
+
+def check_text(check: ResourceReport) -> str:
+    return f"{check.rid} {CHECK_RESULTS[check.status.value]} here ({check.detail})"
 
 
 def still_up(probes: Iterable[ResourceProbe]) -> str:

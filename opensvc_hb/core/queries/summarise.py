@@ -159,9 +159,10 @@ def _groups(state: NodeState, instance: Instance) -> dict[str, Any]:
         "requesting": instance.switchover.request is not None,
         "paused": start.paused_until or instance.disk_loss.unsure_until or start.waits_for,
         "pausing": instance.monitored.paused_until is not None,
-        "moving": instance.move is not None and instance.move.to,
+        "moving": instance.move,
         "moved": instance.monitored.moves,
-        "watched": runs and service is not None and service.monitoring.resources,
+        "watched": service is not None
+        and (service.check_timeout_s or (runs and service.monitoring.resources)),
         "idle": instance.state in IDLE,
         "awaiting_exemption": instance.state is State.FROZEN_START and not instance.lease_exempt,
         "awaiting_unfreeze": instance.state is State.FROZEN_START and _is_target_on(instance),
@@ -194,6 +195,7 @@ def _entry(node: NodeState, instance: Instance, hides_stopped: bool) -> Entry:
         file_digest=_file_digest(service, instance),
         problem=_problem_text(instance, "" if service is None else obstacle(service, instance))
         or lease_block(node, instance)
+        or one_line(instance.health.failed_check)
         or ("it is in standby" if instance.state in IDLE and node.in_standby() else ""),
         monitor_moves=len(instance.monitored.moves),
         start_failed=instance.next_start.last_error is not None,
@@ -214,7 +216,9 @@ def _file_digest(service: Optional[Service], instance: Instance) -> str:
     replica = instance.replica
     if service.replicates and replica is not None and replica.report.lacks:
         return COPY_IS_OLD
-    is_unable = obstacle(service, instance) or instance.health.missing_prerequisite
+    is_unable = (
+        obstacle(service, instance) or instance.health.missing_prerequisite or instance.health.failed_check
+    )
     return CANNOT_START if is_unable and not failed_resources_text(instance) else service.file
 
 
@@ -261,5 +265,6 @@ def _record(instance: Instance) -> StoredInstance:
         ends_as=ends_as,
         start_error=instance.next_start.last_error,
         moves=tuple(map(math.ceil, instance.monitored.moves)),
+        owed_to=tuple(sorted(instance.monitored.owed_to)),
         uninformed_peers=tuple(sorted(instance.uninformed)),
     )

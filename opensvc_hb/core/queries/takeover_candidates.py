@@ -43,6 +43,10 @@ class Candidate:
     why: str = ""  # why the node cannot take the service, one line; "" if it can
     remedy: str = ""  # the command to type on that node; "" for none
 
+    def can_take(self, even_unfit: bool = False) -> bool:
+        """Tell whether the node can take the service now; with `even_unfit` its checks do not matter."""
+        return even_unfit if self.readiness is TakeoverReadiness.UNFIT else not self.why
+
     @property
     def text(self) -> str:
         """Return why the node cannot take the service, and what to do about that."""
@@ -85,25 +89,23 @@ def candidates(state: NodeState, name: str) -> tuple[Candidate, ...]:
 
 
 def could_take(state: NodeState, name: str, node: str, even_unfit: bool = False) -> bool:
-    """Tell whether a peer can take a service now; with `even_unfit` its checks do not matter."""
-    readiness = _candidate(state, state.config.services[name], node).readiness
-    return readiness is TakeoverReadiness.READY or (even_unfit and readiness is TakeoverReadiness.UNFIT)
+    return _candidate(state, state.config.services[name], node).can_take(even_unfit)
 
 
-def why_no_candidate(state: NodeState, name: str) -> str:
+def why_no_candidate(state: NodeState, name: str, even_unfit: bool = True) -> str:
     """Return why no other node could take a service over, with the remedies; "" if one could."""
     nodes = candidates(state, name)
-    if any(candidate.readiness is TakeoverReadiness.READY for candidate in nodes):
+    if any(candidate.can_take(even_unfit) for candidate in nodes):
         return ""
     return "; ".join(candidate.text for candidate in nodes) or "no other node may run it"
 
 
-def why_not_on(state: NodeState, name: str, node: str) -> str:
+def why_not_on(state: NodeState, name: str, node: str, even_unfit: bool = False) -> str:
     """Return why a service cannot be switched to the named peer; "" if it can."""
     others = {candidate.node: candidate for candidate in candidates(state, name)}
     if node not in others:
         return f"{node} is no other node of it: {' or '.join(others) or 'there is none'}"
-    return "" if others[node].readiness is TakeoverReadiness.READY else others[node].text
+    return "" if others[node].can_take(even_unfit) else others[node].text
 
 
 def outage_reason(state: NodeState, name: str) -> str:
@@ -117,7 +119,10 @@ def start_obstacles(state: NodeState, instance: Instance) -> dict[str, str]:
     service = state.config.services[instance.service]
     own = obstacle(service, instance) or instance.health.missing_prerequisite or lease_block(state, instance)
     local = refusal(state, instance.service) or own or exclusion(state, instance.service, state.config.node)
-    return {state.config.node: local, **{c.node: c.text for c in candidates(state, instance.service)}}
+    others = {
+        c.node: "" if c.can_take(even_unfit=True) else c.text for c in candidates(state, instance.service)
+    }
+    return {state.config.node: local, **others}
 
 
 # How long a daemon that was just heard may probe its services before it reports them.

@@ -173,14 +173,7 @@ MONITOR_RULES: tuple[MonitorRule, ...] = (
         MonitorVerdict.HOLD,
         "the monitored resource is down, and no other node can start the service, or reports it "
         "as stopped: repair the resource, or what is wrong there",
-        taker=frozenset(
-            {
-                TakeoverReadiness.BUSY,
-                TakeoverReadiness.UNABLE,
-                TakeoverReadiness.UNFIT,
-                TakeoverReadiness.EXCLUDED,
-            }
-        ),
+        taker=frozenset(TakeoverReadiness[name] for name in ("BUSY", "UNABLE", "UNFIT", "EXCLUDED")),
         alarm=True,
     ),
     MonitorRule(

@@ -9,4 +9,11 @@ PLACEMENT_RULES = {
     "Y7": "the service cannot move, and the standby is forced: it stops here",
     "A1": "the service should move, but has moved as often as max_moves allows: it stays until an operator "
     "moves it, or the window has passed",
+    "A2": "a check fails here, and monitor_action allows no move: the service stays",
+    "A3": "a check fails here, and no node where it passes can take the service: the service stays",
+    "A4": "a check fails here and passes on another node: the service moves once that node has checked again",
+    "A5": "a check fails here, and a node has just become better: the wait is one monitor_interval longer",
+    "A6": "failback: the service returns once an earlier node that was away has been ready for long enough",
+    "A7": "the service's file differs on the earlier node: there is no failback",
+    "A8": "a start has failed on the earlier node: no other service returns there until that is repaired",
 }

@@ -162,12 +162,12 @@ def needs_processing(state: NodeState, event: ResourcesReported) -> bool:
     """Tell whether an evaluation needs processing; most only repeat the known status."""
     # A node evaluates a thousand services again and again, and each turn of the event loop costs time.
     instance = state.instances.get(event.service)
-    if instance is None or instance.action is not None or not instance.verified:
+    if instance is None or instance.action is not None or not instance.verified or event.checks:
         return True
     health = instance.health
     is_settled = not (health.status_unknown or health.force_started or instance.state is State.UNKNOWN)
     is_unchanged = event.avail in (instance.resources, Avail.UNKNOWN) and not _reports_change(instance, event)
-    return not (is_settled and is_unchanged) or is_monitored(state, instance)
+    return not (is_settled and is_unchanged) or is_monitored(state, instance) or bool(health.checks)
 
 
 def _reports_change(instance: Instance, event: ResourcesReported) -> bool:

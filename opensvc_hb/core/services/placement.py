@@ -16,13 +16,17 @@ from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries import standby
 from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
-from opensvc_hb.core.services import resource_monitor, switchover
+from opensvc_hb.core.services import checks, failback, resource_monitor, switchover
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.turn import Turn, decision_inputs
 
 # In the order of precedence: standby, hard relations, checks, failback. Each is pure, and is asked at every
 # evaluation of a running service.
-_PLANNERS: tuple[Callable[[NodeState, Instance], Optional[Move]], ...] = (standby.plan_move,)
+_PLANNERS: tuple[Callable[[NodeState, Instance], Optional[Move]], ...] = (
+    standby.plan_move,
+    checks.plan,
+    failback.plan,
+)
 
 
 def wanted_move(state: NodeState, instance: Instance, now: float) -> Optional[Move]:
@@ -42,6 +46,12 @@ def wanted_move(state: NodeState, instance: Instance, now: float) -> Optional[Mo
     return move
 
 
+def is_due(turn: Turn, move: Optional[Move]) -> bool:
+    if move is None or turn.now < move.due_at:
+        return False
+    return not (move.is_serial and (turn.summary().ending or turn.summary().handing))
+
+
 def progress(turn: Turn, name: str) -> None:
     """Record the wanted move of a service, and begin the move once it has been wanted for its delay."""
     instance = turn.instances[name]
@@ -55,10 +65,10 @@ def progress(turn: Turn, name: str) -> None:
     if move != old:
         instance = turn.put_quiet(replace(instance, move=move))
     # A node that is merely not timed out yet may be dead.
-    if turn.now >= move.due_at and resource_monitor.is_fresh(turn.peers[move.to], turn.now):
+    if is_due(turn, move) and resource_monitor.is_fresh(turn.peers[move.to], turn.now):
         instance = resource_monitor.count_move(turn, instance) if move.is_counted else instance
         switchover.begin_move(turn, instance, move.to, f"{move.text}: switch to {move.to}", move.rule_id)
     elif not is_same:
-        text = f"{move.text}: it moves to {move.to} in {move.delay_s:g} s" if move.to else move.text
+        text = f"{move.text}: it moves to {move.to} in {move.delay_s:.0f} s" if move.to else move.text
         kind, inputs = "alarm" if move.is_alarm else "hold", decision_inputs(turn, instance)
         turn.journal(name, kind, text, PLACEMENT_RULES[move.rule_id], move.rule_id, inputs)

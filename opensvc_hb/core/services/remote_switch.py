@@ -36,7 +36,7 @@ def switch_obstacle(turn: Turn, instance: Instance, to: str) -> str:
     if to != turn.config.node:
         return why_not_on(turn.current(), instance.service, to)
     frozen = "" if instance.state is State.STOPPED else f"it is {instance.state.name} here: unfreeze it first"
-    return start_obstacles(turn.current(), instance)[to] or frozen
+    return start_obstacles(turn.current(), instance)[to] or frozen or instance.health.failed_check
 
 
 def request_switch(turn: Turn, instance: Instance, peer: Peer, event: CommandGiven) -> None:

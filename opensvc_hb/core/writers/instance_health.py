@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Optional
+
 from opensvc_hb.core.model.events import ResourceReport
 from opensvc_hb.core.model.instance import Instance, InstanceHealth
 from opensvc_hb.core.model.replace import replace
@@ -14,6 +16,13 @@ def note_failed(instance: Instance, failed: tuple[ResourceReport, ...], all_up: 
 
 def note_missing(instance: Instance, prerequisite: str) -> Instance:
     return replace(instance, health=replace(instance.health, missing_prerequisite=prerequisite))
+
+
+def note_checks(
+    instance: Instance, checks: tuple[ResourceReport, ...], text: str, at: Optional[float]
+) -> Instance:
+    health = replace(instance.health, checks=checks, failed_check=text, passing_since=at if text else None)
+    return replace(instance, health=health)
 
 
 def note_detail(instance: Instance, detail: str) -> Instance:
@@ -31,9 +40,11 @@ def note_adoption(instance: Instance, after_boot: bool, is_unknown: bool = False
 
 def in_state(instance: Instance, state: State) -> InstanceHealth:
     """Return the part of the record that outlasts a change to `state`."""
-    return InstanceHealth(
-        missing_prerequisite=instance.health.missing_prerequisite,
-        detail=instance.health.detail,
+    return replace(
+        instance.health,
+        failed_resources=(),
+        all_up=False,
+        status_unknown=False,
         force_started=instance.health.force_started and state in UP,
         after_boot=instance.health.after_boot and state is State.STOPPING,
     )

@@ -112,6 +112,8 @@ def _peer_problem(state: NodeState, instance: Instance, peer: Peer, file: str) -
         if not peer.follows_targets:
             retry = command_for_peer(peer, instance.service)
         return Alarm("peer-action-failed", f"{text}; after the repair there:", retry)
+    if entry is not None and entry.failed_check and peer.liveness in _HEARD:
+        return Alarm("peer-check-failed", f"on {node} {entry.failed_check}")
     if entry is not None and entry.file_digest == CANNOT_START and peer.liveness in _HEARD:
         text = f"{node} cannot start it: {reason_of(entry)}; there:"
         return Alarm("peer-cannot-start", text, "hbmgr check")

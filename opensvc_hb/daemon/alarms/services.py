@@ -7,9 +7,9 @@ from typing import Any, Iterator, Mapping
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import NodeState, Phase
-from opensvc_hb.core.model.states import Avail, State
+from opensvc_hb.core.model.states import Avail, ProbeStatus, State
 from opensvc_hb.core.model.target import TargetState
-from opensvc_hb.core.queries.health import AgentStatus, alarms_of, probes_of, summary
+from opensvc_hb.core.queries.health import AgentStatus, alarms_of, check_text, probes_of, summary
 from opensvc_hb.core.queries.owners import listed_peers
 from opensvc_hb.core.queries.takeover_candidates import candidates
 from opensvc_hb.core.rules.retry import is_consecutive
@@ -56,6 +56,10 @@ def rule_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
                 f"{instance.freeze.reason}, so the resource monitor stopped it: repair that, then type here:"
             )
             yield Alarm("frozen-by-monitor", msg, f"hbmgr unfreeze {name}", name)
+        for check in (check for check in instance.health.checks if check.status is not ProbeStatus.UP):
+            yield Alarm("check-failed", check_text(check), service=name, subject=check.rid)
+        if instance.move is not None and instance.move.is_alarm:
+            yield Alarm("service-stays", instance.move.text, service=name, subject=instance.move.rule_id)
         for resource, row in monitor_rows(state, instance, inputs.now):
             if row.alarm:
                 monitored = instance.monitored.resource(resource.rid)

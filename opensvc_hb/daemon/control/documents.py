@@ -19,6 +19,7 @@ from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetOrder
 from opensvc_hb.core.peers.fencing import is_pinned_to_peer
+from opensvc_hb.core.queries.health import check_text
 from opensvc_hb.core.queries.owners import unlisted_owners
 from opensvc_hb.core.queries.summarise import needs_lease
 from opensvc_hb.core.queries.takeover_candidates import start_obstacles
@@ -217,8 +218,21 @@ def service_document(
             "sentence": f"{rule.sentence}{because}" if rule else "the agent is being asked what runs here",
         },
         "monitored": _monitored_resources(state, instance, now),
+        "checks": {check.rid: check.status.value for check in instance.health.checks},
+        "placement": _placement(state, instance, now),
         "cannot_start": start_obstacles(state, instance),
     }
+
+
+def _placement(state: NodeState, instance: Instance, now: float) -> Optional[st.RuleStatus]:
+    """Return why a service moves or stays, or else that it is away from its first node."""
+    name, move, nodes = instance.service, instance.move, state.config.services[instance.service].nodes
+    if move is not None:
+        when = f": it moves to {move.to} in {max(0.0, move.due_at - now):.0f} s" if move.to else ""
+        return {"id": move.rule_id, "sentence": f"{move.text}{when}"}
+    is_away = any(shown_state(state, instance, node) is State.STARTED for node in nodes[1:])
+    advice = "" if start_obstacles(state, instance).get(nodes[0]) else f": hbmgr giveback {name}"
+    return {"id": "", "sentence": f"away from its first node, {nodes[0]}{advice}"} if is_away else None
 
 
 def target_document(goal: Optional[TargetOrder]) -> Optional[st.Order]:
@@ -291,7 +305,11 @@ def instance_document(state: NodeState, instance: Instance) -> dict[str, Any]:
         "service": state.config.services[instance.service].svcname,
         "state": instance.state.name if instance.verified else State.UNKNOWN.name,
         "wish": target_document(instance.target),
-        "notes": [*_standby_notes(state, instance.service), *_instance_notes(state)],
+        "notes": [
+            *_standby_notes(state, instance.service),
+            *_instance_notes(state),
+            *map(check_text, instance.health.checks),
+        ],
         "warnings": list(warnings_of(state, instance)),
         "copies": compare_copies(state, instance),
         "newer_copies": newer_copies(state, instance),

@@ -36,6 +36,9 @@ _HELP = {
     "service_running": "Whether the service runs on this node.",
     "service_wanted": "Whether it is to run, here or on another node.",
     "service_state": "The state of the service on this node.",
+    "service_on_first_node": "Whether a service that runs on this node has this node first in its list.",
+    "service_move": "The rule by which a service that runs on this node is about to move, or stays.",
+    "check_passes": "Whether a check of the service passes on this node.",
     "notifications_total": "Events for the command of notify, by what became of them, "
     "since the daemon began.",
 }
@@ -94,6 +97,8 @@ def _service_samples(node: str, services: Mapping[str, ServiceStatus]) -> dict[s
         ({"service": name, "nodes": " ".join(svc["nodes"])}, svc["instances"][node]["state"], svc["wish"])
         for name, svc in services.items()
     ]
+    moves = [(name, svc.get("placement")) for name, svc in services.items()]
+    checks = [(name, *check) for name, svc in services.items() for check in svc.get("checks", {}).items()]
     return {
         "service_running": [(labels, state in UP) for labels, state, _target in labelled],
         "service_wanted": [
@@ -101,6 +106,13 @@ def _service_samples(node: str, services: Mapping[str, ServiceStatus]) -> dict[s
             for labels, state, target in labelled
         ],
         "service_state": [({**labels, "state": state}, 1) for labels, state, _target in labelled],
+        "service_on_first_node": [
+            (it, it["nodes"].split()[0] == node) for it, state, _ in labelled if state in UP
+        ],
+        "service_move": [
+            ({"service": name, "rule": move["id"]}, 1) for name, move in moves if move and move["id"]
+        ],
+        "check_passes": [({"service": name, "check": rid}, result == "up") for name, rid, result in checks],
     }
 
 

@@ -78,6 +78,8 @@ def _instance_as_json(instance: StoredInstance, text_length: Optional[int]) -> d
         fields["ends_as"] = instance.ends_as.name
     if instance.uninformed_peers:
         fields["unaware"] = list(instance.uninformed_peers)
+    if instance.owed_to:
+        fields["owed_to"] = list(instance.owed_to)
     if instance.moves:
         fields["moves"] = list(instance.moves)
     if instance.start_error is not None:
@@ -189,6 +191,7 @@ def _decode_payload(payload: bytes) -> Stored:
                 ends_as=State[fields["ends_as"]] if "ends_as" in fields else None,
                 uninformed_peers=tuple(fields.get("unaware", ())),
                 moves=tuple(map(float, fields.get("moves", ()))),
+                owed_to=tuple(fields.get("owed_to", ())),
                 start_error=fields.get("start_error"),
             )
             for name, fields in content["instances"].items()

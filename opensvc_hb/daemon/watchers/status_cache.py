@@ -103,8 +103,8 @@ class Statuses:
         watched = tuple(svcnames)
         self._tasks.put(lambda: self._schedule.set_watched(watched, self.clock()))
 
-    def probe_next(self, svcname: str) -> None:
-        self._tasks.put(lambda: self._schedule.probe_next(svcname, self.clock()))
+    def probe_next(self, svcname: str, discards: bool = True) -> None:
+        self._tasks.put(lambda: self._schedule.probe_next(svcname, self.clock(), discards))
 
     def action_ended(self, svcname: str) -> None:
         """Record that an action has ended, and check its service next."""

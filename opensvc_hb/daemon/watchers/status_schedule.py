@@ -82,10 +82,11 @@ class StatusSchedule:
         for name in self._watched & self._due_at.keys():
             self._due_at[name] = min(self._due_at[name], self._next_regular_at(name, now))
 
-    def probe_next(self, svcname: str, now: float) -> None:
-        """Check a service next, even if a check is running now."""
+    def probe_next(self, svcname: str, now: float, discards: bool = True) -> None:
+        """Check a service next, even if a check is running now; `discards`: that check's result is stale."""
         if svcname in self._offsets:
-            self._invalidate(svcname)
+            if discards:
+                self._invalidate(svcname)
             self._make_urgent(svcname, now)
 
     def action_began(self, svcname: str) -> None:

@@ -41,8 +41,9 @@ def service_report(service: str, document: Mapping[str, Any]) -> ResourcesReport
     health = health_of(probes_of(document))
     is_in_action, reports = document.get("in_hand"), resource_reports(document)
     failed, missing = (None, None) if is_in_action else (health.failed, str(document.get("lacks", "")))
+    checks = tuple(ResourceReport(rid, ProbeStatus(it), text) for rid, it, text in document.get("checks", ()))
     return ResourcesReported(
-        service, health.avail, reports, failed=failed, all_up=health.all_up, missing=missing
+        service, health.avail, reports, failed=failed, all_up=health.all_up, missing=missing, checks=checks
     )
 
 

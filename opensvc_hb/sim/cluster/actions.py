@@ -51,6 +51,8 @@ class ActionFaults:
     leaking: set[tuple[str, str]] = field(default_factory=set)
     # by node, how its fencing device behaves: works, fails, hangs, lies
     power: dict[str, str] = field(default_factory=dict)
+    # by (node, service), since when its check fails; `clear` keeps these, because services must run anyway
+    unfit: dict[tuple[str, str], float] = field(default_factory=dict)
     ready_s: float = 60.0  # the services' `ready_timeout`
     default_s: float = ACTION_S  # the duration of a start or stop that is not in `action_s`
 

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from opensvc_hb.core.model.events import ActionFinished, ResourceReport, ResourcesReported
+from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus
 from opensvc_hb.sim.cluster.actions import Action
 from opensvc_hb.sim.cluster.hosts import Host
@@ -45,7 +46,10 @@ def evaluate(shared: Shared, node: str) -> None:
 def _probe(shared: Shared, node: str, service: str) -> None:
     host = shared.hosts[node]
     if host.core is not None and not host.asleep and not host.runner.is_acting(service):
-        shared.post(node, make_report(host, service))
+        status = ProbeStatus.DOWN if (node, service) in shared.faults.unfit else ProbeStatus.UP
+        rids = host.config.services[service].required_checks if service in host.config.services else ()
+        checks = tuple(ResourceReport(rid, status, "simulated") for rid in rids)
+        shared.post(node, replace(make_report(host, service), checks=checks))
 
 
 def make_report(host: Host, service: str) -> ResourcesReported:

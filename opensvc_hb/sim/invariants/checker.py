@@ -21,11 +21,13 @@ from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer,
 from opensvc_hb.core.model.standby import Stage, order_for
 from opensvc_hb.core.model.states import CANCELLABLE, FROZEN, RUNNING, ActionVerb, Avail, ProbeStatus, State
 from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.clones import is_undetectable_clone
 from opensvc_hb.sim.cluster.world import World
 from opensvc_hb.sim.invariants.failback import FailbackChecker
 from opensvc_hb.sim.invariants.heartbeats import BeatChecker
+from opensvc_hb.sim.invariants.moves import MoveChecker
 from opensvc_hb.sim.invariants.replies import ReplyChecker
 from opensvc_hb.sim.invariants.reservations import ReservationChecker
 from opensvc_hb.sim.invariants.suspend import SuspendChecker
@@ -92,6 +94,7 @@ class Checker:
         self._suspended = SuspendChecker(world, one_instance, self.must)
         self._disks = ReservationChecker(world, self.must)
         self._failbacks = FailbackChecker(world, self.must)
+        self._moves = MoveChecker(world, self.must)
         self.replies = ReplyChecker(world, self.must)  # checks the replies to operators
         world.on_step = self._check_step
         world.on_send = self._beats.on_send
@@ -238,6 +241,7 @@ class Checker:
         if self.calm_since is not None:
             self._takeovers.check(node, core, self.calm_since, self.late_s)
             self._disks.check(node, core, self.calm_since)
+            self._moves.check(node, core, effects, self.calm_since)
 
     def _check_time_advances(self) -> None:
         """Check that the core does not set its timer to the present moment again and again."""
@@ -399,6 +403,7 @@ class Checker:
         results = self.world.hosts[node].probes.get(name, ())
         prefix = f"{node} moves {name}"
         twice = results[-2:] == (ProbeStatus.DOWN, ProbeStatus.DOWN)
+        twice = twice or core.instances[name].switchover.rule_id in PLACEMENT_RULES  # these need no resource
         self.must(twice, f"{prefix} and was told {[a.value for a in results]}", "moved without being down")
         takers = [
             peer

@@ -187,6 +187,9 @@ class LivenessPhase:
                     return f"{name} is {instance.state.name} on {node}, for ever"
                 if instance.move is not None and instance.move.to:
                     return f"the moves of {name} do not end: {instance.move.text}"
+                is_unfit = self._spec.check_s and (node, name) in self._world.faults.unfit
+                if is_unfit and instance.move is None and instance.holding_rule_id == "O1":
+                    return f"{name} stays on {node}, where its check fails, without a reason"
         for name in self._spec.service_names:
             problem = self._down_problem(name, after_operators)
             if problem is not None:

@@ -51,7 +51,8 @@ class ReplyChecker:
             heard = [peer for peer in core.peers.values() if peer.liveness is Liveness.ALIVE]
             entries = [peer.table[name] for peer in heard if name in peer.table]
             has_taker = any(
-                it.state is State.STOPPED and it.file_digest not in UNABLE_MARKS for it in entries
+                it.state is State.STOPPED and (it.file_digest not in UNABLE_MARKS or it.failed_check)
+                for it in entries
             )
             self._must(has_taker, f"{node} stops {name}, which nobody can take", "stopped in vain")
 

@@ -64,6 +64,8 @@ class Spec:
     # max_moves, move_window_s: as in a service's file
     max_moves: int = 2
     move_window_s: float = 3600.0
+    check_s: float = 0.0  # the timeout of a check, which all services then have; 0 for none
+    failback_s: float = 0.0  # of all services; 0 for none
     has_twins: bool = False  # clones may boot, so booting nodes run the duplicate name check
     watchdog: bool = False  # a node is reset when it reads a poison pill (`resets_at_once`)
     # the time to power the other node off; 0 without fencing devices
@@ -115,6 +117,9 @@ class Spec:
                 self._monitoring(),
                 reserves=self.watch_s > 0,
                 replicates=("data",) if self.copies_s else (),
+                required_checks=("check#1",) if self.check_s else (),
+                check_timeout_s=self.check_s,
+                failback_s=self.failback_s,
             )
         return services
 
@@ -153,6 +158,7 @@ class Spec:
             self.leave_within_s,
             fence_delay_s=self.fence_delay_s or self.fence_s + self.longest_timeout_s,
             resets_at_once=self.watchdog,
+            monitor_interval_s=self.evaluate_every_s,
         )
         digest = b"same    " if self.uneven == 1.0 else node.ljust(8).encode()
         fenced = frozenset(self.node_names) - {node} if self.fence_s else frozenset()

@@ -15,6 +15,8 @@ def with_placement(spec: Spec, random: Random) -> Spec:
     timeout_s = spec.longest_timeout_s
     return replace(
         spec,
+        check_s=random.choice([0.0, 0.1, 0.5]),
+        failback_s=timeout_s * random.choice([0.0, 0.5, 3.0]),
         max_moves=random.choice([1, 2, 5]),
         move_window_s=round(timeout_s * random.choice([5.0, 20.0, 60.0]), 3),
     )
@@ -38,4 +40,20 @@ class PlacementScenarios(NearTimeoutScenarios):
             (self.set_target, 0.7),
             (self.standby, 1.5),
             (self.switched_in_vain, 0.7),
+            (self.check_fails, 3.0),
+            (self.returns, 2.0),
         ]
+
+    def check_fails(self, node: str) -> list[str]:
+        """A check fails on one node or on all; mostly it passes again, on each node at its own moment."""
+        name, nodes = self._service(), self.random.choice([[node], self.spec.node_names])
+        back_s = self._time(0.2, 8.0)
+        ends = [f"+{back_s + self._time(0.0, 1.0):.4f} check {name} on {host} passes" for host in nodes]
+        return [*(f"check {name} on {host} fails" for host in nodes), *ends[self.random.random() < 0.2 :]]
+
+    def returns(self, node: str) -> list[str]:
+        """A node is frozen for a while; later an operator moves the service or gives it back."""
+        name, back_s = self._service(), self._time(0.5, 3.0)
+        order = f"{self.random.choice(['switch', 'giveback'])} {name} on {node}"
+        lines = [f"freeze-stop {name} on {node}", f"+{back_s:.4f} unfreeze {name} on {node}"]
+        return [*lines, f"+{back_s + self._time(0.0, 6.0):.4f} {order}"]

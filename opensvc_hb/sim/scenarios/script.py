@@ -40,6 +40,7 @@ does nothing, and says so. That keeps a schedule meaningful when lines are dropp
     action SVC start|stop|verify|restart on NODE takes 60s | fails | hangs | dirty | works
                                  a start: late 9s (ready so much later); a stop: keeps (something held)
     agent SVC on NODE blind | sees
+    check SVC on NODE fails | passes
     agent-freeze SVC on NODE     an operator freezes it in the agent of the node; agent-thaw undoes it
     processes SVC on NODE stuck | mortal
     resources SVC up|down|mixed on NODE
@@ -368,6 +369,10 @@ class ScriptRunner:
     def _do_agent(self, name: str, _on: str, node: str, how: str) -> None:
         blind = self.world.faults.blind
         (blind.add if how == "blind" else blind.discard)((node, name))
+
+    def _do_check(self, name: str, _on: str, node: str, how: str) -> None:
+        since = self.world.faults.unfit.pop((node, name), self.world.now)
+        self.world.faults.unfit.update({(node, name): since} if how == "fails" else {})
 
     def _do_processes(self, name: str, _on: str, node: str, how: str) -> None:
         stuck = self.world.faults.unkillable

@@ -191,7 +191,9 @@ class AddRequest:
         return self._apply_keywords(file_text(spec))
 
     def _apply_keywords(self, text: str) -> str:
-        for keyword in self._options.kw:
+        more = [f"check#{number}.check={line}" for number, line in enumerate(self._options.check, 1)]
+        more += [] if self._options.failback is None else [f"hb#0.failback={self._options.failback}"]
+        for keyword in (*more, *self._options.kw):
             parameter, equals, value = keyword.partition("=")
             section, key = split_parameter(parameter)
             if not (equals and section and key):

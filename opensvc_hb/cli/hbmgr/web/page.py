@@ -94,12 +94,14 @@ def _alarms_html(state: str, alarms: Sequence[tuple[str, Sequence[str]]], notes:
 
 
 def _odd_rows(name: str, service: ServiceStatus) -> Iterator[Row]:
-    """Yield a row if a service is frozen, changing state, or not running on exactly one node."""
+    """Yield a row if a service is frozen, changing, out of place, or not running on exactly one node."""
     states, nodes = states_of(service), runs_on(service)
     changing = [f"{state.lower()} on {node}" for node, state in states.items() if state in _CHANGING_STATES]
     orders = [service.get("wish"), *(instance.get("frozen") for instance in service["instances"].values())]
     restriction = next((order for order in orders if order and order.get("word") != "on"), None)
     if len(nodes) == 1 and not restriction and not changing:
+        if placement := service.get("placement"):
+            yield Row(name, nodes[0], False, placement["sentence"])
         return
     is_off = not nodes and (restriction is not None or set(states.values()) == {"FROZEN_STOP"})
     summary = ", ".join(changing) or " and ".join(nodes) or ("off" if is_off else "runs nowhere")

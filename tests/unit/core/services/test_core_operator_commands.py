@@ -119,7 +119,7 @@ def peer_for(own):
 
 
 @pytest.mark.parametrize("own", State)
-@pytest.mark.parametrize("verb", [verb for verb in Verb if verb not in TARGET_VERBS])
+@pytest.mark.parametrize("verb", [verb for verb in Verb if verb not in {*TARGET_VERBS, Verb.GIVEBACK}])
 def test_every_verb_has_expected_outcome_from_every_state(verb, own):
     """Done at once, begun, waited for, or refused with nothing changed."""
     target, code = TABLE[verb].get(own, (SAME, REFUSED))

@@ -1,0 +1,52 @@
+"""Should a running service return to an earlier node of its list? Pure.
+
+The running node owes the service only to a node that it has seen away. So an operator's switch is not undone.
+"""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.model.instance import Instance, Move
+from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import PERMISSIVE, UP, State
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.queries.ranking import better_nodes
+from opensvc_hb.core.queries.takeover_candidates import could_take
+from opensvc_hb.core.turn import Turn
+
+
+def note_absences(turn: Turn, name: str) -> None:
+    """Store the earlier nodes that are away while the service runs here; a stop clears them."""
+    instance, service, owed = turn.instances[name], turn.config.services[name], set()
+    if service.failback_s and instance.state in {State.STARTING, *UP}:
+        earlier = service.nodes[: service.nodes.index(turn.config.node)]
+        away = (n for n in earlier if n in turn.peers and _is_away(turn.current(), name, turn.peers[n]))
+        owed = {*instance.monitored.owed_to, *away}
+    if owed != instance.monitored.owed_to:
+        turn.put_quiet(replace(instance, monitored=replace(instance.monitored, owed_to=frozenset(owed))))
+        turn.persist()
+
+
+def _is_away(state: NodeState, name: str, peer: Peer) -> bool:
+    """Tell whether a peer is dead, has left or cannot start a service; a target or a failure is no cause."""
+    entry = peer.table.get(name)
+    if peer.liveness is not Liveness.ALIVE or entry is None:
+        return peer.liveness in {Liveness.LEFT, *OVERDUE}
+    is_on = entry.target is None or entry.target.state is TargetState.ON
+    return is_on and entry.state in PERMISSIVE and not could_take(state, name, peer.node)
+
+
+def plan(state: NodeState, instance: Instance) -> Optional[Move]:
+    """Return the move to the best node to which the service is owed, or why the service stays."""
+    name, owed = instance.service, instance.monitored.owed_to
+    for node in filter(owed.__contains__, better_nodes(state, name) if owed else ()):
+        table, service = state.peers[node].table, state.config.services[name]
+        if table[name].file_digest not in ("", service.file):  # the two lists of nodes may differ
+            return Move("A7", f"no failback, because its file on {node} differs")
+        if any(entry.state is State.START_FAILED for entry in table.values()):
+            return Move("A8", f"no failback, because the start of another service has failed on {node}")
+        delay_s = max(service.failback_s, state.config.longest_timeout_s)
+        return Move("A6", "failback", node, delay_s, is_serial=True)
+    return None

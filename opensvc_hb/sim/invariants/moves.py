@@ -1,0 +1,44 @@
+"""Invariants of the moves that a failed check or failback causes. Called by `checker` after every step."""
+
+from __future__ import annotations
+
+from itertools import product
+from typing import Callable, Sequence
+
+from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.states import PERMISSIVE
+from opensvc_hb.core.queries.takeover_candidates import could_take
+from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
+from opensvc_hb.sim.cluster.world import World
+
+
+class MoveChecker:
+    """Keeps its own record of which peers each node has seen able to take a service."""
+
+    def __init__(self, world: World, must: Callable[[bool, str, str], None]) -> None:
+        self._world, self._must = world, must
+        self._able_since: dict[tuple[str, str, str], float] = {}  # by node, service and peer
+        self._was_away: set[tuple[str, str, str]] = set()  # during the service's present run on the node
+
+    def check(self, node: str, core: NodeState, effects: Sequence[fx.Effect], calm_since: float) -> None:
+        now, services = self._world.now, core.config.services
+        for key in product([node], [name for name in services if services[name].failback_s], core.peers):
+            if could_take(core, *key[1:]):
+                self._able_since.setdefault(key, now)
+            else:
+                self._able_since.pop(key, None)
+                self._was_away.add(key)
+            if core.instances[key[1]].state in PERMISSIVE:
+                self._was_away.discard(key)
+        for entry in (e for e in effects if isinstance(e, fx.Journal) and e.text.endswith("-> STOPPING")):
+            name, to = entry.service, core.instances[entry.service].switchover.to
+            text = f"{node} moves {name} to {to} by {entry.rule}"
+            if entry.rule in ("A4", "A5") and (to, name) in self._world.faults.unfit:
+                # The peer has had the time to check, unless a fault has hindered it.
+                is_hindered = calm_since > self._world.faults.unfit.get((node, name), now)
+                self._must(is_hindered, text, "moved to an unfit node")
+            elif entry.rule == "A6":
+                able_s = (now - self._able_since.get((node, name, to), now)) * RATE_RATIO_MAX
+                self._must(able_s >= services[name].failback_s, text, "failback too early")
+                self._must((node, name, to) in self._was_away, text, "failback against an operator")

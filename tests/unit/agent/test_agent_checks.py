@@ -1,0 +1,103 @@
+"""[check#N] and failback in a service's file: the declaration, the calls, and the documented examples."""
+
+from __future__ import annotations
+
+import re
+import textwrap
+
+import pytest
+from agent_site import BASE, Site
+from documented import TOP
+
+from opensvc_hb.agent.adapters.declare import declare
+from opensvc_hb.agent.adapters.preflight import node_findings
+from opensvc_hb.agent.monitoring.background_status import background_status
+from opensvc_hb.agent.monitoring.checks import run_checks
+from opensvc_hb.runner.protocol.status_codec import service_report
+
+HEARTBEAT = "[hb#0]\ntype = OpenHA\n"
+PAGE = (TOP / "docs/coming-from.md").read_text(encoding="utf-8")
+EXAMPLES = dict(re.findall(r"^    # /etc/opensvc/(\w+)\.env\n((?:    .*\n|\n)+)", PAGE, re.M))
+
+
+@pytest.fixture
+def site(tmp_path):
+    made = Site(tmp_path)
+    made.answers["instance"] = {"ok": True, "service": "svc", "state": "STOPPED", "notes": []}
+    return made
+
+
+def write(site, text, defaults=""):
+    site.service("svc", BASE + defaults + HEARTBEAT + text)
+
+
+@pytest.mark.parametrize(
+    ("lines", "status", "detail"),
+    [
+        ("check = /bin/echo 1", "up", "exit 0: 1"),
+        ("check = echo no route >&2; exit 3", "down", "exit 3: no route"),
+        ("check = /bin/sleep 30\ntimeout = 0.05", "down", "no answer within 0.05 s"),
+        ("check = /no/such/program", "unknown", "command not found"),
+        ("check = /no/such/program || /no/such/program", "unknown", "exit 127"),
+    ],
+)
+def test_only_the_exit_status_decides(site, lines, status, detail):
+    """A missing program is no failure, but an error of hbmgr check."""
+    write(site, f"[check#a]\n{lines}\n")
+    ((rid, found, text),) = run_checks(site.loader.service("svc"))
+    assert (rid, found) == ("check#a", status)
+    assert detail in text
+    (finding,) = [finding for finding in node_findings(site.loader) if "check#a" in finding.text]
+    assert finding.prevents is (status == "unknown")
+
+
+def test_one_failure_is_not_enough(site, tmp_path):
+    """The second call follows at once."""
+    write(site, f"[check#a]\ncheck = test -e {tmp_path}/x || ! touch {tmp_path}/x\n")
+    assert run_checks(site.loader.service("svc"))[0][1] == "up"
+
+
+def test_a_check_is_no_part_of_the_service_and_does_not_run_while_it_is_off(site):
+    """A check that passes on the standby is nothing active."""
+    write(site, "[check#a]\ncheck = /bin/true\n")
+    document = background_status(site.loader, "svc")
+    assert "check#a" not in document["resources"]
+    assert [check.rid for check in service_report("svc", document).checks] == ["check#a"]
+    site.answers["instance"]["wish"] = {"word": "off"}
+    assert service_report("svc", background_status(site.loader, "svc")).checks == ()
+
+
+def test_checks_and_failback_are_declared_and_defaults_do_not_apply(site):
+    """Optional and disabled checks make no node unfit."""
+    sections = "[check#a]\ncheck = a\n[check#b]\ncheck = b\noptional = true\ntimeout = 7\n"
+    write(site, f"failback = 30\n{sections}[check#c]\ncheck = c\ndisable = true\n", "optional = true\n")
+    (found,) = declare(site.loader).services
+    assert (found.required_checks, found.check_timeout_s, found.failback_s) == (("check#a",), 7.0, 30.0)
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("[check#a]\n", "check must be set"),
+        ("[check#a]\ncheck = a\nmonitor = true\n", "nothing starts or stops it"),
+        ("[check#a]\ncheck = a\npre_start = a\n", "nothing starts or stops it"),
+        ("[check#a]\ncheck = a\ntimeout = 21\n", "at most 20"),
+        ("failback = yes\n", "hb#0.failback"),
+        ("failback = no\n", ""),
+    ],
+)
+def test_wrong_lines_are_named(site, text, error):
+    """Each gets one line."""
+    write(site, text)
+    assert [error in line for line in declare(site.loader).errors] == ([True] if error else [])
+
+
+@pytest.mark.parametrize("name", EXAMPLES)
+def test_the_examples_for_newcomers_are_valid(site, name):
+    """Each file of docs/coming-from.md is a service of the heartbeat, with the checks that it shows."""
+    for svcname, example in EXAMPLES.items():
+        site.service(svcname, textwrap.dedent(example))
+    found = declare(site.loader, lookup_s=0.0)
+    (service,) = [service for service in found.services if service.name == name]
+    assert found.errors == ()
+    assert list(service.required_checks) == re.findall(r"\[(check#\w+)\]", EXAMPLES[name])

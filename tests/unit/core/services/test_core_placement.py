@@ -1,0 +1,194 @@
+"""Checks, failback and giveback, played by unchanged cores in the simulator's world."""
+
+import pytest
+from conversation import Play
+
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.services import failback
+
+CHECKED, RETURNING = "check_s=1", "failback_s=20"
+
+
+class Cluster:
+    """Nodes with a timeout of 5 s and a check every 5 s; all services run on deb1."""
+
+    def __init__(self, scene, nodes=2):
+        self.play = Play()
+        rates = ",".join(["1.0"] * nodes)
+        self.do(f"scene links=net:5,dio:5 nodes={nodes} rates={rates} {scene}")
+        self.world = self.play.world
+        self.do(*(f"boot {node}" for node in self.world.hosts), "run 8s")
+        for node in self.world.hosts:
+            self.do(*(f"unfreeze {name} on {node}" for name in self.core("deb1").instances), "run 2s")
+        assert self.where() == "deb1"
+
+    def do(self, *lines):
+        self.play.perform("\n".join(lines))
+        return self
+
+    def core(self, node):
+        return self.world.hosts[node].core
+
+    def where(self, name="svc1"):
+        return " ".join(self.world.nodes_running(name))
+
+    def rule(self, node, name="svc1"):
+        move = self.core(node).instances[name].move
+        return move and move.rule_id
+
+    def stops(self):
+        return [
+            line for line in self.world.log if " STARTED -> STOPPING" in line.text and "peer" not in line.text
+        ]
+
+    def answer(self):
+        return [line.text for line in self.world.log if line.text.startswith("answers")][-1]
+
+
+def after_a_reboot(scene=RETURNING):
+    """deb1 has died and is back; deb2 runs its services."""
+    cluster = Cluster(scene).do("kill deb1", "run 15s", "boot deb1", "run 10s")
+    assert cluster.where() == "deb2"
+    return cluster
+
+
+def test_a_failed_check_moves_the_service_to_a_fit_node_and_freezes_nothing():
+    """With three nodes it passes over the unfit second one; without failback it stays there."""
+    cluster = Cluster(CHECKED, 3).do("check svc1 on deb1 fails", "check svc1 on deb2 fails", "run 15s")
+    assert cluster.where() == "deb3"
+    assert "A4" in cluster.stops()[0].text
+    cluster.do("check svc1 on deb1 passes", "run 60s")
+    assert (cluster.where(), cluster.world.state("deb1", "svc1")) == ("deb3", "STOPPED")
+
+
+@pytest.mark.parametrize("skew_s", [0, 2, 4])
+def test_a_common_fault_moves_nothing_when_the_standby_recovers_first(skew_s):
+    """The running node recovers up to one interval later."""
+    cluster = Cluster(CHECKED).do("check svc1 on deb1 fails", "check svc1 on deb2 fails", "run 30s")
+    assert cluster.rule("deb1") == "A3"
+    cluster.do("check svc1 on deb2 passes", f"run {skew_s}s", "check svc1 on deb1 passes", "run 30s")
+    assert (cluster.stops(), cluster.rule("deb1")) == ([], None)
+
+
+def test_the_service_moves_if_only_the_standby_recovers():
+    """The wait is one interval longer."""
+    cluster = Cluster(CHECKED).do("check svc1 on deb1 fails", "check svc1 on deb2 fails", "run 30s")
+    assert cluster.do("check svc1 on deb2 passes", "run 25s").where() == "deb2"
+    assert "A5" in cluster.stops()[0].text
+
+
+def test_one_pass_does_not_make_a_node_fit():
+    """Two passes in a row are needed."""
+    cluster = Cluster(CHECKED).do(
+        "check svc1 on deb2 fails", "run 10s", "check svc1 on deb2 passes", "run 5s"
+    )
+    assert cluster.core("deb2").instances["svc1"].health.failed_check
+    assert not cluster.do("run 5s").core("deb2").instances["svc1"].health.failed_check
+
+
+@pytest.mark.parametrize("fault", ["kill deb1", "leave deb1"])
+def test_an_unfit_node_takes_over_if_there_is_no_other(fault):
+    """A check never prevents a takeover."""
+    assert Cluster(CHECKED).do("check svc1 on deb2 fails", "run 10s", fault, "run 10s").where() == "deb2"
+
+
+def test_a_fit_node_starts_first_also_with_two_nodes():
+    """Although the unfit one is the first in the list."""
+    cluster = Cluster(CHECKED).do("hold svc1 on deb1", "check svc1 on deb1 fails", "run 30s")
+    assert cluster.where() == "deb1", "a held service does not move"
+    assert cluster.do("on svc1 on deb1", "run 1s", "stop svc1 on deb1", "run 2s").where() == "deb2"
+
+
+def test_only_a_forced_switch_goes_to_an_unfit_node():
+    """The refusal names the check. The forced switch does not wait for the fit node."""
+    cluster = Cluster(CHECKED).do("check svc1 on deb2 fails", "run 10s", "switch svc1 on deb1", "run 1s")
+    assert "REFUSED" in cluster.answer()
+    assert "on deb2 check#1 fails" in cluster.answer()
+    assert cluster.do("switch svc1 on deb1 force", "run 1.5s").where() == "deb2"
+
+
+@pytest.mark.parametrize(("scene", "rule"), [("max_moves=0", "A1"), ("monitor=none", "A2")])
+def test_the_monitors_limits_hold_for_checks(scene, rule):
+    """The service stays, and a rule says why."""
+    cluster = Cluster(f"{CHECKED} {scene}").do("check svc1 on deb1 fails", "run 30s")
+    assert (cluster.where(), cluster.rule("deb1")) == ("deb1", rule)
+
+
+def test_a_service_returns_after_the_delay_and_a_break_begins_it_again():
+    """The first node is lost a second time."""
+    cluster = after_a_reboot().do("kill deb1", "run 8s", "boot deb1", "run 19s")
+    assert (cluster.where(), cluster.rule("deb2")) == ("deb2", "A6")
+    assert cluster.do("run 15s").where() == "deb1"
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        ("daemon-stop deb1", "run 2s", "daemon-start deb1"),
+        ("hold svc1 on deb1", "run 2s", "on svc1 on deb2"),
+        ("action svc1 start on deb1 fails", "switch svc1 on deb2", "run 5s", "retry svc1 on deb1"),
+    ],
+    ids=["daemon restart", "hold", "failed start"],
+)
+def test_an_operators_switch_is_not_undone(lines):
+    """None of these is an absence of the first node."""
+    cluster = Cluster(RETURNING).do("switch svc1 on deb1", "run 5s", *lines, "run 5s")
+    assert (cluster.where(), cluster.core("deb2").instances["svc1"].monitored.owed_to) == (
+        "deb2",
+        frozenset(),
+    )
+
+
+def test_the_debt_survives_the_running_nodes_daemon():
+    """It is in the store."""
+    assert after_a_reboot().do("daemon-stop deb2", "run 1s", "daemon-start deb2", "run 30s").where() == "deb1"
+
+
+def test_a_service_returns_when_the_check_passes_again():
+    """Checks come before failback, so the two do not fight."""
+    cluster = Cluster(f"{CHECKED} {RETURNING}").do("check svc1 on deb1 fails", "run 90s")
+    assert cluster.where() == "deb2"
+    assert cluster.do("check svc1 on deb1 passes", "run 35s").where() == "deb1"
+
+
+def test_services_return_one_after_the_other():
+    """The second stop begins after the first service has started."""
+    cluster = after_a_reboot(f"{RETURNING} services=svc1,svc2").do("run 30s")
+    first, second = cluster.stops()
+    assert (cluster.where("svc2"), second.at - first.at >= 1.0) == ("deb1", True)
+
+
+def test_after_a_failed_failback_all_stay():
+    """The failed one comes back and is not tried again; the others go once the start is repaired."""
+    cluster = after_a_reboot(f"{RETURNING} services=svc1,svc2").do(
+        "action svc1 start on deb1 fails", "run 90s"
+    )
+    assert (cluster.where(), cluster.where("svc2"), cluster.rule("deb2", "svc2")) == ("deb2", "deb2", "A8")
+    cluster.do("action svc1 start on deb1 works", "retry svc1 on deb1", "run 30s")
+    assert (cluster.where(), cluster.where("svc2")) == ("deb2", "deb1")
+
+
+def test_no_failback_to_a_node_with_another_file():
+    """Its list may have another order."""
+    core = after_a_reboot().core("deb2")
+    peer = core.peers["deb1"]
+    other = replace(peer, table={"svc1": replace(peer.table["svc1"], file_digest="abc")})
+    move = failback.plan(replace(core, peers={"deb1": other}), core.instances["svc1"])
+    assert (move.rule_id, move.to) == ("A7", "")
+
+
+@pytest.mark.parametrize("node", ["deb1", "deb2"])
+def test_giveback_works_on_any_node_and_can_be_typed_twice(node):
+    """Without failback the service stays until then."""
+    cluster = after_a_reboot("").do("run 60s")
+    assert cluster.where() == "deb2"
+    for _ in range(2):
+        assert cluster.do(f"giveback svc1 on {node}", "run 3s").where() == "deb1"
+        assert cluster.answer().startswith("answers: DONE")
+    assert len(cluster.stops()) == 1
+
+
+def test_giveback_says_why_the_service_stays():
+    """The first node cannot take it."""
+    cluster = Cluster("").do("freeze-stop svc1 on deb1", "run 3s", "giveback svc1 on deb2", "run 1s")
+    assert "it stays on deb2, its best node now; it is frozen on deb1" in cluster.answer()
