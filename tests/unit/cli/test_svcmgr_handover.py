@@ -112,7 +112,7 @@ def test_switch_of_heartbeat_service_goes_through_daemon(site, cluster):
     site.ask = ask
     assert command(site, cluster=cluster).switch("svc") == 0
     assert command(site, "n2", cluster=cluster, force=True).switch("svc") == 0
-    assert command(site, cluster=cluster).freezestop("svc") == 0
+    assert command(site, cluster=cluster).order("svc", "freeze-stop") == 0
     assert command(site, "n9", cluster=cluster).switch("svc") == 1
     words = [(one["request"], one["verb"], one["services"], one["force"]) for one in asked]
     assert words == [
@@ -143,7 +143,7 @@ def test_missing_daemon_error_explains_how_to_start_it(site):
 def test_freezestop_requires_heartbeat(site):
     """Without one the operator's own words are stop and freeze."""
     site.service("svc", BASE + FS)
-    assert command(site).freezestop("svc") == 1
+    assert command(site).order("svc", "freeze-stop") == 1
     assert site.log == ["ERROR SVC no heartbeat drives this service: use stop, then freeze"]
 
 
