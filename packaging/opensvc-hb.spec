@@ -4,6 +4,7 @@
 # Another Python: rpmbuild --define 'python_version 3.12'
 %{!?python_version: %global python_version 3.9}
 %global modules /usr/lib/python%{python_version}/site-packages/opensvc_hb
+%global sos_plugins /usr/lib/python%{python_version}/site-packages/sos/report/plugins
 %global units /usr/lib/systemd/system
 %global completions /usr/share/bash-completion/completions
 %global manual /usr/share/man
@@ -79,6 +80,9 @@ cp --recursive --dereference --preserve=mode,timestamps opensvc_hb %{buildroot}%
 python3 packaging/write-commands %{buildroot}/usr/bin
 install -m 644 conf.d/hb.conf %{buildroot}/etc/opensvc/hb/
 install -m 644 conf.d/logrotate/opensvc-hb %{buildroot}/etc/logrotate.d/
+install -D -m 644 conf.d/logrotate/outputs.conf %{buildroot}%{units}/logrotate.service.d/outputs.conf
+install -D -m 644 -t %{buildroot}/usr/lib/firewalld/services conf.d/firewalld/*
+install -D -m 644 conf.d/sos/plugin %{buildroot}%{sos_plugins}/opensvc_hb.py
 install -m 644 conf.d/systemd/* %{buildroot}%{units}/
 mkdir %{buildroot}%{units}/multi-user.target.wants
 ln -s ../opensvc-hb-boot.service %{buildroot}%{units}/multi-user.target.wants/
@@ -109,6 +113,9 @@ done
 %{units}/opensvc.slice
 %{units}/opensvc-handover.service
 %{units}/drbd@.service.d
+%{units}/logrotate.service.d
+/usr/lib/firewalld/services/opensvc-hb*.xml
+%{sos_plugins}/opensvc_hb.py
 %{units}/libpod-.scope.d
 %{units}/machine-.scope.d
 /usr/lib/sysusers.d/opensvc-hb.conf

@@ -61,6 +61,7 @@ from opensvc_hb.linux.network.addresses import mac_addresses_of, read_network
 from opensvc_hb.linux.storage.disk_process import DiskProcess
 from opensvc_hb.node.agent_wording import reword
 from opensvc_hb.node.installed_agent import choose_agent
+from opensvc_hb.node.log_permissions import shorten_outputs
 from opensvc_hb.node.ownership import HoldingKind
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus
@@ -102,8 +103,8 @@ class Components:
         self._comparisons = Comparisons(self.board, str(root.run / "hb.comparison"), runner.compare)
         self._openha = OpenHaDetector(root, clock=boottime)
         self._openha.check()  # logs a running OpenHA
-        check_folders = partial(folder_problem, root)
-        self._health = NodeHealth(check_folders, self._start_risk, inbox.put, self._check_network)
+        check_folders, shorten = partial(folder_problem, root), partial(shorten_outputs, root)
+        self._health = NodeHealth(check_folders, self._start_risk, inbox.put, self._check_network, shorten)
         self._down_interfaces: frozenset[str] = frozenset()
         # components that act
         board, history = self.board, FenceLog(root.var)

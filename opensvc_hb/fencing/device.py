@@ -87,13 +87,13 @@ class Device:
                 secrets.append(run_script(value))
         for word, next_word in zip(self.words, self.words[1:]):  # --password WORD
             secrets.extend([next_word] if word.startswith("-") and _SECRET.search(word) else [])
-        spellings = {spelling for secret in filter(None, secrets) for spelling in _spellings(secret, users)}
-        for spelling in sorted(spellings, key=len, reverse=True):
+        forms = {spelling for secret in filter(None, secrets) for spelling in spellings(secret, users)}
+        for spelling in sorted(forms, key=len, reverse=True):
             text = re.sub(re.escape(spelling), "***", text, flags=re.IGNORECASE)
         return text
 
 
-def _spellings(secret: str, users: Sequence[str]) -> set[str]:
+def spellings(secret: str, users: Sequence[str]) -> set[str]:
     """Return the forms of a password in output: plain, URL-encoded, quoted, JSON, HTML, base64."""
     import base64  # imported late: only needed here
     import html

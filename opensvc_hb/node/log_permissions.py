@@ -15,13 +15,15 @@ import errno
 import os
 import stat
 from pathlib import Path
-from typing import Callable, Iterable, Union
+from typing import BinaryIO, Callable, Iterable, Union
 
+from opensvc_hb.node.atomic_file import WriteError, replace_file
 from opensvc_hb.node.paths import Root
 
 MODE = 0o640
 _OTHERS_BITS = 0o007
 FREE_BYTES_MIN = 65536  # with less free space, a program's output is discarded
+OUTPUT_BYTES_MAX, KEPT_BYTES = 5 << 20, 1 << 20  # the limit of a program's output, and its end that is kept
 _ATTEMPTS = 10  # how often another user may win the race to create a folder
 
 
@@ -81,6 +83,23 @@ def restrict_old_outputs(root: Root) -> None:
     """Remove other users' permissions from the logs that an earlier release left world-readable."""
     restrict_files(root.log.glob("*.log*"))
     restrict_files(root.outputs.glob("svc_*.log*"))
+
+
+def end_of_file(file: BinaryIO, most_bytes: int) -> bytes:
+    """Return the last whole lines of a file; a cut inside a line could separate a password from its name."""
+    is_cut = file.seek(max(0, os.fstat(file.fileno()).st_size - most_bytes)) > 0
+    return file.read(most_bytes).partition(b"\n")[2] if is_cut else file.read(most_bytes)
+
+
+def shorten_outputs(root: Root) -> None:
+    """Empty each output that exceeds its limit, and keep its end in FILE.old; its program appends again."""
+    for path in (*root.outputs.glob("svc_*.log"), *root.log.glob("*.docker.log"), root.log / "hb.daemon.log"):
+        with contextlib.suppress(OSError, WriteError):
+            if path.lstat().st_size > OUTPUT_BYTES_MAX:
+                with os.fdopen(os.open(path, os.O_RDWR | os.O_NOFOLLOW), "r+b") as output:
+                    end = end_of_file(output, KEPT_BYTES)
+                    output.truncate(0)  # before the copy is written, because the disk may be full
+                replace_file(Path(f"{path}.old"), end, MODE)
 
 
 def _is_private_folder(path: Path) -> bool:

@@ -113,6 +113,11 @@ def test_package_installs_commands_drivers_units_and_documents(installed):
         "usr/bin/openha",
         f"{MODULES}/conf_d/hb.conf",
         "etc/logrotate.d/opensvc-hb",
+        "lib/systemd/system/logrotate.service.d/outputs.conf",
+        "usr/lib/firewalld/services/opensvc-hb.xml",
+        "usr/lib/python3/dist-packages/sos/report/plugins/opensvc_hb.py",
+        "usr/share/doc/opensvc-hb/examples/ansible-install.yml",
+        "usr/share/doc/opensvc-hb/examples/grafana-dashboard.json",
         "usr/lib/sysusers.d/opensvc-hb.conf",
         "usr/lib/tmpfiles.d/opensvc-hb.conf",
         "usr/share/bash-completion/completions/hbmgr",
@@ -132,7 +137,7 @@ def test_package_installs_commands_drivers_units_and_documents(installed):
     strangers = {
         name
         for name in inside
-        if name.startswith("usr/lib/python3/") and not re.search(r"/opensvc_hb[/-]", name)
+        if name.startswith("usr/lib/python3/") and not re.search(r"/opensvc_hb([/-]|\.py$)", name)
     }
     assert strangers == set(), "a common name was taken in dist-packages"
 

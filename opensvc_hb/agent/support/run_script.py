@@ -88,6 +88,8 @@ class _OutputReader:
     def forward(self) -> None:
         while True:
             try:
+                if os.fstat(self._descriptor).st_size < self._offset:  # the daemon has shortened the file
+                    self._offset = 0
                 data = os.pread(self._descriptor, _READ_BYTES, self._offset)
             except OSError:
                 return  # an unseekable device or a failing disk: the lines are lost

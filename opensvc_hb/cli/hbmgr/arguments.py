@@ -63,7 +63,8 @@ OTHER_GROUPS: Sequence[tuple[str, Sequence[str]]] = (
     ("on this node alone", ("stop", "start", "freeze-stop", "freeze-start", "unfreeze")),
     ("after a repair by hand", ("force-stop", "force-start")),
     ("make sure that a silent node is dead", ("confirm-dead", "guard", "fence")),
-    ("set up and inspect", ("setup", "keygen", "config", "clear-disk", "agent", "metrics", "daemon")),
+    ("set up and inspect", ("setup", "keygen", "config", "clear-disk", "agent", "daemon")),
+    ("monitoring and support", ("health", "metrics", "notify", "support")),
     ("from OpenHA, and tools", ("import", "migrate", "compat", "decode", "simulate", "replica")),
 )
 
@@ -158,6 +159,11 @@ def _add_display(add: AddCommandParser) -> None:
     )
     add("links", "show each line of the monitor file, with counters")
     add("metrics", "print what Prometheus reads of this node")
+    add("health", "answer as a check of Nagios, Icinga or Checkmk")
+    add("notify", "send a test through the command of notify").add_argument("what", choices=("test",))
+    support = add("support", "pack files, status and logs of all nodes, without secrets")
+    support.add_argument("--output", type=Path, metavar="FILE", help="(hbmgr-support-NODE-TIME.tar.gz)")
+    support.add_argument("--told", action="store_true", help=argparse.SUPPRESS)
     events = add("events", "show when a service moved, and why; without SVC, all decisions")
     events.add_argument("service", nargs="?", metavar="SVC", help="only this service")
     events.add_argument("--all", action="store_true", help="every entry, not only each move of SVC")

@@ -14,7 +14,7 @@ def undelivered(inputs: AlarmInput) -> Iterator[Alarm]:
         lost = stats["failed"] + stats["dropped"]
         lost_text = f", {lost} events reached nobody" if lost else ""
         text = f"the command of notify fails{lost_text}: {stats['problem']}: try it by hand:"
-        yield Alarm("notify-fails", text, f"OPENSVC_TEXT=test {stats['command']}", severity=WARNING)
+        yield Alarm("notify-fails", text, "hbmgr notify test", severity=WARNING)
     if inputs.problems.metrics:
         text = f"metrics are out of date: {inputs.problems.metrics}: fix metrics_directory in hb.conf, then:"
         yield Alarm("metrics-outdated", text, "hbmgr reload", severity=WARNING)

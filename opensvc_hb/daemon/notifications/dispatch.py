@@ -54,6 +54,8 @@ class EventDispatcher:
         event = self._filter.event_for(record, svcname)
         if event is not None:
             self.takeovers += event["event"] == TAKEOVER and event["to"] == "STARTING"
+            if event["event"] == TAKEOVER and self._notifications.command is not None:
+                self._observer.gather(event)
             self._notifications.put(event)
         self._observer.wake()
 

@@ -16,11 +16,12 @@ from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.core.reporting.history import HistoryBuilder
 from opensvc_hb.core.rules.running import RETRY_NOW
 from opensvc_hb.node.status_types import AlarmStatus
-from opensvc_hb.parsing.printable import printable
+from opensvc_hb.parsing.printable import printable, without_middle
 
 VERSION = 1
-TEXT_MAX = 2000  # characters in an event's text, which is one line: it may become a mail's subject
-STATE, ALARM, ALARM_OVER = "state", "alarm", "alarm-over"
+TEXT_MAX = 2000  # characters in an event's text, which is one line
+SUBJECT_MAX, DETAILS_MAX = 60, 30_000  # characters in a summary's text, and in its details
+STATE, ALARM, ALARM_OVER, SUMMARY = "state", "alarm", "alarm-over", "summary"
 TAKEOVER = "takeover"  # a start here after a node is gone: its begin, its success or its failure
 # States of a service whose start is being retried. Its alarm reports that, so a single try sends no event.
 _RETRY_STATES = frozenset({"STOPPED", "START_READY", "STARTING", "START_FAILED"})
@@ -49,8 +50,25 @@ def make_event(
         "to": record.facts.after,
         "peer": peer,
         "away_s": away_s,
-        **dict.fromkeys(("command", "alarm", "subject", "severity"), ""),
+        **dict.fromkeys(("command", "alarm", "subject", "severity", "details"), ""),
     }
+
+
+def summary_of(events: Sequence[Event]) -> Event:
+    """Return one event for takeovers and alarms that belong together; its text is a mail's subject."""
+    takeovers = [event for event in events if event["event"] == TAKEOVER]
+    alarms = sorted((event for event in events if event["event"] == ALARM), key=lambda e: e["severity"])
+    # The text names the worst: services that are down, else errors, which sort before warnings.
+    main = [event for event in takeovers if event["to"] != "STARTED"] or takeovers or alarms or events
+    first, count = main[0], len(main)
+    if takeovers:
+        services = first["svcname"] if count == 1 else f"{count} services"
+        text = f"takeover from {first['peer']}: {services} {'up' if first['to'] == 'STARTED' else 'DOWN'}"
+    else:
+        name = f"{first['alarm']} {first['service'] or first['subject']}".strip()
+        text = f"{first['severity'] if alarms else 'over'}: {name}{f' (+{count - 1})' if count > 1 else ''}"
+    details = without_middle("\n".join(event["text"] for event in events), DETAILS_MAX)
+    return {**first, "event": SUMMARY, "text": printable(text, SUBJECT_MAX), "details": details}
 
 
 class EventFilter:

@@ -50,6 +50,7 @@ class NodeHealth:
     put_event: Callable[[Union[MacAddressesSeen, NodeHealthChanged, StoreDue]], None]  # feeds the event loop
     # returns this node's MAC addresses, which are announced to the peers; raises OSError
     read_mac_addresses: Callable[[], bytes] = bytes
+    shorten_outputs: Callable[[], None] = lambda: None  # keeps programs' output from filling the disk
 
     def __post_init__(self) -> None:
         self.folder_problem = ""  # the result of the last `check_folders`
@@ -66,6 +67,7 @@ class NodeHealth:
 
     def check(self) -> None:
         """Check the node once; a change is reported when the next check confirms it."""
+        self.shorten_outputs()
         self.folder_problem, self.processes = self.check_folders(), process_problem()
         reason, previous = self.start_risk(self.folder_problem), self._last_reason
         self._last_reason = reason

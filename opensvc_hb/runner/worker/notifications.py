@@ -28,6 +28,7 @@ _VARIABLES = {
     "OPENSVC_SVC": "service",
     "OPENSVC_SVCNAME": "svcname",
     "OPENSVC_TEXT": "text",
+    "OPENSVC_DETAILS": "details",
     "OPENSVC_REASON": "reason",
     "OPENSVC_RULE": "rule",
     "OPENSVC_FROM": "from",
@@ -100,8 +101,8 @@ def run_notify_command(order: Request) -> str:
             result = run_bounded([order.command], 2 * order.limit_s, stdin=stdin, **options)
     except KeyError:
         return f"cannot be run: there is no user {order.user}"
-    except OSError as error:
-        return f"cannot be run: {error.strerror or error}"
+    except (OSError, subprocess.TimeoutExpired) as error:
+        return f"cannot be run: {getattr(error, 'strerror', '') or error}"
     if result.returncode == 0:
         return ""
     status = result.returncode

@@ -124,3 +124,21 @@ def test_repeatedly_recreated_foreign_folder_gets_no_output(tmp_path, monkeypatc
     monkeypatch.setattr(log_permissions, "_ATTEMPTS", 3)
     with pytest.raises(NotOursError, match="somebody else makes it again and again"):
         own_folder(Quicker(path))
+
+
+def test_long_output_is_emptied_while_its_program_writes_on(tmp_path):
+    """Its end is kept. A short output stays, and so does a file to which a link leads."""
+    root, long_text = Root(tmp_path), b"x" * log_permissions.OUTPUT_BYTES_MAX + b"\nthe end"
+    root.outputs.mkdir(parents=True)
+    (root.outputs / "svc_db_1.log").write_text("short")
+    (tmp_path / "data").write_bytes(long_text)
+    (root.outputs / "svc_link_1.log").symlink_to(tmp_path / "data")
+    with (root.outputs / "svc_web_1.log").open("ab", buffering=0) as output:
+        output.write(long_text)
+        log_permissions.shorten_outputs(root)
+        output.write(b"more")
+    assert (root.outputs / "svc_web_1.log").read_text() == "more"
+    assert (root.outputs / "svc_web_1.log.old").read_bytes() == b"the end"
+    assert not mode(root.outputs / "svc_web_1.log.old") & 0o007
+    assert (root.outputs / "svc_db_1.log").read_text() == "short"
+    assert (tmp_path / "data").read_bytes() == long_text

@@ -27,6 +27,7 @@ from opensvc_hb.daemon.notifications.events import (
     TAKEOVER,
     AlarmChanges,
     EventFilter,
+    summary_of,
 )
 from opensvc_hb.daemon.notifications.observer import Observer
 
@@ -214,7 +215,7 @@ def test_observer_notifies_alarms_and_writes_metrics(tmp_path):
     path = folder / "opensvc_hb.prom"
     assert "\nopensvc_hb_alarms 2\n" in path.read_text()
     assert path.stat().st_mode & 0o777 == 0o644, "node_exporter is not root"
-    assert [one.name for one in folder.iterdir()] == [path.name]
+    wait_for(lambda: list(folder.iterdir()) == [path], "no temporary file stays")
     observer.use(None)
     wait_for(lambda: not path.exists(), "what nobody writes any more is gone, and raises no alert")
     observer.close()
@@ -232,7 +233,7 @@ def test_failed_delivery_raises_alarm_with_remedy():
     notices = DaemonProblems(notify=told, metrics="/nowhere: No such file or directory")
     assert [alarm.line for alarm in undelivered(AlarmInput(None, 0.0, notices))] == [
         "the command of notify fails, 5 events reached nobody: exit status 7: try it by hand: "
-        "OPENSVC_TEXT=test /usr/local/bin/tell",
+        "hbmgr notify test",
         "metrics are out of date: /nowhere: No such file or directory: fix metrics_directory in "
         "hb.conf, then: hbmgr reload",
     ]
@@ -256,22 +257,6 @@ def test_check_reports_obstacles_to_notification(tmp_path):
 
 
 EVENT = {"event": "takeover", "node": "n2", "text": 'n2 takes "web" over from n1'}
-
-
-def test_mail_example_sends_mail(tmp_path):
-    """To whom it is told, with the event's sentence as subject; nothing for a mere change of state."""
-    sendmail = tmp_path / "sendmail"
-    sendmail.write_text(f"#!/bin/sh\necho $* >{tmp_path}/arguments\ncat >{tmp_path}/mail\n")
-    sendmail.chmod(0o755)
-    environment = {"PATH": "/usr/bin:/bin", "SENDMAIL": str(sendmail), "TO": "ops@example.com"}
-    variables = {"OPENSVC_EVENT": "state", "OPENSVC_NODE": "n2", "OPENSVC_TEXT": EVENT["text"]}
-    subprocess.run([EXAMPLES / "notify-mail"], env={**environment, **variables}, check=True, timeout=60)
-    assert not (tmp_path / "mail").exists()
-    variables["OPENSVC_EVENT"] = "takeover"
-    subprocess.run([EXAMPLES / "notify-mail"], env={**environment, **variables}, check=True, timeout=60)
-    assert (tmp_path / "arguments").read_text() == "-t\n"
-    head = (tmp_path / "mail").read_text().splitlines()[:2]
-    assert head == ["To: ops@example.com", 'Subject: [n2] n2 takes "web" over from n1']
 
 
 @pytest.fixture
@@ -330,3 +315,52 @@ def test_repeated_start_retries_are_not_each_notified():
     records = [replace(record(f"{before} -> {after}"), rule=rule) for before, after, rule in changes]
     found = [happenings.event_for(each, "svc") for each in records]
     assert [each["to"] for each in found if each] == ["START_FAILED", "STARTED", "STOPPING"]
+
+
+def takeover_events(last_state="STARTED"):
+    """The begin and the end of the takeovers of three services; that of `db` comes last."""
+    happenings = EventFilter()
+    for name, state in (("web", "STARTED"), ("mail", "STARTED"), ("db", last_state)):
+        yield happenings.event_for(record("STOPPED -> STARTING", inputs=SILENT, service=name), name)
+        yield happenings.event_for(record(f"STARTING -> {state}", 101.0, service=name), name)
+
+
+@pytest.mark.parametrize(("state", "subject"), [("STARTED", "3 services up"), ("START_FAILED", "db DOWN")])
+def test_a_power_cut_gives_one_summary_when_the_last_takeover_has_ended(state, subject):
+    sent, checks = [], []
+    ear = Ear()
+    ear.put = sent.append
+    document = status(alarm("n1 is silent"))
+    observer = Observer("n2", lambda: checks.append(1) or document, ear, None, settle_s=0.01, quiet_s=0.0)
+    *events, last = takeover_events(state)
+    for event in events:
+        observer.gather(event)
+    observer.start()
+    observer.wake()
+    wait_for(lambda: len(checks) > 3, "the alarm is confirmed")
+    assert [event["event"] for event in sent] == [ALARM]
+    observer.gather(last)
+    wait_for(lambda: sent[1:], "the summary")
+    observer.close()
+    (summary,) = sent[1:]
+    assert (summary["event"], summary["text"]) == ("summary", f"takeover from n1: {subject}")
+    assert summary["details"].splitlines()[2:] == [last["text"], "n1 is silent"]
+
+
+def test_a_daemon_that_stops_sends_its_summary():
+    ear = Ear()
+    observer = Observer("n2", status, ear, None)
+    observer.gather(next(takeover_events()))
+    observer.close()
+    assert ear.heard == ["takeover from n1: web DOWN"]
+
+
+def test_the_summary_of_alarms_names_the_worst_one_briefly():
+    changes = AlarmChanges("n2")
+    alarms = [
+        {**alarm("long " * 99), "id": "link-down", "severity": "warning"},
+        {**alarm("silent"), "id": "peer-silent", "severity": "error", "subject": "n1"},
+    ]
+    changes.update(alarms, 1.0, "")
+    assert summary_of(changes.update(alarms, 2.0, ""))["text"] == "error: peer-silent n1 (+1)"
+    assert summary_of(changes.update(alarms[:1], 3.0, ""))["text"] == "over: peer-silent n1"

@@ -1,0 +1,64 @@
+"""hbmgr health and hbmgr notify test: what a site's monitoring gets from this node."""
+
+from __future__ import annotations
+
+import argparse
+
+from opensvc_hb.cli.hbmgr.asking import print_result, query
+from opensvc_hb.client import DaemonForbidden
+from opensvc_hb.core.model.journal_entry import JournalRecord
+from opensvc_hb.core.model.states import ActionVerb
+from opensvc_hb.daemon.configuration.settings import read_settings
+from opensvc_hb.daemon.journal.format import wall_text
+from opensvc_hb.daemon.notifications.events import ALARM, make_event, summary_of
+from opensvc_hb.daemon.notifications.queue import LIMIT_S
+from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.node.paths import Root, node_name
+from opensvc_hb.node.status_types import NodeStatus, runs_on, states_of
+from opensvc_hb.parsing.printable import printable
+from opensvc_hb.runner.protocol.messages import Request
+from opensvc_hb.runner.worker.notifications import run_notify_command
+
+STATES = ("OK", "WARNING", "CRITICAL", "UNKNOWN")  # in the order of a monitoring plugin's exit codes
+ANSWER_LIMIT_S = 8.0  # NRPE's client waits for ten seconds
+
+
+def show_health(options: argparse.Namespace, root: Root) -> ExitCode:
+    """Answer as a plugin of Nagios and Icinga; the worst reason comes first."""
+    try:
+        state, reasons = _health_of(query(root, {"request": "status"}, ANSWER_LIMIT_S)["status"])
+    except HbError as error:
+        state, reasons = "UNKNOWN" if isinstance(error, DaemonForbidden) else "CRITICAL", [str(error)]
+    text = "\n".join(printable(reason, 400) for reason in reasons).replace("|", "/")  # figures follow a |
+    print_result(options, {"state": state, "reasons": reasons}, f"{state}: {text}\n")
+    return ExitCode(STATES.index(state))
+
+
+def _health_of(status: NodeStatus) -> tuple[str, list[str]]:
+    findings: dict[str, list[str]] = {"error": [], "warning": []}
+    for name, service in status["services"].items():
+        target, is_frozen = service.get("wish"), set(states_of(service).values()) == {"FROZEN_STOP"}
+        if (target["word"] == "on" if target else not is_frozen) and not runs_on(service):
+            findings["error"].append(f"{name} runs nowhere")
+    for alarm in status["alarms"]:
+        findings[alarm.get("severity", "error")].append(f"{alarm['service']}: {alarm['text']}".lstrip(": "))
+    state = "CRITICAL" if findings["error"] else "WARNING" if findings["warning"] else "OK"
+    return state, [*findings["error"], *findings["warning"]] or ["each wanted service runs, no alarm"]
+
+
+def send_test(options: argparse.Namespace, root: Root) -> ExitCode:
+    """Give the `notify` command an alarm and then its summary, as the daemon does."""
+    settings = read_settings(root.hb, under_root=str(root.top) != "/")
+    if settings.notify is None:
+        raise HbError(f"{root.hb}/hb.conf names no command: add notify = FILE to [hb]")
+    record = JournalRecord(0.0, wall_text(), node_name(), "", ALARM, "", "", "")
+    alarm = make_event(ALARM, record, "", "this is a test, sent by hbmgr notify test")
+    alarm.update(alarm="notify-test", severity="warning", id=f"test-{record.wall}", attempt=1, dropped=0)
+    command, user = str(settings.notify), settings.notify_user
+    for event in (alarm, {**summary_of([alarm]), "id": f"{alarm['id']}-summary"}):
+        request = Request("", "", 0, ActionVerb.NOTIFY, LIMIT_S, user=user, command=command, event=event)
+        if problem := run_notify_command(request):
+            raise HbError(f"{command}: {problem}")
+    text = f"{command} accepted a test: see whether it arrives. If notify has an alarm: hbmgr reload"
+    print_result(options, {"ok": True, "text": text}, f"{text}\n")
+    return ExitCode.DONE

@@ -1,0 +1,90 @@
+"""hbmgr health answers as a monitoring plugin; hbmgr notify test really sends."""
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from opensvc_hb.cli.hbmgr import monitoring
+from opensvc_hb.cli.hbmgr.command import run
+from opensvc_hb.client import DaemonBusy, DaemonForbidden
+from opensvc_hb.errors import HbError
+
+MAIL = Path(__file__).resolve().parents[4] / "conf.d/examples/notify-mail"
+
+
+@pytest.fixture(autouse=True)
+def hb(tmp_path, monkeypatch):
+    """The folder of a cluster's files, on a node without a daemon."""
+    monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
+    monkeypatch.setenv("OSVC_NODENAME", "n1.example.com")
+    (tmp_path / "etc/opensvc/hb").mkdir(parents=True)
+    (tmp_path / "etc/opensvc/hb/nodes").write_text("n1.example.com\n")
+    return tmp_path / "etc/opensvc/hb"
+
+
+def status(states, target=None, severity=""):
+    instances = {f"n{number}": {"state": state} for number, state in enumerate(states.split())}
+    service = {"wish": target and {"word": target}, "instances": instances}
+    alarms = [{"service": "", "severity": severity, "text": "a | b\nc"}] if severity else []
+    return {"services": {"web": service}, "alarms": alarms}
+
+
+@pytest.mark.parametrize(
+    ("document", "code", "line"),
+    [
+        (status("STOPPED STARTED"), 0, "OK: each wanted service runs, no alarm"),
+        (status("FROZEN_STOP FROZEN_STOP"), 0, "OK: each wanted service runs, no alarm"),
+        (status("STOPPED STOPPED", "off"), 0, "OK: each wanted service runs, no alarm"),
+        (status("STARTED STOPPED", severity="warning"), 1, "WARNING: a / b c"),
+        (status("STARTED UNKNOWN", severity="error"), 2, "CRITICAL: a / b c"),
+        (status("STOPPED UNKNOWN"), 2, "CRITICAL: web runs nowhere"),
+        (status("FROZEN_STOP FROZEN_STOP", "on", "warning"), 2, "CRITICAL: web runs nowhere\na / b c"),
+    ],
+)
+def test_health_follows_services_and_alarms(document, code, line, monkeypatch, capsys):
+    monkeypatch.setattr(monitoring, "query", lambda *_: {"status": document})
+    assert (run(["health"]), capsys.readouterr().out) == (code, f"{line}\n")
+
+
+def test_the_local_check_of_checkmk_prints_one_line(hb):
+    (hb / "hbmgr").write_text("#!/bin/sh\necho CRITICAL: a; echo b; exit 2\n")
+    (hb / "hbmgr").chmod(0o755)
+    environment = {"PATH": f"{hb}:/usr/bin:/bin"}
+    line = subprocess.check_output([MAIL.with_name("checkmk-local")], env=environment, text=True, timeout=60)
+    assert line == '2 "OpenSVC HA" - CRITICAL: a\\nb\n'
+
+
+def test_a_dead_daemon_is_critical(capsys):
+    assert run(["health"]) == 2
+    assert capsys.readouterr().out.startswith("CRITICAL: ")
+
+
+@pytest.mark.parametrize(("error", "code"), [(DaemonBusy("hb.sock", 8), 2), (DaemonForbidden("hb.sock"), 3)])
+def test_a_hung_daemon_is_critical_and_missing_rights_are_unknown(error, code, monkeypatch):
+    def fail(*_):
+        raise error
+
+    monkeypatch.setattr(monitoring, "query", fail)
+    assert run(["health"]) == code
+
+
+def test_notify_test_sends_one_mail_through_the_example(hb, monkeypatch):
+    (hb / "hb.conf").write_text(f"[hb]\nnotify = {MAIL}\n")
+    (hb / "sendmail").write_text(f"#!/bin/sh\necho $* >>{hb}/mail\ncat >>{hb}/mail\n")
+    (hb / "sendmail").chmod(0o755)
+    monkeypatch.setenv("SENDMAIL", str(hb / "sendmail"))
+    monkeypatch.setenv("TO", "ops@example.com")
+    assert run(["notify", "test"]) == 0
+    mail = (hb / "mail").read_text()
+    assert mail.startswith("-t -i\nTo: ops@example.com\nSubject: [n1] warning: notify-test\n")
+    assert mail.count("Subject") == mail.count("\nthis is a test") == 1
+
+
+def test_notify_test_reports_a_missing_or_failing_command(hb, monkeypatch):
+    with pytest.raises(HbError, match="names no command"):
+        run(["notify", "test"])
+    (hb / "hb.conf").write_text(f"[hb]\nnotify = {MAIL}\n")
+    monkeypatch.setenv("SENDMAIL", str(hb / "missing"))
+    with pytest.raises(HbError, match=r"exit status 127: .*missing"):
+        run(["notify", "test"])

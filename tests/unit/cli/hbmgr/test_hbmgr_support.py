@@ -1,0 +1,147 @@
+"""hbmgr support packs what a colleague needs, and no secret, wherever the secret is kept."""
+
+import base64
+import json
+import os
+import sys
+import tarfile
+
+import pytest
+
+from opensvc_hb.cli.hbmgr import support
+from opensvc_hb.cli.hbmgr.command import run
+from opensvc_hb.errors import ExitCode, HbError
+from opensvc_hb.links.wire import keyring
+
+# Each secret has the word "planted".
+FILES = {
+    "etc/opensvc/hb/nodes": "n1\nn2\n",
+    "etc/opensvc/hb/monitor": "n1 unicast eth1 10.0.1.2 5010 5\n",
+    "etc/opensvc/hb/hb.conf": """[hb]
+takeover = ask
+# the card's login is planted-comment
+[fence#n1]
+ip = 192.0.2.101
+password = planted-fence two planted-words
+hexadecimal_kg = planted-kg
+community = planted-community
+[fence#n2]
+command = /usr/bin/power -x planted-argument off
+password_script = /bin/echo planted-script
+[etcd]
+password_file = TOP/root/etcd
+key = TOP/root/client.pem
+""",
+    "etc/opensvc/hb/hb.conf.bak": "[fence#n1]\npassword = planted-backup\n",
+    "etc/opensvc/hb/conf.d/cards.conf": "[fence#n3\npasswd: planted-broken planted-file\n",
+    "etc/opensvc/hb/web.password": "\ufeffplanted-web\n",
+    "etc/opensvc/cluster.conf": "[cluster]\nsecret = planted-cluster\n",
+    "etc/opensvc/node.conf": "[node]\nuuid = planted-uuid\ndbopensvc = https://me:planted-url@collector/\n",
+    "etc/opensvc/auth.conf": "[array]\nkey = planted-array\n",
+    "etc/opensvc/namespaces/test/svc/db.conf": "[stonith#1]\ncmd = ipmitool -P planted-ipmi power off\n",
+    "etc/opensvc/namespaces/test/sec/db.conf": "[data]\nroot = planted-sec\n",
+    "etc/opensvc/web.env": """[DEFAULT]
+nodes = n1 n2
+[env]
+word = planted-reference
+[fs#1]
+mnt_opt = rw,password=planted-mount,vers=3,credentials=TOP/root/smb
+[container#1]
+environment = "DB_PASSWORD=planted-one planted-two" LOGIN=planted-variable API_TOKEN={env.word}
+run_args = -e MYSQL_PWD=planted-run --env 'REDIS_PASS=planted-three planted-four'
+[app#1]
+start = /srv/run --db-password planted-option
+check = mysqladmin -uroot -pplanted-mysql ping
+[stonith#1]
+password@n1 =
+    planted-continued
+""",
+    "root/etcd": "planted-etcd\n",
+    "root/client.pem": "-----BEGIN PRIVATE KEY-----\nplanted-pem\n-----END PRIVATE KEY-----\n",
+    "root/smb": "username=me\npassword=planted-smb\n",
+    "var/log/opensvc/hb.journal": '{"text":"failed: token=planted-journal","reason":"said planted-etcd"}\n',
+    "var/log/opensvc/web.log": "start done\nAuthorization: Bearer planted-bearer\n",
+}
+# A program has printed these secrets of the configuration, without their names.
+PRINTED = "kg community web cluster url array ipmi reference mount smb pem option mysql continued script run"
+
+
+@pytest.fixture
+def node(tmp_path, monkeypatch):
+    """The tree of n1, whose ssh reaches nothing."""
+    for name, text in FILES.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text(text.replace("TOP", str(tmp_path)))
+    keyring.write(tmp_path / "etc/opensvc/hb/key", keyring.generate())
+    monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
+    monkeypatch.setenv("OSVC_NODENAME", "n1")
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    monkeypatch.setattr(support, "_SYSTEM_COMMANDS", ("uname -a", "no-such-program"))
+    set_ssh(tmp_path, "echo 'No route to host' >&2; exit 255")
+    return tmp_path
+
+
+@pytest.fixture
+def no_commands(monkeypatch):
+    monkeypatch.setattr(support, "_OWN_COMMANDS", ())
+
+
+def set_ssh(node, line):
+    (node / "ssh").write_text(f"#!/bin/sh\n{line}\n")
+    (node / "ssh").chmod(0o755)
+
+
+def pack(node):
+    """The exit code, and the archive's texts by their names below its folder."""
+    code = run(["support", "--output", str(node / "case.tar.gz")])
+    with tarfile.open(node / "case.tar.gz") as archive:
+        return code, {m.name.partition("/")[2]: archive.extractfile(m).read().decode() for m in archive}
+
+
+@pytest.mark.slow
+def test_no_planted_secret_is_in_the_archive_of_two_nodes(node):
+    """The second node answers after a login script; both have run the real commands."""
+    key = (node / "etc/opensvc/hb/key").read_text().split()[-1]
+    printed = [
+        *(f"planted-{word}" for word in PRINTED.split()),
+        key,
+        base64.b64encode(b"planted-etcd").decode(),
+    ]
+    (node / "var/tmp/opensvc").mkdir(parents=True)
+    (node / "var/tmp/opensvc/svc_web_1.log").write_text("\n".join(printed))
+    set_ssh(node, f"printf Welcome; OSVC_NODENAME=n2 {sys.executable} -m opensvc_hb.cli.hbmgr support --told")
+    code, texts = pack(node)
+    assert code is ExitCode.DONE
+    assert [(name, line) for name in texts for line in texts[name].splitlines() if "planted-" in line] == []
+    for name in ("n1", "n2"):
+        assert set(texts[f"{name}/var/tmp/opensvc/svc_web_1.log"].split()) == {"***"}
+        assert "takeover = ask\n#\n[fence#n1]\nip = 192.0.2.101\n" in texts[f"{name}/etc/opensvc/hb/hb.conf"]
+        assert json.loads(texts[f"{name}/var/log/opensvc/hb.journal"])["reason"] == "said ***"
+        assert texts[f"{name}/commands/hbmgr-version.txt"].startswith("hbmgr 0.")
+        assert "hb.conf" in texts[f"{name}/commands/hbmgr-check-all.txt"]
+    assert not any(key in text for text in texts.values())
+    assert (node / "case.tar.gz").stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.usefixtures("no_commands")
+def test_a_node_that_does_not_answer_is_named_and_no_file_is_overwritten(node, capsys):
+    code, texts = pack(node)
+    assert (code, texts["n1/etc/opensvc/hb/nodes"]) == (ExitCode.PARTLY, "n1\nn2\n")
+    assert "n2 is missing (No route to host)" in capsys.readouterr().out
+    assert "No route to host" in texts["n2/missing.txt"]
+    with pytest.raises(HbError, match="exists already"):
+        pack(node)
+
+
+@pytest.mark.usefixtures("no_commands")
+def test_a_long_log_is_cut_between_lines(node, monkeypatch):
+    monkeypatch.setattr(support, "FILE_BYTES_MAX", 1000)
+    (node / "var/log/opensvc/web.log").write_text(f"password={'x' * 1000}\nthe end\n")
+    assert pack(node)[1]["n1/var/log/opensvc/web.log"] == "the end\n"
+
+
+@pytest.mark.parametrize(
+    "text", ["password_file = /etc/word", '"key_ids": [1]', "passed: 3", "mkdir -p /srv", "http://n1:8480/a"]
+)
+def test_text_that_only_looks_like_a_secret_stays(text):
+    assert support.masked(text, ["n1"]) == text
