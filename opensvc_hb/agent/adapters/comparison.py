@@ -25,7 +25,7 @@ from typing import Any, Callable, Iterable, Iterator, Sequence
 
 from opensvc_hb.agent.adapters.script_services import script_line
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, fault_text
-from opensvc_hb.agent.resource import ActionError, Fact
+from opensvc_hb.agent.resource import ActionError, Concern, Fact
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.holdings import within_limit
 from opensvc_hb.agent.service.loader import Loader
@@ -39,7 +39,10 @@ from opensvc_hb.linux.tracking.unit_file import UnitFile
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
 from opensvc_hb.parsing.printable import printable
 
-SERVICE_LIMIT_S, SHOWN_MAX, FILES_MAX = 15.0, 5, 300  # the last one: the files that are read in one tree
+SERVICE_LIMIT_S = 15.0
+SHOWN_MAX = 5  # differences in one warning
+FILES_MAX = 300  # files that are read in one tree
+FIRST_RANDOM_PORT = 32768  # a program that asks for any port gets one from here on
 _SHELL = re.compile("(bash|dash|coreutils)[ -]")  # the versions of these packages are not compared
 _NOT_COMPARED = re.compile(
     r"(~|\.(bak|swp|orig|dpkg-\w+|ucf-\w+|rpm\w+)|snakeoil\.(pem|key)|/ssh_host_[\w.]+)$"
@@ -73,15 +76,54 @@ def _image(engine: str, name: str) -> str:
     return done.stdout[:12]
 
 
+def _permissions(path: str) -> str:
+    """Return a file's owner, group and mode, as in "postgres:adm 640"; "" if the file is missing."""
+    with contextlib.suppress(FileNotFoundError, NotADirectoryError):
+        info = Path(path).stat()
+        user, group = str(info.st_uid), str(info.st_gid)
+        with contextlib.suppress(KeyError):
+            user, group = pwd.getpwuid(info.st_uid).pw_name, grp.getgrgid(info.st_gid).gr_name
+        return f"{user}:{group} {info.st_mode & 0o7777:o}"
+    return ""
+
+
+def _groups_of(user: str) -> str:
+    return " ".join(sorted(group.gr_name for group in grp.getgrall() if user in group.gr_mem)) or "none"
+
+
+@lru_cache(maxsize=1)
+def _listeners() -> dict[str, str]:
+    """Return the TCP ports on which this node listens, by the name that /proc/PID/fd gives each socket."""
+    lines = (text_of("/proc/net/tcp") + "\n" + text_of("/proc/net/tcp6")).splitlines()
+    listening = (fields for fields in map(str.split, lines) if fields[3:4] == ["0A"])
+    return {f"socket:[{fields[9]}]": fields[1] for fields in listening}
+
+
+def _port(socket_address: str) -> str:
+    return str(int(socket_address[-4:], 16))
+
+
+def _port_state(port: str) -> str:
+    """Tell whether a program listens on a TCP port of all addresses, so that no other one can bind it."""
+    of_all_addresses = (address for address in _listeners().values() if address.strip("0")[0] == ":")
+    return "in use" if port in map(_port, of_all_addresses) else "free"
+
+
 # By kind: the probe, and the fix. If the object is missing, the probe's result is false, or a KeyError.
 KINDS: dict[str, tuple[Callable[[str], object], str]] = {
     "file": (_content, "copy it from {owner}"),
     "directory": (os.path.isdir, "copy it from {owner}"),
-    "unit": (lambda it: _content(*paths_of_unit(it, with_ours=False)), "compare `systemctl cat {name}`"),
-    "program": (lambda it: Path(it).is_file() and os.access(it, os.X_OK), "install it"),
+    "unit": (lambda it: _content(*paths_of_unit(it, with_ours=False)), "unmask it, or see `systemctl cat`"),
+    "program": (lambda it: Path(it).is_file() and os.access(it, os.X_OK), "install it, or chmod +x"),
+    "permissions of": (_permissions, "chown and chmod it"),
+    "groups of": (_groups_of, "usermod -aG GROUP {name}"),
+    "port": (_port_state, "stop the program that `ss -ltnp sport = {name}` shows"),
     "user": (lambda it: bool(pwd.getpwnam(it)), "useradd --system {name}"),
     "group": (lambda it: bool(grp.getgrnam(it)), "groupadd --system {name}"),
-    "uid of": (lambda it: str(pwd.getpwnam(it).pw_uid), "usermod (or useradd) -u {value} {name}"),
+    "uid of": (
+        lambda it: str(pwd.getpwnam(it).pw_uid),
+        "usermod (or useradd) -u {value} {name}; chown its files",
+    ),
     "gid of": (lambda it: str(grp.getgrnam(it).gr_gid), "groupmod (or groupadd) -g {value} {name}"),
     "package of": (lambda it: _package(it)[0], "install the same version"),
     "docker image": (partial(_image, "docker"), "docker pull {name}, or docker save and docker load"),
@@ -112,16 +154,33 @@ def prerequisites(unit: str) -> Iterator[Fact]:
 
 def _of_unit(unit: str, running: Iterable[str]) -> list[Fact]:
     """Return a unit's prerequisites, the packages of its file and programs, and its package's settings."""
-    found, files = [Fact("unit", unit), *prerequisites(unit)], paths_of_unit(unit)[:1]
+    files = paths_of_unit(unit)[:1]
+    is_installed = any(not path.startswith("/run/") for path in files)  # and not made by the start
+    found = [Fact("unit", unit, must_exist=is_installed), *prerequisites(unit)]
     paths = (*files, *running, *(it.name for it in found if it.kind == "program"))
     found += [Fact("package of", it) for it in paths if _package(it)[0] and not _SHELL.match(_package(it)[0])]
     return found + [Fact("file", path) for file in files for path in _package(file)[1]]
 
 
-@lru_cache(maxsize=1)
-def _listening_ports() -> list[str]:
-    text = text_of("/proc/net/tcp") + text_of("/proc/net/tcp6")
-    return [str(int(port, 16)) for port in set(re.findall(r":(\w{4}) 0+:0000 0A ", text))]
+def _of_processes(pids: Sequence[int]) -> Iterator[Fact]:
+    """Yield what these processes use: programs, ports, and directories for logs."""
+    programs = {path for pid in pids for path in command_line(pid)[:1]} - {sys.executable}  # not our helpers
+    for path in programs:
+        if path.startswith("/") and os.access(path, os.X_OK):
+            yield Fact("program", path, must_exist=True)
+    for link in (link for pid in pids for link in Path(f"/proc/{pid}/fd").glob("*")):
+        with contextlib.suppress(OSError):
+            target = str(link.readlink())
+            if target in _listeners() and int(_port(_listeners()[target])) < FIRST_RANDOM_PORT:
+                yield Fact("port", _port(_listeners()[target]), "free")
+            elif logs := re.match("(/var/log/(?!opensvc/)[^/]+)/", target):
+                yield Fact("directory", logs[1])
+
+
+def _permissions_of(facts: Iterable[Fact]) -> Iterator[Fact]:
+    """Yield the permissions of each file, program and directory, and of the directories above them."""
+    for path in (Path(fact.name) for fact in facts if fact.kind in ("file", "program", "directory")):
+        yield from (Fact("permissions of", str(each)) for each in (path, *path.parents) if each.name)
 
 
 def guess_config_paths(units: Sequence[str], pids: Sequence[int]) -> list[str]:
@@ -148,6 +207,8 @@ def _owners(top: Path, users: list[int], has_containers: bool) -> Iterator[Fact]
             is_used = info.st_uid in users or (is_private and not has_containers)
             if info.st_uid > 0 and info.st_uid not in range(61184, 65536) and (is_used or not has_containers):
                 yield Fact("uid of", pwd.getpwuid(info.st_uid).pw_name, must_match=is_used)
+                if is_used:
+                    yield Fact("groups of", pwd.getpwuid(info.st_uid).pw_name)
                 yield Fact("gid of", grp.getgrgid(info.st_gid).gr_name)
 
 
@@ -204,53 +265,68 @@ class _Comparison:
             return f"#{hashlib.blake2b(value, key=self._key, digest_size=8).hexdigest()}"
         return "present" if value is True else str(value or "")[:200]
 
+    def _of_settings(self, units: Sequence[str], pids: Sequence[int]) -> Iterator[Fact]:
+        paths = paths_in(self.reading, self.section, "config_paths") or guess_config_paths(units, pids)
+        for path in filter(self._is_compared, (each.rstrip("/") for each in paths)):
+            files = _files_in(path)
+            yield from (Fact("file", each) for each in files or [path])
+            yield Fact("settings in" if len(files) < FILES_MAX else "too many files in", path, "")
+
     def _of_holdings(self) -> Iterator[tuple[str, Fact]]:
-        found = Containers([it for it in self._held if it.kind in CONTAINER_KINDS], run).existing()
+        """Yield each fact with its origin."""
+        containers = Containers([it for it in self._held if it.kind in CONTAINER_KINDS], run).existing()
         units, pids = units_of(self._held), own_pids(self._loader.root, self.reading.svcname, self._held)
         statuses = {pid: text_of(f"/proc/{pid}/status") for pid in pids}
         pids = [pid for pid in pids if not re.search(r"\nNSpid:\s+\d+\t", statuses[pid])]  # in no container
         users = [int(uid) for pid in pids for uid in re.findall(r"\nUid:\s+(\d+)", statuses[pid])]
-        own = [fact for path in self._mounts for fact in _owners(Path(path), users, bool(found))]
-        own += [Fact(f"{it.engine} image", it.image, must_exist=True) for it in found if it.is_alive]
-        paths = paths_in(self.reading, self.section, "config_paths") or guess_config_paths(units, pids)
-        for path in filter(self._is_compared, (it.rstrip("/") for it in paths)):
-            files = _files_in(path)
-            own += [Fact("file", each) for each in files or [path]]
-            own.append(Fact("settings in" if len(files) < FILES_MAX else "too many files in", path, ""))
-        called = {it for pid in pids for it in command_line(pid)[:1]} - {sys.executable}  # not our helpers
-        programs = [it for it in called if it.startswith("/") and os.access(it, os.X_OK)]
-        own += [Fact("program", path, must_exist=True) for path in programs]
-        yield from (("", fact) for fact in own)
-        yield from ((unit, fact) for unit in units for fact in _of_unit(unit, programs))
+        facts = [fact for path in self._mounts for fact in _owners(Path(path), users, bool(containers))]
+        facts += [Fact(f"{it.engine} image", it.image, must_exist=True) for it in containers if it.is_alive]
+        facts += [*self._of_settings(units, pids), *_of_processes(pids)]
+        programs = [fact.name for fact in facts if fact.kind == "program"]
+        by_origin = {"": facts, **{unit: _of_unit(unit, programs) for unit in units}}
+        by_origin.update({path: [Fact("file", path)] for path in self._scripts})
+        for origin, found in by_origin.items():
+            compared = [fact for fact in found if self._is_compared(fact.name)]
+            yield from ((origin, fact) for fact in (*compared, *_permissions_of(compared)))
         addresses = [it.name.partition(" ")[0] for it in self._held if it.kind is HoldingKind.ADDRESS]
-        ports = [it for it in _listening_ports() if not self._is_accepted(it)]
+        ports = [port for port in map(_port, _listeners().values()) if not self._is_accepted(port)]
         yield from (("drill", Fact(port, address, "")) for address in addresses for port in ports)
-        yield from ((path, Fact("file", path)) for path in self._scripts)
 
     def describe(self) -> list[Any]:
         """Return the facts, each after its origin; of two facts about one object, the stricter one counts."""
-        found = sorted(self._of_holdings(), key=lambda each: each[1][4:])
-        facts = {fact[:2]: (origin, fact) for origin, fact in found if self._is_compared(fact.name)}
+        found = sorted(self._of_holdings(), key=lambda pair: (pair[1].must_exist, pair[1].must_match))
+        facts = {(fact.kind, fact.name): (origin, fact) for origin, fact in found}
         rows = (*facts.values(), *((key[0], fact) for key, fact in self._of_drivers.items()))
         return sorted([origin, *fact._replace(value=self._value(fact))] for origin, fact in rows)
 
     def _differences(self, owner: str, rows: Sequence[Any]) -> Iterator[tuple[bool, str, str]]:
         """Yield each difference: whether it makes a start fail, the name that accepts it, and its text."""
         origins = {"", *units_of(self._held), *self._scripts, *(it.rid for it in self._resources)}
-        local = {it for row in rows if row[1] == "settings in" for it in _files_in(row[2])}
-        further = filter(self._is_compared, sorted(local - {row[2] for row in rows}))
-        for origin, *fields in (*rows, *(["", "file", it, "", "remove it"] for it in further)):
-            fact, (kind, name, there) = Fact(*fields[:6]), fields[:3]
-            if origin in origins and kind not in (*KINDS, "settings in") and "#" not in origin:
+        facts = [(row[0], Fact(*row[1:7])) for row in rows if row[0] in origins]
+        local = {path for _, fact in facts if fact.kind == "settings in" for path in _files_in(fact.name)}
+        only_here = filter(self._is_compared, sorted(local - {row[2] for row in rows}))
+        for origin, fact in (*facts, *(("", Fact("file", path, "", "remove it")) for path in only_here)):
+            kind, name, there = fact.kind, fact.name, str(fact.value)
+            if kind not in (*KINDS, "settings in") and "#" not in origin:
                 yield False, name, f"{kind} {name}: not compared"
-            elif origin in origins:
-                here = self._value(self._of_drivers.get((origin, kind, name), Fact(kind, name)))
-                fix = KINDS.get(kind, ("", "make it equal"))[1].format(name=name, value=there, owner=owner)
-                first, second = ("present" if it.startswith("#") else it or "missing" for it in (there, here))
-                how = "differs" if first == second else f"is {second} ({owner}: {first})"
-                is_larger = kind == "sectors of" and int(here or 0) > int(there)
-                fails = there and not is_larger and (fact.must_match or (fact.must_exist and not here))
-                yield from [(bool(fails), name, f"{kind} {name} {how}: {fact.fix or fix}")] * (here != there)
+                continue
+            here = self._value(self._of_drivers.get((origin, kind, name), Fact(kind, name)))
+            if here == there or (kind == "permissions of" and not (here and there)):
+                continue  # another fact reports a missing file
+            fix = KINDS.get(kind, ("", "make it equal"))[1].format(name=name, value=there, owner=owner)
+            theirs, ours = ("present" if it.startswith("#") else it or "missing" for it in (there, here))
+            how = "differs" if theirs == ours else f"is {ours} ({owner}: {theirs})"
+            is_larger = kind == "sectors of" and int(here or 0) > int(there)
+            fails = there and not is_larger and (fact.must_match or (fact.must_exist and not here))
+            yield bool(fails), name, f"{kind} {name} {how}: {fact.fix or fix}"
+        # Only a container's driver knows its published ports.
+        for resource in (each for each in self._resources if rows and each.group == "container"):
+            concerns = (each for each in resource.concerns() if isinstance(each, Concern))
+            yield from (
+                (True, "", str(concern))
+                for concern in concerns
+                if concern.keyword == "run_args" and concern.prevents
+            )
 
     def compare(self, owner: str, rows: Sequence[Any]) -> dict[str, str]:
         """Return an error for the differences that make a start fail here, and a warning for the others."""

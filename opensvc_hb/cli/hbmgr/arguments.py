@@ -212,7 +212,7 @@ def _add_service(add: AddCommandParser) -> None:
     remove = add("remove", "stop a service on all nodes and remove its file; its data stay")
     remove.add_argument("service", metavar="SVC")
     drill = add("drill", "move a service to another node and back, and tell how long it was away")
-    drill.add_argument("service", nargs="?", metavar="SVC")
+    drill.add_argument("service", nargs="?", metavar="SVC[,SVC...]")
     drill.add_argument("--all", action="store_true", help="each service that runs, one after the other")
     drill.add_argument("--yes", action="store_true", help="begin without a question")
     for name, text in VERBS.items():

@@ -13,6 +13,7 @@ import time
 from datetime import datetime
 from typing import Mapping, Sequence
 
+from opensvc_hb.agent.adapters.comparison import FIRST_RANDOM_PORT
 from opensvc_hb.agent.support.daemon_link import compare_nodes
 from opensvc_hb.cli.before_stop import check_stop
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, WrongInvocation, query
@@ -31,7 +32,7 @@ from opensvc_hb.node.status_types import NodeStatus, states_of
 
 REASON = "hbmgr drill"
 BACK_WITHIN_S = 30.0  # a drill moves the service back as soon as it is up
-PORTS_LIMIT_S, FIRST_RANDOM_PORT = 30.0, 32768  # a program that asks for any port gets one of the high ones
+PORTS_LIMIT_S = 30.0
 DRILLS_SHOWN = 3
 NAMES_MAX = 5
 _UNDER_WAY = frozenset({"STOPPING", "START_READY", "STARTING"})
@@ -46,7 +47,9 @@ def drill(options: argparse.Namespace, root: Root) -> ExitCode:
 
     def run_drills() -> ExitCode:
         if not options.all:
-            return run_drill(options.service, options.yes, root, procedure)
+            for name in filter(None, options.service.split(",")):
+                run_drill(name, options.yes, root, procedure)
+            return ExitCode.DONE
         for name, service in query(root, {"request": "status"})["status"]["services"].items():
             if service["nodes"][1:] and "STARTED" in _states(root, name).values():
                 run_drill(name, options.yes, root, procedure)
@@ -65,16 +68,19 @@ def _answers(port: str, address: str) -> bool:
 
 def _await_ports(ports: Ports, node: str, left: str, procedure: Procedure) -> None:
     """Wait until these TCP ports answer again. A port that stays on the node `left` is not the service's."""
-    deadline = time.monotonic() + PORTS_LIMIT_S
+    deadline, stayed = time.monotonic() + PORTS_LIMIT_S, []
     for port, address in ports:
         text = f"port {port} of {address} answered before the move, and does not answer on {node}"
         while not _answers(port, address):
             if int(port) >= FIRST_RANDOM_PORT or _answers(port, left):
-                procedure.report(f"warning: {text}")
+                stayed.append(port)
                 break
             if time.monotonic() >= deadline:
                 raise SetupRefused(f"{text}; if the node owns it, add {port} to accept_differences")
             time.sleep(0.2)
+    if stayed:
+        numbers = " ".join(dict.fromkeys(stayed))
+        procedure.report(f"ports that stay with other programs on {left}, or change at each start: {numbers}")
 
 
 def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> ExitCode:

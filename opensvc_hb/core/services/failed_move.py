@@ -48,9 +48,13 @@ def recover(turn: Turn, instance: Instance, action: RunningAction, event: Action
     if reservations.lease_loss(state, instance, turn.now) is not LeaseLoss.NONE:
         return False
     until, limit_s = instance.pending_stop.retry_until or turn.now + RETRY_S, service.stop_limit_s
-    if turn.now < min(until, instance.since + limit_s / 2):  # a stop that hung is not repeated
-        turn.journal(name, "action", RULES["B2"], event.detail, "B2")
+    has_hung = turn.now >= instance.since + limit_s / 2
+    detail = event.detail or (f"it did not finish within {limit_s:g} s" if has_hung else "")
+    if turn.now < until:
+        turn.journal(name, "action", RULES["B2"], detail, "B2")
         instance = pending_stop.note_failure(instance, retry_until=until)
+        # A manager may still finish a stop that hung, and would then kill the restarted service.
+        limit_s = RETRY_S if has_hung else limit_s
         turn.run(instance, ActionVerb.STOP, action.purpose, action.success_state, limit_s, pause_s=PAUSE_S)
         return True
     is_wanted = instance.target is None or instance.target.state is TargetState.ON
@@ -63,7 +67,7 @@ def recover(turn: Turn, instance: Instance, action: RunningAction, event: Action
         leave = Waiter(state.shutdown.command_id or 0, Verb.SWITCH)  # answered like a switch that failed
         instance = replace(instance, pending=(*instance.pending, leave))
         shutdown.enter_phase(turn, Phase.RUNNING, None)
-    waiting = _stay(turn, instance, "B3", event.detail)
+    waiting = _stay(turn, instance, "B3", detail)
     instance = next_start.request_retry(turn.instances[name])
     instance, by = replace(instance, pending=(*instance.pending, *waiting)), begin_by(turn, instance)
     turn.run(instance, ActionVerb.START, Purpose.REPAIR, State.STARTED, service.start_limit_s, by)
@@ -72,7 +76,7 @@ def recover(turn: Turn, instance: Instance, action: RunningAction, event: Action
 
 def _stay(turn: Turn, instance: Instance, rule: str, detail: str) -> list[Waiter]:
     """Make an instance STARTED again; take off and return the commands that wait for the move."""
-    why = f"{RULES[rule]}: {detail}"
+    why = f"{RULES[rule]}: {detail}" if detail else RULES[rule]
     others = tuple(waiter for waiter in instance.pending if waiter.verb is not Verb.SWITCH)
     staying = replace(pending_stop.note_failure(instance, why_stayed=why), pending=others)
     change_state(turn, staying, State.STARTED, why, rule)

@@ -44,6 +44,9 @@ def stop_obstacles(holdings: Sequence[Holding], wait_s: float, top: Path = Path(
     for mount in table:
         if mount.device not in devices and mount.source.startswith("/dev/") and is_ours(mount.source):
             yield f"{mount.source} is mounted outside the service: umount {mount.mount_point}"
+        layers = (option.partition("=")[2] for option in mount.options if re.match(r"\w+dir\+?=", option))
+        if mount not in going and any(is_ours(path) for paths in layers for path in paths.split(":")):
+            yield f"an overlay has a layer on the service's disk: umount {mount.mount_point}"
     for mount in going:
         if (over := hidden_by(table, mount)) and over not in going:
             yield f"{over.source} is mounted over {mount.mount_point}: umount {over.mount_point}"

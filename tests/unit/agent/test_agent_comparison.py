@@ -4,6 +4,7 @@ import grp
 import json
 import os
 import pwd
+import socket
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -58,7 +59,7 @@ class Nodes:
         )
 
     def _round(self, node, tasks, key):
-        comparison._package.cache_clear()
+        comparison._package.cache_clear(), comparison._listeners.cache_clear()
         (self.root.run / "hb.comparison").write_text(json.dumps([tasks, {"db": self.held}, key]))
         return json.loads(json.dumps(comparison.compare_round(Loader(self.root, node), is_embedded=True)))
 
@@ -140,7 +141,10 @@ def test_a_unit_needs_its_program_and_user_and_equal_files(nodes, monkeypatch):
     program.unlink(), nodes.write("units/shop.service.d/limits.conf", "[Service]\nNice=1\n")
     monkeypatch.setattr(pwd, "getpwnam", {}.__getitem__)
     found = nodes.compare()
-    assert f"program {program} is missing (n1: present): install it; user root is missing" in found["errors"]
+    assert (
+        f"program {program} is missing (n1: present): install it, or chmod +x; user root is missing"
+        in found["errors"]
+    )
     assert "unit shop.service differs" in found["warnings"]
     nodes.held = [("unit", "other.service")]
     assert nodes.compare() == {}, "n2 has its own unit, by unit@n2"
@@ -258,3 +262,37 @@ def test_settings_are_found_by_a_unit_s_name_and_by_command_lines(monkeypatch):
     monkeypatch.setattr(os.path, "isdir", "/etc/nginx".__eq__)
     found = comparison.guess_config_paths(["nginx.service", "other.service"], [1])
     assert found == ["/etc/nginx", "/etc/postgresql/17/main", "/etc/shop.conf"]
+
+
+@pytest.mark.parametrize("changed", ["conf/deep/a.conf", "conf/deep"])
+def test_permissions_of_a_file_or_its_directory_are_compared(nodes, changed):
+    """Equal content does not help a program that may not read it."""
+    nodes.write("conf/deep/a.conf"), (nodes.top / changed).chmod(0o755)
+    nodes.configure(f"config_paths = {nodes.top}/conf")
+    nodes.describe()
+    (nodes.top / changed).chmod(0o700)
+    assert f"permissions of {nodes.top / changed} is " in nodes.compare()["warnings"]
+    assert " 700 (n1: " in nodes.compare()["warnings"]
+
+
+def test_a_masked_unit_is_an_error(nodes):
+    """No keyword may accept that."""
+    unit = nodes.write("units/shop.service", "[Service]\n")
+    nodes.held = [("unit", "shop.service")]
+    nodes.describe()
+    unit.unlink(), unit.symlink_to("/dev/null")
+    assert "unit shop.service is missing (n1: present): unmask it" in nodes.compare()["errors"]
+
+
+def test_ports_and_log_directories_of_the_processes_are_needed(monkeypatch):
+    """The port must be free on the standby; one that is bound to another single address does no harm."""
+    monkeypatch.setattr(comparison, "FIRST_RANDOM_PORT", 65536)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = str(server.getsockname()[1])
+        comparison._listeners.cache_clear()
+        assert ("port", port, "free") in [fact[:3] for fact in comparison._of_processes([os.getpid()])]
+        assert comparison._port_state(port) == "free"
+    monkeypatch.setattr(comparison, "_listeners", lambda: {"socket:[1]": "00000000:1F90"})
+    assert comparison._port_state("8080") == "in use"
+    monkeypatch.setattr(Path, "readlink", lambda _path: Path("/var/log/nginx/old/access.log"))
+    assert ("directory", "/var/log/nginx") in [fact[:2] for fact in comparison._of_processes([os.getpid()])]

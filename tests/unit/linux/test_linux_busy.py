@@ -49,6 +49,10 @@ def obstacles(top, files):
         ({**loop("/srv/web/a.img"), **mounted("/dev/loop3", "/srv/web/a", parent=30)}, "-d /dev/loop3"),
         (mounted("/dev/mapper/web--vg-snapshot", "/backup", "253:1"), "umount /backup"),
         (mounted("tmpfs", "/srv", "0:50"), "umount /srv"),
+        (
+            {"proc/self/mountinfo": f"{TABLE}40 22 0:9 / /o rw - overlay o lowerdir=/a:/srv/web/b\n"},
+            "umount /o",
+        ),
     ],
 )
 def test_an_obstacle_is_named_with_its_remedy(tmp_path, files, remedy):

@@ -101,11 +101,18 @@ def test_the_operator_is_answered_after_the_service_has_started_again():
     assert (reply.code, reply.text) == (ExitCode.FAILED, f"svc1: {failed_move.RULES['B3']}: fs#1 is busy")
 
 
-def test_a_stop_that_took_half_its_time_limit_is_not_repeated():
-    """Users have waited long enough."""
+def test_a_stop_that_hung_is_repeated_briefly_and_named():
+    """Users have waited long enough; but docker may be about to finish that stop."""
     state = switching()
-    state = with_own(state, replace(own(state), since=NOW - state.config.services["svc1"].stop_limit_s))
-    assert verbs(end(state, BUSY)[1]) == [ActionVerb.START]
+    limit_s = state.config.services["svc1"].stop_limit_s
+    state = with_own(state, replace(own(state), since=NOW - limit_s))
+    hung = (ActionResult.FAILED, Avail.UP, 1, "")
+    state, effects = end(state, hung)
+    (again,) = only(effects, fx.RunAction)
+    assert (again.verb, again.limit_s) == (ActionVerb.STOP, failed_move.RETRY_S)
+    state, effects = end(with_own(state, pending_stop.note_failure(own(state), retry_until=NOW)), hung)
+    assert verbs(effects) == [ActionVerb.START]
+    assert answers(end(state, WELL)[1])[0].text.endswith(f"it did not finish within {limit_s:g} s")
 
 
 def silent(state):

@@ -163,7 +163,7 @@ def test_a_port_that_answered_must_answer_after_the_move(place, monkeypatch, sta
     text = "port 80 of 192.0.2.5 answered before the move, and does not answer on n2"
     if stays_on_n1:
         drill.run_drill("web", True, place, daemon.run)
-        assert f"warning: {text}" in daemon.run.output
+        assert "ports that stay with other programs on n1, or change at each start: 80" in daemon.run.output
     else:
         with pytest.raises(HbError, match=text):
             drill.run_drill("web", True, place, daemon.run)
