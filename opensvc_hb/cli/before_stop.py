@@ -8,6 +8,7 @@ import time
 from typing import Sequence
 
 from opensvc_hb.agent.adapters.node import NodeAdapter
+from opensvc_hb.agent.support.daemon_link import compare_nodes
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.tracking.busy import shell_in
 from opensvc_hb.node.paths import Root, node_name
@@ -28,6 +29,9 @@ def check_stop(root: Root, svcnames: Sequence[str], by_daemon: bool = False, obs
     """
     adapter = NodeAdapter(root, node_name())
     found = [f"{name}: {why}" for name in svcnames if obstacles for why in adapter.stop_obstacles(name)]
+    if obstacles and svcnames:  # after `leave` a service could not come back from a failed start
+        errors = compare_nodes(root).get("errors", ())
+        found += [f"{name}: {text}" for name, _node, text in errors if name in svcnames]
     point = shell_in(it for name in svcnames for it in adapter.holdings(name))
     shell = f"your shell stands in {point}, and the stop would end it"
     if point and not (by_daemon and sys.stdin.isatty()):

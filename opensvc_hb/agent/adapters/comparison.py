@@ -72,7 +72,7 @@ def _package(path: str) -> tuple[str, list[str]]:
 
 def _image(engine: str, name: str) -> str:
     if (done := run((engine, "images", "--quiet", "--", name))).status != 0:
-        raise ActionError(f"{engine} does not answer")
+        raise ActionError(f"{engine} does not answer: start it")
     return done.stdout[:12]
 
 
@@ -310,7 +310,11 @@ class _Comparison:
             if kind not in (*KINDS, "settings in") and "#" not in origin:
                 yield False, name, f"{kind} {name}: not compared"
                 continue
-            here = self._value(self._of_drivers.get((origin, kind, name), Fact(kind, name)))
+            try:
+                here = self._value(self._of_drivers.get((origin, kind, name), Fact(kind, name)))
+            except ActionError as error:  # a start needs the same tool
+                yield fact.must_exist, name, f"{kind} {name}: {error}"
+                continue
             if here == there or (kind == "permissions of" and not (here and there)):
                 continue  # another fact reports a missing file
             fix = KINDS.get(kind, ("", "make it equal"))[1].format(name=name, value=there, owner=owner)

@@ -78,7 +78,8 @@ class LostProtectionError(HbError):
     """The files are valid, but would remove protection, so an operator must confirm the change."""
 
     def __init__(self, lost: Sequence[str]) -> None:
-        super().__init__(f"/etc/opensvc/hb/: {'; '.join(lost)}; to take it anyway: hbmgr reload --force")
+        remedy = "undo the edit, or take it anyway: hbmgr reload --force"
+        super().__init__(f"/etc/opensvc/hb/: {'; '.join(lost)}; {remedy}")
 
 
 class RefusedFenceError(HbError):

@@ -172,7 +172,8 @@ def parse(text: str, path: str) -> Keyring:
                 "not one of `version 1`, `cluster HEX`, `key ID HEX`, or there twice",
             )
     if version is None:
-        raise ConfigurationError(path, 0, "version", f"is missing: `version {FORMAT_VERSION}` comes first")
+        remedy = f"`version {FORMAT_VERSION}` comes first; copy the whole file from another node"
+        raise ConfigurationError(path, 0, "version", f"is missing: {remedy}")
     if cluster_id is None:
         raise ConfigurationError(path, 0, "cluster", "is missing: copy the whole file from another node")
     if not 1 <= len(keys) <= KEYS_MAX:

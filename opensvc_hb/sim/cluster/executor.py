@@ -149,7 +149,7 @@ class SimExecutor:
         return min(takes_s, STORE_WAIT_S)
 
     def _write(self, node: str, host: Host, record: tuple[int, Stored]) -> None:
-        host.writing = record
+        host.writing, host.next_write = record, None  # a newer record replaces one that waits
         takes_s = host.store.takes_s
         if takes_s > 0:
             self._shared.timeline.after(takes_s, self._on_stored, node, host.run_id, takes_s > STORE_WAIT_S)

@@ -101,7 +101,9 @@ class LivenessPhase:
         quiet_since = None
         while True:
             self._start_all()
-            problem = self._problem(after_operators)
+            # A slow write that began before the faults ended still delays beats and answers.
+            is_writing = any(host.writing for host in self._nodes().values())
+            problem = self._problem(after_operators) or ("a store is still writing" if is_writing else None)
             if problem is None:
                 quiet_since = self._world.now if quiet_since is None else quiet_since
                 if self._world.now - quiet_since >= self._stable_s():

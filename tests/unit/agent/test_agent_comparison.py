@@ -190,7 +190,7 @@ def test_the_version_and_the_settings_of_a_unit_s_package_are_compared(nodes, mo
     [
         (0, "", "errors", "docker image shop:3 is missing (n1: abc): docker pull shop:3"),
         (0, "def", "warnings", "docker image shop:3 is def (n1: abc)"),
-        (1, "", "warnings", "the nodes were not compared: n2: docker does not answer"),
+        (1, "", "errors", "docker image shop:3: docker does not answer: start it"),
     ],
 )
 def test_the_images_of_a_project_are_known_without_its_file(nodes, monkeypatch, status, image, kind, text):

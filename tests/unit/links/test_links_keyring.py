@@ -93,7 +93,7 @@ def test_comments_and_case_do_not_matter_in_a_key_file():
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("", "key: version: is missing: `version 1` comes first"),
+        ("", "key: version: is missing: `version 1` comes first; copy the whole file from another node"),
         ("version 2\n", "key:1: version: only 1 is known here"),
         ("version 1\nkey 1 " + "00" * 32, "key: cluster: is missing: copy the whole file from another node"),
         (GOOD + "cluster 00\n", "key:4: not one of `version 1`, `cluster HEX`, `key ID HEX`, or there twice"),

@@ -107,3 +107,13 @@ def test_no_shell_is_ended_without_a_warning(tmp_path, monkeypatch, capsys, by_d
             before_stop.StopRefused, match="nothing was stopped: your shell stands in /srv/web"
         ):
             before_stop.check_stop(Root(tmp_path), [], by_daemon)
+
+
+def test_leave_is_refused_if_a_start_on_the_other_node_would_fail(tmp_path, monkeypatch):
+    """The daemon ends with the leave, so the service could not come back."""
+    errors = [("db", "n2", "another service"), ("web", "n2", "a start on n2 would fail")]
+    monkeypatch.setattr(before_stop, "compare_nodes", lambda _root: {"errors": errors})
+    monkeypatch.setattr(before_stop.NodeAdapter, "stop_obstacles", lambda *_: [])
+    monkeypatch.setattr(before_stop.NodeAdapter, "holdings", lambda *_: [])
+    with pytest.raises(before_stop.StopRefused, match=r"stopped: web: a start on n2 would fail$"):
+        before_stop.check_stop(Root(tmp_path), ["web"], by_daemon=True, obstacles=True)

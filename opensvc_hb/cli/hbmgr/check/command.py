@@ -198,7 +198,7 @@ class _Checker:
         self._notes += [f"{svcname}: {reason}" for svcname in disabled]
         has_daemon = is_locked(str(self._root.lock))
         self._obstacles += [it.line for it in openha_warnings(self._root, running_programs(), has_daemon)]
-        self._obstacles += boot_cycle_problems(self._root)
+        self._obstacles += boot_problems(self._root)
         for name in (path.stem for path in self._root.var.glob("hb/adding/*.plan")):
             self._obstacles.append(f"{name}: hbmgr add has not finished; to continue it: hbmgr add {name}")
 
@@ -245,15 +245,18 @@ def unguarded_replicas(config: Config) -> list[str]:
     return [f"{names}: {risk}: let an etcd decide (docs/vote.md), or have it powered off (docs/fencing.md)"]
 
 
-def boot_cycle_problems(root: Root) -> list[str]:
-    """Report an ordering cycle of units, because of which systemd may skip the daemon at boot."""
+def boot_problems(root: Root) -> list[str]:
+    """Report why systemd may skip the daemon at boot: its unit is disabled, or is in an ordering cycle."""
     if not has_systemd(root):
         return []
     from opensvc_hb.agent.run_tool import run
     from opensvc_hb.linux.managers.unit_order import ordering_cycle
 
     try:
-        return [text for text in (ordering_cycle(run),) if text]
+        unit = run(("systemctl", "show", "-p", "ActiveState,UnitFileState", "opensvc-hb")).stdout.split()
+        is_off = "ActiveState=active" in unit and "UnitFileState=disabled" in unit
+        disabled = "the daemon would not start at the next boot: systemctl enable opensvc-hb"
+        return [text for text in (disabled if is_off else "", ordering_cycle(run)) if text]
     except HbError:
         return []  # other checks report a systemd that does not answer
 

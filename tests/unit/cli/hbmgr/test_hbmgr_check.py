@@ -194,3 +194,18 @@ def test_on_a_terminal_a_long_line_is_folded_behind_its_first_column():
     assert [line[:13].rstrip() for line in lines] == ["note: word wo", "    word word", "  one network", ""]
     assert lines[3].startswith(f"{'':15}beat")
     assert max(map(len, lines)) <= 80
+
+
+@pytest.mark.parametrize(("state", "count"), [("active", 1), ("inactive", 0)])
+def test_check_reports_running_daemon_whose_unit_is_disabled(tmp_path, monkeypatch, state, count):
+    """After its next boot the node would be no standby."""
+    from opensvc_hb.agent import run_tool
+    from opensvc_hb.agent.resource import CommandResult
+    from opensvc_hb.cli.hbmgr.check import command
+    from opensvc_hb.linux.managers import unit_order
+
+    shown = f"ActiveState={state}\nUnitFileState=disabled\n"
+    monkeypatch.setattr(command, "has_systemd", lambda _root: True)
+    monkeypatch.setattr(run_tool, "run", lambda argv: CommandResult(argv, 0, shown, ""))
+    monkeypatch.setattr(unit_order, "ordering_cycle", lambda _run: "")
+    assert sum("systemctl enable opensvc-hb" in text for text in command.boot_problems(tmp_path)) == count
