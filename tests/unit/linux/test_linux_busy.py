@@ -49,6 +49,10 @@ def obstacles(top, files):
         ({**loop("/srv/web/a.img"), **mounted("/dev/loop3", "/srv/web/a", parent=30)}, "-d /dev/loop3"),
         (mounted("/dev/mapper/web--vg-snapshot", "/backup", "253:1"), "umount /backup"),
         (mounted("tmpfs", "/srv", "0:50"), "umount /srv"),
+        (
+            {"proc/self/mountinfo": f"{TABLE}40 22 0:9 / /o rw - overlay o lowerdir=/a:/srv/web/b\n"},
+            "umount /o",
+        ),
     ],
 )
 def test_an_obstacle_is_named_with_its_remedy(tmp_path, files, remedy):
@@ -103,3 +107,13 @@ def test_no_shell_is_ended_without_a_warning(tmp_path, monkeypatch, capsys, by_d
             before_stop.StopRefused, match="nothing was stopped: your shell stands in /srv/web"
         ):
             before_stop.check_stop(Root(tmp_path), [], by_daemon)
+
+
+def test_leave_is_refused_if_a_start_on_the_other_node_would_fail(tmp_path, monkeypatch):
+    """The daemon ends with the leave, so the service could not come back."""
+    errors = [("db", "n2", "another service"), ("web", "n2", "a start on n2 would fail")]
+    monkeypatch.setattr(before_stop, "compare_nodes", lambda _root: {"errors": errors})
+    monkeypatch.setattr(before_stop.NodeAdapter, "stop_obstacles", lambda *_: [])
+    monkeypatch.setattr(before_stop.NodeAdapter, "holdings", lambda *_: [])
+    with pytest.raises(before_stop.StopRefused, match=r"stopped: web: a start on n2 would fail$"):
+        before_stop.check_stop(Root(tmp_path), ["web"], by_daemon=True, obstacles=True)
