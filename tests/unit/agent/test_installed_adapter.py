@@ -292,6 +292,18 @@ def test_a_mount_that_the_agent_calls_down_keeps_the_other_node_off(tmp_path, mo
     assert site.adapter.held("web").avail is Avail.DOWN
 
 
+def test_failback_works_beside_an_agent_and_a_check_is_reported(tmp_path):
+    """The daemon reads `failback` itself, and only the embedded agent runs checks."""
+    site = Site(tmp_path, "2.1")
+    text = "[DEFAULT]\nnodes = n1 n2\n[hb#0]\ntype = openha\nfailback = 30\n[check#a]\ncheck = a\n"
+    (site.root.etc / "web.conf").write_text(text)
+    found = site.adapter.declare()
+    assert [(each.failback_s, each.required_checks, each.obstacle) for each in found.services] == [
+        (30.0, (), "")
+    ]
+    assert "web.conf:6: check#a: only the embedded agent runs checks" in found.errors[0]
+
+
 def test_agent_resolves_holdings_of_service(tmp_path):
     """References, a volume's own file, a host name and containers; and only a stop proves their end."""
     site = Site(tmp_path, "2.1")

@@ -135,6 +135,16 @@ def test_more_keywords_are_set_as_svcmgr_does(cluster):
     assert "comment = a shop\n" in text
 
 
+def test_checks_and_failback_are_written_and_can_be_typed_twice(cluster):
+    """Each --check gets its own section."""
+    words = ("--ip", "10.0.0.5", "--check", "/bin/true", "--check", "test -e / || false", "--failback", "60")
+    cluster.add(*words)
+    text = (cluster.roots["n2"].etc / "web.env").read_text()
+    assert "type = OpenHA\nfailback = 60\n" in text
+    assert text.endswith("[check#1]\ncheck = /bin/true\n\n[check#2]\ncheck = test -e / || false\n")
+    assert cluster.add(*words)[1].startswith("web exists on all nodes: nothing to do")
+
+
 @pytest.mark.parametrize("failing", NODES)
 def test_all_nodes_get_the_file_or_none(cluster, failing):
     """Whichever node fails, the other one is as before."""
@@ -225,6 +235,8 @@ class Terminal(io.StringIO):
         (("--ip", "10.0.0.5/16"), {}, "the network of n1 is 10.0.0.0/24: write 10.0.0.5"),
         (("--disk", "/d", "--mount", "/var/lib/"), {}, "/var/lib belongs to the node"),
         (("--ip", "10.0.0.5", "--data-from", "n7"), {}, "write n1, n2 or disk"),
+        (("--ip", "10.0.0.5", "--failback", "soon"), {}, "hb#0.failback"),
+        (("--ip", "10.0.0.5", "--check", ""), {}, "check must be set"),
         (("--kw", "app"), {}, "write SECTION.KEYWORD=TEXT"),
         (("--unit", "a\nrestart = 99"), {}, "more than one line"),
         (("--container", "nosuch"), {}, "neither podman nor docker has a container nosuch"),
