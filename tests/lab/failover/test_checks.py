@@ -64,9 +64,6 @@ def test_the_address_follows_a_healthy_proxy_and_returns(lab_of_three):
         "peer-check-failed",
         "service-stays",
     }
-    print(
-        n3.hbmgr("status").out, n1.hbmgr("events", "proxy", "--explain").out, n1.hbmgr("check", "--all").out
-    )
 
     start_proxy(n3)
     lab.wait(lambda: rule(n3) == "", "n3 is fit again")
