@@ -323,9 +323,7 @@ STONITH_KEYWORDS: tuple[Keyword, ...] = (
 )
 
 CHECK_KEYWORDS: tuple[Keyword, ...] = (
-    scoped(
-        "check", "A command that exits with 0 if this node is fit.", command, required=True, kind=Kind.COMMAND
-    ),
+    scoped("check", "Exits with 0 if this node is fit.", command, required=True, kind=Kind.COMMAND),
     scoped("timeout", "Seconds for one call, at most 20; a slower call has failed.", seconds, default=3.0),
     scoped("optional", "A failure is only an alarm.", boolean, default=False),
     *(keyword for keyword in RESOURCE_KEYWORDS if keyword.name in ("disable", "disable_on", "comment")),

@@ -57,6 +57,7 @@ class Replica:
 
 # Who froze an instance that the agent of its node refuses to act on, as status and journal show it.
 FROZEN_BY_AGENT = "the agent"
+REPLICA_UNPROBED = "nobody has looked at its replicated disk yet"  # the obstacle of a new daemon
 
 
 @dataclass(frozen=True)
@@ -255,7 +256,7 @@ def obstacle(service: Service, instance: Instance) -> str:
     if service.obstacle or not service.replicates:
         return service.obstacle
     if instance.replica is None:
-        return "nobody has looked at its replicated disk yet"
+        return REPLICA_UNPROBED
     if instance.replica.must_outdate:
         return "its data may be old: the other node may have gone on without this one"
     return instance.replica.problem

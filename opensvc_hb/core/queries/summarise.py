@@ -216,9 +216,8 @@ def _file_digest(service: Optional[Service], instance: Instance) -> str:
     replica = instance.replica
     if service.replicates and replica is not None and replica.report.lacks:
         return COPY_IS_OLD
-    is_unable = (
-        obstacle(service, instance) or instance.health.missing_prerequisite or instance.health.failed_check
-    )
+    health = instance.health
+    is_unable = obstacle(service, instance) or health.missing_prerequisite or health.failed_check
     return CANNOT_START if is_unable and not failed_resources_text(instance) else service.file
 
 

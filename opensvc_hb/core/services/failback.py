@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Optional
 
-from opensvc_hb.core.model.instance import Instance, Move
+from opensvc_hb.core.model.instance import REPLICA_UNPROBED, Instance, Move
 from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import PERMISSIVE, UP, State
@@ -32,7 +32,7 @@ def note_absences(turn: Turn, name: str) -> None:
 def _is_away(state: NodeState, name: str, peer: Peer) -> bool:
     """Tell whether a peer is dead, has left or cannot start a service; a target or a failure is no cause."""
     entry = peer.table.get(name)
-    if peer.liveness is not Liveness.ALIVE or entry is None:
+    if peer.liveness is not Liveness.ALIVE or entry is None or entry.problem == REPLICA_UNPROBED:
         return peer.liveness in {Liveness.LEFT, *OVERDUE}
     is_on = entry.target is None or entry.target.state is TargetState.ON
     return is_on and entry.state in PERMISSIVE and not could_take(state, name, peer.node)

@@ -50,10 +50,6 @@ def begin_move(
     begin_stop(turn, instance, Purpose.SWITCHOVER, State.STOPPED, reason, rule, kind, not force)
 
 
-def direct_to(instance: Instance, node: str) -> Instance:
-    return replace(instance, switchover=replace(instance.switchover, to=node))
-
-
 def with_request(instance: Instance, request: Optional[SwitchRequest]) -> Instance:
     return replace(instance, switchover=replace(instance.switchover, request=request))
 
@@ -102,7 +98,9 @@ def progress(turn: Turn, name: str) -> None:
     runs_on = [peer.node for peer in heard if peer.state_of(name) is State.STARTED]
     successor = turn.peers.get(instance.switchover.to)
     if successor is None or not _reports_service(successor, name):
-        instance = turn.put(direct_to(instance, _next_node(turn, name)))
+        instance = turn.put(
+            replace(instance, switchover=replace(instance.switchover, to=_next_node(turn, name)))
+        )
         successor = turn.peers.get(instance.switchover.to)
     is_overdue = is_late(instance, turn.now)
     if instance.state is not State.UNKNOWN and not has_released(instance):

@@ -12,7 +12,7 @@ from __future__ import annotations
 from typing import Iterable, Mapping, Sequence
 
 from opensvc_hb import __version__
-from opensvc_hb.node.status_types import UP, LinkStatus, NodeStatus, ServiceStatus
+from opensvc_hb.node.status_types import UP, LinkStatus, NodeStatus, ServiceStatus, runs_on
 
 FILE_NAME = "opensvc_hb.prom"
 
@@ -97,7 +97,8 @@ def _service_samples(node: str, services: Mapping[str, ServiceStatus]) -> dict[s
         ({"service": name, "nodes": " ".join(svc["nodes"])}, svc["instances"][node]["state"], svc["wish"])
         for name, svc in services.items()
     ]
-    moves = [(name, svc.get("placement")) for name, svc in services.items()]
+    firsts = [(name, svc["nodes"][0]) for name, svc in services.items() if node in runs_on(svc)]
+    rules = [(name, move["id"]) for name, svc in services.items() if (move := svc.get("placement"))]
     checks = [(name, *check) for name, svc in services.items() for check in svc.get("checks", {}).items()]
     return {
         "service_running": [(labels, state in UP) for labels, state, _target in labelled],
@@ -106,12 +107,8 @@ def _service_samples(node: str, services: Mapping[str, ServiceStatus]) -> dict[s
             for labels, state, target in labelled
         ],
         "service_state": [({**labels, "state": state}, 1) for labels, state, _target in labelled],
-        "service_on_first_node": [
-            (it, it["nodes"].split()[0] == node) for it, state, _ in labelled if state in UP
-        ],
-        "service_move": [
-            ({"service": name, "rule": move["id"]}, 1) for name, move in moves if move and move["id"]
-        ],
+        "service_on_first_node": [({"service": name}, node == first) for name, first in firsts],
+        "service_move": [({"service": name, "rule": rule}, 1) for name, rule in rules if rule],
         "check_passes": [({"service": name, "check": rid}, result == "up") for name, rid, result in checks],
     }
 

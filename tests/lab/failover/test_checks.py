@@ -53,7 +53,9 @@ def test_the_address_follows_a_healthy_proxy_and_returns(lab_of_three):
         proxy.signal(signal.SIGTERM)
     lab.wait_state("n3", "proxy", "STARTED")
     assert holders() == ["n3"]
-    assert re.search(r"check#haproxy\s+fails.*\[A4\]", n1.hbmgr("events", "proxy", "--explain").out, re.S)
+    assert re.search(
+        r"it\s+moves\s+to\s+n3\s+in.*STOPPING \[A4\]", n1.hbmgr("events", "proxy", "--explain").out, re.S
+    )
     assert 'check_passes{service="proxy",check="check#haproxy"} 0' in n1.hbmgr("metrics").out
 
     proxies[2].signal(signal.SIGTERM)

@@ -54,7 +54,7 @@ class Daemon:
         self.orders = []
         self.standby = {}
         self.wish, self.warnings, self.changes = None, [], 0
-        self.verbs = set("on off hold start stop switch freeze-start freeze-stop unfreeze".split())  # noqa: SIM905
+        self.verbs = set("on off hold start stop switch giveback freeze-start freeze-stop unfreeze".split())  # noqa: SIM905
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(self.path)
         self._listener.listen(16)
@@ -393,6 +393,7 @@ HERE = os.uname().nodename.lower()
         ("STOPPED", "web takeover", f"switch {HERE}"),
         ("STOPPED", "web switch", f"switch {HERE}"),
         ("STARTED", "web switch", "switch"),
+        ("STOPPED", "web giveback", "giveback"),
         ("STOPPED", "web move to=n2", "switch n2"),
         ("STARTED", "web move", "refused"),
         ("STARTED", "web shutdown local", "switch force, agent, changed"),

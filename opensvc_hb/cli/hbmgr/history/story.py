@@ -112,12 +112,15 @@ class _StoryBuilder:
         self._start_s = outage.start.at_s or last.at_s
         self._later = [moment for moment in moments if moment.at_s > last.latest_s]
         self._moments = [m for m in moments if self._begin_s - _CAUSE_WITHIN_S <= m.at_s <= last.latest_s]
+        holds = (m for m in moments if m.record.kind == "hold" and m.at_s < self._begin_s)
+        self._waits = [m for m in holds if (m.record.service, m.record.rule) == (service, outage.cause.rule)]
         self._writers = {moment.record.node for moment in moments}
 
     def steps(self) -> list[Step]:
         """Return the steps of the move in order, followed by the return of a lost node, if any."""
         source, is_lost = self._outage.source, self._outage.cause.is_node_loss
-        steps = [Step(m.at_s, m.record.node, self._step_text(m)) for m in self._moments if self._matters(m)]
+        moments = sorted([*self._waits[-1:], *filter(self._matters, self._moments)], key=lambda m: m.at_s)
+        steps = [Step(m.at_s, m.record.node, self._step_text(m)) for m in moments]
         if is_lost and self._outage.begin.is_exact:
             steps.insert(0, Step(self._begin_s, self._outage.target, f"last beat of {source}"))
         for moment in self._later if is_lost else ():

@@ -139,6 +139,12 @@ def test_an_operators_switch_is_not_undone(lines):
     )
 
 
+def test_a_new_daemon_that_has_not_probed_its_replica_yet_is_not_away():
+    """Its first beats say that it cannot start the service."""
+    cluster = Cluster(f"{RETURNING} copies_s=0.5").do("switch svc1 on deb1", "run 5s", "daemon-stop deb1")
+    assert cluster.do("run 2s", "daemon-start deb1", "run 40s").where() == "deb2"
+
+
 def test_the_debt_survives_the_running_nodes_daemon():
     """It is in the store."""
     assert after_a_reboot().do("daemon-stop deb2", "run 1s", "daemon-start deb2", "run 30s").where() == "deb1"
