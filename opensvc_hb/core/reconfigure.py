@@ -6,6 +6,7 @@ from opensvc_hb.core.lease import renewal
 from opensvc_hb.core.lifecycle.service_removal import with_running_services
 from opensvc_hb.core.lifecycle.startup import add_service, end_verify, keep_orphans, prune_inherited
 from opensvc_hb.core.model import events as ev
+from opensvc_hb.core.model.journal_entry import REMOVED, Facts
 from opensvc_hb.core.model.node_state import Peer, Phase
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import RUNNING
@@ -49,9 +50,8 @@ def apply_config(turn: Turn, event: ev.ConfigurationChanged) -> None:
         removed = turn.drop(name)
         for waiter in removed.pending:
             turn.reply(waiter.command_id, ExitCode.FAILED, f"{name}: it is no longer configured")
-        turn.journal(
-            name, "configuration", f"no longer configured, was {removed.state.name}", "it is unmanaged now"
-        )
+        text = f"no longer configured, was {removed.state.name}"
+        turn.journal(name, "configuration", text, "it is unmanaged now", facts=Facts(after=REMOVED))
         turn.persist()
         if removed.state in RUNNING:
             abandoned[name] = removed.state

@@ -36,6 +36,7 @@ from opensvc_hb.daemon.inbox import Inbox
 from opensvc_hb.daemon.journal.format import JOURNAL_NAME
 from opensvc_hb.daemon.journal.reader import ran_elsewhere
 from opensvc_hb.daemon.journal.writer import JournalThread, JournalWriter
+from opensvc_hb.daemon.journal_exchange import JournalExchange
 from opensvc_hb.daemon.notifications.dispatch import EventDispatcher
 from opensvc_hb.daemon.openha.beside import OpenHaDetector
 from opensvc_hb.daemon.openha.state_files import StateFiles
@@ -86,7 +87,9 @@ class Components:
         self._disk_process = DiskProcess(variables)
         # components that store and report events
         rights = rights_of(settings.control_group, settings.control_admin_group)
-        self._journal = JournalThread(JournalWriter(root.log / JOURNAL_NAME, node, readers=rights.groups))
+        writer = JournalWriter(root.log / JOURNAL_NAME, node, readers=rights.groups)
+        self._exchange = JournalExchange(self.board, writer)
+        self._journal = JournalThread(writer, on_write=self._exchange.wake)
         self._store = StoreThread(inherited.store, inbox.put)
         self._state_files = StateFiles(settings.openha_tree)
         self._events = EventDispatcher(node, settings, runner.notify, self._status, self.board.svcname_of)
@@ -159,6 +162,7 @@ class Components:
             reload=self.configuration.reload,
             is_outdated=self.configuration.is_outdated,
             ran_elsewhere=partial(ran_elsewhere, root.log / JOURNAL_NAME, node),
+            origins=lambda: self._exchange.origins.by_service,
             probe_next=self._statuses.probe_next,
             compare=self._comparisons.refresh,
             adapt_commands=partial(reword, root, choose_agent(root).active),
@@ -177,6 +181,7 @@ class Components:
         ):
             component.start()
         self._comparisons.start()
+        self._exchange.start()
         self._control.start(open_now=False)
 
     def publish(self, state: NodeState) -> None:
@@ -242,7 +247,7 @@ class Components:
             **etcd_carriers(files.settings.etcd, self._etcd_identities, config),
         }
         self._former = former_links(self._root.var / "hb.links", config, keys.cluster_tag.hex())
-        put, documents = self._inbox.put, self._comparisons.documents
+        put, documents = self._inbox.put, (self._comparisons.documents, self._exchange.documents)
         return Links(config, keys, incarnations, put, boottime, carriers, None, veto, self._former, documents)
 
     # -- callbacks between the components --------------------------------------------------------

@@ -11,7 +11,7 @@ Runs in: the thread that owns the object; the threads that it starts report by e
 from __future__ import annotations
 
 from functools import partial
-from typing import Callable, Collection, Iterable, Mapping, Optional, Union
+from typing import Callable, Collection, Iterable, Mapping, Optional, Sequence, Union
 
 from opensvc_hb.core.model.config import Config, Link, LinkType, Protocol
 from opensvc_hb.core.model.messages import Beat
@@ -94,7 +94,7 @@ class Links:
         # returns why the disk of a link of ours must not be written, "" when it may
         veto: Callable[[Link], str] = lambda _link: "",
         former: Iterable[Link] = (),  # to and from removed nodes: used and counted, but they cause no events
-        documents: Optional[Documents] = None,
+        documents: Sequence[Documents] = (),
     ) -> None:
         self._services = tuple(config.services)
         self._host = this_host(config.node) if host is None else host

@@ -81,7 +81,7 @@ class InstanceStatus(TypedDict, total=False):
     frozen: Optional[Order]
     action: Optional[ActionStatus]
     detail: str
-    origin: Optional[Origin]  # added by `hbmgr status`, from the journal
+    origin: Optional[Origin]  # only of an instance that runs on this node; from the journal
 
 
 class ServiceStatus(TypedDict, total=False):

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import os
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -14,8 +11,8 @@ from opensvc_hb.cli.hbmgr.history.explain import NothingToExplain, read_journals
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.core.model.states import ActionVerb, Verb
 from opensvc_hb.core.reporting.history import histories
+from opensvc_hb.daemon.journal.writer import JournalWriter
 from opensvc_hb.daemon.notifications.events import EventFilter
-from opensvc_hb.linux.process.bounded_io import TooLongError
 from opensvc_hb.sim.scenarios.script import ScriptRunner
 
 GOLDEN = Path(__file__).parent / "hbmgr"
@@ -183,40 +180,25 @@ def test_manual_start_is_not_a_move():
     assert [told[key] for key in ("from", "to", "takeover", "away_s")] == ["n1", "n2", True, 10.5]
 
 
-@pytest.mark.parametrize(
-    ("fails", "why"),
-    [
-        (subprocess.TimeoutExpired(["ssh", "n2", "hbmgr"], 20.0), "no answer by ssh within 20 s"),
-        (FileNotFoundError(2, "No such file or directory", "ssh"), "ssh: No such file or directory"),
-        (TooLongError(64 << 20), "ssh: answers with more than 64 MiB"),
-    ],
-)
-def test_unavailable_journal_is_reported_in_plain_text(tmp_path, fails, why):
-    """And not by the command line that failed."""
-
-    def run(_argv, _limit_s):
-        raise fails
-
-    (tmp_path / "hb.journal").touch()
-    status = {"peers": {"n2": {"liveness": "alive"}}}
-    [missing] = read_journals(tmp_path / "hb.journal", (), status, run).missing
-    assert missing.startswith(f"the journal of n2 is missing ({why}): copy /var/log/opensvc/hb.journal")
+def test_a_missing_or_old_copy_of_a_journal_is_reported(tmp_path):
+    """A node of an older release sends none, and a silent node may have written more."""
+    for node in ("n2", "n3"):
+        JournalWriter(tmp_path / f"hb.{node}.journal", node).write_alive()
+    peers = {"n2": {"liveness": "alive"}, "n3": {"liveness": "unknown"}, "n4": {"liveness": "alive"}}
+    journals = read_journals(tmp_path / "hb.journal", (), {"peers": peers})
+    assert [[entry.node for entry in entries] for entries in journals.entries] == [[], ["n2"], ["n3"]]
+    assert [line.split(":")[0] for line in journals.missing] == [
+        "n3 is not heard",
+        "n4 has not sent its journal",
+    ]
 
 
-@pytest.mark.parametrize(
-    "greeting", [b"", "Zugriff nur für Befugte\n".encode("latin-1"), b"[INFO] a backup\n"]
-)
-def test_login_banner_does_not_break_reading_peer_journal(tmp_path, monkeypatch, greeting):
-    """In whatever letters."""
-    entry = {"version": 1, "at": 1.0, "wall": "", "node": "n2", "service": "web", "kind": "state"}
-    entry.update(rule="", text="STOPPED -> STARTING", reason="", inputs={"a": "[1]"})
-    ssh = tmp_path / "ssh"
-    (tmp_path / "answer").write_bytes(greeting + json.dumps([entry], indent=4).encode() + b"\n")
-    ssh.write_text(f"#!/bin/sh\ncat {tmp_path}/answer\n")
-    ssh.chmod(0o755)
-    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    journals = read_journals(tmp_path / "hb.journal", (), {"peers": {"n2": {"liveness": "alive"}}})
-    assert ([each.node for each in journals.entries[1]], journals.missing) == (["n2"], [])
+def test_a_named_journal_replaces_the_copy_of_its_node(tmp_path):
+    """Otherwise each entry would count twice."""
+    for name, at_s in (("hb.n2.journal", 1.0), ("named", 2.0)):
+        JournalWriter(tmp_path / name, "n2", clock=lambda at_s=at_s: at_s).write_alive()
+    journals = read_journals(tmp_path / "hb.journal", [tmp_path / "named"], None)
+    assert [[entry.at_s for entry in entries] for entries in journals.entries] == [[], [2.0]]
 
 
 def test_service_that_never_moved_has_no_explanation():

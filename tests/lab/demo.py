@@ -180,8 +180,8 @@ def tell_why(story: Story, lab: BaseLab) -> None:
     first, second = lab.nodes
     story.title("The whole story, as both nodes wrote it down")
     story.say(
-        "n1.journal is a copy of /var/log/opensvc/hb.journal on the disk of n1. When n1 is back, n2 asks it "
-        "by ssh, and no file is named."
+        "n1.journal is a copy of /var/log/opensvc/hb.journal on the disk of n1. It has the last entries "
+        "before the power cut, which n1 sends to n2 when it is back."
     )
     journal = lab.workdir / "n1.journal"
     shutil.copy(first.root / "var/log/opensvc/hb.journal", journal)

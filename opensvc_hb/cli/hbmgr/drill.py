@@ -181,16 +181,16 @@ def _states_text(states: Mapping[str, str]) -> str:
 def drill_outages(root: Root, name: str) -> Sequence[Outage]:
     """Return the outages of a service that drills caused, the oldest first.
 
-    Only the node that gave up the service records the reason, so an adjacent reverse move is included.
+    The reason may be in a journal that has not arrived, so an adjacent reverse move is included.
     """
     history = local_histories(root.log / "hb.journal").get(name)
     outages = history.outages if history is not None else ()
     indexes = {index for index, outage in enumerate(outages) if REASON in outage.cause.why}
     for index, (out, back) in enumerate(zip(outages, outages[1:])):
-        causes = (out.cause.why, back.cause.why)
+        is_ordered = all(move.cause.is_planned or not move.cause.why for move in (out, back))
         is_reverse = (out.source, out.target) == (back.target, back.source)
         is_next = out.end is not None and back.begin.at_s - out.end.at_s <= BACK_WITHIN_S
-        if is_reverse and is_next and "" in causes and REASON in "".join(causes):
+        if is_reverse and is_next and is_ordered and REASON in out.cause.why + back.cause.why:
             indexes |= {index, index + 1}
     return [outages[index] for index in sorted(indexes)]
 

@@ -13,6 +13,7 @@ VERSION = 1
 
 # Values of `Facts.after`: a daemon starts after a boot, or without one; a peer's new daemon is first heard.
 BOOTED, RESTARTED, HEARD = "booted", "restarted", "heard"
+REMOVED = "removed"  # a service has left the configuration of a node
 SILENT = "unknown"  # a node that is silent on every link for the timeout
 _TEXT_FACTS = ("node", "part", "before", "after", "who")
 

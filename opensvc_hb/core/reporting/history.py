@@ -13,7 +13,15 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Mapping, NamedTuple, Optional, Sequence
 
-from opensvc_hb.core.model.journal_entry import BOOTED, HEARD, RESTARTED, SILENT, Facts, JournalRecord
+from opensvc_hb.core.model.journal_entry import (
+    BOOTED,
+    HEARD,
+    REMOVED,
+    RESTARTED,
+    SILENT,
+    Facts,
+    JournalRecord,
+)
 from opensvc_hb.core.reporting.journal_merge import TimedRecord, merge_journals
 
 UP = frozenset({"STARTED", "FROZEN_START"})
@@ -23,6 +31,7 @@ ALIVE, ALIVE_EVERY_S = "alive", 60.0
 _ALIVE_GAP_MAX_S = ALIVE_EVERY_S + 5.0  # the longest gap between such entries on a busy node
 # Times this close count as equal; an entry may also be written this long after the node's last beat.
 _SLACK_S = 1.0
+_SAME_EVENT_S = 60.0  # a command or a node's failure reaches all its services within this time
 _HEARD_AGAIN = frozenset({"alive", "one-way"})
 _LEASE_TAKEOVER_RULE = "U12"  # the rule of a takeover from a node whose lease has expired
 
@@ -117,6 +126,7 @@ class History(NamedTuple):
     outages: tuple[Outage, ...] = ()
     # for each time that the service was up on two nodes: when that ended, and the node that stopped
     split_brains: tuple[tuple[float, str], ...] = ()
+    is_removed: bool = False  # the service no longer exists, and counts in no figure
 
 
 def histories(journals: Sequence[Sequence[JournalRecord]]) -> dict[str, History]:
@@ -138,10 +148,25 @@ def build_histories(moments: Sequence[TimedRecord]) -> dict[str, History]:
     return {service: builder.history_of(service) for service in builder.services}
 
 
-def last_outages(by_service: Mapping[str, History], count: int = 10) -> list[tuple[str, Outage]]:
+def last_outages(by_service: Mapping[str, History], count: Optional[int] = 10) -> list[tuple[str, Outage]]:
     """Return the last moves and outages of all services, each with the service's name, the newest first."""
-    found = [(service, outage) for service, history in by_service.items() for outage in history.outages]
+    existing = [history for history in by_service.values() if not history.is_removed]
+    found = [(history.service, outage) for history in existing for outage in history.outages]
     return sorted(found, key=lambda item: item[1].begin.at_s, reverse=True)[:count]
+
+
+def group_by_event(outages: Sequence[tuple[str, Outage]]) -> list[list[tuple[str, Outage]]]:
+    """Group the result of `last_outages`: services that left a node together, and alike, share an event."""
+    events: list[list[tuple[str, Outage]]] = []
+    latest: dict[tuple[str, bool, bool], list[tuple[str, Outage]]] = {}
+    for service, outage in outages:
+        key = outage.source, outage.cause.is_planned, outage.cause.is_node_loss
+        event = latest.get(key)
+        if not event or service in dict(event) or event[-1][1].begin.at_s - outage.begin.at_s > _SAME_EVENT_S:
+            event = latest[key] = []
+            events.append(event)
+        event.append((service, outage))
+    return events
 
 
 @dataclass
@@ -172,11 +197,16 @@ class _Track:
         self.last_order = ""  # the text of the last operator's order
         self.incarnations: dict[str, int] = {}  # of the daemon that last reported the service's state
         self.is_off = False  # whether the service's target is off
+        self.states: dict[str, str] = {}  # the last known state
+        self.removed_on: set[str] = set()  # the nodes that dropped the service since it last came up
+        self.reasons: dict[str, tuple[float, str]] = {}  # when the last order was typed, and its reason
+        self.remote_reason = ""  # the reason of the last order, if that order was typed on another node
 
     def open_run(self, node: str, begin: Span) -> None:
         """Record that the service is up on a node; a new run begins unless one is open there."""
         self.reopen_run(node)
         if node not in self.running:
+            self.removed_on.clear()
             self.running[node] = Run(node, begin, start=self.starts.pop(node, Start()))
 
     def reopen_run(self, node: str) -> None:
@@ -205,6 +235,17 @@ class _Track:
         run = self.unsure.pop(node, None)
         if run is not None and run.end is not None:
             self.closed.append(run._replace(end=run.end._replace(latest_s=latest_s)))
+
+    def on_leave(self, node: str, at_s: float) -> None:
+        """Explain the stop just before a clean leave; the node's own entry arrives only when it is back."""
+        run = self.closed[-1] if self.closed else None
+        if (
+            run
+            and run.end
+            and (run.node, run.cause) == (node, Cause())
+            and at_s - run.end.at_s < _SAME_EVENT_S
+        ):
+            self.closed[-1] = run._replace(cause=Cause(f"{node} leaves", is_planned=True))
 
     def on_return(self, node: str, is_new_daemon: bool) -> None:
         """Decide whether a silent node that is heard again can still have its old run.
@@ -285,6 +326,8 @@ class HistoryBuilder:
             return
         if facts.after == "left":
             track.has_left = True
+            for service in self.services.values():
+                service.on_leave(facts.node, at_s)
         elif facts.after in _HEARD_AGAIN:
             last_s = self._covered.get(facts.node, (0.0, 0.0))[1]  # its own later entries are more exact
             if track.silent_s is not None and not track.restarted and last_s <= track.silent_s + _SLACK_S:
@@ -316,17 +359,26 @@ class HistoryBuilder:
     def _on_service_entry(self, service: _Track, at_s: float, record: JournalRecord) -> None:
         facts, node = record.facts, record.node
         if record.kind == "peer state":
-            if not self._is_covered(facts.node, at_s):
+            # The copy of a journal may end a moment before a change that its node has announced.
+            is_after_end = at_s > self._covered.get(facts.node, (0.0, 0.0))[1]
+            is_next = is_after_end and facts.before == service.states.get(facts.node)
+            if is_next or not self._is_covered(facts.node, at_s):
                 self._on_peer_state(service, node, at_s, facts)
+        elif facts.after == REMOVED:
+            service.removed_on.add(node)
         elif record.kind == "adopt":
             self._on_adoption(service, node, at_s, facts)
         elif facts.who:
             service.last_order = record.reason if record.kind == "wish" else record.text
             service.is_off = facts.part == "off" if record.kind == "wish" else service.is_off
+            typed_s, reason = service.reasons.pop(facts.node, (0.0, ""))
+            service.remote_reason = f": {reason}" if reason and at_s - typed_s < _SAME_EVENT_S else ""
+            service.reasons[node] = at_s, record.reason if facts.part == "switch" and not facts.node else ""
         elif facts.after.isupper():
             is_planned = record.kind != "alarm"
             is_ordered = is_planned and record.rule == "D1" and service.last_order
             why = service.last_order if is_ordered else record.reason.replace("this node", node)
+            why += service.remote_reason if why == service.last_order else ""
             if facts.after == "STARTING":
                 if facts.seconds is not None:
                     self._on_takeover(service, facts.node, at_s - facts.seconds)
@@ -359,6 +411,7 @@ class HistoryBuilder:
         """Record a state change of the service on a node."""
         # A state that was UNKNOWN was not heard, and may have changed at any time since `unheard_s`.
         since_s = at_s if facts.before != "UNKNOWN" else min(unheard_s, at_s)
+        service.states[node] = facts.after
         if facts.after in UP:
             service.open_run(node, Span(since_s, since_s, at_s))
             return
@@ -423,7 +476,8 @@ class HistoryBuilder:
         if runs and runs[last].end is not None:
             outages.append(_outage_between(service, runs[last], None))
         outages.sort(key=lambda outage: outage.begin.at_s)
-        return History(name, tuple(runs), tuple(outages), tuple(split_brains))
+        is_removed = bool(service.removed_on) and service.removed_on.issuperset(service.running)
+        return History(name, tuple(runs), tuple(outages), tuple(split_brains), is_removed)
 
 
 def _separate(earlier: Run, end: Span, run: Run) -> tuple[Run, Run]:

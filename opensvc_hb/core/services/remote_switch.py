@@ -71,7 +71,7 @@ def _handle_request(turn: Turn, instance: Instance, peer: Peer) -> None:
     is_blocked = instance.target is not None and instance.target.state is not TargetState.ON
     why = refusal(turn.state, name) or why_not_on(turn.current(), name, to)
     why = why or ("its target is not on" if is_blocked else "")
-    turn.journal(name, "operator", text, why and f"refused: {why}", facts=Facts(part="switch", who=who))
+    turn.journal(name, "operator", text, why and f"refused: {why}", facts=Facts(peer.node, "switch", who=who))
     if not why:
         switchover.begin_move(turn, instance, to, text, kind="operator")
 

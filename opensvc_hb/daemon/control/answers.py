@@ -38,7 +38,7 @@ from opensvc_hb.daemon.watchers.status_cache import FreshStatus
 from opensvc_hb.errors import ExitCode
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.linux.user_lookup import user_name
-from opensvc_hb.node.status_types import NodeStatus
+from opensvc_hb.node.status_types import NodeStatus, Origin, runs_on
 from opensvc_hb.parsing.printable import printable
 
 JOURNAL = "journal"  # sent before reading the journal; answered when all entries are written
@@ -69,6 +69,7 @@ class Sources:
     is_outdated: Callable[[], bool] = lambda: False
     # returns when a service last ran on another node, in seconds since 1970; None: never
     ran_elsewhere: Callable[[str], Optional[float]] = lambda _name: None
+    origins: Callable[[], Mapping[str, Optional[Origin]]] = dict  # of the services that run here
     probe_next: Callable[[str], None] = lambda _svcname: None  # requests a status check of a service
     compare: Callable[[ReplyTo], None] = lambda reply: reply({"ok": True})  # see `Comparisons.refresh`
     # rewrites the commands in an answer for this node's agent
@@ -76,7 +77,11 @@ class Sources:
 
 
 def full_status(sources: Sources, state: NodeState) -> NodeStatus:
-    return status_document(state, sources.counters(), sources.problems(), sources.clock())
+    document = status_document(state, sources.counters(), sources.problems(), sources.clock())
+    for name, service in document["services"].items():
+        if document["node"] in runs_on(service):
+            service["instances"][document["node"]]["origin"] = sources.origins().get(name)
+    return document
 
 
 class _Refused(Exception):

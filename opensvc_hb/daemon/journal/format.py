@@ -51,6 +51,11 @@ def decode_record(line: bytes) -> Optional[JournalRecord]:
         return None
 
 
+def copy_path(journal: Path, node: str) -> Path:
+    """Return the newest file of this node's copy of a peer's journal, such as `hb.n2.journal`."""
+    return journal.with_suffix(f".{node}{journal.suffix}")
+
+
 def journal_files(path: Path) -> list[Path]:
     """Return the names that the files of a journal may have, newest first."""
     return [path, *(path.with_name(f"{path.name}.{number}") for number in range(1, ROTATED_FILES_READ + 1))]

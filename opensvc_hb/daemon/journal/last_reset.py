@@ -8,16 +8,14 @@ Runs in: main thread, before the event loop exists.
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 from typing import Optional
 
 from opensvc_hb.core.model.events import GuardianActed
 from opensvc_hb.core.model.guardian_schedule import NOTICE_SHARE, RESET_CANCELLED, RESET_NOTICE, RESET_WARNING
 from opensvc_hb.daemon.journal.format import decode_record
+from opensvc_hb.daemon.journal.reader import tail_lines
 
-# Enough for one second's entries of a thousand services; reading the whole file would delay the boot.
-TAIL_BYTES = 1 << 18
 _TIMESTAMP_LENGTH = len("2026-12-21 07:50:56")
 
 
@@ -29,7 +27,7 @@ def last_reset(journal: Path, guardian_log: Path, timeout_s: float) -> Optional[
 
 
 def _reset_in_journal(journal: Path, timeout_s: float) -> Optional[str]:
-    records = [record for record in map(decode_record, _tail_lines(journal)) if record is not None]
+    records = [record for record in map(decode_record, tail_lines(journal)) if record is not None]
     notices = [record for record in records if record.text.startswith(RESET_NOTICE)]
     if not notices or records[-1].at_s - notices[-1].at_s > (1.0 - NOTICE_SHARE) * timeout_s:
         return None
@@ -38,7 +36,7 @@ def _reset_in_journal(journal: Path, timeout_s: float) -> Optional[str]:
 
 def _reset_in_guardian_log(guardian_log: Path) -> Optional[str]:
     """Return when and why the guardian reset the node, according to its log; None if it did not."""
-    lines = [line.decode(errors="replace").rstrip("\n") for line in _tail_lines(guardian_log)]
+    lines = [line.decode(errors="replace").rstrip("\n") for line in tail_lines(guardian_log)]
     texts = [line[_TIMESTAMP_LENGTH + 1 :] for line in lines]
     index = next((i for i in reversed(range(len(texts))) if texts[i].startswith(RESET_WARNING)), None)
     if index is None or any(RESET_CANCELLED in text or _is_start_line(text) for text in texts[index + 1 :]):
@@ -49,12 +47,3 @@ def _reset_in_guardian_log(guardian_log: Path) -> Optional[str]:
 def _is_start_line(text: str) -> bool:
     """Tell whether a log line marks a guardian's start; any reset before it was already reported."""
     return text.startswith("the guardian of ") and " begins, process " in text
-
-
-def _tail_lines(path: Path) -> list[bytes]:
-    try:
-        with path.open("rb") as file:
-            file.seek(max(0, file.seek(0, os.SEEK_END) - TAIL_BYTES))
-            return file.readlines()
-    except OSError:
-        return []  # commands that read the file report this error

@@ -11,8 +11,11 @@ from typing import BinaryIO, Iterator, Optional
 
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.core.reporting.history import histories
-from opensvc_hb.daemon.journal.format import FILE_BYTES_MAX, decode_record, journal_files
+from opensvc_hb.daemon.journal.format import FILE_BYTES_MAX, copy_path, decode_record, journal_files
 from opensvc_hb.errors import HbError
+
+# Enough for one second's entries of a thousand services; reading the whole file would delay the boot.
+TAIL_BYTES = 1 << 18
 
 
 class JournalUnreadable(HbError):
@@ -60,6 +63,7 @@ def _lines_of(file: BinaryIO) -> Iterator[bytes]:
 def read_entries(
     path: Path,  # the newest file; none at all is an empty journal
     pattern: bytes = b"",  # a regular expression that lines must match: decoding all may take a second
+    newest_bytes: Optional[int] = None,  # only so much of the journal's end is read; None: all
 ) -> list[JournalRecord]:
     """Return the entries of a journal, rotated files included, oldest first."""
     # Raises JournalUnreadable: a file is there but cannot be read.
@@ -68,11 +72,47 @@ def read_entries(
     try:
         with contextlib.ExitStack() as stack:
             for file in _open_files(path, stack):
+                if newest_bytes is not None:
+                    size = os.fstat(file.fileno()).st_size
+                    file.seek(max(0, size - newest_bytes))
+                    newest_bytes = max(0, newest_bytes - size)
                 found = (decode_record(line) for line in _lines_of(file) if matches(line))
                 records[:0] = [record for record in found if record]
     except OSError as error:
         raise JournalUnreadable(path, error) from error
     return records
+
+
+def read_cluster_entries(
+    own_journal: Path, pattern: bytes = b"", newest_bytes: Optional[int] = None
+) -> list[list[JournalRecord]]:
+    """Return the entries of this node's journal, and then of each peer's journal that it has a copy of."""
+    copies = sorted(own_journal.parent.glob(copy_path(own_journal, "*").name))
+    return [read_entries(path, pattern, newest_bytes) for path in (own_journal, *copies)]
+
+
+def lines_from(path: Path, first: bytes) -> Iterator[bytes]:
+    """Yield a journal's lines from the last occurrence of `first` on; all lines if there is none."""
+    with contextlib.ExitStack() as stack:
+        files: list[BinaryIO] = []
+        for file in _open_files(path, stack):
+            files.insert(0, file)
+            offset = file.read(os.fstat(file.fileno()).st_size).rfind(first) if first else -1
+            file.seek(max(0, offset))
+            if offset >= 0:
+                break
+        for file in files:
+            yield from file
+
+
+def tail_lines(path: Path) -> list[bytes]:
+    """Return the last lines of one file, of which the first may be cut; [] if it cannot be read."""
+    try:
+        with path.open("rb") as file:
+            file.seek(max(0, file.seek(0, os.SEEK_END) - TAIL_BYTES))
+            return file.readlines()
+    except OSError:
+        return []  # commands that read the file report this error
 
 
 def ran_elsewhere(journal: Path, node: str, service: str) -> Optional[float]:

@@ -94,9 +94,10 @@ class JournalWriter:
 
     def append(self, records: Iterable[JournalRecord]) -> None:
         """Append records; those that cannot be written now are queued. Never fails."""
-        self._write(map(encode_record, records))
+        self.write_lines(map(encode_record, records))
 
-    def _write(self, lines: Iterable[bytes]) -> None:
+    def write_lines(self, lines: Iterable[bytes]) -> None:
+        """Append encoded entries, after those that are queued. Never fails."""
         self._unwritten.extend(lines)
         try:
             while self._unwritten and self._fill_file():
@@ -123,7 +124,7 @@ class JournalWriter:
                 os.pwrite(file.fileno(), line, offset)
                 os.fdatasync(file.fileno())
                 return
-        self._write([line])
+        self.write_lines([line])
 
     @property
     def statistics(self) -> JournalStatistics:
@@ -189,9 +190,11 @@ class JournalThread:
     """Runs a `JournalWriter` in a thread, so that a slow disk does not delay the callers."""
 
     # `writer`: from now on only the thread uses it, except for `stamp`. `queue_max`: how many entries may
-    # wait for the disk; beyond that the oldest is dropped and counted.
-    def __init__(self, writer: JournalWriter, queue_max: int = QUEUE_MAX) -> None:
-        self._writer = writer
+    # wait for the disk; beyond that the oldest is dropped and counted. `on_write`: called after each write.
+    def __init__(
+        self, writer: JournalWriter, queue_max: int = QUEUE_MAX, on_write: Callable[[], None] = lambda: None
+    ) -> None:
+        self._writer, self._on_write = writer, on_write
         self._queue_max = queue_max
         self._changed = threading.Condition()
         self._queue: deque[JournalRecord] = deque()
@@ -260,7 +263,7 @@ class JournalThread:
                     self._writer.write_alive()
                 with self._changed:
                     self._writer_statistics = self._writer.statistics
-                for callback in callbacks:
+                for callback in (self._on_write, *callbacks):
                     callback()
                 if is_last:
                     return

@@ -46,7 +46,7 @@ class LinkContext(NamedTuple):
     clock: Clock
     encoder: TableEncoder  # encodes our tables
     decoders: Mapping[str, TableDecoder]  # decode each peer's tables
-    documents: Optional[Documents] = None
+    documents: Sequence[Documents] = ()
 
 
 def carrier_format(link: Link, protocol: Protocol, links: Sequence[Link]) -> CarrierFormat:

@@ -40,8 +40,8 @@ import os
 import struct
 from collections import OrderedDict
 from dataclasses import dataclass, replace
-from itertools import islice
-from typing import TYPE_CHECKING, Mapping, Optional, Union
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Mapping, Optional, Sequence, Union
 
 from opensvc_hb.core.model.messages import Beat, link_tag
 from opensvc_hb.errors import HbError
@@ -147,7 +147,7 @@ class Sealer:
         # `SESSION_BYTES` random bytes that no other sealer ever had; None takes them from the system
         random_session: Optional[bytes] = None,
         tables: Optional[TableEncoder] = None,  # shared by all sealers of this node; None for a private one
-        documents: Optional[Documents] = None,
+        documents: Sequence[Documents] = (),
     ) -> None:
         session = os.urandom(SESSION_BYTES) if random_session is None else random_session
         assert len(session) == SESSION_BYTES, "a session has 16 bytes"
@@ -163,7 +163,7 @@ class Sealer:
         self._tables = TableEncoder() if tables is None else tables
         self._fingerprints = b"".join(keyring.fingerprints.values())
         self._overhead_bytes = overhead_bytes(sender)
-        self._documents, self._table_digest = documents or Documents(), b""
+        self._documents, self._table_digest = documents, b""
 
     def seal(
         self, beat: Beat, with_table: bool, limit_bytes: int = DATAGRAM_MAX_BYTES, most: int = 16
@@ -176,7 +176,8 @@ class Sealer:
             wire_head.encode_head(beat, self._fingerprints),
             limit_bytes - self._overhead_bytes,
         )
-        pieces = self._documents.pieces(self._link_tag, beat, room_bytes - _PIECE.size - len(head))
+        free_bytes = room_bytes - _PIECE.size - len(head)
+        pieces = chain(*(topic.pieces(self._link_tag, beat, free_bytes) for topic in self._documents))
         # A new table never waits for the document. An older release rejects a piece as a replay unless it
         # seems to begin another table, so the length that is claimed changes with each datagram.
         claimed = (_PIECE.pack(TABLE_COMPRESSED_MAX_BYTES - self._counter % 4096, 0) + it for it in pieces)
@@ -260,9 +261,9 @@ class Opener:
         node: str,  # this node, whose own beats may come back on a multicast group
         # shared by all openers for that peer; None for a private one
         tables: Optional[TableDecoder] = None,
-        documents: Optional[Documents] = None,
+        documents: Sequence[Documents] = (),
     ) -> None:
-        self._documents = documents or Documents()
+        self._documents = documents
         self._keyring = keyring
         self._cluster_tag = keyring.cluster_tag
         self._link_tag = link_tag(link.id)
@@ -356,7 +357,8 @@ class Opener:
             return beat
         total, start = _PIECE.unpack_from(tail)
         if start == 0 and tail[_PIECE.size :].startswith(b"\0"):
-            self._documents.add_piece(beat, tail[_PIECE.size :])
+            for topic in self._documents:
+                topic.add_piece(beat, tail[_PIECE.size :])
             self._last, self._last_is_complete = position, False
             return beat if is_new else PartialTable()
         key = (session, beat.table_digest, total)

@@ -1,4 +1,4 @@
-"""Each node publishes one JSON document, which travels in pieces after the heads of its heartbeats.
+"""A node publishes a JSON document on each topic, which travels in pieces after the heads of heartbeats.
 
 An older release takes such a piece for the beginning of a table that never completes, and ignores it.
 Runs in: the threads of the links, and the thread that publishes and reads.
@@ -18,15 +18,17 @@ from opensvc_hb.links.wire.table_assembly import TableAssembly
 
 COMPRESSED_MAX_BYTES = 256 << 10
 REPEAT_BEATS = 120  # a new document is sent twice, and then once in this number of heartbeats
-HEADER = struct.Struct("!xQII")  # a zero, with which no table begins; the version, its length, the offset
+# a zero, with which no table begins; the topic, the version, its length, the offset
+HEADER = struct.Struct("!xBQII")
+COMPARISON, JOURNAL = 0, 1  # the topics; a receiver ignores a topic that it does not know
 
 
 class Documents:
-    """This node's document, and the newest complete document of each peer."""
+    """This node's document on one topic, and the newest complete one of each peer."""
 
-    def __init__(self, on_arrival: Callable[[], None] = lambda: None) -> None:
+    def __init__(self, on_arrival: Callable[[], None] = lambda: None, topic: int = COMPARISON) -> None:
         self.own = (0, b"")  # the version, and the compressed document
-        self._on_arrival = on_arrival
+        self._on_arrival, self._topic = on_arrival, topic
         self._lock = threading.Lock()
         self._assemblies: dict[str, tuple[tuple[int, int], TableAssembly]] = {}
         self._received: dict[str, tuple[int, bytes]] = {}
@@ -45,7 +47,9 @@ class Documents:
 
     def add_piece(self, beat: Beat, piece: bytes) -> None:
         """Store a piece that came with an authentic heartbeat; raises MalformedError or struct.error."""
-        version, total, start = HEADER.unpack_from(piece)
+        topic, version, total, start = HEADER.unpack_from(piece)
+        if topic != self._topic:
+            return
         number = (beat.incarnation, version)
         with self._lock:
             if beat.sender not in self._assemblies or self._assemblies[beat.sender][0] < number:
@@ -67,4 +71,4 @@ class Documents:
             offset = (start + len(piece)) % len(data)
             due = due if offset else beat.sequence + (REPEAT_BEATS if due else 1)
             self._positions[link_tag] = (number, offset, due)
-            yield HEADER.pack(version, len(data), start) + piece
+            yield HEADER.pack(self._topic, version, len(data), start) + piece

@@ -10,7 +10,7 @@ from links_builders import KEYRING, NODES, make_beat, make_link
 
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.links.wire.codec import DATAGRAM_MAX_BYTES, Opener, Rejected, Sealer
-from opensvc_hb.links.wire.documents import COMPRESSED_MAX_BYTES, REPEAT_BEATS, Documents
+from opensvc_hb.links.wire.documents import COMPRESSED_MAX_BYTES, JOURNAL, REPEAT_BEATS, Documents
 
 LINK = make_link()
 DOCUMENT = {"text": random.Random(1).randbytes(30_000).hex()}
@@ -26,7 +26,7 @@ def sent():
 
 def beats(documents, count, with_table=False, most=16):
     """The datagrams of each of some heartbeats."""
-    sealer = Sealer(KEYRING, NODES[0], LINK.id, documents=documents)
+    sealer = Sealer(KEYRING, NODES[0], LINK.id, documents=[documents])
     return (sealer.seal(make_beat(at, services=3), with_table, most=most) for at in range(1, count + 1))
 
 
@@ -34,7 +34,7 @@ def beats(documents, count, with_table=False, most=16):
 def test_a_document_arrives_although_pieces_are_lost(sent, with_table, most):
     """That holds on a network, while a silent third node makes each beat carry the table, and on a disk."""
     received = Documents()
-    opener = Opener(KEYRING, LINK, {}, NODES[1], documents=received)
+    opener = Opener(KEYRING, LINK, {}, NODES[1], documents=[received])
     for at, datagrams in enumerate(beats(sent, 80, with_table, most)):
         assert max(map(len, datagrams)) <= DATAGRAM_MAX_BYTES
         results = [opener.open(each) for each in datagrams if at != 1]
@@ -58,9 +58,19 @@ def test_a_slow_link_does_not_bring_back_an_older_document(sent):
     received, old = Documents(), list(beats(sent, 8))
     sent.publish("new")
     for datagrams in (list(beats(sent, 3)), old):
-        opener = Opener(KEYRING, LINK, {}, NODES[1], documents=received)
+        opener = Opener(KEYRING, LINK, {}, NODES[1], documents=[received])
         assert all(opener.open(each) for some in datagrams for each in some)
     assert received.received() == {NODES[0]: (7, "new")}
+
+
+def test_a_document_reaches_only_the_receiver_of_its_topic(sent):
+    """Each topic has its own versions."""
+    journal, received = Documents(topic=JOURNAL), [Documents(), Documents(topic=JOURNAL)]
+    journal.publish("lines")
+    sealer = Sealer(KEYRING, NODES[0], LINK.id, documents=[sent, journal])
+    opener = Opener(KEYRING, LINK, {}, NODES[1], documents=received)
+    assert all(opener.open(each) for at in range(1, 9) for each in sealer.seal(make_beat(at), False))
+    assert [topic.received()[NODES[0]][1] for topic in received] == [DOCUMENT, "lines"]
 
 
 def test_a_document_has_a_size_limit(sent):

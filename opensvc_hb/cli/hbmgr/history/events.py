@@ -7,6 +7,7 @@ import contextlib
 import json
 import sys
 from datetime import datetime, timezone
+from pathlib import Path
 from typing import TYPE_CHECKING, Sequence
 
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_json, query, query_daemon
@@ -31,7 +32,7 @@ class NoEntry(HbError):
 
 
 def show_events(options: argparse.Namespace, root: Root) -> ExitCode:
-    """Show entries of this node's journal."""
+    """Show a service's moves on all nodes, or entries of this node's journal."""
     from opensvc_hb.daemon.journal.reader import read_entries
 
     if options.service is not None and not options.service.strip():
@@ -45,16 +46,16 @@ def show_events(options: argparse.Namespace, root: Root) -> ExitCode:
     since = None if options.since is None else parse_since_option("events", options.since, now)
     names = _hb_names(options.service.strip(), root) if options.service else None
     flush_journal(root)
+    if names is not None and _wants_moves(options) and _print_moves(path, names):
+        return ExitCode.DONE
     follower = JournalFollower(path) if options.follow else None  # before the first read, to miss no entry
     entries = read_entries(path)
     if follower is not None:
         follower.skip(entries)
     if names is not None:
-        all_entries, entries = entries, [entry for entry in entries if entry.service in names]
+        entries = [entry for entry in entries if entry.service in names]
         if not entries and follower is None:
             raise NoEntry(f"{options.service}: no entry for such a service in {path}")
-        if _wants_moves(options) and _print_moves(all_entries, names):
-            return ExitCode.DONE
     if since is not None:
         entries = [entry for entry in entries if _is_since(entry, since)]
     if options.format != "json":
@@ -76,12 +77,12 @@ def _wants_moves(options: argparse.Namespace) -> bool:
     return not any(details)
 
 
-def _print_moves(entries: Sequence[JournalRecord], names: Sequence[str]) -> bool:
+def _print_moves(journal: Path, names: Sequence[str]) -> bool:
     """Print a line for each start and stop of the services; tell whether any line was printed."""
     from opensvc_hb.cli.hbmgr.history.lines import history_lines
-    from opensvc_hb.core.reporting.history import histories
+    from opensvc_hb.cli.hbmgr.history.origin import local_histories
 
-    past = histories([entries])
+    past = local_histories(journal)
     lines = [line for name in names if name in past for line in history_lines(past[name], LAST_COUNT)]
     if lines:
         print(*lines, "", f"the last one, step by step: hbmgr events {names[0]} --explain", sep="\n")

@@ -1,36 +1,23 @@
 """`hbmgr events SVC --explain`: why is the service there, and how long was it away?
 
-Reads this node's event journal, and that of the other node if it is available: from a file that was
-named, or by ssh from a node that is heard. A node that is gone is not waited for: its journal joins the story
-when it is back.
+Reads this node's event journal, its copies of the peers' journals, and the files that the operator names.
 """
 
 from __future__ import annotations
 
-import json
-import subprocess
 import textwrap
 from datetime import datetime, tzinfo
 from pathlib import Path
-from typing import Callable, NamedTuple, Optional, Sequence, Union
+from typing import NamedTuple, Optional, Sequence
 
-from opensvc_hb.agent.support.remote import SSH_FAILED, reason_of, ssh_argv
 from opensvc_hb.cli.hbmgr.history.lines import away_text, clock_text, local_moment
 from opensvc_hb.cli.hbmgr.history.story import Story, last_move
 from opensvc_hb.cli.hbmgr.text import WIDTH
 from opensvc_hb.core.model.journal_entry import JournalRecord
-from opensvc_hb.daemon.journal.format import decode_record
-from opensvc_hb.daemon.journal.reader import JournalUnreadable, read_entries
+from opensvc_hb.daemon.journal.reader import JournalUnreadable, read_cluster_entries, read_entries
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.linux.process.bounded_io import run_bounded
 from opensvc_hb.node.status_types import NodeStatus
 from opensvc_hb.parsing.printable import sanitize
-
-ENTRIES_MAX = 5000  # entries requested from another node: enough for the last move
-SSH_LIMIT_S = 20.0
-JOURNAL_BYTES_MAX = 64 << 20  # twice the size of all files of a journal, for indented JSON
-
-Run = Callable[[Sequence[str], float], "subprocess.CompletedProcess[str]"]
 
 
 class NothingToExplain(HbError):
@@ -48,57 +35,27 @@ class Journals(NamedTuple):
 
 def read_journals(
     own_journal: Path,
-    other_journals: Sequence[Path],  # files that the operator names; other nodes are then not queried
+    other_journals: Sequence[Path],  # files that the operator names; each replaces the copy of its node
     status: Optional[NodeStatus],  # as `hbmgr status` has it, None where no daemon answers
-    run: Optional[Run] = None,
-    entries_max: int = ENTRIES_MAX,  # the newest so many are requested from another node
 ) -> Journals:
-    """Read the journals of all nodes; raises JournalUnreadable for the local one or a named file."""
-    journals = [read_entries(own_journal)]
-    missing: list[str] = []
+    """Read the journals of all nodes; raises JournalUnreadable."""
     for path in other_journals:
         if not path.exists():
             raise JournalUnreadable(path, FileNotFoundError(2, "No such file or directory"))
-        journals.append(read_entries(path))
-    peers = status["peers"] if status is not None and not other_journals else {}
-    for node, peer in peers.items():
+    own, *copies = read_cluster_entries(own_journal)
+    by_node = {
+        entries[-1].node: entries for entries in (*copies, *map(read_entries, other_journals)) if entries
+    }
+    missing: list[str] = []
+    for node, peer in status["peers"].items() if status is not None and not other_journals else ():
         if peer["liveness"] not in ("alive", "one-way"):
-            missing.append(f"{node} is not heard: its journal joins the story when it is back")
-            continue
-        entries = _fetch_journal(node, entries_max, run or _run)
-        if isinstance(entries, str):
+            missing.append(f"{node} is not heard: its last entries join the story when it is back")
+        elif node not in by_node:
             missing.append(
-                f"the journal of {node} is missing ({entries}): copy /var/log/opensvc/hb.journal from there, "
-                "and name the copy: --journal FILE"
+                f"{node} has not sent its journal: upgrade opensvc-hb there, or copy "
+                "/var/log/opensvc/hb.journal from there and name the copy: --journal FILE"
             )
-        else:
-            journals.append(entries)
-    return Journals(journals, missing)
-
-
-def _fetch_journal(node: str, entries_max: int, run: Run) -> Union[list[JournalRecord], str]:
-    """Return the newest entries of a node's journal, or why there are none."""
-    argv = ("hbmgr", "events", "--last", str(entries_max), "--format", "json")
-    try:
-        result = run(ssh_argv(node, argv), SSH_LIMIT_S)
-    except subprocess.TimeoutExpired:
-        return f"no answer by ssh within {SSH_LIMIT_S:g} s"
-    except OSError as error:
-        return f"ssh: {error.strerror or error}"
-    if result.returncode != 0:
-        source = "ssh" if result.returncode == SSH_FAILED else "hbmgr there"
-        return f"{source}: {reason_of(result.stderr, result.stdout, result.returncode)}"
-    try:
-        # Skip the output of login scripts: only the outer list begins at the start of a line.
-        entries = json.loads(result.stdout[result.stdout.rfind("\n[") + 1 :])
-    except (ValueError, RecursionError):
-        return "hbmgr there prints no journal"
-    records = (decode_record(json.dumps(entry).encode()) for entry in entries)
-    return [record for record in records if record is not None]
-
-
-def _run(argv: Sequence[str], limit_s: float) -> subprocess.CompletedProcess[str]:
-    return run_bounded(argv, limit_s, most_bytes=JOURNAL_BYTES_MAX)
+    return Journals([own, *by_node.values()], missing)
 
 
 def explain(journals: Journals, names: Sequence[str]) -> Story:

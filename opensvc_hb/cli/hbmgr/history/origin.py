@@ -1,4 +1,4 @@
-"""Where did a service come from, and what happened to it last? Read from this node's journal."""
+"""Where did the services run, and why did they move? Read from the journals that this node has."""
 
 from __future__ import annotations
 
@@ -6,55 +6,24 @@ import functools
 from pathlib import Path
 from typing import Mapping, Optional
 
+from opensvc_hb.core.reporting.history import History, histories
+from opensvc_hb.daemon.journal.reader import read_cluster_entries
 from opensvc_hb.errors import HbError
-from opensvc_hb.node.status_types import NodeStatus, Origin, runs_on
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing it would be most of the import time of a status
-    from opensvc_hb.core.reporting.history import History
 
 # Matches the journal entries that tell where services run.
-_RELEVANT_KINDS = rb'"kind":"(?!hold|link|action|resources|configuration)'
+_RELEVANT_KINDS = rb'"kind":"(?!hold|link|action|resources)'
 
 
-def local_histories(journal: Path) -> Mapping[str, History]:
-    """Return the history of each service from a journal; {} if the journal cannot be read."""
-    # Cached, so that a live view rereads the journal only when it has grown.
+def local_histories(journal: Path, newest_bytes: Optional[int] = None) -> Mapping[str, History]:
+    """Return each service's history from the journals of all nodes; {} if one cannot be read."""
+    # Cached, so that a live view rereads the journals only when one has grown.
     try:
-        status = journal.stat()
-        return _read_histories(journal, status.st_ino, status.st_size)
+        sizes = tuple(path.stat().st_size for path in sorted(journal.parent.glob(f"*{journal.suffix}")))
+        return _read_histories(journal, newest_bytes, sizes)
     except (HbError, OSError):
         return {}
 
 
 @functools.lru_cache(maxsize=1)
-def _read_histories(journal: Path, _inode: int, _size: int) -> Mapping[str, History]:
-    from opensvc_hb.core.reporting.history import histories
-    from opensvc_hb.daemon.journal.reader import read_entries
-
-    return histories([read_entries(journal, pattern=_RELEVANT_KINDS)])
-
-
-def add_origins(document: NodeStatus, journal: Path) -> None:
-    """Add the key `origin` to each locally running service in a status document; None if unknown."""
-    node = document["node"]
-    local = {name: it["instances"][node] for name, it in document["services"].items() if node in runs_on(it)}
-    by_service = local_histories(journal) if local else {}
-    for name, instance in local.items():
-        instance["origin"] = _origin(by_service[name], node) if name in by_service else None
-
-
-def _origin(history: History, node: str) -> Optional[Origin]:
-    from opensvc_hb.daemon.journal.format import wall_text
-
-    run = next((run for run in reversed(history.runs) if run.node == node and run.end is None), None)
-    if run is None or not run.start.why:
-        return None
-    source = next((o.source for o in reversed(history.outages) if o.end == run.begin and not o.resource), "")
-    return {
-        "since": wall_text(run.begin.at_s),
-        "source": "" if source == node else source,
-        "is_lost": bool(run.start.taken_from),
-        "rule": run.start.rule,
-        "why": run.start.why,
-    }
+def _read_histories(journal: Path, newest_bytes: Optional[int], _sizes: object) -> Mapping[str, History]:
+    return histories(read_cluster_entries(journal, _RELEVANT_KINDS, newest_bytes))

@@ -13,13 +13,10 @@ from opensvc_hb.cli.hbmgr.report.facts import build
 from opensvc_hb.cli.hbmgr.report.page import page_text
 from opensvc_hb.core.model.config import Link
 from opensvc_hb.daemon.journal.format import wall_s
-from opensvc_hb.daemon.journal.reader import read_entries
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_monitor, read_nodes
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import NodeStatus, runs_on
-
-ENTRIES_MAX = 100_000  # entries requested from another node: all that a journal of today's size holds
 
 
 def show_report(options: argparse.Namespace, root: Root) -> ExitCode:
@@ -33,10 +30,10 @@ def show_report(options: argparse.Namespace, root: Root) -> ExitCode:
         status = query(root, {"request": "status"})["status"]
     except HbError as error:
         if not options.journal:
-            print(f"hbmgr: report: without another node's journal: {error}", file=sys.stderr)
+            print(f"hbmgr: report: from the journals only: {error}", file=sys.stderr)
     flush_journal(root)
     path = root.log / "hb.journal"
-    journals = read_journals(path, options.journal or (), status or None, entries_max=ENTRIES_MAX)
+    journals = read_journals(path, options.journal or (), status or None)
     for line in journals.missing:
         print(f"hbmgr: report: {line}", file=sys.stderr)
     if not any(journals.entries):
@@ -51,11 +48,10 @@ def show_report(options: argparse.Namespace, root: Root) -> ExitCode:
 
 
 def page_of_this_node(root: Root, status: NodeStatus, length_s: float) -> str:
-    """Return the report page, built from this node's journal only."""
+    """Return the report page, of the last `length_s` seconds."""
     now_s = wall_s()
-    remark = "from the journal of this node alone; hbmgr report has those of all nodes"
-    entries = read_entries(root.log / "hb.journal")
-    return page_text(build([entries], _up_nodes(status), _links(root), now_s - length_s, now_s, [remark]))
+    entries, missing = read_journals(root.log / "hb.journal", (), status)
+    return page_text(build(entries, _up_nodes(status), _links(root), now_s - length_s, now_s, missing))
 
 
 def _up_nodes(status: NodeStatus) -> dict[str, str]:

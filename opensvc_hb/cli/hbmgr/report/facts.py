@@ -10,7 +10,15 @@ from typing import Any, Mapping, NamedTuple, Optional, Sequence
 from opensvc_hb.cli.hbmgr.history.lines import cause_text
 from opensvc_hb.core.model.config import Link
 from opensvc_hb.core.model.journal_entry import HEARD, JournalRecord
-from opensvc_hb.core.reporting.history import History, Outage, Run, Span, build_histories
+from opensvc_hb.core.reporting.history import (
+    History,
+    Outage,
+    Run,
+    Span,
+    build_histories,
+    group_by_event,
+    last_outages,
+)
 from opensvc_hb.core.reporting.journal_merge import TimedRecord, merge_journals
 
 
@@ -39,6 +47,12 @@ class Report(NamedTuple):
     orders: tuple[TimedRecord, ...]
     remarks: tuple[str, ...]
 
+    @property
+    def unplanned_events(self) -> list[list[tuple[str, Outage]]]:
+        """Return the outages without an order, grouped by their event, the newest first."""
+        outages = last_outages({history.service: history for history in self.services}, None)
+        return [event for event in group_by_event(outages) if not event[0][1].cause.is_planned]
+
     def as_json(self) -> dict[str, Any]:
         """Return the document that `--format json` prints."""
         return {
@@ -56,6 +70,9 @@ class Report(NamedTuple):
                 }
                 for rec in self.services
             },
+            "unplanned_events": [
+                {name: _outage_as_json(outage) for name, outage in event} for event in self.unplanned_events
+            ],
             "silences": [silence._asdict() for silence in self.silences],
             "deeds": [
                 {"at_s": at_s, "node": rec.node, "service": rec.service, "what": rec.text, "why": rec.reason}
@@ -85,12 +102,17 @@ def build(
         tuple(sorted({moment.record.node for moment in moments} | {link.node for link in links})),
         tuple(
             _clip_history(by_service.get(name, History(name)), begin_s, now_s, services.get(name, ""))
-            for name in sorted({*services, *by_service})
+            for name in sorted({*services, *(name for name in by_service if not by_service[name].is_removed)})
         ),
         tuple(_SilenceFinder(links, begin_s).silences(moments, now_s)),
-        tuple(m for m in moments if m.at_s >= begin_s and m.record.kind == "operator" and m.record.facts.who),
+        tuple(moment for moment in moments if moment.at_s >= begin_s and _is_order(moment.record)),
         (*clock_remarks, *remarks),
     )
+
+
+def _is_order(record: JournalRecord) -> bool:
+    """Tell whether an entry is an operator's command: for a service, or for a node, as `confirm-dead` is."""
+    return record.kind == "operator" and bool(record.facts.who or not record.service)
 
 
 def _clip_history(history: History, begin_s: float, now_s: float, running_on: str) -> History:

@@ -93,6 +93,7 @@ class _Page:
         text = f"{_plural(len(self._report.services), 'service')}: "
         if outages:
             away = duration_text(sum(map(self._duration_s, outages)))
+            text += f"{_plural(len(self._report.unplanned_events), 'unplanned event')}; "
             text += f"away {_plural(len(outages), 'time')} without an order, for {away} in all."
         else:
             text += "none was away without an order."

@@ -20,6 +20,8 @@ from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.status_types import AlarmStatus, NodeStatus
 
+RECENT_JOURNAL_BYTES = 512 << 10  # `status SVC` reads only so much of each journal, about 1,500 entries
+
 
 class NoSuchService(HbError):
     """A service was named that this node does not have."""
@@ -45,12 +47,9 @@ def show_status(options: argparse.Namespace, root: Root) -> ExitCode:
 
 
 def _query_status(root: Root, requested: Optional[Sequence[str]]) -> NodeStatus:
-    from opensvc_hb.cli.hbmgr.history.origin import add_origins
-
     document: NodeStatus = query(root, {"request": "status"})["status"]
     if requested is not None:
         document = _filter_services(document, requested)
-    add_origins(document, root.log / "hb.journal")
     return document
 
 
@@ -60,7 +59,7 @@ def _service_page(document: NodeStatus, root: Root) -> str:
     from opensvc_hb.cli.hbmgr.status.service_page import MAX_EVENTS, service_page
 
     statuses = query_daemon(root, {"request": "statuses"}).get("services", {})
-    past = local_histories(root.log / "hb.journal")
+    past = local_histories(root.log / "hb.journal", RECENT_JOURNAL_BYTES)
     events = {name: history_lines(past[name], MAX_EVENTS) for name in document["services"] if name in past}
     return service_page(document, statuses, events, use_colours())
 

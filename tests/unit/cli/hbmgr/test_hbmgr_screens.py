@@ -14,13 +14,13 @@ from opensvc_hb.cli.folding import folded
 from opensvc_hb.cli.hbmgr.arguments import reorder_arguments
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.history.following import JournalFollower
-from opensvc_hb.cli.hbmgr.history.origin import add_origins
 from opensvc_hb.cli.hbmgr.status.live import truncate
 from opensvc_hb.cli.hbmgr.text import alarm_lines, links_lines, links_text, services_lines
 from opensvc_hb.cli.hbmgr.times import local_text, parse_since
 from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.core.model.journal_entry import Facts
 from opensvc_hb.daemon.journal.old_entries import facts_from_text
+from opensvc_hb.daemon.journal.origins import Origins
 from opensvc_hb.daemon.journal.writer import JournalWriter
 
 COMMANDS = ("status", "start", "stop", "switch", "on", "hold", "events")
@@ -101,9 +101,9 @@ def origin_of(folder, *entries):
     for kind, text, *inputs in entries:
         record = writer.stamp(Journal("web", kind, "U12", text, "it was silent", tuple(inputs)))
         writer.append([replace(record, facts=facts_from_text(record))])
-    document = {"node": "n1", "services": {"web": {"instances": {"n1": {"state": "STARTED"}}}}}
-    add_origins(document, path)
-    origin = document["services"]["web"]["instances"]["n1"]["origin"]
+    origins = Origins(path, "n1")
+    origins.update()
+    origin = origins.by_service["web"]
     return origin and tuple(origin.values())[1:]
 
 
@@ -120,17 +120,22 @@ def test_a_takeover_a_switch_and_a_first_start_have_different_origins(tmp_path):
 
 
 def test_the_origin_is_read_from_the_journal_where_something_runs(tmp_path):
-    """A restart of the daemon has not forgotten it; a journal that cannot be read costs nothing else."""
+    """A restart of the daemon has not forgotten it; each entry is read once, and a boot ends the run."""
     writer = JournalWriter(tmp_path / "hb.journal", "n1")
     for states in (("STOPPED", "STARTING"), ("STARTING", "STARTED")):
         facts = Facts(before=states[0], after=states[1])
         writer.write(Journal("web", "state", "U0", "", "no other node may run it: start", facts=facts))
-    document = {"node": "n1", "services": {"web": {"instances": {"n1": {"state": "STARTED"}}}}}
-    add_origins(document, tmp_path / "hb.journal")
-    origin = document["services"]["web"]["instances"]["n1"]["origin"]
+    origins = Origins(writer.path, "n1")
+    origins.update()
+    origin = origins.by_service["web"]
     assert (origin["rule"], origin["source"]) == ("U0", "")
-    add_origins(document, tmp_path / "other")
-    assert document["services"]["web"]["instances"]["n1"]["origin"] is None
+    writer.path.write_bytes(writer.path.read_bytes().splitlines(keepends=True)[-1])
+    writer.write(Journal("", "link", "", "a link is UP", ""))
+    origins.update()
+    assert origins.by_service["web"]["rule"] == "U0"
+    writer.write(Journal("", "node", "", "daemon started", "", facts=Facts(after="booted")))
+    origins.update()
+    assert origins.by_service == {}
 
 
 def test_the_journal_is_followed_over_its_rotation(tmp_path):

@@ -1,0 +1,58 @@
+"""Since when does each service run on this node, and where did it come from?
+
+Each entry of this boot is read once, so the time of a status does not depend on the journal's size.
+Runs in: the thread of `daemon/journal_exchange`; any thread may read `by_service`.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Mapping, Optional
+
+from opensvc_hb.core.model.journal_entry import BOOTED
+from opensvc_hb.core.reporting.history import ALIVE, History, HistoryBuilder
+from opensvc_hb.core.reporting.journal_merge import parse_wall_s
+from opensvc_hb.daemon.journal.format import decode_record, wall_text
+from opensvc_hb.daemon.journal.reader import lines_from
+from opensvc_hb.node.status_types import Origin
+
+_RUNS_KEPT = 4  # of each service; an origin needs only the run before the present one
+
+
+class Origins:
+    """Follows this node's journal."""
+
+    def __init__(self, journal: Path, node: str) -> None:
+        self.by_service: Mapping[str, Optional[Origin]] = {}
+        self._journal, self._node = journal, node
+        self._builder = HistoryBuilder(limit=_RUNS_KEPT)  # its times are by the clock of this boot
+        self._last_line = f'"after":"{BOOTED}"'.encode()  # at first, a part of the last boot's first line
+
+    def update(self) -> None:
+        """Read the entries that were written since the last call."""
+        newest = None
+        for line in lines_from(self._journal, self._last_line):
+            record = decode_record(line) if line != self._last_line and line.endswith(b"\n") else None
+            if record is not None and record.kind != ALIVE:
+                if record.facts.after == BOOTED:
+                    self._builder = HistoryBuilder(limit=_RUNS_KEPT)
+                self._builder.add(record.at_s, record)
+                self._last_line, newest = line, record
+        if newest is not None:
+            offset_s = parse_wall_s(newest.wall) - newest.at_s
+            histories = map(self._builder.history_of, self._builder.services)
+            self.by_service = {history.service: self._origin(history, offset_s) for history in histories}
+
+    def _origin(self, history: History, offset_s: float) -> Optional[Origin]:
+        run = next((run for run in history.runs if run.node == self._node and run.end is None), None)
+        if run is None or not run.start.why:
+            return None
+        sources = (outage.source for outage in reversed(history.outages) if outage.end == run.begin)
+        source = next(sources, "")
+        return {
+            "since": wall_text(run.begin.at_s + offset_s),
+            "source": "" if source == self._node else source,
+            "is_lost": bool(run.start.taken_from),
+            "rule": run.start.rule,
+            "why": run.start.why,
+        }

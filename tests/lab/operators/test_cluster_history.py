@@ -1,0 +1,93 @@
+"""The daemons exchange their journals: every node tells the same history, without ssh."""
+
+from __future__ import annotations
+
+import pytest
+from lab import Lab
+from lab_config import ProbeService
+
+pytestmark = pytest.mark.lab
+
+
+def boot_and_join(lab: Lab, name: str, services):
+    lab.boot(name)
+    lab.node(name).start_daemon()
+    for service in services:
+        for node in lab.nodes:
+            lab.wait_states(node, service, {name: "STOPPED", lab.peer_of(name).name: "STARTED"})
+
+
+def test_explain_merges_both_journals_once_peer_is_back(lab: Lab):
+    """While n1 is gone nobody waits for it; later its last entries arrive."""
+    n1, n2 = lab.nodes
+    lab.configure(2.0, [ProbeService("web")])
+    lab.start_daemons()
+    lab.hand_over("web")
+    n1.kill()
+    lab.wait_state("n2", "web", "STARTED")
+
+    def story(node):
+        return node.hbmgr("events", "web", "--explain", "--format", "json").check().json()
+
+    alone = story(n2)
+    assert (alone["from"], alone["to"], alone["takeover"], alone["state"]) == ("n1", "n2", True, "STARTED")
+    assert alone["order"] == ["n1 is not heard: its last entries join the story when it is back"]
+    assert {step["node"] for step in alone["steps"]} == {"n2"}
+
+    boot_and_join(lab, "n1", ["web"])
+    for node, peer in ((n1, n2), (n2, n1)):
+        copy, last = node.root / f"var/log/opensvc/hb.{peer.name}.journal", peer.events("web")[-1]
+        lab.wait(lambda copy=copy, last=last: copy.exists() and last["wall"] in copy.read_text(), "a copy")
+        told = story(node)
+        assert told["steps"][-1]["text"].startswith("daemon started"), told
+        assert told["steps"][-1]["node"] == "n1"
+        assert told["away_s"] == pytest.approx(alone["away_s"], abs=0.11)
+    assert told["order"] == [], "both have the clock of this machine"
+    month = n2.hbmgr("report", "--format", "json").check().json()
+    assert [run["node"] for run in month["services"]["web"]["runs"]] == ["n1", "n2"]
+    assert {deed["node"] for deed in month["deeds"]} == {"n1", "n2"}
+
+
+def facts_on(node):
+    """The causes, events and orders of a node's report, without their times."""
+    report = node.hbmgr("report", "--format", "json").check().json()
+    causes = {
+        name: [outage["why"] for outage in each["outages"]] for name, each in report["services"].items()
+    }
+    events = [
+        {name: outage["source"] for name, outage in event.items()} for event in report["unplanned_events"]
+    ]
+    return causes, events, sorted((deed["node"], deed["what"], deed["why"]) for deed in report["deeds"])
+
+
+@pytest.mark.nightly
+def test_every_node_counts_only_the_power_cuts_as_unplanned(lab: Lab):
+    """Two drills, a reboot and two power cuts, with two services."""
+    n1, n2 = lab.nodes
+    services = ["db", "web"]
+    lab.configure(3.0, map(ProbeService, services))
+    lab.start_daemons()
+    for service in services:
+        lab.hand_over(service)
+    n1.hbmgr("drill", "web", "--yes").check()
+    n2.hbmgr("drill", "db", "--yes").check()
+
+    n1.hbmgr("leave").check()
+    for service in services:
+        lab.wait_state("n2", service, "STARTED")
+    assert facts_on(n2)[1] == [], "the reboot is planned, also while n1 is off"
+    n1.kill()
+    boot_and_join(lab, "n1", services)
+
+    for lost, survivor in ((n2, n1), (n1, n2)):
+        lost.kill()
+        for service in services:
+            lab.wait_state(survivor.name, service, "STARTED")
+        boot_and_join(lab, lost.name, services)
+
+    lab.wait(lambda: facts_on(n1) == facts_on(n2), "both nodes report the same facts")
+    causes, events, _orders = facts_on(n1)
+    assert events == [{"db": "n1", "web": "n1"}, {"db": "n2", "web": "n2"}]
+    for service in services:
+        assert [why.endswith("hbmgr drill") for why in causes[service][:2]] == [True, True], causes
+        assert causes[service][2:] == ["n1 leaves", "n2 was silent: taken over", "n1 was silent: taken over"]

@@ -1,0 +1,169 @@
+"""Two daemons copy each other's journals over a fake link."""
+
+import json
+from types import SimpleNamespace as Record
+
+import pytest
+from links_builders import make_beat
+
+from opensvc_hb.cli.hbmgr.history.lines import history_lines
+from opensvc_hb.cli.hbmgr.history.origin import local_histories
+from opensvc_hb.cli.hbmgr.report.facts import build
+from opensvc_hb.cli.hbmgr.report.page import page_text
+from opensvc_hb.core.model.effects import Journal
+from opensvc_hb.core.model.journal_entry import Facts
+from opensvc_hb.core.model.node_state import Liveness
+from opensvc_hb.daemon.journal.format import copy_path, encode_record, wall_s
+from opensvc_hb.daemon.journal.reader import read_cluster_entries, read_entries
+from opensvc_hb.daemon.journal.writer import JournalWriter
+from opensvc_hb.daemon.journal_exchange import BATCH_BYTES, LINE_BYTES_MAX, JournalExchange
+
+
+class Node:
+    """A daemon with one peer."""
+
+    def __init__(self, name, other, folder):
+        self.name, self.peer = name, Record(incarnation=7, liveness=Liveness.ALIVE)
+        self.writer = JournalWriter(folder / name / "hb.journal", name, rotate_bytes=100_000)
+        self.state, self.copy = Record(peers={other: self.peer}), copy_path(self.writer.path, other)
+        self.exchange = JournalExchange(Record(state=self.state), self.writer)
+
+    def write(self, count, text="entry"):
+        self.writer.append(
+            [self.writer.stamp(Journal("", "node", "", f"{text} {n}", "")) for n in range(count)]
+        )
+
+    def send(self, other):
+        for piece in self.exchange.documents.pieces(1, make_beat(sender=self.name), 1000):
+            other.exchange.documents.add_piece(make_beat(sender=self.name), piece)
+
+
+def exchange(n1, n2, rounds=6):
+    for _ in range(rounds):
+        for node, other in ((n1, n2), (n2, n1)):
+            node.exchange.exchange(node.state)
+            node.send(other)
+
+
+@pytest.fixture
+def pair(tmp_path):
+    return Node("n1", "n2", tmp_path), Node("n2", "n1", tmp_path)
+
+
+def test_a_node_catches_up_in_batches_across_rotated_files(pair):
+    """Each entry arrives once, and then the documents stay as they are."""
+    n1, n2 = pair
+    n1.write(1500), n2.write(3)
+    exchange(n1, n2, 2)
+    assert BATCH_BYTES <= n2.copy.stat().st_size < BATCH_BYTES + 500
+    exchange(n1, n2)
+    assert read_entries(n2.copy) == read_entries(n1.writer.path)
+    assert read_entries(n1.copy) == read_entries(n2.writer.path)
+    before = n1.exchange.documents.own, n2.exchange.documents.own
+    exchange(n1, n2)
+    assert (n1.exchange.documents.own, n2.exchange.documents.own) == before
+
+
+def test_an_alive_entry_is_copied_once_it_is_final(pair):
+    """Until another entry follows, it is overwritten each minute."""
+    n1, n2 = pair
+    n1.write(1)
+    for _ in range(2):
+        n1.writer.write_alive()
+        exchange(n1, n2)
+    assert [entry.kind for entry in read_entries(n2.copy)] == ["node"]
+    n1.write(1)
+    exchange(n1, n2)
+    assert read_entries(n2.copy) == read_entries(n1.writer.path)
+
+
+@pytest.mark.parametrize("lost", ["journal", "copy"])
+def test_a_copy_begins_again_if_either_file_was_lost(pair, lost):
+    """So it has no gap, and no entry twice."""
+    n1, n2 = pair
+    n1.write(3)
+    exchange(n1, n2)
+    (n1.writer.path if lost == "journal" else n2.copy).unlink()
+    n1.write(2, "later")
+    exchange(n1, n2)
+    assert read_entries(n2.copy) == read_entries(n1.writer.path)
+
+
+def test_a_torn_or_overlong_line_does_not_stop_the_copy(pair):
+    """It is left out."""
+    n1, n2 = pair
+    n1.write(1, "x" * LINE_BYTES_MAX)
+    with n1.writer.path.open("ab") as file:
+        file.write(b'{"version":1,"at\xff')
+    n1.write(1)
+    exchange(n1, n2)
+    assert [entry.text for entry in read_entries(n2.copy)] == ["entry 0"]
+
+
+def test_a_silent_peer_is_sent_no_lines(pair):
+    """They would burden the links to the other nodes."""
+    n1, n2 = pair
+    n1.write(1)
+    n1.peer.liveness = Liveness.UNKNOWN
+    exchange(n1, n2)
+    assert read_entries(n2.copy) == []
+
+
+@pytest.mark.parametrize(
+    "wrong", [{"node": "n2"}, {"at": 1e300}, {"wall": "2026-01-01T00:00:nan"}, {"facts": {"seconds": 1e99}}]
+)
+def test_an_entry_of_another_node_or_with_an_impossible_time_is_not_stored(pair, wrong):
+    """It would falsify the history, or end the commands that print it."""
+    n1, n2 = pair
+    good = encode_record(n1.writer.stamp(Journal("", "node", "", "good", ""))).decode()
+    lines = [json.dumps({**json.loads(good), **wrong}) + "\n", good + good, good]
+    n1.exchange.documents.publish({"n2": {"have": "", "after": "", "lines": lines}})
+    n1.send(n2)
+    n2.exchange.exchange(n2.state)
+    assert n2.copy.read_text() == good
+
+
+def change(node, service, before, after, reason="", kind="state"):
+    node.writer.write(Journal(service, kind, "", "", reason, facts=Facts(before=before, after=after)))
+
+
+def report_on(node):
+    return build(read_cluster_entries(node.writer.path), {}, (), 0.0, wall_s() + 1)
+
+
+def test_a_reason_from_a_peer_stays_text_on_a_terminal_and_on_a_page(pair):
+    """It cannot clear the screen or add markup."""
+    n1, n2 = pair
+    n2.write(1)
+    change(n1, "web", "STARTING", "STARTED")
+    change(n1, "web", "STARTED", "STOPPING", "<script>\x1b[2J\ud800")
+    exchange(n1, n2)
+    lines, page = "".join(history_lines(local_histories(n2.writer.path)["web"], 9)), page_text(report_on(n2))
+    assert "<script>" in lines
+    assert "&lt;script&gt;" in page
+    assert b"\x1b" not in (lines + page).encode()
+
+
+def test_a_removed_service_leaves_the_report_and_confirm_dead_is_in_it(pair):
+    """Both are true on the node where nobody typed the commands."""
+    n1, n2 = pair
+    for service in ("old", "web"):
+        change(n1, service, "STARTING", "STARTED")
+        change(n1, service, "STARTED", "STOPPING", "it died", "alarm")
+    n1.writer.write(Journal("old", "configuration", "", "", "", facts=Facts(after="removed")))
+    n1.writer.write(Journal("", "operator", "", "n3 confirmed dead by root", "saw it burn"))
+    exchange(n1, n2)
+    report = report_on(n2).as_json()
+    assert list(report["services"]) == ["web"]
+    assert [list(event) for event in report["unplanned_events"]] == [["web"]]
+    assert [deed["why"] for deed in report["deeds"]] == ["saw it burn"]
+
+
+def test_a_change_just_after_the_end_of_a_copy_is_not_lost(pair):
+    """The heartbeat that announces a change is faster than the entry."""
+    n1, n2 = pair
+    change(n1, "web", "STOPPED", "STARTING")
+    exchange(n1, n2, 2)
+    facts = Facts("n1", before="STARTING", after="STARTED")
+    n2.writer.write(Journal("web", "peer state", "", "", "", facts=facts))
+    assert [run.node for run in local_histories(n2.writer.path)["web"].runs] == ["n1"]
