@@ -35,8 +35,8 @@ class _Ran(NamedTuple):
 
     node: str
     begin_s: float
-    after_s: float = float("inf")
-    before_s: float = float("inf")
+    earliest_s: float = float("inf")
+    latest_s: float = float("inf")
 
 
 class HistoryWatch:

@@ -4,6 +4,7 @@ import pickle
 import random
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import pytest
 from links_builders import KEYRING, NODES, make_beat, make_link
@@ -11,6 +12,7 @@ from links_builders import KEYRING, NODES, make_beat, make_link
 from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.links.wire.codec import DATAGRAM_MAX_BYTES, Opener, Rejected, Sealer
 from opensvc_hb.links.wire.documents import COMPRESSED_MAX_BYTES, JOURNAL, REPEAT_BEATS, Documents
+from opensvc_hb.links.wire.keyring import render
 
 LINK = make_link()
 DOCUMENT = {"text": random.Random(1).randbytes(30_000).hex()}
@@ -82,9 +84,10 @@ def test_a_document_has_a_size_limit(sent):
 
 OLDER = """
 import pickle, sys
-from opensvc_hb.links.wire.codec import Opener
-keyring, link, datagrams = pickle.load(sys.stdin.buffer)
-opener = Opener(keyring, link, {}, "other")
+from opensvc_hb.links import keyring
+from opensvc_hb.links.codec_native import Opener
+key_text, link, datagrams = pickle.load(sys.stdin.buffer)
+opener = Opener(keyring.parse(key_text, "key"), link, {}, "other")
 for result in map(opener.open, datagrams):
     print(type(result).__name__, bool(getattr(result, "table", None)))
 """
@@ -94,7 +97,7 @@ for result in map(opener.open, datagrams):
 def test_an_older_release_rejects_nothing_and_gets_each_table(sent, released_source):
     """Its own code opens the datagrams."""
     datagrams = [each for some in beats(sent, 8, with_table=True) for each in some]
-    given = pickle.dumps((KEYRING, LINK, datagrams))
+    given = pickle.dumps((render(KEYRING), SimpleNamespace(id=LINK.id, node=LINK.node), datagrams))
     argv = [sys.executable, "-B", "-c", OLDER]
     done = subprocess.run(argv, input=given, cwd=released_source, capture_output=True, check=True, timeout=60)
     lines = done.stdout.decode().splitlines()
