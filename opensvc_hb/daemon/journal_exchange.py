@@ -26,6 +26,8 @@ from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.links.wire.documents import JOURNAL, Documents
 from opensvc_hb.linux.wakeup import Wakeup
 
+log = logging.getLogger("daemon")
+
 BATCH_BYTES = 96 << 10  # the lines in one document, for all peers together
 LINE_BYTES_MAX = 16 << 10  # a longer entry is not copied
 PAUSE_S = 0.1  # a burst of entries makes few documents, and the event loop publishes its state first
@@ -51,8 +53,8 @@ class JournalExchange:
                 time.sleep(PAUSE_S)
                 if self._board.state:
                     self.exchange(self._board.state)
-            except Exception:  # the top of the thread
-                logging.getLogger("daemon").exception("the journals were not exchanged")
+            except Exception as error:  # the top of the thread; a failed disk needs no traceback
+                log.error("journal exchange: %s", error, exc_info=not isinstance(error, OSError))
 
     def exchange(self, state: NodeState) -> None:
         """Store the lines that have arrived, and publish what each peer needs next."""

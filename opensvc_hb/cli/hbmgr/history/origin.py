@@ -16,7 +16,6 @@ _RELEVANT_KINDS = rb'"kind":"(?!hold|link|action|resources)'
 
 def local_histories(journal: Path, newest_bytes: Optional[int] = None) -> Mapping[str, History]:
     """Return each service's history from the journals of all nodes; {} if one cannot be read."""
-    # Cached, so that a live view rereads the journals only when one has grown.
     try:
         sizes = tuple(path.stat().st_size for path in sorted(journal.parent.glob(f"*{journal.suffix}")))
         return _read_histories(journal, newest_bytes, sizes)
@@ -24,6 +23,6 @@ def local_histories(journal: Path, newest_bytes: Optional[int] = None) -> Mappin
         return {}
 
 
-@functools.lru_cache(maxsize=1)
+@functools.lru_cache(maxsize=1)  # a live view rereads the journals only when one has grown
 def _read_histories(journal: Path, newest_bytes: Optional[int], _sizes: object) -> Mapping[str, History]:
     return histories(read_cluster_entries(journal, _RELEVANT_KINDS, newest_bytes))
