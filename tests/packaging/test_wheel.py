@@ -32,9 +32,8 @@ def wheel(tmp_path_factory):
 
 def _modules(source, target):
     root = TOP / source
-    return {
-        f"{target}/{path.relative_to(root)}" for path in root.rglob("*") if path.suffix in (".py", ".typed")
-    }
+    suffixes = (".py", ".typed", ".ini", ".html", ".css", ".js")
+    return {f"{target}/{path.relative_to(root)}" for path in root.rglob("*") if path.suffix in suffixes}
 
 
 def test_every_module_and_driver_is_in_the_wheel_and_nothing_else(wheel):

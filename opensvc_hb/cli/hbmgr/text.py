@@ -263,7 +263,8 @@ def services_lines(
                 cells.append(_paint(shown, _STATE_COLOURS.get(shown, ""), colours) + padding)
             lines.append(f"{name:<{width}}  {'  '.join(cells)}".rstrip())
         if not is_short:
-            lines += _detail_lines(document["node"], service, zone)
+            for text in detail_texts(document["node"], service, zone):
+                lines += wrapped("    ", 4, text)
     return lines
 
 
@@ -282,8 +283,8 @@ def _successors_text(service: st.ServiceStatus) -> str:
     return "; ".join([f"next: {ready}", *(f"not {node}: {why[node]}" for node in others if why.get(node))])
 
 
-def _detail_lines(node: str, service: st.ServiceStatus, zone: Optional[tzinfo]) -> list[str]:
-    """Return the lines below a service: since when it runs here, its rule, its freeze, its action."""
+def detail_texts(node: str, service: st.ServiceStatus, zone: Optional[tzinfo] = None) -> list[str]:
+    """Return the details of a service: since when it runs here, its rule, its freeze, its action."""
     own = service["instances"][node]
     texts = [
         f"{rule['id']} {rule['sentence']}".strip()
@@ -308,7 +309,7 @@ def _detail_lines(node: str, service: st.ServiceStatus, zone: Optional[tzinfo]) 
         texts.append(_action_text(action))
     if not own.get("confirmed", True):
         texts.append("unconfirmed: this node was paused and no peer has answered since")
-    return [line for text in texts for line in wrapped("    ", 4, text)]
+    return texts
 
 
 def _origin_text(origin: st.Origin, zone: Optional[tzinfo]) -> str:

@@ -45,7 +45,7 @@ def test_commands_read_alarms_without_id_subject_and_severity():
     """After an upgrade, the commands are newer than the running daemon."""
     status = document()
     status["alarms"] = [{key: it[key] for key in ("service", "text", "command")} for it in status["alarms"]]
-    for page in (status_text(status), status_page(status, [], "now")):
+    for page in (status_text(status), status_page(status, {}, {}, 0.0)):
         assert "svc1.env:3: wrong" in page
         assert "df -h /var/lib/opensvc" in page
     assert _filter_services(status, ["svc1"])["other_alarms"] >= 3

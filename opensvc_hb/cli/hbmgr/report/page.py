@@ -7,16 +7,17 @@ from __future__ import annotations
 
 from datetime import timedelta, tzinfo
 from html import escape
+from pathlib import Path
 from typing import Iterable, Optional, Sequence, Union
 
 from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_moment
 from opensvc_hb.cli.hbmgr.report.facts import PathSilence, Report
-from opensvc_hb.cli.hbmgr.report.style import STYLE
 from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.core.reporting.history import History, Outage, Run
 from opensvc_hb.core.reporting.journal_merge import TimedRecord
 from opensvc_hb.parsing.printable import printable
 
+STYLE = Path(__file__).with_name("style.css").read_text(encoding="utf-8")
 ROWS_MAX = 200  # a table shows only the newest so many rows: people read this page
 _TICK_STEPS_S = [60, 300, 900, *(3600 * hours for hours in (1, 3, 6, 12))]
 _TICK_STEPS_S += [86400 * days for days in (1, 2, 5, 10, 30, 90, 365)]

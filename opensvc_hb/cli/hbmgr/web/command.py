@@ -4,33 +4,33 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import json
+import math
 import os
 import pwd
 import re
 import ssl
 import time
-from codecs import BOM_UTF8
-from datetime import datetime
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from pathlib import Path
-from typing import Optional, Sequence
+from typing import Optional
 
-from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query
-from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, clock_text
+from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query, query_daemon
 from opensvc_hb.cli.hbmgr.history.origin import local_histories
 from opensvc_hb.cli.hbmgr.report.command import page_of_this_node
-from opensvc_hb.cli.hbmgr.web.page import REFRESH_S, Row, failure_page, status_page
+from opensvc_hb.cli.hbmgr.status.command import query_status
+from opensvc_hb.cli.hbmgr.web.page import failure_page, read_asset, status_page
 from opensvc_hb.cli.hbmgr.web.server import Page, WebServer, is_loopback
-from opensvc_hb.core.reporting.history import Outage, last_outages
 from opensvc_hb.daemon.access.rights import WEB_USER
+from opensvc_hb.daemon.notifications.metrics import daemon_down_text, metrics_text
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
+from opensvc_hb.links.cluster_files import read_nodes
 from opensvc_hb.node.paths import Root, node_name
 
-PASSWORD_BYTES_MAX = 1000
+PASSWORD_LENGTH_MAX = 1000
+STATUS_CACHE_S = 2.0
 REPORT_CACHE_S = 300.0
 REPORT_PERIOD_S = 30 * 86400.0
-MOVES_SHOWN, MOVES_READ = 5, 1000
-SAME_MOVE_WITHIN_S = 60.0
-NAMES_SHOWN = 5
 _ADDRESS = re.compile(r"(?:(?P<host>[^:\[\]]+|\[[0-9A-Fa-f:.]+\]):)?(?P<port>\d{1,5})")
 
 
@@ -48,12 +48,8 @@ def serve(options: argparse.Namespace, root: Root) -> ExitCode:
             "so a password is needed: --password-file FILE"
         )
     context = _tls_context(options.certificate, options.certificate_key)
-    pages = {
-        "/": Page(lambda: _status_html(root), REFRESH_S / 2),
-        "/report": Page(lambda: _report_html(root), REPORT_CACHE_S),
-    }
     try:
-        server = WebServer(address, pages, password, context)
+        server = WebServer(address, pages_of(root), password, context)
     except OSError as error:
         raise CannotServe(f"web --listen {options.listen}: {error.strerror or error}") from error
     _drop_root()
@@ -64,6 +60,19 @@ def serve(options: argparse.Namespace, root: Root) -> ExitCode:
     with contextlib.suppress(KeyboardInterrupt), server:
         server.serve_forever()
     return ExitCode.DONE
+
+
+def pages_of(root: Root) -> dict[str, Page]:
+    """Return all that the server has, by path."""
+    style, script = read_asset("page.css"), read_asset("page.js")  # now: an upgrade may replace the files
+    return {
+        "/": Page(lambda: _status_html(root), STATUS_CACHE_S),
+        "/page.css": Page(lambda: style, math.inf, "text/css"),
+        "/page.js": Page(lambda: script, math.inf, "text/javascript"),
+        "/report": Page(lambda: _report_html(root), REPORT_CACHE_S),
+        "/status.json": Page(lambda: json.dumps(query_status(root)), STATUS_CACHE_S, "application/json"),
+        "/metrics": Page(lambda: _metrics(root), STATUS_CACHE_S, "text/plain; version=0.0.4"),
+    }
 
 
 def parse_address(text: str) -> tuple[str, int]:
@@ -79,19 +88,18 @@ def _read_password(path: Path) -> str:
     try:
         with path.open("rb") as file:
             mode = os.fstat(file.fileno()).st_mode
-            line = file.read(PASSWORD_BYTES_MAX + 1).split(b"\n")[0].removeprefix(BOM_UTF8).rstrip(b"\r")
+            data = file.read(4 * PASSWORD_LENGTH_MAX + 8)  # a character has up to four bytes
     except OSError as error:
         raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from error
     if mode & 0o077:
         raise ConfigurationError(str(path), 0, "", f"others may read the password: chmod 600 {path}")
-    if not line or len(line) > PASSWORD_BYTES_MAX:
+    encoding = "utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig"
+    line = data.decode(encoding, "replace").partition("\n")[0].rstrip()
+    if not line or len(line) > PASSWORD_LENGTH_MAX:
         raise ConfigurationError(str(path), 1, "", "the password is missing, or too long")
-    try:
-        return line.decode()
-    except UnicodeDecodeError:
-        raise ConfigurationError(
-            str(path), 1, "", "the password is not UTF-8: save the file as UTF-8"
-        ) from None
+    if "\N{REPLACEMENT CHARACTER}" in line:
+        raise ConfigurationError(str(path), 1, "", "the password is not UTF-8: save the file as UTF-8")
+    return line
 
 
 def _tls_context(certificate: Optional[Path], key: Optional[Path]) -> Optional[ssl.SSLContext]:
@@ -122,47 +130,24 @@ def _drop_root() -> None:
     os.setuid(user.pw_uid)
 
 
-def _now_text() -> str:
-    return f"{datetime.now().astimezone():%Y-%m-%d %H:%M:%S %Z}"
-
-
 def _status_html(root: Root) -> str:
     try:
         document = query(root, {"request": "status"})["status"]
+        evaluations = query_daemon(root, {"request": "statuses"}).get("services", {})
     except HbError as error:
-        return failure_page(node_name(), str(error), _now_text())
-    moves = group_moves(last_outages(local_histories(root.log / "hb.journal"), MOVES_READ))
-    return status_page(document, [_move_row(item) for item in moves[:MOVES_SHOWN]], _now_text())
+        nodes: list[str] = []
+        with contextlib.suppress(HbError):
+            nodes += read_nodes(root.hb / "nodes")
+        return failure_page(node_name(), nodes, str(error), time.time())
+    return status_page(document, evaluations, local_histories(root.log / "hb.journal"), time.time())
 
 
-def group_moves(outages: Sequence[tuple[str, Outage]]) -> list[list[tuple[str, Outage]]]:
-    """Group services that made the same move at the same time, such as after a node died."""
-    groups: list[list[tuple[str, Outage]]] = []
-    for service, outage in outages:
-        last = groups[-1][-1][1] if groups else outage
-        is_near = last.begin.at_s - outage.begin.at_s <= SAME_MOVE_WITHIN_S
-        if groups and is_near and (last.source, last.target) == (outage.source, outage.target):
-            groups[-1].append((service, outage))
-        else:
-            groups.append([(service, outage)])
-    return groups
-
-
-def _move_row(moves: Sequence[tuple[str, Outage]]) -> Row:
-    outage = max((outage for _, outage in moves), key=lambda item: item.away_s(time.time()))
-    route = " → ".join(dict.fromkeys(filter(None, (outage.source, outage.target))))
-    names = ", ".join(service for service, _ in moves[:NAMES_SHOWN])
-    more = f" and {len(moves) - NAMES_SHOWN} more" if len(moves) > NAMES_SHOWN else ""
-    away = away_text(outage, time.time())
-    cause = cause_text(outage)
-    details = f"{clock_text(outage.begin)}  {cause or f'the journal of {outage.source} has the reason'}"
-    is_failure = bool(cause) and not outage.cause.is_planned
-    return Row(f"{route}: {names}{more}", away and f"away {away}", is_failure, details)
+def _metrics(root: Root) -> str:
+    try:
+        return metrics_text(query(root, {"request": "status"})["status"], time.time())
+    except HbError:
+        return daemon_down_text()
 
 
 def _report_html(root: Root) -> str:
-    try:
-        status = query(root, {"request": "status"})["status"]
-        return page_of_this_node(root, status, REPORT_PERIOD_S)
-    except HbError as error:
-        return failure_page(node_name(), str(error), _now_text())
+    return page_of_this_node(root, query(root, {"request": "status"})["status"], REPORT_PERIOD_S)

@@ -1,152 +1,173 @@
-"""How does the page of `hbmgr web` look? Like the report: no script, nothing is loaded, names stay text.
+"""What does the page of `hbmgr web` show? The verdict, services against nodes, alarms, links and past moves.
 
-Pure: documents in, HTML out.
+Documents in, HTML out. `page.html` is the frame, and `page.js` keeps the page up to date in the browser.
 """
 
 from __future__ import annotations
 
 from html import escape
-from typing import Iterable, Iterator, NamedTuple, Sequence
+from pathlib import Path
+from string import Template
+from typing import Any, Iterable, Iterator, Mapping, Sequence
 
+from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_moment
 from opensvc_hb.cli.hbmgr.peer_text import peer_text
-from opensvc_hb.cli.hbmgr.report.page import CONTENT_POLICY
-from opensvc_hb.cli.hbmgr.report.style import STYLE
-from opensvc_hb.cli.hbmgr.text import attribution, duration_text, grouped_alarms, verdict
-from opensvc_hb.node.status_types import LinkStatus, NodeStatus, ServiceStatus, runs_on, states_of
-from opensvc_hb.parsing.printable import escape_document
+from opensvc_hb.cli.hbmgr.text import grouped_alarms, verdict
+from opensvc_hb.cli.hbmgr.web.services import CHANGING, condition_of, is_problem, moment_text, service_row
+from opensvc_hb.core.reporting.history import History, Outage, last_outages
+from opensvc_hb.node.status_types import NodeStatus, runs_on
+from opensvc_hb.parsing.printable import escape_document, sanitize
 
-REFRESH_S = 5
-_CHANGING_STATES = ("STARTING", "STOPPING")
-_STYLE = """
-.state { margin: 1rem 0; padding: .7rem .9rem; border-left: .35rem solid #1a8a5f; background: var(--bare) }
-.state.bad { border-color: var(--bad); color: inherit }
-.state.note { border-color: #c98a00 }
-.state p + p { margin-top: .7rem }
-code { display: block; font: .9rem/1.5 ui-monospace, monospace; user-select: all }
-h2 small { color: var(--faint); font-weight: normal }
-h2 small.bad { color: var(--bad) }
-ul { margin: .6rem 0 0; padding: 0; list-style: none }
-ul.names { columns: 7.5rem; column-gap: 1rem }
-li { display: flex; flex-wrap: wrap; justify-content: space-between; column-gap: 1rem; break-inside: avoid;
-  padding: .2rem 0; border-bottom: 1px solid var(--line) }
-li span + span { color: var(--faint) }
-li.bad { color: inherit }
-li.bad span + span { color: var(--bad) }
-li small { flex-basis: 100%; color: var(--faint) }
-"""
+MOVES_SHOWN, MOVES_READ = 4, 1000
+SAME_MOVE_WITHIN_S = 60.0
+NAMES_SHOWN = 4
 
 
-class Row(NamedTuple):
-    """One row of the page: a name, its state, whether the state is bad, and details."""
-
-    name: str
-    state: str
-    is_bad: bool = False
-    details: str = ""
+def read_asset(name: str) -> str:
+    return Path(__file__).with_name(name).read_text(encoding="utf-8")
 
 
-def status_page(document: NodeStatus, moved: Sequence[Row], when: str) -> str:
-    """Return the status page: alarms and unusual services first, then the nodes and links."""
-    # `document`: the daemon's status at the time `when`. `moved`: the recent moves of services, the newest
-    # first.
-    document = escape_document(document)
-    unusual = [line for name, service in document["services"].items() for line in _odd_rows(name, service)]
-    links = [link for link in document["links"] if link["role"] == "listener" or link["status"] != "UP"]
-    state, notes = verdict(document)
-    parts = [
-        _alarms_html(state, grouped_alarms(document), notes),
-        *_list_html("Not as usual", sorted(unusual, key=lambda line: not line.is_bad)),
-        *_list_html("Moved lately", moved),
-        *_nodes_html(document),
-        *_list_html("Paths of the heartbeat", map(_link_row, links)),
-    ]
-    subtitle = f"As {escape(document['node'])} sees it, {escape(when)}"
-    return page(" and ".join([document["node"], *document["peers"]]), subtitle, "\n".join(parts), state)
+_FRAME = Template(read_asset("page.html"))
 
 
-def failure_page(node: str, text: str, when: str) -> str:
-    """Return the page for a node whose daemon does not answer."""
-    state = f'<div class="state bad"><p><b>Unknown.</b> {escape(text)}</p></div>'
-    return page(node, escape(when), state, "unknown")
-
-
-def page(nodes: str, subtitle: str, body: str, state: str) -> str:
-    """Return a whole page, which refreshes itself."""
-    return (
-        '<!DOCTYPE html>\n<html lang="en">\n<head>\n<meta charset="utf-8">\n'
-        f'<meta http-equiv="Content-Security-Policy" content="{CONTENT_POLICY}">\n'
-        f'<meta http-equiv="refresh" content="{REFRESH_S}">\n'
-        '<meta name="viewport" content="width=device-width, initial-scale=1">\n'
-        f"<title>{state}: {escape(nodes)}</title>\n<style>\n{STYLE}{_STYLE}</style>\n</head>\n<body>\n"
-        f'<h1>{escape(nodes)}</h1>\n<p class="faint">{subtitle}. <a href="report">Last 30 days</a></p>\n'
-        f"{body}\n</body>\n</html>\n"
+def status_page(
+    document: NodeStatus,
+    evaluations: Mapping[str, Any],  # by svcname: the last status of its resources on this node, with its age
+    histories: Mapping[str, History],
+    now_s: float,
+) -> str:
+    """Return the page; services with a problem come first."""
+    document, evaluations = escape_document(document), escape_document(evaluations)
+    services, nodes = document["services"], sorted([document["node"], *document["peers"]])
+    conditions = {name: condition_of(document, name) for name in services}
+    rows = []
+    for name in sorted(services, key=lambda name: (not is_problem(conditions[name]), name)):
+        evaluation, history = evaluations.get(services[name]["service"]), histories.get(name, History(name))
+        rows.append(service_row(document, name, nodes, evaluation, history, now_s))
+    outages = last_outages({name: histories[name] for name in services if name in histories}, MOVES_READ)
+    level, headline = _headline(document, conditions)
+    summary = (
+        f"{sum(bool(runs_on(service)) for service in services.values())} of {len(services)} services run"
+    )
+    alarms = len(grouped_alarms(document))
+    summary += (
+        f', <a href="#alarms">{alarms} alarm{"s" if alarms > 1 else ""}</a>' if alarms else ", no alarm"
+    )
+    return _FRAME.substitute(
+        _header(document["node"], nodes, now_s),
+        level=level,
+        headline=escape(headline),
+        summary=summary,
+        nodes="".join(_node_heading(document, node) for node in nodes),
+        services="".join(rows),
+        alarms="".join(_alarm_items(document)),
+        links="".join(_link_items(document)),
+        moves="".join(_move_item(moves, now_s) for moves in group_moves(outages)[:MOVES_SHOWN]),
     )
 
 
-def _alarms_html(state: str, alarms: Sequence[tuple[str, Sequence[str]]], notes: Sequence[str]) -> str:
-    if not alarms and not notes:
-        return '<div class="state"><p><b>All is well.</b> No alarm.</p></div>'
-    lines = [f"<p>{escape(note)}</p>" for note in notes]
-    for text, commands in alarms:
+def failure_page(node: str, nodes: Sequence[str], text: str, now_s: float) -> str:
+    """Return the page for a node whose daemon does not answer."""
+    return _FRAME.substitute(
+        _header(node, nodes, now_s),
+        level="unknown",
+        headline="The state is unknown",
+        summary=escape(text),
+        **dict.fromkeys(("nodes", "services", "alarms", "links", "moves"), ""),
+    )
+
+
+def _header(node: str, nodes: Sequence[str], now_s: float) -> dict[str, str]:
+    others = [escape(other) for other in nodes if other != node]
+    return {
+        "node": escape(node),
+        "cluster": escape(", ".join(nodes) or node),
+        "now": f"{local_moment(now_s):%Y-%m-%d %H:%M:%S %Z}",
+        "others": "".join(f'<a data-node="{other}">Page of {other}</a>' for other in others),
+    }
+
+
+def _headline(document: NodeStatus, conditions: Mapping[str, str]) -> tuple[str, str]:
+    """Return the CSS class and the words of the verdict: the worst that is so."""
+    problems = {name: condition for name, condition in conditions.items() if is_problem(condition)}
+    if problems:
+        kinds = set(problems.values())
+        return "bad", _sentence(problems, "services", kinds.pop() if len(kinds) == 1 else "in trouble")
+    if changing := [name for name, condition in conditions.items() if condition == CHANGING]:
+        return "warn", _sentence(changing, "services", CHANGING)
+    standby = document.get("standby", {})
+    absent = {
+        name: peer["liveness"] for name, peer in document["peers"].items() if peer["liveness"] != "alive"
+    }
+    if lost := [name for name in absent if name not in standby]:
+        return "warn", _sentence(lost, "nodes", "missing" if lost[1:] else peer_text(absent[lost[0]]))
+    if document["alarms"]:
+        return "warn", "The cluster needs attention"
+    if standby:
+        return "warn", _sentence(standby, "nodes", "in standby")
+    return ("warn", "Not every service is protected") if verdict(document)[1] else ("good", "All is well")
+
+
+def _sentence(names: Iterable[str], plural: str, condition: str) -> str:
+    first, *others = names
+    return f"{len(others) + 1} {plural} are {condition}" if others else f"{first} is {condition}"
+
+
+def _node_heading(document: NodeStatus, node: str) -> str:
+    state = document["phase"] if node == document["node"] else peer_text(document["peers"][node]["liveness"])
+    level = "" if state in ("running", "alive") else "bad"
+    if node in document.get("standby", ()):
+        level, state = "warn", f"in standby, {state}" if level else "in standby"
+    count = sum(node in runs_on(service) for service in document["services"].values())
+    text = state if level else f"up, runs {count}"
+    return f'<div class="node {level}">{escape(node)}<small>{escape(text)}</small></div>'
+
+
+def _alarm_items(document: NodeStatus) -> Iterator[str]:
+    for text, commands in grouped_alarms(document):
         code = "".join(f"<code>{escape(command)}</code>" for command in commands)
-        lines.append(f"<p>{escape(text)}{code}</p>")
-    return f'<div class="state {"bad" if alarms else "note"}"><p><b>{state}</b></p>{"".join(lines)}</div>'
+        yield f'<li class="bad">{escape(text)}{code}</li>'
+    yield from (f'<li class="warn">{escape(note)}</li>' for note in verdict(document)[1])
 
 
-def _odd_rows(name: str, service: ServiceStatus) -> Iterator[Row]:
-    """Yield a row if a service is frozen, changing, out of place, or not running on exactly one node."""
-    states, nodes = states_of(service), runs_on(service)
-    changing = [f"{state.lower()} on {node}" for node, state in states.items() if state in _CHANGING_STATES]
-    orders = [service.get("wish"), *(instance.get("frozen") for instance in service["instances"].values())]
-    restriction = next((order for order in orders if order and order.get("word") != "on"), None)
-    if len(nodes) == 1 and not restriction and not changing:
-        if placement := service.get("placement"):
-            yield Row(name, nodes[0], False, placement["sentence"])
-        return
-    is_off = not nodes and (restriction is not None or set(states.values()) == {"FROZEN_STOP"})
-    summary = ", ".join(changing) or " and ".join(nodes) or ("off" if is_off else "runs nowhere")
-    details = ", ".join(f"{state} on {node}" for node, state in states.items())
-    if restriction:
-        details = f"{restriction.get('word', 'frozen')}{attribution(restriction, None)}"
-    yield Row(name, summary, len(nodes) > 1 or not (nodes or changing or is_off), details)
+def _link_items(document: NodeStatus) -> Iterator[str]:
+    """Yield an item for each device, with the directions in which heartbeats do not pass."""
+    for device in dict.fromkeys(link["device"] for link in document["links"]):
+        links = [link for link in document["links"] if link["device"] == device]
+        faults = [f"{link['status'].lower()} from {link['node']}" for link in links if link["status"] != "UP"]
+        yield _item("bad" if faults else "good", device, ", ".join(dict.fromkeys(faults)) or "up")
 
 
-def _nodes_html(document: NodeStatus) -> Iterator[str]:
-    """Yield the HTML for each node: its state and the services that run on it."""
-    by_node = {document["node"]: (f"{document['phase']} for {duration_text(document['running_for_s'])}", "")}
-    for name, peer in document["peers"].items():
-        age = peer["last_beat_age_s"]
-        heard = (
-            f"{peer_text(peer['liveness'])}, last beat {duration_text(age)}{'' if age is None else ' ago'}"
-        )
-        is_fine = peer["liveness"] == "alive" or name in document.get("standby", ())
-        by_node[name] = (heard, "" if is_fine else "bad")
-    for node, (text, kind) in by_node.items():
-        names = [name for name, service in document["services"].items() if node in runs_on(service)]
-        yield f"<h2>{escape(node)} <small{_class_attribute(kind)}>{escape(text)}</small></h2>"
-        yield f"<p>{_plural(len(names), 'service')}</p>"
-        if names:
-            yield f'<ul class="names">{"".join(f"<li>{escape(name)}</li>" for name in names)}</ul>'
+def group_moves(outages: Sequence[tuple[str, Outage]]) -> list[list[tuple[str, Outage]]]:
+    """Group services that made the same move at the same time, such as after a node died."""
+    groups: list[list[tuple[str, Outage]]] = []
+    for service, outage in outages:
+        last = groups[-1][-1][1] if groups else outage
+        is_near = last.begin.at_s - outage.begin.at_s <= SAME_MOVE_WITHIN_S
+        is_alike = (last.source, last.target, last.cause) == (outage.source, outage.target, outage.cause)
+        if groups and is_near and is_alike:
+            groups[-1].append((service, outage))
+        else:
+            groups.append([(service, outage)])
+    return groups
 
 
-def _link_row(link: LinkStatus) -> Row:
-    preposition = "from" if link["role"] == "listener" else "of"
-    label = f"{preposition} {link['node']}, {link['type']} {link['device']}"
-    return Row(label, link["status"].lower(), link["status"] != "UP")
-
-
-def _list_html(title: str, lines: Iterable[Row]) -> list[str]:
-    items = [
-        f"<li{_class_attribute('bad' if line.is_bad else '')}><span>{escape(line.name)}</span>"
-        f"<span>{escape(line.state)}</span>{line.details and f'<small>{escape(line.details)}</small>'}</li>"
-        for line in lines
+def _move_item(moves: Sequence[tuple[str, Outage]], now_s: float) -> str:
+    """Return the item of a group of moves, with each service's own time away, the longest first."""
+    moves = sorted(moves, key=lambda move: -move[1].away_s(now_s))
+    first = moves[0][1]
+    times = [
+        f"{name} {away_text(outage, now_s) or 'for an unknown time'}{'' if outage.end else ' so far'}"
+        for name, outage in moves[:NAMES_SHOWN]
     ]
-    return [f"<h2>{title}</h2>\n<ul>", *items, "</ul>"] if items else []
+    more = f" and {len(moves) - NAMES_SHOWN} more" if len(moves) > NAMES_SHOWN else ""
+    route = " → ".join(dict.fromkeys(filter(None, (first.source, first.target))))
+    cause = cause_text(first)
+    level, kind = ("", "by order") if first.cause.is_planned else ("bad", "failure") if cause else ("", "")
+    details = (cause or "the reason is not known here", f"away: {', '.join(times)}{more}")
+    return _item(level, f"{moment_text(first.begin, now_s)}, {route}", kind, details)
 
 
-def _class_attribute(name: str) -> str:
-    return f' class="{name}"' if name else ""
-
-
-def _plural(number: int, noun: str) -> str:
-    return f"{number} {noun}{'' if number == 1 else 's'}"
+def _item(level: str, name: str, state: str, details: Sequence[str] = ()) -> str:
+    small = "".join(f"<small>{escape(sanitize(text))}</small>" for text in details)
+    return f'<li class="{level}"><span>{escape(name)}</span><b>{escape(state)}</b>{small}</li>'

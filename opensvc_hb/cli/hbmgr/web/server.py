@@ -1,4 +1,4 @@
-"""The server of `hbmgr web`: it answers GET with one of two pages, and nothing else.
+"""The server of `hbmgr web`: it answers GET with one of a few pages, and nothing else.
 
 A client has `CONNECTION_S` seconds for everything, and `CONNECTIONS_MAX` clients are served at a time. A page
 is at most a few seconds old: however many clients load it, the daemon is queried once.
@@ -22,8 +22,10 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Callable, Mapping, NamedTuple, Optional
 
-from opensvc_hb.cli.hbmgr.report.page import CONTENT_POLICY
+from opensvc_hb.errors import HbError
 
+# A page may load only from this server, and runs no script that stands in its text.
+CONTENT_POLICY = "default-src 'none'; style-src 'self' 'unsafe-inline'; script-src 'self'; connect-src 'self'"
 CONNECTIONS_MAX = 32
 CONNECTION_S = 15.0
 WRONG_PASSWORD_DELAY_S = 1.0  # slows down the guessing of passwords
@@ -32,8 +34,17 @@ WRONG_PASSWORD_DELAY_S = 1.0  # slows down the guessing of passwords
 class Page(NamedTuple):
     """The function that builds a page, and how long its result is cached."""
 
-    make: Callable[[], str]
+    make: Callable[[], str]  # an HbError becomes the status 503
     cache_s: float
+    media_type: str = "text/html"
+
+
+class Answer(NamedTuple):
+    """An HTTP response."""
+
+    status: HTTPStatus
+    text: str
+    media_type: str = "text/plain"
 
 
 class WebServer(ThreadingHTTPServer):
@@ -59,10 +70,16 @@ class WebServer(ThreadingHTTPServer):
         """Bind the socket, but skip the DNS lookup of this machine's name that http.server makes."""
         socketserver.TCPServer.server_bind(self)
 
-    def page(self, path: str) -> Optional[str]:
-        """Return the page for a path, None if there is no such page."""
+    def answer(self, path: str) -> Answer:
         cached = self._pages.get(path)
-        return None if cached is None else cached.text()
+        return cached.answer() if cached else Answer(HTTPStatus.NOT_FOUND, "There is no such page.\n")
+
+    def get_request(self) -> tuple[socket.socket, Any]:
+        """Accept a client. The TLS handshake is part of the first read, so the time limit covers it."""
+        request, address = super().get_request()
+        if self.context is not None:
+            request = self.context.wrap_socket(request, server_side=True, do_handshake_on_connect=False)
+        return request, address
 
     def process_request(self, request: Any, client_address: Any) -> None:
         """Serve a client in a thread; refuse it if there are too many."""
@@ -88,22 +105,25 @@ class WebServer(ThreadingHTTPServer):
 
 def _hang_up(request: socket.socket) -> None:
     with contextlib.suppress(OSError):
-        request.shutdown(socket.SHUT_RDWR)
+        socket.socket.shutdown(request, socket.SHUT_RDWR)  # the method of a TLS socket turns TLS off first
 
 
 class _CachedPage:
     def __init__(self, page: Page) -> None:
         self._page = page
         self._lock = threading.Lock()
-        self._text = ""
+        self._answer = Answer(HTTPStatus.OK, "")
         self._expires_at = 0.0
 
-    def text(self) -> str:
+    def answer(self) -> Answer:
         with self._lock:
             if time.monotonic() >= self._expires_at:
-                self._text = self._page.make()
+                try:
+                    self._answer = Answer(HTTPStatus.OK, self._page.make(), self._page.media_type)
+                except HbError as error:
+                    self._answer = Answer(HTTPStatus.SERVICE_UNAVAILABLE, f"{error}\n")
                 self._expires_at = time.monotonic() + self._page.cache_s
-            return self._text
+            return self._answer
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -111,49 +131,37 @@ class _Handler(BaseHTTPRequestHandler):
     server_version = "hbmgr"
     sys_version = ""
 
-    def setup(self) -> None:
-        if self.server.context is not None:
-            self.request = self.server.context.wrap_socket(self.request, server_side=True)
-        super().setup()
-
     def do_GET(self) -> None:
-        refusal = self._refusal()
-        text = None if refusal else self.server.page(self.path.partition("?")[0])
-        if refusal:
-            self._answer(*refusal)
-        elif text is None:
-            self._answer(HTTPStatus.NOT_FOUND, "There is no such page.\n", {})
-        else:
-            self._answer(HTTPStatus.OK, text, {})
+        self._send(self._refusal() or self.server.answer(self.path.partition("?")[0]))
 
     do_HEAD = do_GET  # noqa: N815 - http.server calls it by this name
 
-    def _refusal(self) -> Optional[tuple[HTTPStatus, str, dict[str, str]]]:
+    def _refusal(self) -> Optional[Answer]:
         if self.server.password:
             if _is_password(self.headers.get("Authorization", ""), self.server.password):
                 return None
             if "Authorization" in self.headers:
                 time.sleep(WRONG_PASSWORD_DELAY_S)
-            challenge = {"WWW-Authenticate": 'Basic realm="hbmgr web", charset="UTF-8"'}
-            return HTTPStatus.UNAUTHORIZED, "The password of hbmgr web is needed.\n", challenge
+            return Answer(HTTPStatus.UNAUTHORIZED, "The password of hbmgr web is needed.\n")
         if not is_loopback(_host_of(self.headers.get("Host", ""))):
             # a page from elsewhere could otherwise read this one through the user's browser
-            return HTTPStatus.FORBIDDEN, "Without a password this server is called localhost.\n", {}
+            return Answer(HTTPStatus.FORBIDDEN, "Without a password this server is called localhost.\n")
         return None
 
-    def _answer(self, status: HTTPStatus, text: str, headers: Mapping[str, str]) -> None:
-        data = text.encode("utf-8", "replace")
-        self.send_response(status)
-        kind = "text/html" if text.startswith("<") else "text/plain"
-        fixed_headers = {
-            "Content-Type": f"{kind}; charset=utf-8",
+    def _send(self, answer: Answer) -> None:
+        data = answer.text.encode("utf-8", "replace")
+        self.send_response(answer.status)
+        headers = {
+            "Content-Type": f"{answer.media_type}; charset=utf-8",
             "Content-Length": str(len(data)),
             "Content-Security-Policy": f"{CONTENT_POLICY}; frame-ancestors 'none'",
             "X-Content-Type-Options": "nosniff",
             "Referrer-Policy": "no-referrer",
             "Cache-Control": "no-store",
         }
-        for name, value in {**fixed_headers, **headers}.items():
+        if answer.status is HTTPStatus.UNAUTHORIZED:
+            headers["WWW-Authenticate"] = 'Basic realm="hbmgr web", charset="UTF-8"'
+        for name, value in headers.items():
             self.send_header(name, value)
         self.end_headers()
         if self.command != "HEAD":

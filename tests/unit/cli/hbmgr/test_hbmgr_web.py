@@ -4,100 +4,21 @@ import base64
 import http.client
 import re
 import socket
+import ssl
 import threading
 
 import pytest
+from certificates import Authority
 
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.cli.hbmgr.web import server as web_server
-from opensvc_hb.cli.hbmgr.web.command import _move_row, _read_password, group_moves, parse_address
-from opensvc_hb.cli.hbmgr.web.page import Row, failure_page, status_page
+from opensvc_hb.cli.hbmgr.web.command import _read_password, _tls_context, pages_of, parse_address
 from opensvc_hb.cli.hbmgr.web.server import Page, WebServer
-from opensvc_hb.core.reporting.history import Cause, Outage, Span
 from opensvc_hb.errors import ConfigurationError, HbError
+from opensvc_hb.node.paths import Root
 
 LOOPBACK = ("127.0.0.1", 0)
-
-
-def service(wish=None, **states):
-    return {"instances": {node: {"state": state} for node, state in states.items()}, "wish": wish}
-
-
-def document(*alarms, **services):
-    peer = {"liveness": "alive", "last_beat_age_s": 0.2}
-    link = {"role": "listener", "node": "n2", "type": "net", "device": "eth1", "status": "DOWN"}
-    return {
-        "node": "n1",
-        "phase": "running",
-        "running_for_s": 7200,
-        "peers": {"n2": peer},
-        "links": [link, {**link, "role": "sender", "node": "n1", "status": "UP"}],
-        "services": services,
-        "alarms": list(alarms),
-    }
-
-
-def told(page):
-    """The text of a page, one line for each element that has some."""
-    body = page.partition("<body>")[2]
-    return [text.strip() for text in re.sub(r"<[^>]*>", "\n", body).split("\n") if text.strip()]
-
-
-def test_healthy_page_begins_with_one_summary_line():
-    """Then each node with its services, and only the paths that tell something."""
-    page = status_page(document(web=service(n1="STARTED", n2="STOPPED")), [], "now")
-    assert "<title>all is well: n1 and n2</title>" in page
-    assert told(page)[3:] == [
-        *("All is well.", "No alarm."),
-        *("n1", "running for 2 h", "1 service", "web"),
-        *("n2", "alive, last beat 0.2 s ago", "0 services"),
-        *("Paths of the heartbeat", "from n2, net eth1", "down"),
-    ]
-
-
-def test_services_with_problems_are_listed_first():
-    """The few of 200 services that matter are seen first, and why they are so."""
-    alarm = {"service": "web", "text": "web is down: repair it", "command": "hbmgr retry web"}
-    order = {"word": "off", "who": "eve", "when": "", "why": "new disk"}
-    services = {
-        **{f"a{number}": service(n1="STARTED", n2="STOPPED") for number in range(200)},
-        "begins": service(n1="STARTING", n2="STOPPED"),
-        "frozen": service(n1="FROZEN_STOP", n2="FROZEN_STOP"),
-        "off": service(order, n1="FROZEN_STOP", n2="FROZEN_STOP"),
-        "twice": service(n1="STARTED", n2="STARTED"),
-        "web": service(n1="START_FAILED", n2="STOPPED"),
-    }
-    page = status_page(document(alarm, **services), [Row("n1 → n2: a1", "away 1 s")], "now")
-    assert "<code>hbmgr retry web</code>" in page
-    listed = told(page)
-    assert listed[listed.index("Not as usual") + 1 : listed.index("201 services")] == [
-        *("twice", "n1 and n2", "STARTED on n1, STARTED on n2"),
-        *("web", "runs nowhere", "START_FAILED on n1, STOPPED on n2"),
-        *("begins", "starting on n1", "STARTING on n1, STOPPED on n2"),
-        *("frozen", "off", "FROZEN_STOP on n1, FROZEN_STOP on n2"),
-        *("off", "off", "off by eve: new disk"),
-        *("Moved lately", "n1 → n2: a1", "away 1 s", "n1", "running for 2 h"),
-    ]
-
-
-def test_services_moved_together_share_one_line():
-    """Otherwise the last hundred hide all that was before."""
-    when = Span(1000.0, 1000.0, 1000.0)
-    moves = [(f"a{number}", Outage(when, when, "n1", "n2")) for number in range(100)]
-    earlier = ("b", Outage(Span(10.0, 10.0, 10.0), when, "n1", "n2"))
-    back = ("a1", Outage(when, when, "n2", "n1"))
-    assert group_moves([back, *moves, earlier]) == [[back], moves, [earlier]]
-
-
-def test_names_and_reasons_are_escaped():
-    """Whatever a service is called, or a script has printed."""
-    evil = "<script>alert(1)</script>"
-    alarm = {"service": "", "text": evil, "command": evil}
-    page = status_page(
-        document(alarm, **{evil: service(n1="STARTED")}), [Row(evil, evil, details='">')], evil
-    )
-    assert "<script" not in page + failure_page(evil, evil, evil)
 
 
 @pytest.fixture
@@ -105,11 +26,13 @@ def serve():
     """Start servers that end with the test; returns how one is asked."""
     servers = []
 
-    def begin(password="", **pages):
-        made = {f"/{name}": Page(make, 3600) for name, make in pages.items()} or {
-            "/": Page(lambda: "<p>é</p>", 3600)
-        }
-        server = WebServer(LOOPBACK, made, password)
+    def begin(password="", context=None, made=None, **pages):
+        made = (
+            made
+            or {f"/{name}": Page(make, 3600) for name, make in pages.items()}
+            or {"/": Page(lambda: "<p>é</p>", 3600)}
+        )
+        server = WebServer(LOOPBACK, made, password, context)
         servers.append(server)
         threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01}).start()
 
@@ -176,6 +99,37 @@ def test_silent_client_is_disconnected(serve, monkeypatch):
         assert silent.recv(1) == b""
 
 
+def test_silent_clients_do_not_end_a_page_with_tls(serve, monkeypatch, tmp_path):
+    """The time limit covers the handshake, and the time after it."""
+    monkeypatch.setattr(web_server, "CONNECTION_S", 0.5)
+    authority = Authority(tmp_path)
+    address = serve(context=_tls_context(*authority.sign("web", "127.0.0.1"))).address
+    client = ssl.create_default_context(cafile=authority.path)
+    with socket.create_connection(address, timeout=20) as silent:
+        assert silent.recv(1) == b""
+    with client.wrap_socket(socket.create_connection(address, 20), server_hostname=address[0]) as greeted:
+        assert greeted.recv(1) == b""
+    monkeypatch.setattr(web_server, "CONNECTION_S", 20)
+    with client.wrap_socket(socket.create_connection(address, 20), server_hostname=address[0]) as reader:
+        reader.sendall(b"GET / HTTP/1.0\r\nHost: localhost\r\n\r\n")
+        assert reader.recv(100).startswith(b"HTTP/1.0 200")
+
+
+def test_without_a_daemon_no_path_says_that_all_is_well(serve, tmp_path):
+    """Prometheus gets `up 0`, a program gets an error, and a person gets the other nodes' pages."""
+    root = Root(tmp_path)
+    root.hb.mkdir(parents=True)
+    (root.hb / "nodes").write_text("n1\nn2\n")
+    ask = serve(made=pages_of(root))
+    assert ask("/status.json")[0] == 503
+    status, text, answer = ask("/metrics")
+    assert (status, text.splitlines()[-1]) == (200, "opensvc_hb_up 0")
+    assert answer.headers["Content-Type"].startswith("text/plain; version=0.0.4")
+    page = ask()[1]
+    assert "<h1>The state is unknown</h1>" in page
+    assert '<a data-node="n2">' in page
+
+
 def test_one_client_too_many_is_sent_away(serve, monkeypatch):
     """The others are served."""
     monkeypatch.setattr(web_server, "CONNECTIONS_MAX", 1)
@@ -219,29 +173,17 @@ def test_startup_refusal_is_one_line(tmp_path, monkeypatch, words, said):
     assert "\n" not in str(refused.value)
 
 
-@pytest.mark.parametrize(
-    ("cause", "is_bad", "end"),
-    [
-        (Cause(), False, "the journal of n2 has the reason"),
-        (Cause("switch by root", is_planned=True), False, "switch by root"),
-        (Cause("n2 was silent", is_node_loss=True), True, "n2 was silent"),
-    ],
-)
-def test_a_move_is_red_only_if_a_failure_is_known(cause, is_bad, end):
-    """The way back of a drill has its reason on the other node."""
-    line = _move_row([("web", Outage(Span(1.0, 1.0, 1.0), Span(2.0, 2.0, 2.0), "n2", "n1", cause))])
-    assert (line.is_bad, line.details.endswith(end)) == (is_bad, True)
-
-
 def test_a_password_file_from_notepad_is_read_or_refused_with_the_remedy(tmp_path):
-    """A byte order mark is no part of the password, and no password by itself."""
+    """A byte order mark and trailing blanks are no part of the password."""
     path = tmp_path / "password"
     path.touch(0o600)
-    path.write_bytes(b"\xef\xbb\xbfsecret\r\n")
-    assert _read_password(path) == "secret"
+    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+        for end in ("", "\r\n", " \n", "\t \r\nsecond line\n"):
+            path.write_bytes(f"sé cret{end}".encode(encoding))
+            assert _read_password(path) == "sé cret"
     for data, why in (
         (b"\xef\xbb\xbf\r\n", "is missing"),
-        ("secret".encode("utf-16"), "save the file as UTF-8"),
+        ("sécret".encode("latin-1"), "save the file as UTF-8"),
     ):
         path.write_bytes(data)
         with pytest.raises(ConfigurationError, match=why):

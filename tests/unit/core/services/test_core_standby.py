@@ -167,7 +167,7 @@ def test_every_screen_shows_who_when_and_why(node):
     cluster.order("deb1", reason="new kernel")
     status, core = cluster.status(node), cluster.world.hosts[node].core
     hb_line = instance_document(core, core.instances["svc1"])["notes"][0]
-    for screen in (status_text(status), status_page(status, [], ""), *caveats(status)[:1], hb_line):
+    for screen in (status_text(status), status_page(status, {}, {}, 0.0), *caveats(status)[:1], hb_line):
         assert all(
             word in " ".join(screen.split()) for word in ("standby", "anna", "2026-01-0", "new kernel")
         )

@@ -1,0 +1,122 @@
+"""How does the page of `hbmgr web` show a service? As a row with a cell for each node. Pure."""
+
+from __future__ import annotations
+
+from html import escape
+from typing import Any, Mapping, Optional, Sequence
+
+from opensvc_hb.cli.hbmgr.history.lines import local_moment
+from opensvc_hb.cli.hbmgr.text import detail_texts, duration_text
+from opensvc_hb.core.reporting.history import History, Span
+from opensvc_hb.node.status_types import NodeStatus, runs_on, states_of
+
+# The word and the CSS class of a state. Any other state is shown by its name, as a warning.
+_CELLS = {
+    "STARTED": ("running", "good"),
+    "FROZEN_START": ("running, frozen", "warn"),
+    "STOPPED": ("stopped", ""),
+    "FROZEN_STOP": ("frozen", ""),
+    "START_FAILED": ("start failed", "bad"),
+    "STOP_FAILED": ("stop failed", "bad"),
+    "UNKNOWN": ("unknown", "unknown"),
+}
+_CHANGING_STATES = frozenset({"START_READY", "STARTING", "STOPPING"})
+OFF, CHANGING = "off", "starting or stopping"
+
+
+def condition_of(document: NodeStatus, name: str) -> str:
+    """Return "" if a service runs on one node, or else the words that follow `SVC is`."""
+    service = document["services"][name]
+    states, running = states_of(service), runs_on(service)
+    if len(running) > 1:
+        return "running twice"
+    if running:
+        is_failing = any(
+            a.get("id") == "resource-failed" and a["service"] == name for a in document["alarms"]
+        )
+        return "failing" if is_failing else ""
+    if "STOP_FAILED" in states.values():
+        return "stuck in a failed stop"
+    if _CHANGING_STATES.intersection(states.values()):
+        return CHANGING
+    target = (service.get("wish") or {}).get("word")
+    if target in ("off", "held") or (target is None and set(states.values()) == {"FROZEN_STOP"}):
+        return OFF
+    dead = [node for node, peer in document["peers"].items() if peer["confirmed_dead"]]
+    is_unknown = any(state == "UNKNOWN" and node not in dead for node, state in states.items())
+    return "not known to run" if is_unknown else "running nowhere"
+
+
+def is_problem(condition: str) -> bool:
+    return condition not in ("", OFF, CHANGING)
+
+
+def moment_text(when: Span, now_s: float) -> str:
+    """Return a time of today without its date; of an inexact time, return the latest possible."""
+    moment = local_moment(when.latest_s)
+    text = f"{moment:%H:%M}" if moment.date() == local_moment(now_s).date() else f"{moment:%Y-%m-%d %H:%M}"
+    return text if when.latest_s - when.earliest_s < 60 else f"{text} or earlier"
+
+
+def service_row(
+    document: NodeStatus,
+    name: str,
+    nodes: Sequence[str],  # the columns
+    evaluation: Optional[Mapping[str, Any]],  # the last status of its resources on this node, with its age
+    history: History,
+    now_s: float,
+) -> str:
+    """Return the HTML of a service's row, which a click opens."""
+    service, condition = document["services"][name], condition_of(document, name)
+    resources = evaluation["status"]["resources"] if evaluation else {}
+    addresses = [one["label"].partition("@")[0] for rid, one in resources.items() if rid.startswith("ip#")]
+    remark = condition or _remark(document, name)
+    if condition and history.outages and history.outages[-1].end is None:
+        remark += f" since {moment_text(history.outages[-1].begin, now_s)}"
+    starts = {run.node: f"since {moment_text(run.begin, now_s)}" for run in history.runs if run.end is None}
+    cells = ""
+    for node in nodes:
+        state = states_of(service).get(node, "")
+        word, level = _CELLS.get(state, (state.lower().replace("_", " "), "warn" if state else ""))
+        since = starts.get(node, "") if node in runs_on(service) else ""
+        level = "bad" if is_problem(condition) and node in runs_on(service) else level
+        cells += (
+            f'<span class="cell {level}" title="{escape(state)}">{escape(word)} <small>{since}</small></span>'
+        )
+    texts = detail_texts(document["node"], service)
+    texts += [
+        f"{node} cannot start it: {why}" for node, why in service.get("cannot_start", {}).items() if why
+    ]
+    details = "".join(f"<p>{escape(text)}</p>" for text in texts)
+    return (
+        f'<details id="service-{escape(name)}" class="{"bad" if is_problem(condition) else ""}"><summary>'
+        f'<span class="name">{escape(name)} <small>{escape(", ".join(addresses))} '
+        f'<span class="remark">{escape(remark)}</span></small></span>{cells}</summary>'
+        f'<div class="more">{details}{_resource_table(document["node"], evaluation)}</div></details>'
+    )
+
+
+def _remark(document: NodeStatus, name: str) -> str:
+    """Return in a few words what is unusual about a service that runs; its open row has the sentences."""
+    service = document["services"][name]
+    remarks = [f"{rid} {result}" for rid, result in service.get("checks", {}).items() if result != "up"]
+    remarks += [
+        f"{relation['keyword']} {relation['service']} not met"
+        for relation in service.get("relations", ())
+        if not relation["holds"]
+    ]
+    if placement := service.get("placement"):
+        remarks.append(placement["sentence"] if placement["id"] else f"away from {service['nodes'][0]}")
+    return ", ".join(remarks)
+
+
+def _resource_table(node: str, evaluation: Optional[Mapping[str, Any]]) -> str:
+    if evaluation is None:
+        return f"<p>The state of its resources on {escape(node)} is not known yet.</p>"
+    rows = "".join(
+        f"<tr><td>{escape(rid)}</td><td><b>{escape(resource['status'])}</b></td>"
+        f"<td>{escape(resource['label'])}<small>{escape(resource.get('log', ''))}</small></td></tr>"
+        for rid, resource in evaluation["status"]["resources"].items()
+    )
+    caption = f"Resources on {escape(node)}, {duration_text(evaluation['age_s'])} ago"
+    return f"<table><caption>{caption}</caption>{rows}</table>"

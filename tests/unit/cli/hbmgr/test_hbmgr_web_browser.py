@@ -1,0 +1,184 @@
+"""The page of `hbmgr web` in Chromium, for a simulated cluster. WEB_PICTURES=FOLDER keeps the pictures."""
+
+import os
+import threading
+from pathlib import Path
+
+import pytest
+from browser import running_browser
+from waiting import wait_for
+from web_cluster import TEN, WebCluster
+
+from opensvc_hb.cli.hbmgr.web import command
+from opensvc_hb.cli.hbmgr.web.server import WebServer
+from opensvc_hb.core.model.states import ActionVerb, Verb
+from opensvc_hb.errors import HbError
+from opensvc_hb.node.paths import Root
+
+pytestmark = [pytest.mark.nightly, pytest.mark.timeout(300)]
+
+GREEN, AMBER, RED = "rgb(20, 120, 63)", "rgb(247, 185, 40)", "rgb(200, 30, 30)"
+FITS_WIDTH = "document.documentElement.scrollWidth <= innerWidth"
+FITS_HEIGHT = "document.documentElement.scrollHeight <= innerHeight"
+
+
+class Site:
+    """The server of n1. Only its daemon and its journal are simulated."""
+
+    def __init__(self, folder):
+        self.root = Root(folder)
+        self.cluster = self.server = None
+        self.port, self.is_daemon_up = 0, True
+        self.lock = threading.Lock()  # held while the cluster changes
+
+    def query(self, _root, message):
+        if not self.is_daemon_up:
+            raise HbError("the daemon is not running")
+        with self.lock:
+            return {"status": self.cluster.status("n1"), "services": self.cluster.evaluations("n1")}
+
+    def start(self):
+        self.server = WebServer(("127.0.0.1", self.port), command.pages_of(self.root), "sesame")
+        self.port = self.server.server_address[1]
+        threading.Thread(target=self.server.serve_forever).start()
+        return f"http://wall:sesame@n1:{self.port}/"
+
+    def stop(self):
+        self.server.shutdown()
+        self.server.server_close()
+
+
+@pytest.fixture(scope="module")
+def browser():
+    with running_browser() as running:
+        yield running
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch, browser):
+    site = Site(tmp_path)
+    monkeypatch.setattr(command, "query", site.query)
+    monkeypatch.setattr(command, "query_daemon", site.query)
+    monkeypatch.setattr(command, "local_histories", lambda _path: site.cluster.histories("n1"))
+    yield site
+    browser.open("about:blank")
+    site.stop()
+
+
+@pytest.fixture
+def picture(browser, tmp_path):
+    return lambda name: browser.save_picture(Path(os.environ.get("WEB_PICTURES", tmp_path), f"{name}.png"))
+
+
+def colour(browser, selector):
+    return browser.value(f"getComputedStyle(one({selector!r})).backgroundColor")
+
+
+def wait_for_text(browser, selector, start):
+    wait_for(lambda: browser.text(selector).startswith(start), f"{selector} begins with {start}")
+
+
+def test_ten_healthy_services_fit_a_wall_and_a_phone(browser, site, picture):
+    """Light and dark; a click shows the resources, and nothing comes from another server."""
+    site.cluster = WebCluster()
+    for node in ("n1", "n2"):
+        site.cluster.world.command(node, "web", Verb.SWITCH)
+        site.cluster.world.run(10)
+    url, grounds = site.start(), set()
+    for scheme in ("light", "dark"):
+        browser.open(url, scheme=scheme)
+        picture(f"healthy-{scheme}")
+        assert (browser.text("#verdict h1"), colour(browser, "#verdict")) == ("All is well", GREEN)
+        assert browser.value(f"{FITS_WIDTH} && {FITS_HEIGHT}")
+        grounds.add(colour(browser, "body"))
+        browser.open(url, 360, 800, scheme)
+        assert browser.text("#service-db").startswith("db 192.0.2.10 running since ")
+        assert not browser.text("#service-db table")
+        browser.click("#service-db summary")
+        picture(f"phone-{scheme}")
+        assert "fs#1 up /dev/vg/db@/srv/db" in browser.text("#service-db table")
+        assert browser.value(FITS_WIDTH)
+    assert len(grounds) == 2
+    loaded = browser.value(
+        "performance.getEntriesByType('resource').map((entry) => new URL(entry.name).host)"
+    )
+    assert set(loaded) == {f"n1:{site.port}"}
+
+
+def test_a_power_cut_changes_colour_and_words_without_a_reload(browser, site, picture):
+    """Red while a service runs nowhere, amber once all run; an open row stays open."""
+    site.cluster = WebCluster()
+    world = site.cluster.world
+    browser.open(site.start())
+    browser.click("#service-web summary")
+    with site.lock:
+        world.faults.failing.add(("n1", "shop", ActionVerb.START))
+        world.kill("n2")
+        world.run(20)
+    wait_for_text(browser, "#verdict h1", "shop is ")
+    assert "Resources on n1" in browser.text("#service-web")
+    browser.click("#service-web summary")
+    picture("power-cut-failed")
+    assert colour(browser, "#verdict") == RED
+    assert "start failed" in browser.text("details")
+    assert browser.value(FITS_HEIGHT)
+    with site.lock:
+        world.faults.failing.clear()
+        world.run(120)
+    wait_for_text(browser, "#verdict h1", "n2 is silent")
+    picture("power-cut")
+    assert colour(browser, "#verdict") == AMBER
+    assert browser.text("#verdict p").startswith("10 of 10 services run")
+    assert "n2 → n1" in browser.text("#moves")
+    assert "down from n2" in browser.text("#links")
+    assert browser.value(FITS_HEIGHT)
+
+
+def test_the_last_state_stays_while_the_own_node_is_dead(browser, site, picture):
+    """The page says since when, links the other node, and recovers by itself; so too for a dead daemon."""
+    site.cluster = WebCluster()
+    url = site.start()
+    browser.open(url)
+    site.stop()
+    wait_for_text(browser, "#lost h1", "No answer from n1 for ")
+    picture("own-node-dead")
+    assert browser.text("#verdict h1") == "All is well"
+    assert browser.value("getComputedStyle(one('#page')).filter") == "grayscale(1)"
+    assert browser.value("one('#verdict time').textContent") in browser.text("#lost p")
+    assert browser.value("one('#lost a').href") == f"http://n2:{site.port}/"
+    site.is_daemon_up = False
+    site.start()
+    wait_for(lambda: "the daemon is not running" in browser.text("#lost p"), "the page has the reason")
+    assert "running since" in browser.text("#service-db")
+    site.is_daemon_up = True
+    wait_for(lambda: not browser.text("#lost"), "the page is current again")
+    assert browser.value("document.title") == "All is well: n1, n2"
+
+
+def test_a_page_opened_without_a_daemon_waits_for_it(browser, site, picture):
+    """There is no last state to show."""
+    site.cluster, site.is_daemon_up = WebCluster(TEN[:4], ("n1", "n2", "n3", "n4")), False
+    browser.open(site.start())
+    picture("no-daemon")
+    assert browser.text("#verdict h1") == "The state is unknown"
+    site.is_daemon_up = True
+    wait_for_text(browser, "#verdict h1", "All is well")
+    picture("four-nodes")
+
+
+def test_of_200_services_the_one_in_trouble_comes_first(browser, site, picture):
+    """The alarms are in sight without scrolling, and the filter survives a refresh."""
+    site.cluster = WebCluster([f"{name}{number:02}" for name in TEN for number in range(20)])
+    world = site.cluster.world
+    world.faults.failing.update((node, "wiki07", ActionVerb.START) for node in world.hosts)
+    world.command("n2", "wiki07", Verb.STOP)
+    world.run(5)
+    browser.open(site.start(), scheme="dark")
+    picture("200")
+    assert browser.text("#verdict h1") == "wiki07 is running nowhere"
+    assert browser.text("details").startswith("wiki07")
+    assert browser.value("one('#alarms li').getBoundingClientRect().bottom < innerHeight")
+    browser.type("#filter", "Mail1")
+    shown_at = browser.text("#verdict time")
+    wait_for(lambda: browser.text("#verdict time") != shown_at, "a refresh")
+    assert browser.value("document.querySelectorAll('details:not([hidden])').length") == 10

@@ -1,0 +1,124 @@
+"""What the page of `hbmgr web` says of a status document."""
+
+import re
+
+import pytest
+
+from opensvc_hb.cli.hbmgr.web.page import failure_page, group_moves, status_page
+from opensvc_hb.core.reporting.history import Cause, History, Outage, Run, Span
+
+NOW = 1000.0
+
+
+def service(n1="STARTED", n2="STOPPED", target="on", **more):
+    return {
+        "service": "svcname",
+        "nodes": ["n1", "n2"],
+        "instances": {"n1": {"state": n1}, "n2": {"state": n2}},
+        "wish": target and {"word": target, "who": "eve", "when": "", "why": "new disk"},
+        "rule": {"id": "O1", "sentence": "it runs here"},
+        **more,
+    }
+
+
+def document(*alarms, liveness="alive", is_dead=False, **services):
+    link = {"node": "n2", "device": "eth1", "status": "UP" if liveness == "alive" else "DOWN"}
+    return {
+        "node": "n1",
+        "phase": "running",
+        "peers": {"n2": {"liveness": liveness, "confirmed_dead": is_dead}},
+        "links": [link, {**link, "node": "n1", "status": "UP"}],
+        "services": services,
+        "alarms": list(alarms),
+    }
+
+
+def alarm(kind, name="db", text="repair it"):
+    return {"id": kind, "service": name, "subject": "", "text": text, "command": text}
+
+
+def words(status, evaluations=(), histories=()):
+    page = status_page(status, dict(evaluations), dict(histories), NOW)
+    return " ".join(re.sub(r"<[^>]*>", " ", page).split())
+
+
+def at(at_s):
+    return Span(at_s, at_s, at_s)
+
+
+@pytest.mark.parametrize(
+    ("status", "level", "headline"),
+    [
+        (document(db=service()), "good", "All is well"),
+        (document(db=service("FROZEN_STOP", "FROZEN_STOP", "off")), "good", "All is well"),
+        (document(db=service(n2="FROZEN_STOP")), "warn", "Not every service is protected"),
+        (document(db=service("STARTING")), "warn", "db is starting or stopping"),
+        (document(alarm("link-down", ""), db=service()), "warn", "The cluster needs attention"),
+        (document(db=service(n2="UNKNOWN"), liveness="unknown"), "warn", "n2 is silent on every path"),
+        (document(db=service("START_FAILED")), "bad", "db is running nowhere"),
+        (document(db=service("FROZEN_STOP", "FROZEN_STOP")), "bad", "db is running nowhere"),
+        (document(db=service("STOPPED", "UNKNOWN")), "bad", "db is not known to run"),
+        (document(db=service("STOPPED", "UNKNOWN"), is_dead=True), "bad", "db is running nowhere"),
+        (document(db=service("STOP_FAILED", target="off")), "bad", "db is stuck in a failed stop"),
+        (document(alarm("resource-failed"), db=service()), "bad", "db is failing"),
+        (document(db=service(n2="STARTED")), "bad", "db is running twice"),
+        (document(a=service("STOPPED"), b=service("STOPPED")), "bad", "2 services are running nowhere"),
+        (document(a=service("STOPPED"), b=service(n2="STARTED")), "bad", "2 services are in trouble"),
+    ],
+)
+def test_the_verdict_has_a_colour_and_words(status, level, headline):
+    """Red is for a service that its users miss, or that is in danger now."""
+    assert f'class="{level}" role="status">\n  <h1>{headline}</h1>' in status_page(status, {}, {}, NOW)
+
+
+def test_a_row_has_address_start_time_resources_and_what_is_unusual():
+    """Checks, placement and relations are remarks in the closed row."""
+    unusual = service(
+        checks={"check#1": "down", "check#2": "up"},
+        placement={"id": "", "sentence": "away from its first node"},
+        relations=[{"keyword": "parents", "service": "dns", "holds": False, "text": "it needs dns"}],
+    )
+    resources = {"ip#1": {"status": "up", "label": "192.0.2.1@eth0"}}
+    evaluations = {"svcname": {"age_s": 3.0, "status": {"resources": resources}}}
+    text = words(document(db=unusual), evaluations, {"db": History("db", (Run("n1", at(NOW)),))})
+    assert "db 192.0.2.1 check#1 down, parents dns not met, away from n1 running since " in text
+    assert "target: on by eve: new disk" in text
+    assert "Resources on n1, 3.0 s ago ip#1 up 192.0.2.1@eth0" in text
+
+
+def test_services_moved_together_share_one_line():
+    """Otherwise the last hundred hide all that was before."""
+    moves = [(f"a{number}", Outage(at(NOW), at(NOW), "n1", "n2")) for number in range(100)]
+    earlier = ("b", Outage(at(10.0), at(NOW), "n1", "n2"))
+    back = ("a1", Outage(at(NOW), at(NOW), "n2", "n1"))
+    assert group_moves([back, *moves, earlier]) == [[back], moves, [earlier]]
+
+
+@pytest.mark.parametrize(
+    ("cause", "shown"),
+    [
+        (Cause(), "n2 → n1 the reason is not known here"),
+        (Cause("switch by root", is_planned=True), "n2 → n1 by order switch by root"),
+        (Cause("n2 was silent", is_node_loss=True), "n2 → n1 failure n2 was silent"),
+    ],
+)
+def test_a_move_is_a_failure_only_if_that_is_known(cause, shown):
+    """Each service has its own time, and a removed service is left out."""
+    histories = {
+        name: History(name, (), (Outage(at(1.0), at(end_s), "n2", "n1", cause),))
+        for name, end_s in (("web", 2.0), ("db", 9.0), ("removed", 20.0))
+    }
+    assert f"{shown} away: db 8.0 s, web 1.0 s " in words(
+        document(db=service(), web=service()), {}, histories
+    )
+
+
+def test_names_and_reasons_are_escaped():
+    """Whatever a service is called, or a script has printed."""
+    evil = '"><evil>'
+    resources = {f"ip#{evil}": {"status": evil, "label": evil, "log": evil}}
+    evaluations = {"svcname": {"age_s": 3.0, "status": {"resources": resources}}}
+    histories = {evil: History(evil, (), (Outage(at(1.0), None, evil, evil, Cause(evil)),))}
+    status = document(alarm("", "", evil), liveness=evil, **{evil: service(evil, cannot_start={"n2": evil})})
+    pages = status_page(status, evaluations, histories, NOW) + failure_page(evil, [evil * 2], evil, NOW)
+    assert "<evil" not in pages
