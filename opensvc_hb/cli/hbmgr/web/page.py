@@ -5,10 +5,12 @@ Documents in, HTML out. `page.html` is the frame, and `page.js` keeps the page u
 
 from __future__ import annotations
 
+from collections import defaultdict
 from html import escape
+from itertools import groupby
 from pathlib import Path
 from string import Template
-from typing import Any, Iterable, Iterator, Mapping, Sequence
+from typing import Any, Iterator, Mapping, Sequence
 
 from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_moment
 from opensvc_hb.cli.hbmgr.peer_text import peer_text
@@ -18,9 +20,7 @@ from opensvc_hb.core.reporting.history import History, Outage, last_outages
 from opensvc_hb.node.status_types import NodeStatus, runs_on
 from opensvc_hb.parsing.printable import escape_document, sanitize
 
-MOVES_SHOWN, MOVES_READ = 4, 1000
-SAME_MOVE_WITHIN_S = 60.0
-NAMES_SHOWN = 4
+MOVES_SHOWN, MOVES_READ, NAMES_SHOWN = 4, 1000, 4
 
 
 def read_asset(name: str) -> str:
@@ -45,72 +45,50 @@ def status_page(
         evaluation, history = evaluations.get(services[name]["service"]), histories.get(name, History(name))
         rows.append(service_row(document, name, nodes, evaluation, history, now_s))
     outages = last_outages({name: histories[name] for name in services if name in histories}, MOVES_READ)
+    moves = [_move_item(list(group), now_s) for _, group in groupby(outages, _move_key)]
     level, headline = _headline(document, conditions)
-    summary = (
-        f"{sum(bool(runs_on(service)) for service in services.values())} of {len(services)} services run"
-    )
-    alarms = len(grouped_alarms(document))
-    summary += (
-        f', <a href="#alarms">{alarms} alarm{"s" if alarms > 1 else ""}</a>' if alarms else ", no alarm"
-    )
+    running = sum(bool(runs_on(service)) for service in services.values())
+    alarms = f'<a href="#alarms">{verdict(document)[0]}</a>' if document["alarms"] else "no alarm"
     return _FRAME.substitute(
-        _header(document["node"], nodes, now_s),
+        _frame_fields(document["node"], nodes, now_s),
         level=level,
         headline=escape(headline),
-        summary=summary,
+        summary=f"{running} of {len(services)} services run, {alarms}",
         nodes="".join(_node_heading(document, node) for node in nodes),
         services="".join(rows),
         alarms="".join(_alarm_items(document)),
         links="".join(_link_items(document)),
-        moves="".join(_move_item(moves, now_s) for moves in group_moves(outages)[:MOVES_SHOWN]),
+        moves="".join(moves[:MOVES_SHOWN]),
     )
 
 
 def failure_page(node: str, nodes: Sequence[str], text: str, now_s: float) -> str:
     """Return the page for a node whose daemon does not answer."""
-    return _FRAME.substitute(
-        _header(node, nodes, now_s),
-        level="unknown",
-        headline="The state is unknown",
-        summary=escape(text),
-        **dict.fromkeys(("nodes", "services", "alarms", "links", "moves"), ""),
-    )
+    fields = _frame_fields(node, nodes, now_s)
+    return _FRAME.substitute(fields, level="unknown", headline="The state is unknown", summary=escape(text))
 
 
-def _header(node: str, nodes: Sequence[str], now_s: float) -> dict[str, str]:
-    others = [escape(other) for other in nodes if other != node]
-    return {
-        "node": escape(node),
-        "cluster": escape(", ".join(nodes) or node),
-        "now": f"{local_moment(now_s):%Y-%m-%d %H:%M:%S %Z}",
-        "others": "".join(f'<a data-node="{other}">Page of {other}</a>' for other in others),
-    }
+def _frame_fields(node: str, nodes: Sequence[str], now_s: float) -> Mapping[str, str]:
+    """Return the fields that every page has; any other field is empty by default."""
+    links = [f'<a data-node="{escape(name)}">Page of {escape(name)}</a>' for name in nodes if name != node]
+    now = f"{local_moment(now_s):%Y-%m-%d %H:%M:%S %Z}"
+    return defaultdict(str, node=escape(node), now=now, others="".join(links))
 
 
 def _headline(document: NodeStatus, conditions: Mapping[str, str]) -> tuple[str, str]:
-    """Return the CSS class and the words of the verdict: the worst that is so."""
-    problems = {name: condition for name, condition in conditions.items() if is_problem(condition)}
-    if problems:
-        kinds = set(problems.values())
-        return "bad", _sentence(problems, "services", kinds.pop() if len(kinds) == 1 else "in trouble")
-    if changing := [name for name, condition in conditions.items() if condition == CHANGING]:
-        return "warn", _sentence(changing, "services", CHANGING)
-    standby = document.get("standby", {})
-    absent = {
-        name: peer["liveness"] for name, peer in document["peers"].items() if peer["liveness"] != "alive"
-    }
-    if lost := [name for name in absent if name not in standby]:
-        return "warn", _sentence(lost, "nodes", "missing" if lost[1:] else peer_text(absent[lost[0]]))
+    """Return the CSS class and the words of the verdict, which names the worst fact."""
+    problems = [name for name, condition in conditions.items() if is_problem(condition)]
+    if names := problems or [name for name, condition in conditions.items() if condition == CHANGING]:
+        subject = f"{len(names)} services are" if len(names) > 1 else f"{names[0]} is"
+        kinds = {conditions[name] for name in names}
+        return "bad" if problems else "warn", f"{subject} {kinds.pop() if len(kinds) == 1 else 'in trouble'}"
+    for node, peer in document["peers"].items():
+        if peer["liveness"] != "alive" and node not in document.get("standby", ()):
+            return "warn", f"{node} is {peer_text(peer['liveness'])}"
     if document["alarms"]:
         return "warn", "The cluster needs attention"
-    if standby:
-        return "warn", _sentence(standby, "nodes", "in standby")
-    return ("warn", "Not every service is protected") if verdict(document)[1] else ("good", "All is well")
-
-
-def _sentence(names: Iterable[str], plural: str, condition: str) -> str:
-    first, *others = names
-    return f"{len(others) + 1} {plural} are {condition}" if others else f"{first} is {condition}"
+    text, notes = verdict(document)
+    return "warn" if notes else "good", text.removeprefix("no alarm, but ").capitalize()
 
 
 def _node_heading(document: NodeStatus, node: str) -> str:
@@ -138,18 +116,10 @@ def _link_items(document: NodeStatus) -> Iterator[str]:
         yield _item("bad" if faults else "good", device, ", ".join(dict.fromkeys(faults)) or "up")
 
 
-def group_moves(outages: Sequence[tuple[str, Outage]]) -> list[list[tuple[str, Outage]]]:
-    """Group services that made the same move at the same time, such as after a node died."""
-    groups: list[list[tuple[str, Outage]]] = []
-    for service, outage in outages:
-        last = groups[-1][-1][1] if groups else outage
-        is_near = last.begin.at_s - outage.begin.at_s <= SAME_MOVE_WITHIN_S
-        is_alike = (last.source, last.target, last.cause) == (outage.source, outage.target, outage.cause)
-        if groups and is_near and is_alike:
-            groups[-1].append((service, outage))
-        else:
-            groups.append([(service, outage)])
-    return groups
+def _move_key(move: tuple[str, Outage]) -> object:
+    """Return a value that is equal for services that moved together, such as after a node died."""
+    _, outage = move
+    return outage.source, outage.target, outage.cause, outage.begin.at_s // 60
 
 
 def _move_item(moves: Sequence[tuple[str, Outage]], now_s: float) -> str:

@@ -8,7 +8,7 @@ from typing import Any, Mapping, Optional, Sequence
 from opensvc_hb.cli.hbmgr.history.lines import local_moment
 from opensvc_hb.cli.hbmgr.text import detail_texts, duration_text
 from opensvc_hb.core.reporting.history import History, Span
-from opensvc_hb.node.status_types import NodeStatus, runs_on, states_of
+from opensvc_hb.node.status_types import NodeStatus, ServiceStatus, runs_on, states_of
 
 # The word and the CSS class of a state. Any other state is shown by its name, as a warning.
 _CELLS = {
@@ -31,10 +31,8 @@ def condition_of(document: NodeStatus, name: str) -> str:
     if len(running) > 1:
         return "running twice"
     if running:
-        is_failing = any(
-            a.get("id") == "resource-failed" and a["service"] == name for a in document["alarms"]
-        )
-        return "failing" if is_failing else ""
+        alarms = {alarm.get("id") for alarm in document["alarms"] if alarm["service"] == name}
+        return "failing" if "resource-failed" in alarms else ""
     if "STOP_FAILED" in states.values():
         return "stuck in a failed stop"
     if _CHANGING_STATES.intersection(states.values()):
@@ -70,7 +68,7 @@ def service_row(
     service, condition = document["services"][name], condition_of(document, name)
     resources = evaluation["status"]["resources"] if evaluation else {}
     addresses = [one["label"].partition("@")[0] for rid, one in resources.items() if rid.startswith("ip#")]
-    remark = condition or _remark(document, name)
+    remark = condition or _remark(service)
     if condition and history.outages and history.outages[-1].end is None:
         remark += f" since {moment_text(history.outages[-1].begin, now_s)}"
     starts = {run.node: f"since {moment_text(run.begin, now_s)}" for run in history.runs if run.end is None}
@@ -80,14 +78,8 @@ def service_row(
         word, level = _CELLS.get(state, (state.lower().replace("_", " "), "warn" if state else ""))
         since = starts.get(node, "") if node in runs_on(service) else ""
         level = "bad" if is_problem(condition) and node in runs_on(service) else level
-        cells += (
-            f'<span class="cell {level}" title="{escape(state)}">{escape(word)} <small>{since}</small></span>'
-        )
-    texts = detail_texts(document["node"], service)
-    texts += [
-        f"{node} cannot start it: {why}" for node, why in service.get("cannot_start", {}).items() if why
-    ]
-    details = "".join(f"<p>{escape(text)}</p>" for text in texts)
+        cells += f'<span class="cell {level}">{escape(word)} <small>{since}</small></span>'
+    details = "".join(f"<p>{escape(text)}</p>" for text in detail_texts(document["node"], service))
     return (
         f'<details id="service-{escape(name)}" class="{"bad" if is_problem(condition) else ""}"><summary>'
         f'<span class="name">{escape(name)} <small>{escape(", ".join(addresses))} '
@@ -96,15 +88,10 @@ def service_row(
     )
 
 
-def _remark(document: NodeStatus, name: str) -> str:
+def _remark(service: ServiceStatus) -> str:
     """Return in a few words what is unusual about a service that runs; its open row has the sentences."""
-    service = document["services"][name]
     remarks = [f"{rid} {result}" for rid, result in service.get("checks", {}).items() if result != "up"]
-    remarks += [
-        f"{relation['keyword']} {relation['service']} not met"
-        for relation in service.get("relations", ())
-        if not relation["holds"]
-    ]
+    remarks += [relation["text"] for relation in service.get("relations", ()) if not relation["holds"]]
     if placement := service.get("placement"):
         remarks.append(placement["sentence"] if placement["id"] else f"away from {service['nodes'][0]}")
     return ", ".join(remarks)

@@ -152,7 +152,7 @@ def test_the_last_state_stays_while_the_own_node_is_dead(browser, site, picture)
     assert "running since" in browser.text("#service-db")
     site.is_daemon_up = True
     wait_for(lambda: not browser.text("#lost"), "the page is current again")
-    assert browser.value("document.title") == "All is well: n1, n2"
+    assert browser.value("document.title") == "All is well (n1)"
 
 
 def test_a_page_opened_without_a_daemon_waits_for_it(browser, site, picture):

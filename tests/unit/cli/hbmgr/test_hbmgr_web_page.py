@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from opensvc_hb.cli.hbmgr.web.page import failure_page, group_moves, status_page
+from opensvc_hb.cli.hbmgr.web.page import failure_page, status_page
 from opensvc_hb.core.reporting.history import Cause, History, Outage, Run, Span
 
 NOW = 1000.0
@@ -81,17 +81,19 @@ def test_a_row_has_address_start_time_resources_and_what_is_unusual():
     resources = {"ip#1": {"status": "up", "label": "192.0.2.1@eth0"}}
     evaluations = {"svcname": {"age_s": 3.0, "status": {"resources": resources}}}
     text = words(document(db=unusual), evaluations, {"db": History("db", (Run("n1", at(NOW)),))})
-    assert "db 192.0.2.1 check#1 down, parents dns not met, away from n1 running since " in text
+    assert "db 192.0.2.1 check#1 down, it needs dns, away from n1 running since " in text
     assert "target: on by eve: new disk" in text
     assert "Resources on n1, 3.0 s ago ip#1 up 192.0.2.1@eth0" in text
 
 
 def test_services_moved_together_share_one_line():
     """Otherwise the last hundred hide all that was before."""
-    moves = [(f"a{number}", Outage(at(NOW), at(NOW), "n1", "n2")) for number in range(100)]
-    earlier = ("b", Outage(at(10.0), at(NOW), "n1", "n2"))
-    back = ("a1", Outage(at(NOW), at(NOW), "n2", "n1"))
-    assert group_moves([back, *moves, earlier]) == [[back], moves, [earlier]]
+    moved, earlier = Outage(at(990.0), at(NOW), "n1", "n2"), Outage(at(10.0), at(12.0), "n1", "n2")
+    histories = {f"a{number:02}": History("", (), (moved,)) for number in range(100)}
+    histories["b"] = History("b", (), (earlier,))
+    text = words(document(**{name: service() for name in histories}), {}, histories)
+    assert text.count("n1 → n2") == 2
+    assert text.index("a03 10.0 s and 96 more") < text.index("away: b 2.0 s")
 
 
 @pytest.mark.parametrize(
