@@ -112,6 +112,7 @@ class NodeStatus(TypedDict, total=False):  # the whole document; empty if no dae
     services: dict[str, ServiceStatus]
     alarms: list[AlarmStatus]
     notes: list[str]
+    guards: list[str]  # those of `notes` that only describe the guards
     takeovers: int
     standby: dict[str, Order]  # by node, for the nodes in standby; without `word`
     notify: Optional[NotifyStatus]

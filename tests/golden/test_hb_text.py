@@ -13,7 +13,7 @@ from opensvc_hb.cli.hbmgr.check.command import Findings
 from opensvc_hb.cli.hbmgr.check.guard_test import result_lines
 from opensvc_hb.cli.hbmgr.check.guards import GuardResult, GuardStep, GuardVerdict
 from opensvc_hb.cli.hbmgr.check.verdict import detail_lines, verdict_lines
-from opensvc_hb.cli.hbmgr.command import HANDLERS
+from opensvc_hb.cli.hbmgr.command import HANDLERS, run
 from opensvc_hb.cli.hbmgr.history.lines import history_lines
 from opensvc_hb.cli.hbmgr.status.live import live_lines
 from opensvc_hb.cli.hbmgr.status.service_page import service_page
@@ -89,7 +89,35 @@ def check(golden):
 
 def test_status_page_of_healthy_cluster(world, check):
     """Peers, links, lease and services, and no word of alarm."""
-    check("status.txt", status_text(page(world, NODES[0])))
+    check("status.txt", status_text(page(world, NODES[0]), shows_all=True))
+
+
+def test_healthy_status_is_short(world, check):
+    """The verdict, the services, and one line for nodes and links."""
+    world.command(NODES[1], "busybox", Verb.UNFREEZE)
+    world.run(2)
+    check("status-short.txt", status_text(page(world, NODES[0])))
+
+
+def test_short_status_keeps_warnings_and_what_is_unusual(world):
+    """A note that describes a guard is left out; the lack of a guard is not."""
+    world.command(NODES[0], "registry", Verb.SWITCH)
+    world.run(5)
+    text = status_text(page(world, NODES[0], DaemonProblems(warnings=("web: /srv stays here",))))
+    assert "--all" in text
+    assert "away from its first node" in text
+    assert "note  web: /srv stays here" in text
+    core = world.hosts[NODES[0]].core
+    bare = replace(core, config=replace(core.config, links=core.config.links[::2]))
+    assert "note  no guard" in status_text(
+        status_document(bare, counters(world, NODES[0]), NOTHING, world.now)
+    )
+
+
+def test_hbmgr_alone_lists_the_everyday_commands(capsys, check):
+    """Its exit status is still that of a wrong usage."""
+    assert run([]) == 2
+    check("help-daily.txt", capsys.readouterr().out)
 
 
 def test_the_status_page_puts_alarms_first(world, check):
@@ -148,7 +176,7 @@ def test_target_off_shows_user_and_reason_on_both_nodes(world, check):
 def test_lease_is_shown_in_one_line(world, lease, words):
     """How much is left, and by whom it was renewed; or why there is none."""
     core = replace(world.hosts[NODES[0]].core, lease=lease)
-    assert words in status_text(status_document(core, {}, NOTHING, world.now))
+    assert words in status_text(status_document(core, {}, NOTHING, world.now), shows_all=True)
 
 
 def test_instances_have_warning_notes_only_on_node_at_risk(world):
@@ -234,7 +262,7 @@ def test_taken_over_service_shows_time_previous_node_and_reason(world, check):
     """In the local time, with its offset."""
     document = page(world, NODES[0])
     document["services"]["registry"]["instances"][NODES[0]]["origin"] = ORIGIN
-    check("status-origin.txt", status_text(document, zone=ZONE))
+    check("status-origin.txt", status_text(document, zone=ZONE, shows_all=True))
 
 
 def record(wall, text, reason="", rule=""):
@@ -357,7 +385,7 @@ def test_with_many_nodes_service_shows_owner_and_next_node():
         "    S4 the peer is alive and has it",
     ]
     services = {"shop": service("node2", names[:5])}
-    assert services_lines({"node": "node1", "services": services}, is_short=True) == [
+    assert services_lines({"node": "node1", "services": services}, details="none") == [
         "services  node1         node2         node3         node4         node5",
         "shop      STOPPED       STARTED       STOPPED       STOPPED       STOPPED",
     ]

@@ -158,7 +158,7 @@ class Bed:
             parts.append(f"--- {machine.name}: console\n{machine.console_tail()}")
             if machine.is_on and machine is not self.array:
                 for command in (
-                    "hbmgr status",
+                    "hbmgr status --all",
                     "journalctl --no-pager -q -n 60 -o short-precise -u opensvc-hb",
                     "tail -n 40 /var/log/opensvc/*.log",
                 ):

@@ -62,7 +62,7 @@ def test_node_that_lost_its_disks_stops_its_service(bed, tell):
         node.run("systemctl start --no-block opensvc-hb").check()
     cluster.hand_over(WEB)
     deb1.run(WRITE_ON).check()
-    assert f"reserved disks ({WEB})" in deb1.run("hbmgr status").out
+    assert f"reserved disks ({WEB})" in deb1.run("hbmgr status --all").out
     tell("the service runs on deb1")
 
     for link in LINKS:

@@ -24,7 +24,10 @@ def wait_for_alarm(cluster, text):
     """Return when deb1 says why it did what it did."""
     deb1 = cluster.deb1
     wait(
-        lambda: text in deb1.run("hbmgr status").out, STATE_LIMIT_S, f"deb1 says: {text}", cluster.bed.report
+        lambda: text in deb1.run("hbmgr status --all").out,
+        STATE_LIMIT_S,
+        f"deb1 says: {text}",
+        cluster.bed.report,
     )
 
 

@@ -108,6 +108,9 @@ class HbmgrParser(argparse.ArgumentParser):
         lines += [*self._grouped(DAILY), "", *textwrap.wrap(STOP_VERBS_HELP, WIDTH, break_on_hyphens=False)]
         return "\n".join([*lines, *self._grouped(OTHER_GROUPS), "", EPILOGUE])
 
+    def daily_help(self) -> str:
+        return "\n".join(["usage: hbmgr COMMAND", *self._grouped(DAILY), "", "All commands: hbmgr help"])
+
     def _grouped(self, groups: Sequence[tuple[str, Sequence[str]]]) -> list[str]:
         lines = []
         for title, names in groups:
@@ -147,6 +150,7 @@ def _add_display(add: AddCommandParser) -> None:
     add("daemon", "run this node's daemon in the foreground")
     status = add("status", "show alarms, peers, links and services")
     status.add_argument("services", nargs="?", metavar="SVC[,SVC...]", help="only these, with their alarms")
+    status.add_argument("--all", action="store_true", help="also the lease, each link, and each rule")
     status.add_argument("--exit-code", action="store_true", help="0 no alarm, 1 alarms")
     status.add_argument("--watch", "-w", action="store_true", help="draw it again and again, until Ctrl-C")
     status.add_argument(

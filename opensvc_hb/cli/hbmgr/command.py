@@ -48,6 +48,9 @@ def main(argv: Optional[Sequence[str]] = None) -> NoReturn:
 def run(argv: Sequence[str]) -> ExitCode:
     """Run one command; return its exit code or raise an HbError."""
     parser = make_parser(HANDLERS)
+    if not argv:
+        print(parser.daily_help())
+        return ExitCode.USAGE
     with _usage_as_json(argv):
         options = parser.parse_args(reorder_arguments(argv, parser.texts))
     node_root = root()

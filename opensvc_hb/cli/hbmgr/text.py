@@ -7,7 +7,7 @@ import re
 import sys
 import textwrap
 from datetime import tzinfo
-from typing import TYPE_CHECKING, Optional, Sequence
+from typing import TYPE_CHECKING, Literal, Optional, Sequence
 
 from opensvc_hb.cli.hbmgr.peer_text import peer_text, readable_record
 from opensvc_hb.cli.hbmgr.times import local_text
@@ -18,6 +18,7 @@ from opensvc_hb.parsing.printable import escape_document
 if TYPE_CHECKING:  # the daemon's modules would be most of what a status has to import
     from opensvc_hb.core.model.journal_entry import JournalRecord
 
+Details = Literal["all", "unusual", "none"]
 WIDTH = 80
 # A node's first message after a boot. It counts as rejected (`RejectReason.NAME_QUERY`), but is no problem.
 NAME_QUERY = "call of a machine just switched on"
@@ -41,23 +42,26 @@ _STATE_COLOURS = {
 }
 
 
-def status_text(document: st.NodeStatus, colours: bool = False, zone: Optional[tzinfo] = None) -> str:
-    """Return the status page: alarms, this node, peers, links, services, notes."""
+def status_text(
+    document: st.NodeStatus, colours: bool = False, zone: Optional[tzinfo] = None, shows_all: bool = False
+) -> str:
+    """Return the status page; it is short if there is no alarm, and all nodes and links are up."""
     document = escape_document(document)
     text, notes = verdict(document, zone)
     lines = [_paint(text, _RED if document["alarms"] else _YELLOW if notes else _GREEN, colours)]
     lines += [line for note in notes for line in wrapped("note  ", 6, note)]
-    lines += [
-        *alarm_lines(document, colours),
-        "",
-        *node_lines(document),
-        "",
-        "links",
-        *links_lines(document, colours),
-    ]
-    lines += ["", *services_lines(document, colours, zone)]
+    links, peers = document["links"], document["peers"]
+    are_up = all(link["status"] == "UP" for link in links) and all(p["hears_us"] for p in peers.values())
+    if shows_all or document["alarms"] or not are_up:
+        lines += [*alarm_lines(document, colours), "", *node_lines(document)]
+        lines += ["", "links", *links_lines(document, colours), "", *services_lines(document, colours, zone)]
+    else:
+        nodes = ", ".join([f"{document['node']} (here)", *peers])
+        lines += ["", *services_lines(document, colours, zone, details="unusual"), ""]
+        lines += wrapped("", 4, f"nodes up: {nodes}; links up: {len(links)}; more: --all")
     for note in document["notes"]:
-        lines += ["", *wrapped("note  ", 6, note)]
+        if shows_all or note not in document.get("guards", ()):
+            lines += ["", *wrapped("note  ", 6, note)]
     return "\n".join(lines) + "\n"
 
 
@@ -238,9 +242,9 @@ def _rejected_text(link: st.LinkStatus) -> str:
 
 
 def services_lines(
-    document: st.NodeStatus, colours: bool = False, zone: Optional[tzinfo] = None, is_short: bool = False
+    document: st.NodeStatus, colours: bool = False, zone: Optional[tzinfo] = None, details: Details = "all"
 ) -> list[str]:
-    """Return the table of services; unless `is_short`, details follow below each service."""
+    """Return the table of services, with details below each service."""
     # the same columns on each node, whichever service comes first
     nodes = sorted({n for s in document["services"].values() for n in s["nodes"]})
     if not nodes:
@@ -262,8 +266,8 @@ def services_lines(
                 padding = "" if node == nodes[-1] else " " * (columns[node] - len(shown))
                 cells.append(_paint(shown, _STATE_COLOURS.get(shown, ""), colours) + padding)
             lines.append(f"{name:<{width}}  {'  '.join(cells)}".rstrip())
-        if not is_short:
-            for text in detail_texts(document["node"], service, zone):
+        if details != "none":
+            for text in detail_texts(document["node"], service, zone, details == "all"):
                 lines += wrapped("    ", 4, text)
     return lines
 
@@ -283,19 +287,18 @@ def _successors_text(service: st.ServiceStatus) -> str:
     return "; ".join([f"next: {ready}", *(f"not {node}: {why[node]}" for node in others if why.get(node))])
 
 
-def detail_texts(node: str, service: st.ServiceStatus, zone: Optional[tzinfo] = None) -> list[str]:
-    """Return the details of a service: since when it runs here, its rule, its freeze, its action."""
+def detail_texts(
+    node: str, service: st.ServiceStatus, zone: Optional[tzinfo] = None, shows_all: bool = True
+) -> list[str]:
+    """Return the details of a service; unless `shows_all`, only those that an ordinary service lacks."""
     own = service["instances"][node]
-    texts = [
-        f"{rule['id']} {rule['sentence']}".strip()
-        for rule in (service["rule"], service.get("placement"))
-        if rule
-    ]
-    if origin := own.get("origin"):
+    rules = (service["rule"] if shows_all or not st.runs_on(service) else None, service.get("placement"))
+    texts = [f"{rule['id']} {rule['sentence']}".strip() for rule in rules if rule]
+    if shows_all and (origin := own.get("origin")):
         texts.insert(0, _origin_text(origin, zone))
-    if len(service["nodes"]) > 2:  # with two nodes the successor is obvious
+    if shows_all and len(service["nodes"]) > 2:  # with two nodes the successor is obvious
         texts.append(_successors_text(service))
-    if target := service.get("wish"):
+    if (target := service.get("wish")) and (shows_all or target["word"] != "on"):
         texts.append(f"target: {target['word']}{attribution(target, zone)}")
     frozen = own.get("frozen")
     if frozen and not _is_same_order(target, frozen):

@@ -26,7 +26,7 @@ from opensvc_hb.core.queries.takeover_candidates import start_obstacles
 from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.services.resource_monitor import monitor_rows
 from opensvc_hb.daemon.advice.instance_warnings import warnings_of
-from opensvc_hb.daemon.advice.settings import UNGUARDED, has_guard, standing_notes
+from opensvc_hb.daemon.advice.settings import UNGUARDED, guard_notes, has_guard, standing_notes
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.node import is_for_third_node
@@ -75,6 +75,7 @@ def status_document(
         },
         "alarms": [alarm_document(alarm) for alarm in alarms(inputs)],
         "notes": [*problems.warnings, *standing_notes(state.config)],
+        "guards": guard_notes(state.config) if has_guard(state.config) else [],
         "takeovers": problems.takeovers,
         "standby": {
             order.node: st.Order(who=order.who, why=order.reason, when=order.wall, node=order.given_on)

@@ -65,7 +65,7 @@ def lab(workdir, needs_root):
 
 
 def shown(node):
-    return " ".join(node.hbmgr("status").out.split())
+    return " ".join(node.hbmgr("status", "--all").out.split())
 
 
 def test_only_working_bmc_proves_node_is_powered_off(lab):

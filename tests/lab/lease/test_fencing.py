@@ -109,7 +109,7 @@ def test_service_can_define_its_own_fence_device(lab, strip):
 
 
 def shown(node):
-    return " ".join(node.hbmgr("status").out.split())
+    return " ".join(node.hbmgr("status", "--all").out.split())
 
 
 def test_hbmgr_reports_whether_fence_device_would_work(lab, strip):

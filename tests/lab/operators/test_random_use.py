@@ -176,7 +176,7 @@ class Judge:
         """Type what the alarms of services say, as it stands; where there is none, have the service on."""
         typed: set[tuple[str, str]] = set()
         for node in self.lab.nodes:
-            page = node.hbmgr("status").out
+            page = node.hbmgr("status", "--all").out
             for command in FOR_A_PERSON.findall(page.partition("\nlinks")[0]):
                 there = re.search(rf"there:\s+{re.escape(command)}", page)
                 place = self.lab.peer_of(node.name) if there else node

@@ -312,7 +312,7 @@ class Site:
         self.disk.mend(node.name)
         node.run("ip link set eth1 up")
         (other,) = (each for each in self.nodes if each is not node)
-        node.wait("hbmgr status", f"{other.name}  alive")
+        node.wait("hbmgr status --all", f"{other.name}  alive")
 
     def all_run_on(self, node: SystemdNode, step: str) -> None:
         """Wait until each service runs on a node alone, by its processes and by its state."""
@@ -408,7 +408,7 @@ def test_each_application_runs_on_one_node_through_all_faults(site):
     site.all_run_on(n1, "daemon killed")
     all_of_it = f"{DAEMON} $(pgrep -f '^/usr/bin/python3 -m opensvc_hb.runner')"
     n1.run(f"hbmgr switch slow & sleep 3; kill -9 {all_of_it}; wait")
-    n1.wait("hbmgr status", "n2  alive")
+    n1.wait("hbmgr status --all", "n2  alive")
     site.switch_all(n1)
     site.all_run_on(n2, "killed as it switches")
 

@@ -40,7 +40,7 @@ def show_status(options: argparse.Namespace, root: Root) -> ExitCode:
     elif requested is None:
         from opensvc_hb.cli.hbmgr.text import status_text
 
-        print(status_text(document, use_colours()), end="")
+        print(status_text(document, use_colours(), shows_all=options.all), end="")
     else:
         print(_service_page(document, root), end="")
     return ExitCode.FAILED if options.exit_code and document["alarms"] else ExitCode.DONE

@@ -32,7 +32,7 @@ def live_lines(document: NodeStatus, rows: int, colours: bool = False) -> list[s
     for parts in ([*alarms, "", *details, *links], [*alarms, "", *details]):
         if len(parts) <= rows:
             return parts
-    short = [*alarms, "", *services_lines(document, colours, is_short=True)]
+    short = [*alarms, "", *services_lines(document, colours, details="none")]
     if len(short) <= rows:
         return short
     return [*short[: max(rows - 1, 0)], f"... {len(short) - rows + 1} more lines: hbmgr status"][:rows]

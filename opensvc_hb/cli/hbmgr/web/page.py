@@ -105,7 +105,9 @@ def _alarm_items(document: NodeStatus) -> Iterator[str]:
     for text, commands in grouped_alarms(document):
         code = "".join(f"<code>{escape(command)}</code>" for command in commands)
         yield f'<li class="bad">{escape(text)}{code}</li>'
-    yield from (f'<li class="warn">{escape(note)}</li>' for note in verdict(document)[1])
+    for note in (*verdict(document)[1], *document["notes"]):
+        if note not in document.get("guards", ()):
+            yield f'<li class="warn">{escape(note)}</li>'
 
 
 def _link_items(document: NodeStatus) -> Iterator[str]:

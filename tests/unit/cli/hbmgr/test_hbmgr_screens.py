@@ -252,7 +252,7 @@ def test_the_columns_of_nodes_do_not_follow_the_first_service():
         name: {"nodes": nodes, "instances": {node: {"state": node.upper()} for node in nodes}}
         for name, nodes in (("dns", ["n2", "n1"]), ("web", ["n1", "n2"]))
     }
-    lines = services_lines({"node": "n1", "services": services}, is_short=True)
+    lines = services_lines({"node": "n1", "services": services}, details="none")
     assert [line.split() for line in lines] == [
         ["services", "n1", "n2"],
         ["dns", "N1", "N2"],

@@ -30,6 +30,7 @@ def document(*alarms, liveness="alive", is_dead=False, **services):
         "links": [link, {**link, "node": "n1", "status": "UP"}],
         "services": services,
         "alarms": list(alarms),
+        "notes": [],
     }
 
 
