@@ -13,12 +13,11 @@ import ssl
 import time
 from codecs import BOM_UTF16_BE, BOM_UTF16_LE
 from pathlib import Path
-from typing import Optional
+from typing import Optional, cast
 
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, query, query_daemon
 from opensvc_hb.cli.hbmgr.history.origin import local_histories
 from opensvc_hb.cli.hbmgr.report.command import page_of_this_node
-from opensvc_hb.cli.hbmgr.status.command import query_status
 from opensvc_hb.cli.hbmgr.web.page import failure_page, read_asset, status_page
 from opensvc_hb.cli.hbmgr.web.server import Page, WebServer, is_loopback
 from opensvc_hb.daemon.access.rights import WEB_USER
@@ -26,6 +25,7 @@ from opensvc_hb.daemon.notifications.metrics import daemon_down_text, metrics_te
 from opensvc_hb.errors import ConfigurationError, ExitCode, HbError
 from opensvc_hb.links.cluster_files import read_nodes
 from opensvc_hb.node.paths import Root, node_name
+from opensvc_hb.node.status_types import NodeStatus
 
 PASSWORD_LENGTH_MAX = 1000
 STATUS_CACHE_S = 2.0
@@ -69,8 +69,8 @@ def pages_of(root: Root) -> dict[str, Page]:
         "/": Page(lambda: _status_html(root), STATUS_CACHE_S),
         "/page.css": Page(lambda: style, math.inf, "text/css"),
         "/page.js": Page(lambda: script, math.inf, "text/javascript"),
-        "/report": Page(lambda: _report_html(root), REPORT_CACHE_S),
-        "/status.json": Page(lambda: json.dumps(query_status(root)), STATUS_CACHE_S, "application/json"),
+        "/report": Page(lambda: page_of_this_node(root, _status(root), REPORT_PERIOD_S), REPORT_CACHE_S),
+        "/status.json": Page(lambda: json.dumps(_status(root)), STATUS_CACHE_S, "application/json"),
         "/metrics": Page(lambda: _metrics(root), STATUS_CACHE_S, "text/plain; version=0.0.4"),
     }
 
@@ -130,9 +130,13 @@ def _drop_root() -> None:
     os.setuid(user.pw_uid)
 
 
+def _status(root: Root) -> NodeStatus:
+    return cast(NodeStatus, query(root, {"request": "status"})["status"])
+
+
 def _status_html(root: Root) -> str:
     try:
-        document = query(root, {"request": "status"})["status"]
+        document = _status(root)
         evaluations = query_daemon(root, {"request": "statuses"}).get("services", {})
     except HbError as error:
         nodes: list[str] = []
@@ -144,10 +148,6 @@ def _status_html(root: Root) -> str:
 
 def _metrics(root: Root) -> str:
     try:
-        return metrics_text(query(root, {"request": "status"})["status"], time.time())
+        return metrics_text(_status(root), time.time())
     except HbError:
         return daemon_down_text()
-
-
-def _report_html(root: Root) -> str:
-    return page_of_this_node(root, query(root, {"request": "status"})["status"], REPORT_PERIOD_S)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from html import escape
-from itertools import groupby
 from pathlib import Path
 from string import Template
 from typing import Any, Iterator, Mapping, Sequence
@@ -16,7 +15,7 @@ from opensvc_hb.cli.hbmgr.history.lines import away_text, cause_text, local_mome
 from opensvc_hb.cli.hbmgr.peer_text import peer_text
 from opensvc_hb.cli.hbmgr.text import grouped_alarms, verdict
 from opensvc_hb.cli.hbmgr.web.services import CHANGING, condition_of, is_problem, moment_text, service_row
-from opensvc_hb.core.reporting.history import History, Outage, last_outages
+from opensvc_hb.core.reporting.history import History, Outage, group_by_event, last_outages
 from opensvc_hb.node.status_types import NodeStatus, runs_on
 from opensvc_hb.parsing.printable import escape_document, sanitize
 
@@ -45,7 +44,6 @@ def status_page(
         evaluation, history = evaluations.get(services[name]["service"]), histories.get(name, History(name))
         rows.append(service_row(document, name, nodes, evaluation, history, now_s))
     outages = last_outages({name: histories[name] for name in services if name in histories}, MOVES_READ)
-    moves = [_move_item(list(group), now_s) for _, group in groupby(outages, _move_key)]
     level, headline = _headline(document, conditions)
     running = sum(bool(runs_on(service)) for service in services.values())
     alarms = f'<a href="#alarms">{verdict(document)[0]}</a>' if document["alarms"] else "no alarm"
@@ -58,7 +56,7 @@ def status_page(
         services="".join(rows),
         alarms="".join(_alarm_items(document)),
         links="".join(_link_items(document)),
-        moves="".join(moves[:MOVES_SHOWN]),
+        moves="".join(_move_item(event, now_s) for event in group_by_event(outages)[:MOVES_SHOWN]),
     )
 
 
@@ -118,12 +116,6 @@ def _link_items(document: NodeStatus) -> Iterator[str]:
         yield _item("bad" if faults else "good", device, ", ".join(dict.fromkeys(faults)) or "up")
 
 
-def _move_key(move: tuple[str, Outage]) -> object:
-    """Return a value that is equal for services that moved together, such as after a node died."""
-    _, outage = move
-    return outage.source, outage.target, outage.cause, outage.begin.at_s // 60
-
-
 def _move_item(moves: Sequence[tuple[str, Outage]], now_s: float) -> str:
     """Return the item of a group of moves, with each service's own time away, the longest first."""
     moves = sorted(moves, key=lambda move: -move[1].away_s(now_s))
@@ -133,7 +125,8 @@ def _move_item(moves: Sequence[tuple[str, Outage]], now_s: float) -> str:
         for name, outage in moves[:NAMES_SHOWN]
     ]
     more = f" and {len(moves) - NAMES_SHOWN} more" if len(moves) > NAMES_SHOWN else ""
-    route = " → ".join(dict.fromkeys(filter(None, (first.source, first.target))))
+    targets = ", ".join(sorted({outage.target for _, outage in moves} - {"", first.source}))
+    route = f"{first.source} → {targets}" if targets else first.source
     cause = cause_text(first)
     level, kind = ("", "by order") if first.cause.is_planned else ("bad", "failure") if cause else ("", "")
     details = (cause or "the reason is not known here", f"away: {', '.join(times)}{more}")

@@ -90,7 +90,7 @@ def test_a_row_has_address_start_time_resources_and_what_is_unusual():
 def test_services_moved_together_share_one_line():
     """Otherwise the last hundred hide all that was before."""
     moved, earlier = Outage(at(990.0), at(NOW), "n1", "n2"), Outage(at(10.0), at(12.0), "n1", "n2")
-    histories = {f"a{number:02}": History("", (), (moved,)) for number in range(100)}
+    histories = {name: History(name, (), (moved,)) for name in map("a{:02}".format, range(100))}
     histories["b"] = History("b", (), (earlier,))
     text = words(document(**{name: service() for name in histories}), {}, histories)
     assert text.count("n1 → n2") == 2
