@@ -81,7 +81,7 @@ class InstanceStatus(TypedDict, total=False):
     frozen: Optional[Order]
     action: Optional[ActionStatus]
     detail: str
-    origin: Optional[Origin]  # added by `hbmgr status`, from the journal
+    origin: Optional[Origin]  # only of an instance that runs on this node; from the journal
 
 
 class ServiceStatus(TypedDict, total=False):
@@ -112,6 +112,7 @@ class NodeStatus(TypedDict, total=False):  # the whole document; empty if no dae
     services: dict[str, ServiceStatus]
     alarms: list[AlarmStatus]
     notes: list[str]
+    guards: list[str]  # those of `notes` that only describe the guards
     takeovers: int
     standby: dict[str, Order]  # by node, for the nodes in standby; without `word`
     notify: Optional[NotifyStatus]

@@ -19,6 +19,7 @@ from typing import Iterable, Iterator
 
 from opensvc_hb.agent.support.remote import reason_of, ssh_argv
 from opensvc_hb.cli.hbmgr.asking import print_result
+from opensvc_hb.daemon.journal.format import wall_s
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.fencing.device import spellings
 from opensvc_hb.links.cluster_files import read_nodes
@@ -71,7 +72,7 @@ def write_archive(options: argparse.Namespace, root: Root) -> ExitCode:
                 texts = {"missing.txt": missing[-1]}
             for file, text in texts.items():
                 data, member = text.encode("utf-8", "replace"), tarfile.TarInfo(f"{name}/{node}/{file}")
-                member.size, member.mode, member.mtime = len(data), 0o600, int(time.time())
+                member.size, member.mode, member.mtime = len(data), 0o600, int(wall_s())
                 archive.addfile(member, io.BytesIO(data))
     replace_file(path, packed.getvalue())
     lines = [f"{path}: written; keys and passwords are masked, host names and addresses are not", *missing]
@@ -96,7 +97,7 @@ def _collect(root: Root) -> dict[str, str]:
         if not re.search(r"^(nodes|monitor|services)|\.conf", path.name):
             secrets.update(_secrets_in_file(path))
     tables = [root.hb / name for name in ("nodes", "monitor", "services")]
-    logs = [*root.log.glob("hb.journal*"), *root.log.glob("*.log"), *root.outputs.glob("svc_*.log")]
+    logs = [*root.log.glob("hb*.journal*"), *root.log.glob("*.log"), *root.outputs.glob("svc_*.log")]
     texts = {}
     for path in filter(Path.is_file, (*tables, *settings, *(log for log in logs if not log.is_symlink()))):
         with path.open("rb") as file:  # a comment may have a password in any form, so comments are left out

@@ -43,11 +43,13 @@ def status(states, target=None, severity=""):
     ],
 )
 def test_health_follows_services_and_alarms(document, code, line, monkeypatch, capsys):
+    """A wanted service that runs nowhere is CRITICAL even without an alarm."""
     monkeypatch.setattr(monitoring, "query", lambda *_: {"status": document})
     assert (run(["health"]), capsys.readouterr().out) == (code, f"{line}\n")
 
 
 def test_the_local_check_of_checkmk_prints_one_line(hb):
+    """The line has the state, the name, no figures, and the text."""
     (hb / "hbmgr").write_text("#!/bin/sh\necho CRITICAL: a; echo b; exit 2\n")
     (hb / "hbmgr").chmod(0o755)
     environment = {"PATH": f"{hb}:/usr/bin:/bin"}
@@ -56,12 +58,14 @@ def test_the_local_check_of_checkmk_prints_one_line(hb):
 
 
 def test_a_dead_daemon_is_critical(capsys):
+    """Nothing would be taken over."""
     assert run(["health"]) == 2
     assert capsys.readouterr().out.startswith("CRITICAL: ")
 
 
 @pytest.mark.parametrize(("error", "code"), [(DaemonBusy("hb.sock", 8), 2), (DaemonForbidden("hb.sock"), 3)])
 def test_a_hung_daemon_is_critical_and_missing_rights_are_unknown(error, code, monkeypatch):
+    """A refused question says nothing about the cluster."""
     def fail(*_):
         raise error
 
@@ -70,6 +74,7 @@ def test_a_hung_daemon_is_critical_and_missing_rights_are_unknown(error, code, m
 
 
 def test_notify_test_sends_one_mail_through_the_example(hb, monkeypatch):
+    """The example ignores the alarm, and sends its summary."""
     (hb / "hb.conf").write_text(f"[hb]\nnotify = {MAIL}\n")
     (hb / "sendmail").write_text(f"#!/bin/sh\necho $* >>{hb}/mail\ncat >>{hb}/mail\n")
     (hb / "sendmail").chmod(0o755)
@@ -82,6 +87,7 @@ def test_notify_test_sends_one_mail_through_the_example(hb, monkeypatch):
 
 
 def test_notify_test_reports_a_missing_or_failing_command(hb, monkeypatch):
+    """The error has the command's last line."""
     with pytest.raises(HbError, match="names no command"):
         run(["notify", "test"])
     (hb / "hb.conf").write_text(f"[hb]\nnotify = {MAIL}\n")

@@ -125,6 +125,7 @@ def test_no_planted_secret_is_in_the_archive_of_two_nodes(node):
 
 @pytest.mark.usefixtures("no_commands")
 def test_a_node_that_does_not_answer_is_named_and_no_file_is_overwritten(node, capsys):
+    """The archive is still written, and says why the node is missing."""
     code, texts = pack(node)
     assert (code, texts["n1/etc/opensvc/hb/nodes"]) == (ExitCode.PARTLY, "n1\nn2\n")
     assert "n2 is missing (No route to host)" in capsys.readouterr().out
@@ -135,6 +136,7 @@ def test_a_node_that_does_not_answer_is_named_and_no_file_is_overwritten(node, c
 
 @pytest.mark.usefixtures("no_commands")
 def test_a_long_log_is_cut_between_lines(node, monkeypatch):
+    """A cut inside a line would pack a password without its name."""
     monkeypatch.setattr(support, "FILE_BYTES_MAX", 1000)
     (node / "var/log/opensvc/web.log").write_text(f"password={'x' * 1000}\nthe end\n")
     assert pack(node)[1]["n1/var/log/opensvc/web.log"] == "the end\n"
@@ -144,4 +146,5 @@ def test_a_long_log_is_cut_between_lines(node, monkeypatch):
     "text", ["password_file = /etc/word", '"key_ids": [1]', "passed: 3", "mkdir -p /srv", "http://n1:8480/a"]
 )
 def test_text_that_only_looks_like_a_secret_stays(text):
+    """The reader needs file names, counts and addresses."""
     assert support.masked(text, ["n1"]) == text

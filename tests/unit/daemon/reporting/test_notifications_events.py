@@ -327,6 +327,7 @@ def takeover_events(last_state="STARTED"):
 
 @pytest.mark.parametrize(("state", "subject"), [("STARTED", "3 services up"), ("START_FAILED", "db DOWN")])
 def test_a_power_cut_gives_one_summary_when_the_last_takeover_has_ended(state, subject):
+    """Six takeover events and an alarm become one event, which names a service that is down."""
     sent, checks = [], []
     ear = Ear()
     ear.put = sent.append
@@ -348,6 +349,7 @@ def test_a_power_cut_gives_one_summary_when_the_last_takeover_has_ended(state, s
 
 
 def test_a_daemon_that_stops_sends_its_summary():
+    """The events would otherwise reach no mail."""
     ear = Ear()
     observer = Observer("n2", status, ear, None)
     observer.gather(next(takeover_events()))
@@ -356,6 +358,7 @@ def test_a_daemon_that_stops_sends_its_summary():
 
 
 def test_the_summary_of_alarms_names_the_worst_one_briefly():
+    """The subject has the alarm's ID instead of its text."""
     changes = AlarmChanges("n2")
     alarms = [
         {**alarm("long " * 99), "id": "link-down", "severity": "warning"},
