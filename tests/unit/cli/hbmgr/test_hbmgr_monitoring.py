@@ -66,6 +66,7 @@ def test_a_dead_daemon_is_critical(capsys):
 @pytest.mark.parametrize(("error", "code"), [(DaemonBusy("hb.sock", 8), 2), (DaemonForbidden("hb.sock"), 3)])
 def test_a_hung_daemon_is_critical_and_missing_rights_are_unknown(error, code, monkeypatch):
     """A refused question says nothing about the cluster."""
+
     def fail(*_):
         raise error
 
