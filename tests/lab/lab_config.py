@@ -24,7 +24,7 @@ class ProbeService:
         fs_image: an image file that holds an ext4 file system, "" for none.
         fs_mount: where it is mounted.
         address: its address, "" for none; `interface` carries it.
-        more: further lines of the file; app_more: of its app's section.
+        more: further lines of the file; app_more: of its app's section; hb_more: of [hb#0].
     """
 
     name: str
@@ -40,6 +40,7 @@ class ProbeService:
     interface: str = "eth1"
     more: str = ""
     app_more: str = ""
+    hb_more: str = ""
 
     def env_text(self, script: Path) -> str:
         """Return the service's file, the same on every node."""
@@ -53,7 +54,7 @@ class ProbeService:
         parts.append(f"[app#1]\nscript = {script}\nstart = 10\nstop = 10\ncheck = 10\n{self.app_more}")
         if self.more:
             parts.append(self.more)
-        parts.append("[hb#0]\ntype = OpenHA\n")
+        parts.append(f"[hb#0]\ntype = OpenHA\n{self.hb_more}")
         return "\n".join(parts)
 
     def script_text(self, log: Path) -> str:

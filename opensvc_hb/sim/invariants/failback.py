@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Callable
 
+from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Phase
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetState
@@ -67,6 +68,8 @@ class FailbackChecker:
                 and entry.state is State.START_FAILED
                 and not entry.resources_up
             ]
-            may_start = may_start and len(failed) == len(entries)  # else another node may start it first
+            may_start = may_start and len(failed) == len(
+                rivals(core, instance)
+            )  # else another node goes first
             text = f"{node} made room for {service}, which has failed to start on {', '.join(failed)}"
             self._must(not (may_start and failed), text, "does not come back")

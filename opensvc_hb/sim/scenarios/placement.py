@@ -29,10 +29,13 @@ class PlacementScenarios(NearTimeoutScenarios):
         """A node goes into standby, perhaps just before a reboot or a start; most standbys are ended."""
         order = f"standby {node} on {self.random.choice(self.spec.node_names)}"
         off_s, back_s, online_s = sorted(self._time(0.0, 6.0) for _ in range(3))
-        off = f"+{off_s:.4f} {self.random.choice(['kill', 'leave'])} {node}"
-        lines = [f"stop {self._service()} on {node}", off, f"+{online_s:.4f} {order} online"]
-        first = f"{order} {self.random.choice(['entering', 'entering', 'forced'])}"
-        return [*(line for line in lines if self.random.random() < 0.6), first, f"+{back_s:.4f} boot {node}"]
+        off, other = f"+{off_s:.4f} {self.random.choice(['kill', 'leave'])} {node}", self.other(node)
+        offers = [f"stop {self._service()} on {node}", f"daemon-pause {other}"]
+        lines = [
+            line for line in (*offers, off, f"+{online_s:.4f} {order} online") if self.random.random() < 0.5
+        ]
+        lines.append(f"+{2 * self.spec.start_s:.4f} {order} {self.random.choice(['entering', 'forced'])}")
+        return [*lines, f"+{3 * self.spec.start_s:.4f} daemon-resume {other}", f"+{back_s:.4f} boot {node}"]
 
     def placement_pool(self) -> list[tuple[Callable[[str], list[str]], float]]:
         """Return the scenarios that only the profile `placement` has, with their weights."""

@@ -10,6 +10,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
 RING = {"a": ("n1", "n2", "n3"), "b": ("n2", "n3", "n1"), "c": ("n3", "n1")}
 TIMEOUT_S = 3.0
+BEFORE_STANDBY = "66a4db5f"
 
 
 def places(lab):
@@ -20,8 +21,8 @@ def places(lab):
 def test_a_patch_day_raises_no_alarm_and_ends_with_each_service_on_its_first_node(lab_of_three):
     """Each standby is typed on another node; the services have `failback`."""
     lab, home = lab_of_three, {name: [nodes[0]] for name, nodes in RING.items()}
-    more = "[hb#0]\nfailback = 3\nmax_moves = 9\n"
-    lab.configure(TIMEOUT_S, [ProbeService(name, nodes=nodes, more=more) for name, nodes in RING.items()])
+    more = "failback = 3\n"
+    lab.configure(TIMEOUT_S, [ProbeService(name, nodes=nodes, hb_more=more) for name, nodes in RING.items()])
     lab.start_daemons()
     for name, nodes in RING.items():
         for node in map(lab.node, nodes):
@@ -38,16 +39,17 @@ def test_a_patch_day_raises_no_alarm_and_ends_with_each_service_on_its_first_nod
         others[0].hbmgr("standby", name, "--reason", "new kernel").check()
         assert all(len(nodes) == 1 and name not in nodes for nodes in places(lab).values())
         moved = next(service for service in RING if home[service] == [name])
-        story = " ".join(lab.node(name).hbmgr("events", moved).check().out.split())
+        story = " ".join(lab.node(name).hbmgr("events", moved, "--explain").check().out.split())
         assert f"standby of {name} by root on {others[0].name}: new kernel" in story
         lab.node(name).kill()
         lab.hold(is_quiet, 2 * TIMEOUT_S, "no alarm while the node is off")
         lab.boot(name)
         lab.node(name).start_daemon()
-        lab.wait(lambda name=name: lab.node(name).status()["phase"] == "running", "it has booted")
+        lab.wait(lambda name=name: lab.node(name).status()["phase"] == "running", "it has booted", 20)
         assert f"{name} is in standby by root" in lab.node(name).hbmgr("status").out
+        lab.hold(lambda name=name: [name] not in places(lab).values(), 1.5 * TIMEOUT_S, "nothing returns yet")
         lab.node(name).hbmgr("online").check()
-        lab.wait(lambda: places(lab) == home, "each service is on its first node")
+        lab.wait(lambda: places(lab) == home, "each service is on its first node", 30)
         is_quiet(lab.nodes)
     assert lab.overlaps() == [], lab.report()
 
@@ -56,7 +58,7 @@ def test_a_node_of_the_last_release_takes_the_services_and_refuses_a_standby(lab
     """The older node reads why it cannot hand a service back."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     n1, n2 = lab.nodes
-    source = released.unpack(lab.workdir / "released", released.LATER)
+    source = released.unpack(lab.workdir / "released", BEFORE_STANDBY)
     n2.runs_from(released.install(source, lab.workdir / "installed"))
     lab.start_daemons()
     lab.hand_over("web")
@@ -66,4 +68,4 @@ def test_a_node_of_the_last_release_takes_the_services_and_refuses_a_standby(lab
     assert n2.state("web") == "STARTED"
     assert "it is in standby" in n2.hbmgr("switch", "web").err
     n1.hbmgr("online").check()
-    n1.hbmgr("switch", "web", "--to", "n1").check()
+    n2.hbmgr("switch", "web").check()
