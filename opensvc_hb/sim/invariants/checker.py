@@ -235,7 +235,8 @@ class Checker:
         is_known = all(peer.liveness is not Liveness.UNPROVEN for peer in core.peers.values())
         for name, it in core.instances.items() if order.is_entering and is_known else ():
             stays = core.phase is Phase.RUNNING and it.state is State.STARTED and it.action is None
-            self.must(not stays or bool(it.move and it.move.to), f"{name} stays on {node}", "standby stalls")
+            goes = it.move is not None and (it.move.to != "" or not it.move.rule_id.startswith("Y"))
+            self.must(goes or not stays, f"{name} stays on {node}", "standby stalls")
         self._last[node] = (host.run_id, core)
         self._failbacks.check(node, core)
         if core.phase in (Phase.RUNNING, Phase.RESTARTING, Phase.LEAVING):

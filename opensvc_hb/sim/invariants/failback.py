@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Callable
 
-from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Phase
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.sim.cluster.world import World
 from opensvc_hb.sim.invariants.targets import known_target
 

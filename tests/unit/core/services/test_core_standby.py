@@ -143,6 +143,17 @@ def test_a_dead_node_can_be_put_into_standby():
     assert list(cluster.status("deb1")["standby"]) == ["deb1"]
 
 
+def test_a_service_that_is_found_on_a_node_in_standby_stays_with_an_alarm_until_it_can_move():
+    """Only the operator's own `--force` stops a service."""
+    cluster = Cluster(services="svc1")
+    cluster.do("freeze-stop svc1 on deb2", "hold svc1 on deb1", "run 2s", "daemon-kill deb1", "run 30s")
+    assert cluster.order("deb1", on="deb2").startswith("UNKNOWN")
+    cluster.do("daemon-start deb1", "run 10s", "on svc1 on deb1", "run 10s")
+    assert (cluster.places(), [subject for subject, _ in cluster.alarms("deb1")]) == (["deb1"], ["Y5"])
+    cluster.do("unfreeze svc1 on deb2", "run 10s")
+    assert (cluster.places(), cluster.alarms("deb1")) == (["deb2"], [])
+
+
 def test_an_unknown_node_is_refused():
     """The answer lists the nodes."""
     assert Cluster().order("deb9") == "NOT_RUNNING deb9: no such node (have deb1, deb2)"
