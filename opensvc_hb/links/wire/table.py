@@ -27,19 +27,10 @@ from typing import Mapping, Sequence
 from opensvc_hb.core.model.messages import Entry, Table
 from opensvc_hb.core.model.standby import StandbyOrders
 from opensvc_hb.core.model.states import State
+from opensvc_hb.links.wire import target_notes
 from opensvc_hb.links.wire.ack_rotation import AckRotation
 from opensvc_hb.links.wire.head import MalformedError, decode_name
-from opensvc_hb.links.wire.target_notes import (
-    NOTE_FLAG,
-    STANDBY_POSITION,
-    NotesDecoder,
-    NotesEncoder,
-    parse_digests,
-    parse_lines,
-    parse_standby,
-    parse_times,
-    target_of,
-)
+from opensvc_hb.links.wire.target_notes import NOTE_FLAG, STANDBY_POSITION, NotesDecoder, NotesEncoder
 from opensvc_hb.links.wire.varint import decode_varint, varint
 
 TABLE_MAX_BYTES = 4 << 20  # limit of a table before compression; some 40,000 services with long names
@@ -53,9 +44,8 @@ _STATE_MASK = 0x0F
 _RESOURCES_UP = 0x10
 _CONFIRMED = 0x20
 
-# An entry's name, the bytes behind it, its wish, its file's mark, why it cannot start, where it was switched
-# to, its request for a switch, and the numbers from its notes.
-_Key = tuple[bytes, bytes, bytes, str, str, str, str, tuple[int, ...]]
+# An entry's name, the bytes after it, its target, and its other texts in the notes.
+_Key = tuple[bytes, bytes, bytes, tuple[str, ...]]
 
 
 class TableEncoder:
@@ -177,36 +167,13 @@ def _decode(
         raise MalformedError("the bytes end too early") from None
     if at != len(plain):
         raise MalformedError("bytes are left behind the table")
-    count = len(entries)
-    digests = parse_digests(notes.get(count, b""), count)
-    reasons, moves, requests = (parse_lines(notes.get(count + at, b"")) for at in (1, 3, 4))
-    columns = (parse_times(notes.get(count + at, b""), count) for at in (2, 5, 6))
-    keys = [
-        (
-            *raw,
-            notes.get(at, b""),
-            digest,
-            reasons.get(at, ""),
-            moves.get(at, ""),
-            requests.get(at, ""),
-            numbers,
-        )
-        for at, (raw, digest, numbers) in enumerate(zip(entries, digests, zip(*columns)))
-    ]
-    standby = parse_standby(notes.get(STANDBY_POSITION, b""))
+    texts = target_notes.texts_by_service(notes, len(entries))
+    keys = [(*raw, notes.get(at, b""), own) for at, (raw, own) in enumerate(zip(entries, texts))]
+    standby = target_notes.parse_standby(notes.get(STANDBY_POSITION, b""))
     return [(key, cache.get(key) or _decode_entry(*key)) for key in keys], standby
 
 
-def _decode_entry(
-    name: bytes,
-    rest: bytes,
-    target: bytes,
-    digest: str,
-    reason: str,
-    to: str,
-    requests: str,
-    numbers: Sequence[int],
-) -> Entry:
+def _decode_entry(name: bytes, rest: bytes, target: bytes, texts: Sequence[str]) -> Entry:
     """Decode one entry from its bytes (flags, then three numbers) and its notes."""
     service = decode_name(name, SERVICE_NAME_MAX_BYTES)
     flags = rest[0]
@@ -225,12 +192,6 @@ def _decode_entry(
         highest_epoch=highest_epoch,
         resources_up=bool(flags & _RESOURCES_UP),
         confirmed=bool(flags & _CONFIRMED),
-        target=target_of(target),
-        file_digest=digest,
-        problem=reason,
-        file_mtime=numbers[0],
-        monitor_moves=numbers[1],
-        start_failed=bool(numbers[2]),
-        switchover_to=to,
-        switch_request=requests,
+        target=target_notes.target_of(target),
+        **dict(target_notes.entry_fields(texts)),
     )

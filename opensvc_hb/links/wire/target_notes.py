@@ -16,7 +16,8 @@ from __future__ import annotations
 import json
 from functools import lru_cache
 from itertools import chain
-from typing import Mapping, Optional, Sequence
+from operator import attrgetter
+from typing import Any, Iterable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.core.model.messages import FILE_DIGEST_CHARS, Table
 from opensvc_hb.core.model.standby import StandbyOrders, orders_from_json
@@ -32,7 +33,10 @@ _NAME_PREFIX = b"\x01"  # the first byte of a note's name; the text follows it
 _NAME_MAX_BYTES = 63
 _FIELD_COUNT = 5
 _NO_DIGEST = "." * FILE_DIGEST_CHARS
-_LINE_MAX = 20  # a position and a time of ten digits
+_DIGITS_MAX = 18
+# The fields of `Entry` that follow the digests, with their types. Each has a line per service.
+_LINE_FIELDS = {"problem": str, "file_mtime": int, "switchover_to": str, "switch_request": str}
+_LINE_FIELDS |= {"monitor_moves": int, "start_failed": bool}
 _TARGET_STATES = {state.value: state for state in TargetState}
 
 
@@ -50,15 +54,8 @@ class NotesEncoder:
             self._notes = [note for index, goal in enumerate(goals) if goal for note in _encode(index, goal)]
             self._targets = goals
         digests = "".join([entry.file_digest or _NO_DIGEST for entry in table])
-        texts = (
-            digests if any(entry.file_digest for entry in table) else "",
-            _format_lines([entry.problem for entry in table]),
-            _format_lines([entry.file_mtime for entry in table]),
-            _format_lines([entry.switchover_to for entry in table]),
-            _format_lines([entry.switch_request for entry in table]),
-            _format_lines([entry.monitor_moves for entry in table]),
-            _format_lines([int(entry.start_failed) for entry in table]),
-        )
+        lines = (_format_lines(map(attrgetter(name), table)) for name in _LINE_FIELDS)
+        texts = (digests if any(entry.file_digest for entry in table) else "", *lines)
         extras = (_extra_notes(index, text) for index, text in enumerate(texts, start=len(table)))
         orders = _extra_notes(STANDBY_POSITION, json.dumps(standby) if standby else "")
         return list(chain(self._notes, *extras, orders))
@@ -101,34 +98,28 @@ def parse_standby(note: bytes) -> StandbyOrders:
         raise MalformedError("a note has no valid standby orders") from None
 
 
-def parse_digests(note: bytes, count: int) -> list[str]:
-    """Return the file digests of `count` services; "" for each unknown digest."""
-    text = note[1:].decode("utf-8", "replace")  # skip the count, which is 0
-    if len(text) != count * FILE_DIGEST_CHARS:
-        return [""] * count
-    digests = [text[at : at + FILE_DIGEST_CHARS] for at in range(0, len(text), FILE_DIGEST_CHARS)]
-    return ["" if digest == _NO_DIGEST else digest for digest in digests]
+def texts_by_service(notes: Mapping[int, bytes], count: int) -> Iterator[tuple[str, ...]]:
+    """Return for each of `count` services its file's digest and its `_LINE_FIELDS`; "" for each unknown."""
+    # Each note begins with a count of 0, which is skipped.
+    after = range(count, count + 1 + len(_LINE_FIELDS))
+    text, *others = (notes.get(position, b"")[1:].decode("utf-8", "replace") for position in after)
+    text = text if len(text) == count * FILE_DIGEST_CHARS else _NO_DIGEST * count
+    digests = (text[at : at + FILE_DIGEST_CHARS] for at in range(0, len(text), FILE_DIGEST_CHARS))
+    columns = (dict(line.partition(" ")[::2] for line in other.split("\n")) for other in others)
+    positions = list(map(str, range(count)))
+    lines = ([column.get(position, "") for position in positions] for column in columns)
+    return zip(("" if digest == _NO_DIGEST else digest for digest in digests), *lines)
 
 
-def parse_lines(note: bytes) -> dict[int, str]:
-    """Return texts by service position: why the service cannot start, where it was handed, what is asked."""
-    lines = (line.partition(" ") for line in note[1:].decode("utf-8", "replace").split("\n"))
-    return {int(position): text for position, _, text in lines if position.isdecimal()}
+def entry_fields(texts: Sequence[str]) -> Iterator[tuple[str, Any]]:
+    """Yield the fields of an `Entry` for one result of `texts_by_service`; an invalid number is left out."""
+    for (name, kind), text in zip((("file_digest", str), *_LINE_FIELDS.items()), texts):
+        if kind is str or (text.isdecimal() and len(text) <= _DIGITS_MAX):
+            yield name, text if kind is str else kind(int(text))
 
 
-def parse_times(note: bytes, count: int) -> list[int]:
-    """Return a number for each of `count` services, such as its file's time; 0 for each unknown number."""
-    times = [0] * count
-    for line in note[1:].decode("utf-8", "replace").split("\n"):
-        position, _, at = line.partition(" ")
-        is_valid = position.isdecimal() and at.isdecimal() and len(line) <= _LINE_MAX
-        if is_valid and int(position) < count:
-            times[int(position)] = int(at)
-    return times
-
-
-def _format_lines(values: Sequence[object]) -> str:
-    return "\n".join([f"{position} {value}" for position, value in enumerate(values) if value])
+def _format_lines(values: Iterable[object]) -> str:
+    return "\n".join([f"{at} {1 if value is True else value}" for at, value in enumerate(values) if value])
 
 
 @lru_cache(maxsize=16)
