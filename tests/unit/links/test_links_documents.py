@@ -72,10 +72,11 @@ def test_a_document_has_a_size_limit(sent):
 
 OLDER = """
 import pickle, sys
-from opensvc_hb.links.wire.codec import Opener
-keyring, link, datagrams = pickle.load(sys.stdin.buffer)
-opener = Opener(keyring, link, {}, "other")
-for result in map(opener.open, datagrams):
+sys.path.append("tests")
+from links_builders import KEYRING, make_link
+from opensvc_hb.links.codec_native import Opener
+opener = Opener(KEYRING, make_link(), {}, "other")
+for result in map(opener.open, pickle.load(sys.stdin.buffer)):
     print(type(result).__name__, bool(getattr(result, "table", None)))
 """
 
@@ -84,7 +85,7 @@ for result in map(opener.open, datagrams):
 def test_an_older_release_rejects_nothing_and_gets_each_table(sent, released_source):
     """Its own code opens the datagrams."""
     datagrams = [each for some in beats(sent, 8, with_table=True) for each in some]
-    given = pickle.dumps((KEYRING, LINK, datagrams))
+    given = pickle.dumps(datagrams)
     argv = [sys.executable, "-B", "-c", OLDER]
     done = subprocess.run(argv, input=given, cwd=released_source, capture_output=True, check=True, timeout=60)
     lines = done.stdout.decode().splitlines()
