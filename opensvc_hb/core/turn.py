@@ -24,6 +24,7 @@ from opensvc_hb.core.model.instance import (
 )
 from opensvc_hb.core.model.journal_entry import NO_FACTS, Facts
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase, is_stopping
+from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import (
     FROZEN,
@@ -57,6 +58,8 @@ ACK_PAUSE_SHARE = 0.5  # a follower sends no prompt ack within this share of the
 _AUTOMATIC_PROBES = frozenset({Purpose.ANNOUNCE, Purpose.PROBE, Purpose.REPAIR})
 # Purposes of actions that only probe or announce a service whose state is known.
 PROBE_PURPOSES = _AUTOMATIC_PROBES | {Purpose.FORCE_STOP}
+
+PLANNED_STOPS = frozenset({Purpose.OPERATOR, Purpose.SWITCHOVER, Purpose.TARGET, Purpose.LEAVE})
 
 ENDED_BY_GUARDIAN = frozenset({State.STARTED, State.STARTING, State.FROZEN_START})
 
@@ -239,6 +242,8 @@ class Turn:
         effects: list[fx.Effect] = []
         if self.must_persist:
             effects.append(fx.Persist(make_record(self.state)))
+        if self.config.has_priorities:
+            self.effects.sort(key=self._start_rank)
         effects.extend(self.effects)
         due = self.now >= self.state.next_beat_at
         # Silence would let a peer start a service that the agent is still probing here. So one beat goes out
@@ -253,6 +258,12 @@ class Turn:
         elif due:
             self.update(next_beat_at=self.now + self._pause_s())
         return self.state, effects
+
+    def _start_rank(self, effect: fx.Effect) -> float:
+        """Return a key that sorts starts after all other effects, and by their priority."""
+        if isinstance(effect, fx.RunAction) and effect.verb is ActionVerb.START:
+            return self.config.services[effect.service].priority
+        return float("-inf")
 
     def _pause_s(self) -> float:
         """Return the seconds until the next beat, if no event causes one earlier."""
@@ -329,6 +340,12 @@ def begin_stop(
     """Begin to stop an instance, which then gets the state `end_state`."""
     verb = stop_verb(turn, instance, purpose)
     instance = change_state(turn, instance, State.STOPPING, reason, rule, kind)
+    is_planned = purpose in PLANNED_STOPS and rule != "M15"
+    if is_planned and turn.config.relations.named(instance.service, RelationKind.CHILD):
+        # `related_moves.release_stops` begins it: the children may become STOPPING later in this turn.
+        action = RunningAction(turn.new_id(), verb, purpose, end_state, turn.now, checks_first=checks_first)
+        turn.put(replace(instance, action=replace(action, awaited_child="")))
+        return
     limit_s = turn.config.services[instance.service].stop_limit_s
     turn.run(
         instance, verb, purpose, end_state, limit_s, checks_first=checks_first and verb is ActionVerb.STOP

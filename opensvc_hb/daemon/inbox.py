@@ -64,10 +64,10 @@ class Inbox:
         self._wakeup = Wakeup()
         self._can_wait: Optional[Callable[[Item], bool]] = None  # true for items that wake nobody
 
-    def put(self, item: Item, /) -> None:
-        self._items.append(item)
+    def put(self, *items: Item) -> None:
+        self._items.extend(items)  # atomic, so one turn gets all of them
         can_wait = self._can_wait  # the event loop may reset it meanwhile
-        if can_wait is None or not can_wait(item):
+        if can_wait is None or not all(map(can_wait, items)):
             self._wakeup.notify()
 
     def take(self, timeout_s: float) -> list[Item]:

@@ -9,6 +9,7 @@ UP = ("STARTED", "FROZEN_START")  # the states of a service that runs
 
 RuleStatus = TypedDict("RuleStatus", {"id": str, "sentence": str})
 FenceAnswer = TypedDict("FenceAnswer", {"text": str, "asked_s_ago": Optional[float], "ok": bool})
+RelationStatus = TypedDict("RelationStatus", {"keyword": str, "service": str, "holds": bool, "text": str})
 MonitorStatus = TypedDict("MonitorStatus", {"rid": str, "answer": str, "detail": str, "rule": RuleStatus})
 Origin = TypedDict("Origin", {"since": str, "source": str, "is_lost": bool, "rule": str, "why": str})
 # A service's target; a freeze has no `word` and no `node`.
@@ -93,6 +94,7 @@ class ServiceStatus(TypedDict, total=False):
     monitored: list[MonitorStatus]
     checks: dict[str, str]  # the last result of each check here: up, down or unknown
     placement: Optional[RuleStatus]  # why it moves, stays, or is away from its first node; the ID may be ""
+    relations: list[RelationStatus]
     cannot_start: dict[str, str]  # for each node, why it could not start the service; "" if it could
 
 

@@ -11,12 +11,13 @@ import hashlib
 import json
 import os
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Optional
 
 from opensvc_hb.agent.config.keywords import Keyword
 from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, RESOURCE_KEYWORDS
+from opensvc_hb.agent.config.sections import BY_NAME, setting
+from opensvc_hb.agent.service.relations import read_relations
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.messages import FILE_DIGEST_CHARS
 from opensvc_hb.errors import ConfigurationError
@@ -30,7 +31,6 @@ _A_MONTH_S = 30 * 86400
 _TYPE = Keyword("type", "", kind=Kind.WORD)
 _NAME = Keyword("name", "", kind=Kind.WORD)
 _FAILBACK = Keyword("failback", "", seconds)
-_BY_NAME = {keyword.name: keyword for keyword in (*DEFAULT_KEYWORDS, *RESOURCE_KEYWORDS)}
 
 
 @dataclass(frozen=True)
@@ -66,9 +66,9 @@ def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
                 try:
                     limits_s.append(limit_s(config, keyword))
                 except ConfigurationError as error:
-                    limits_s.append(float(_BY_NAME[keyword].default))
+                    limits_s.append(float(BY_NAME[keyword].default))
                     first_error = first_error or str(error)
-            return Declaration(
+            declaration = Declaration(
                 str(_value(config, section, _NAME) or config.svcname),
                 config.svcname,
                 config.nodes,
@@ -79,7 +79,17 @@ def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
                 file_at=written_at(config),
                 failback_s=_value(config, section, _FAILBACK) or 0.0,  # `no` is not a number
             )
+            return with_relations(declaration, config)
     return None
+
+
+def with_relations(service: Declaration, config: ResolvedConfig) -> Declaration:
+    """Add the relations and the priority of a service's file; a wrong value prevents its start."""
+    try:
+        priority = setting(config, DEFAULT, "priority")
+        return replace(service, relations=read_relations(config), priority=priority)
+    except ConfigurationError as error:
+        return replace(service, obstacle=service.obstacle or str(error))
 
 
 def file_digest(config: ResolvedConfig) -> str:
@@ -113,12 +123,12 @@ def _is_active(config: ResolvedConfig, section: str) -> bool:
     if str(_value(config, section, _TYPE) or "").lower() != HEARTBEAT_TYPE:
         return False
     local_scopes = {"nodes", config.node}
-    if _value(config, DEFAULT, _BY_NAME["disable"]):
+    if _value(config, DEFAULT, BY_NAME["disable"]):
         return False
-    if local_scopes & set(_value(config, section, _BY_NAME["enable_on"]) or ()):
+    if local_scopes & set(_value(config, section, BY_NAME["enable_on"]) or ()):
         return True
-    disabled = _value(config, section, _BY_NAME["disable"])
-    return not disabled and not local_scopes & set(_value(config, section, _BY_NAME["disable_on"]) or ())
+    disabled = _value(config, section, BY_NAME["disable"])
+    return not disabled and not local_scopes & set(_value(config, section, BY_NAME["disable_on"]) or ())
 
 
 def _value(config: ResolvedConfig, section: str, keyword: Keyword) -> Any:
@@ -132,20 +142,3 @@ def _value(config: ResolvedConfig, section: str, keyword: Keyword) -> Any:
 
 def limit_s(config: ResolvedConfig, name: str) -> float:
     return float(setting(config, DEFAULT, name))
-
-
-def setting(config: ResolvedConfig, section: str, name: str) -> Any:
-    """Return the value or default of a keyword that all sections share; raises ConfigurationError."""
-    keyword = _BY_NAME[name]
-    entry = config.entry(section, keyword)
-    if entry is None:
-        return keyword.default
-    try:
-        value = keyword.convert(config.text(entry, keyword).text)
-    except ValueError as error:
-        problem = str(error)
-    else:
-        if not keyword.candidates or value in keyword.candidates:
-            return value
-        problem = f"'{value}' is none of {', '.join(keyword.candidates)}"
-    raise ConfigurationError(config.file.path, entry.line, f"{entry.section}.{entry.key}", problem)

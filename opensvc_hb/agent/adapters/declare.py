@@ -17,6 +17,7 @@ from opensvc_hb.agent.adapters.declaration import (
     is_disabled,
     limit_s,
     read_declaration,
+    with_relations,
     written_at,
 )
 from opensvc_hb.agent.config.names import duplicate_files, list_services, service_file
@@ -107,7 +108,8 @@ def declare(loader: Loader, lookup_s: float = LOOKUP_S) -> Declarations:
 
 def _with_resources(declaration: Declaration, service: Optional[Service], problems: list[str]) -> Declaration:
     """Add the resources' holdings and monitoring to a declaration; `problems` collects their errors."""
-    obstacle = "" if service is not None else problems[0] if problems else "its file cannot be read"
+    problems += [declaration.obstacle] if declaration.obstacle and not problems else []
+    obstacle = declaration.obstacle if service else problems[0] if problems else "its file cannot be read"
     checks = () if service is None else service.checks
     return replace(
         declaration,
@@ -235,7 +237,7 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: tuple[str, ...]) 
     """Return the declaration of a service whose name and nodes are in the `services` file, not in its own."""
     config = loader.resolved(svcname)
     service = loader.check_file(config.svcname, config.file).service
-    return Declaration(
+    declaration = Declaration(
         name,
         svcname,
         nodes,
@@ -249,6 +251,7 @@ def declare_as(loader: Loader, svcname: str, name: str, nodes: tuple[str, ...]) 
         replicates=replica_names(service),
         asks_ahead=has_prefetch(service),
     )
+    return with_relations(declaration, config)
 
 
 def _inactive_hb_errors(loader: Loader, config: ResolvedConfig) -> list[str]:

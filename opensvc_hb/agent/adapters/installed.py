@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any, Callable, Iterator, Sequence
 
 from opensvc_hb.agent.adapters import installed_commands
-from opensvc_hb.agent.adapters.declaration import setting
 from opensvc_hb.agent.adapters.installed_sections import monitoring_of, value_of
 from opensvc_hb.agent.adapters.installed_services import STATUS_S, AgentGone, InstalledServices
 from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.agent.config.sections import setting
 from opensvc_hb.agent.monitoring.resource_monitor import restart_until_up, run_prepare
 from opensvc_hb.agent.resource import ActionError, CommandResult
 from opensvc_hb.agent.run_tool import TimedOutError

@@ -8,12 +8,11 @@ import socket
 from pathlib import Path
 from typing import Callable, Iterator, Optional
 
-from opensvc_hb.agent.adapters.declaration import setting
 from opensvc_hb.agent.adapters.installed_commands import is_1_8
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.config.sections import KEYS
+from opensvc_hb.agent.config.sections import KEYS, setting
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.managers.systemd_unit import unit_and_triggered

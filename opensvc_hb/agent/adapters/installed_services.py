@@ -107,7 +107,7 @@ class InstalledServices:
         start_s, stop_s = limit_s(config, "start_timeout"), limit_s(config, "stop_timeout")
         digest, written_at = declaration.file_digest(config), declaration.written_at(config)
         service = Declaration(name, svcname, nodes, start_s, stop_s, file=digest, file_at=written_at)
-        return self._with_holdings(service, config)
+        return self._with_holdings(declaration.with_relations(service, config), config)
 
     def _require_agent(self) -> None:
         current = find_agent(self._root.top)

@@ -13,7 +13,7 @@ from opensvc_hb.agent.adapters.script_services import script_line
 from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.errors import HbError
-from opensvc_hb.node.installed_agent import Family, InstalledAgent
+from opensvc_hb.node.installed_agent import InstalledAgent
 from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import Configuration, Entry, Notice, read
 from opensvc_hb.parsing.values import Kind, parse_value
@@ -27,7 +27,6 @@ _DEFAULT_VALUES = {
     "rollback": ("", "true", "yes", "on", "1", "y", "t"),
 }
 _PLACEMENT = "the heartbeat starts, stops and moves the service without regard to it"
-_AT_START = "the agent refuses a start that breaks it, but the heartbeat chooses a node without regard to it"
 _LIMITS = "no limit is set: write it into the application's systemd unit"
 # What happens instead, by keyword. An installed agent obeys the keywords of the first table itself.
 _AGENT_KEYWORDS = {
@@ -37,7 +36,7 @@ _AGENT_KEYWORDS = {
 }
 _CLUSTER_KEYWORDS = {
     **dict.fromkeys(("topology", "cluster_type", "scale"), "the service runs on one node at a time"),
-    **dict.fromkeys(("parents", "children", "slaves", "placement", "constraints"), _PLACEMENT),
+    **dict.fromkeys(("slaves", "placement", "constraints"), _PLACEMENT),
 }
 
 
@@ -54,10 +53,6 @@ def unused_keys(root: Root, agent: Optional[InstalledAgent]) -> Iterator[Notice]
 def _behaviour(entry: Entry, agent: Optional[InstalledAgent]) -> str:
     """Return what happens instead of what a keyword asks for; "" if it is obeyed."""
     keyword = entry.keyword
-    if keyword.endswith("affinity"):
-        is_v2 = agent is not None and agent.family is Family.V2
-        is_checked = not keyword.startswith("soft") if is_v2 else keyword == "anti_affinity"
-        return _AT_START if agent is not None and is_checked else _PLACEMENT
     is_limit = keyword.startswith(("pg_", "container_cpu", "container_mem", "container_vmem"))
     behaviour = _LIMITS if is_limit else _AGENT_KEYWORDS.get(keyword, "")
     if behaviour and agent is not None and _supports(agent, keyword):

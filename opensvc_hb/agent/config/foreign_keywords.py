@@ -35,14 +35,14 @@ WITHOUT_EFFECT: Mapping[str, frozenset[str]] = {
         """docker_swarm_args docker_swarm_managers docker_swarm_token
         flex_primary flex_min_nodes flex_max_nodes flex_cpu_low_threshold flex_cpu_high_threshold
         flex_cpu_min_threshold flex_cpu_max_threshold drp_flex_primary svc_flex
-        anti_affinity affinity bwlimit cluster create_pg pkg_name prkey id drp_type
+        bwlimit cluster create_pg pkg_name prkey id drp_type
         pg_cpus pg_mems pg_cpu_shares pg_cpu_quota pg_mem_limit pg_vmem_limit pg_mem_oom_control
         pg_mem_swappiness pg_blkio_weight
         containerize container_cpus container_mems container_cpu_share container_cpu_shares
         container_mem_limit container_vmem_limit
         monitor_schedule status_schedule comp_schedule push_schedule resinfo_schedule
         lock_timeout rollback show_disabled presnap_trigger postsnap_trigger
-        orchestrate priority placement vm_name mon_schedule"""
+        orchestrate placement vm_name mon_schedule"""
     ),
     ANY: _word_set(
         """provision unprovision monitor_schedule
@@ -113,9 +113,8 @@ REFUSED: Mapping[str, Mapping[str, str]] = {
 # By the family of the section: keywords that came after 1.8.
 NEWER: Mapping[str, frozenset[str]] = {
     "DEFAULT": _word_set(
-        """parents children slaves scale scaler_slave constraints hard_affinity hard_anti_affinity
-        soft_affinity soft_anti_affinity flex_min flex_max flex_target container_data_dir registry_creds
-        stonith pool access aws aws_profile stat_timeout run_schedule"""
+        """slaves scale scaler_slave constraints flex_min flex_max flex_target container_data_dir
+        registry_creds stonith pool access aws aws_profile stat_timeout run_schedule"""
     ),
     ANY: _word_set(
         """standby restart_delay shared encap stat_timeout promote_rw check_read create_options schedule

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from typing import Any
 
 from opensvc_hb.agent.config import sync_schedule
 from opensvc_hb.agent.config.foreign_keywords import all_names
@@ -23,6 +24,8 @@ from opensvc_hb.agent.config.keywords import (
     scoped,
     words,
 )
+from opensvc_hb.agent.config.resolve import ResolvedConfig
+from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.parsing.ini import Keywords
 from opensvc_hb.parsing.values import Kind, seconds
 
@@ -85,6 +88,18 @@ def daemon_arguments(text: str) -> tuple[str, ...]:
         if owner is not None:
             raise ValueError(f"option {argument} is set by {owner}")
     return arguments
+
+
+def _relation(name: str, text: str, *aliases: str) -> Keyword:
+    """Declare a keyword that lists services; only `parents` and `children` may name a node."""
+
+    def convert(value: str) -> tuple[str, ...]:
+        for word in value.split():
+            if not re.fullmatch(r"[\w.-]+" if name.endswith("affinity") else r"[\w.-]+(@[\w.-]+)?", word):
+                raise ValueError(f"'{word}' is not the plain name of a service, such as db")
+        return words(value)
+
+    return scoped(name, text, convert=convert, default=(), kind=Kind.WORDS, aliases=aliases)
 
 
 # The keywords of [DEFAULT] that have an effect here, except those common to all resources.
@@ -206,6 +221,13 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         default=2,
     ),
     scoped("move_window", "Seconds for which a move counts.", convert=seconds, default=3600.0),
+    _relation("parents", "Services that must be up, on any node, before this one starts; db@n1: up on n1."),
+    _relation("children", "Services that must stop before this one is stopped or switched."),
+    _relation("hard_affinity", "Services that this one follows: it runs only on their node.", "affinity"),
+    _relation("hard_anti_affinity", "Services on whose node this one must not run.", "anti_affinity"),
+    _relation("soft_affinity", "Services on whose node this one prefers to start."),
+    _relation("soft_anti_affinity", "Services on whose node this one prefers not to start."),
+    Keyword("priority", "Of starts that are due together, the smallest goes first.", integer, default=100),
     *sync_schedule.KEYWORDS,
 )
 
@@ -357,3 +379,22 @@ KEYS = Keywords(
     keywords=all_names().union(*((keyword.name, *keyword.aliases) for keyword in _ALL)),
     prose=PROSE,
 )
+
+BY_NAME = {keyword.name: keyword for keyword in (*DEFAULT_KEYWORDS, *RESOURCE_KEYWORDS)}
+
+
+def setting(config: ResolvedConfig, section: str, name: str) -> Any:
+    """Return the value or default of a keyword that all sections share; raises ConfigurationError."""
+    keyword = BY_NAME[name]
+    entry = config.entry(section, keyword)
+    if entry is None:
+        return keyword.default
+    try:
+        value = keyword.convert(config.text(entry, keyword).text)
+    except ValueError as error:
+        problem = str(error)
+    else:
+        if not keyword.candidates or value in keyword.candidates:
+            return value
+        problem = f"'{value}' is none of {', '.join(keyword.candidates)}"
+    raise ConfigurationError(config.file.path, entry.line, f"{entry.section}.{entry.key}", problem)

@@ -17,8 +17,10 @@ from pathlib import Path
 from typing import Callable, ContextManager, Sequence
 
 from opensvc_hb.agent.config.names import NOT_SERVICES, SUFFIXES, is_service_name, service_file
+from opensvc_hb.agent.config.resolve import ResolvedConfig
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.relations import relation_errors
 from opensvc_hb.agent.service.writable_programs import find_password
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
@@ -147,9 +149,12 @@ def mode_for(text: str, path: Path, mode: int) -> int:
 
 
 def require_valid(loader: Loader, svcname: str, path: Path, text: str) -> None:
-    result = loader.check_text(svcname, path, text)
-    if result.errors:
-        raise RefusedTextError(path, result.errors)
+    errors = loader.check_text(svcname, path, text).errors
+    if not errors:
+        config = ResolvedConfig(parse(text, str(path), KEYS), svcname, loader.node, loader.cluster_nodes)
+        errors = list(relation_errors(loader, config))
+    if errors:
+        raise RefusedTextError(path, errors)
 
 
 def split_parameter(parameter: str) -> tuple[str, str]:

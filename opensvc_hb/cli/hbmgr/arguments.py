@@ -35,7 +35,7 @@ VERBS: Mapping[str, str] = {
     "giveback": "move a service to the first of its nodes that can take it",
 }
 
-# Verbs that apply to a service on all its nodes; they have no --force.
+# Verbs that apply to a service on all its nodes; only `off` has --force.
 TARGET_VERBS = ("on", "off", "hold", "retry")
 
 EPILOGUE = """\
@@ -222,6 +222,7 @@ def _add_service(add: AddCommandParser) -> None:
         "--check", action="append", default=[], metavar="COMMAND", help="exits with 0 on a fit node"
     )
     new.add_argument("--failback", metavar="SECONDS", help="after which it returns to its first node")
+    new.add_argument("--after", action="append", default=[], metavar="SVC", help="start it after that one")
     new.add_argument("--start", action="store_true", help="start it, too")
     new.add_argument("--dry-run", action="store_true", help="show the file and the steps; write nothing")
     remove = add("remove", "stop a service on all nodes and remove its file; its data stay")
@@ -234,7 +235,7 @@ def _add_service(add: AddCommandParser) -> None:
         verb = add(name, text)
         verb.add_argument("services", nargs="?", metavar="SVC[,SVC...]", help="service names or hb names")
         verb.add_argument("--all", action="store_true", help="every service of this node")
-        if name in TARGET_VERBS:
+        if name in TARGET_VERBS and name != "off":
             verb.set_defaults(force=False)
         else:
             verb.add_argument("--force", action="store_true", help="do it although it is refused as unsafe")

@@ -308,6 +308,7 @@ def detail_texts(
         for resource in service.get("monitored", ())
         if resource["rule"]["id"] != RESOURCE_UP_RULE
     ]
+    texts += [relation["text"] for relation in service.get("relations", ())]
     if action := own.get("action"):
         texts.append(_action_text(action))
     if not own.get("confirmed", True):

@@ -18,6 +18,7 @@ from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import CommandGiven, Order, PeerConfirmedDead
 from opensvc_hb.core.model.instance import Instance, Purpose
 from opensvc_hb.core.model.node_state import Liveness, Peer
+from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import FAILED, ActionVerb, State, Verb
 from opensvc_hb.core.queries.owners import rivals
@@ -53,8 +54,9 @@ def enqueue(turn: Turn, order: Order) -> None:
 def run_ready(turn: Turn) -> None:
     """Carry out the orders, except those that must wait."""
     deferred: list[Order] = []
-    for order in turn.state.deferred_orders:
-        if turn.state.phase in UNDECIDED_PHASES or _must_wait(turn, order):
+    ranks = turn.config.relations.stop_order  # children first, so that their parents find them stopping
+    for order in sorted(turn.state.deferred_orders, key=lambda it: ranks.get(getattr(it, "service", ""), -1)):
+        if turn.state.phase in UNDECIDED_PHASES or _must_wait(turn, order, deferred):
             deferred.append(order)
         elif isinstance(order, PeerConfirmedDead):
             instance_commands.confirm_dead(turn, order)
@@ -77,15 +79,25 @@ def _drop_superseded(turn: Turn, deferred: list[Order], newer: CommandGiven) -> 
     return remaining
 
 
-def _must_wait(turn: Turn, order: Order) -> bool:
+def _awaits_child(turn: Turn, order: CommandGiven, deferred: list[Order]) -> bool:
+    """Tell whether the same command for a child is deferred, or the child's `off` has no result yet."""
+    for _, child, _ in () if order.force else turn.config.relations.named(order.service, RelationKind.CHILD):
+        verbs = [it.verb for it in deferred if isinstance(it, CommandGiven) and it.service == child]
+        waiters = turn.instances[child].pending if child in turn.instances else ()
+        if order.verb in verbs or any(order.verb is waiter.verb is Verb.OFF for waiter in waiters):
+            return True
+    return False
+
+
+def _must_wait(turn: Turn, order: Order, deferred: list[Order]) -> bool:
     if isinstance(order, PeerConfirmedDead):
         peer = turn.peers.get(order.node)
         return peer is not None and not order.force and _may_be_unheard(turn, peer)
     instance = turn.instances.get(order.service)
     if instance is None:
         return False
-    is_cancelling = _cancel_restart(turn, instance, order.verb)
-    return is_cancelling or not (
+    is_blocked = _cancel_restart(turn, instance, order.verb) or _awaits_child(turn, order, deferred)
+    return is_blocked or not (
         instance.verified and _lease_is_known(turn, instance) and _peers_are_known(turn, instance, order)
     )
 

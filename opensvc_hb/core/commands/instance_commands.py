@@ -38,14 +38,15 @@ from opensvc_hb.core.peers.fencing import declare_dead
 from opensvc_hb.core.peers.openha_peer import never_starts
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.ranking import ranked_nodes
+from opensvc_hb.core.queries.relations import describe, nodes_in, unmet
 from opensvc_hb.core.queries.silence_times import unreadable_until
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import refusal, thaw_hint, why_no_candidate, why_not_on
+from opensvc_hb.core.rules.related import START_RULES
 from opensvc_hb.core.rules.situation import Verdict
-from opensvc_hb.core.services import remote_switch
+from opensvc_hb.core.services import related_moves, remote_switch
 from opensvc_hb.core.services.agent_freeze import AGENT_FREEZE, is_frozen
 from opensvc_hb.core.services.negotiation import make_offer, matching_rule, start
-from opensvc_hb.core.services.switchover import begin_move
 from opensvc_hb.core.services.target_sync import freeze_of, frozen_by_target
 from opensvc_hb.core.storage.reservations import keep_frozen, lost_disks, merge_freezes, peer_may_hold
 from opensvc_hb.core.turn import GOAL_STATES, Turn, begin_stop, change_state
@@ -71,6 +72,9 @@ def run_command(turn: Turn, event: CommandGiven) -> None:
     turn.journal(event.service, "operator", f"{event.verb.value} by {who}", event.reason, facts=facts)
     if turn.is_stopping:
         _refuse(turn, event, ExitCode.REFUSED, "this daemon is stopping")
+        return
+    if children := _blocking_children(turn, instance, event):
+        _refuse(turn, event, ExitCode.REFUSED, f"it keeps running, because {children}")
         return
     if event.verb in TARGET_VERBS:
         target_commands.set_target(turn, instance, event)
@@ -105,6 +109,18 @@ def run_command(turn: Turn, event: CommandGiven) -> None:
             turn.reply(event.command_id, ExitCode.DONE, text)
             return
     _VERB_HANDLERS[event.verb](turn, turn.cancel_probe(instance), event)
+
+
+def _blocking_children(turn: Turn, instance: Instance, event: CommandGiven) -> str:
+    """Return which running children forbid a stop, with the remedy; "" if none does."""
+    state, name, is_off = turn.current(), instance.service, event.verb is Verb.OFF
+    if event.force or not (is_off or event.verb in (Verb.STOP, Verb.FREEZE_STOP)):
+        return ""
+    children = related_moves.running_children(state, [name])
+    if is_off:
+        children = [child for child in children if not target_commands.is_off(turn, child.other)]
+    runs = nodes_in(state, name) if is_off else instance.state is State.STARTED
+    return related_moves.children_text(state, name, children, event.verb.value) if runs else ""
 
 
 def _target_conflict(instance: Instance, verb: Verb) -> str:
@@ -264,6 +280,9 @@ def _switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     if instance.state in (State.STOPPED, State.FROZEN_STOP) and instance.switchover.until is None:
         _switch_remote(turn, instance, event)
         return
+    if (instance.state, instance.since, instance.switchover.rule_id) == (State.STOPPING, turn.now, "R11"):
+        _add_waiter(turn, instance, event)  # the same command has just moved a service that it is tied to
+        return
     if instance.state is not State.STARTED or instance.action is not None:
         _refuse_for_state(turn, instance, event)
         return
@@ -272,12 +291,13 @@ def _switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         return
     why = why_not_on(turn.current(), instance.service, event.to, event.force) if event.to else ""
     why_none = "" if event.to else why_no_candidate(turn.current(), instance.service, event.force)
-    if why or why_none:
-        why = why or f"since nobody could take it: {why_none}"
+    to, why_tied = related_moves.destination(turn.current(), instance.service, event.to, event.force)
+    if why or why_none or why_tied:
+        why = why or (f"since nobody could take it: {why_none}" if why_none else f"because {why_tied}")
         _refuse(turn, event, ExitCode.REFUSED, f"it stays here, {why}")
         return
     instance = _add_waiter(turn, instance, event)
-    begin_move(turn, instance, event.to, _command_text(event), kind="operator", force=event.force)
+    related_moves.move_group(turn, instance, to, _command_text(event), force=event.force)
 
 
 def _giveback(turn: Turn, instance: Instance, event: CommandGiven) -> None:
@@ -289,6 +309,8 @@ def _giveback(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         if node == runs_on:
             break
         why = remote_switch.switch_obstacle(turn, instance, node)
+        if relation := unmet(turn.current(), name, node):  # a follower has no first node of its own
+            why = f"not on {node}: {describe(turn.current(), relation)}"
         if not why:
             _switch(turn, instance, replace(event, verb=Verb.SWITCH, to=node, reason=reason))
             return
@@ -306,6 +328,10 @@ def _start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         _refuse_for_state(turn, instance, event)
         return
     rule = matching_rule(turn.current(), instance, turn.now)
+    if event.force and rule.id in START_RULES:
+        turn.journal(instance.service, "operator", START_RULES["R9"], rule.sentence, "R9")
+        instance = next_start.ignore_relations(instance)
+        rule = matching_rule(turn.current(), instance, turn.now)
     if rule.id == "U7":
         instance = next_start.request_takeover(instance)
         rule = matching_rule(turn.current(), instance, turn.now)

@@ -20,6 +20,7 @@ from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.remedy import command_for_peer
 from opensvc_hb.core.queries.summarise import failed_resources_text, resources_up
 from opensvc_hb.core.queries.takeover_candidates import could_take, may_report, refusal, thaw_hint
+from opensvc_hb.core.rules.related import START_RULES
 from opensvc_hb.core.rules.situation import Verdict
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.services.target_sync import apply_target, frozen_by_target
@@ -74,7 +75,14 @@ def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     service = turn.config.services[name]
     limit_s = AWAITED_ATTEMPTS * (service.start_limit_s + service.stop_limit_s)
     waiter = Waiter(event.command_id, event.verb, deadline=turn.now + limit_s)
+    instance = next_start.end_waits(instance) if service.relations else instance
     turn.put(replace(instance, pending=(*instance.pending, waiter)))
+
+
+def is_off(turn: Turn, name: str) -> bool:
+    """Tell whether a service of this node has the target off."""
+    target = turn.instances[name].target if name in turn.instances else None
+    return target is not None and target.state is TargetState.OFF
 
 
 def progress(turn: Turn, name: str) -> None:
@@ -215,7 +223,8 @@ def _on_reply(turn: Turn, instance: Instance, states: Mapping[str, State]) -> Op
         if instance.freeze is not None and instance.freeze.who == FROZEN_BY_AGENT:
             return ExitCode.REFUSED, f"target on, but frozen {thaw_hint(turn.config.services[name].svcname)}"
         return ExitCode.REFUSED, f"target on, but frozen here{_frozen_by(instance)}: hbmgr unfreeze {name}"
-    if rule.verdict is not Verdict.HOLD or rule.id in _TRANSIENT_RULE_IDS:
+    is_transient = rule.id in _TRANSIENT_RULE_IDS or (rule.id in START_RULES and not rule.alarm)
+    if rule.verdict is not Verdict.HOLD or is_transient:
         return None
     blocker = obstacle(turn.config.services[name], instance) if rule.when.obstructed else ""
     why = f"{rule.sentence} (rule {rule.id}){f': {blocker}' if blocker else ''}"

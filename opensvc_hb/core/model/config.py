@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Mapping, Sequence
 
+from opensvc_hb.core.model.relations import DEFAULT_PRIORITY, SOFT, Relation, RelationGraph, make_graph
 from opensvc_hb.core.model.states import Role
 
 
@@ -174,11 +175,14 @@ class Service:
     required_checks: tuple[str, ...] = ()  # the IDs of the checks that are not optional
     check_timeout_s: float = 0.0  # the longest timeout of a check; 0 without checks
     failback_s: float = 0.0  # 0 for no failback
+    relations: tuple[Relation, ...] = ()  # as its file states them; `Config.relations` has those in force
+    priority: int = DEFAULT_PRIORITY  # of starts that are due together, the smallest goes first
 
     @property
     def has_start_order(self) -> bool:
         """Whether a node lets better nodes start first; otherwise the offers of the two nodes decide."""
-        return len(self.nodes) > 2 or bool(self.required_checks)
+        has_soft = any(relation.kind in SOFT for relation in self.relations)
+        return len(self.nodes) > 2 or bool(self.required_checks) or has_soft
 
     def role(self, node: str) -> Role:
         return Role.PRIMARY if self.nodes[0] == node else Role.SECONDARY
@@ -229,6 +233,15 @@ class Config:
     def replicated(self) -> tuple[str, ...]:
         """The services whose data are copied to another node, by hb name."""
         return tuple(name for name, service in self.services.items() if service.replicates)
+
+    @cached_property
+    def relations(self) -> RelationGraph:
+        written = {name: service.relations for name, service in self.services.items() if service.relations}
+        return make_graph(written, {service.svcname: name for name, service in self.services.items()})
+
+    @cached_property
+    def has_priorities(self) -> bool:
+        return any(service.priority != DEFAULT_PRIORITY for service in self.services.values())
 
     @cached_property
     def longest_timeout_s(self) -> float:

@@ -104,6 +104,9 @@ class RunningAction:
     # of a start that has ended well, what is not up yet, for people; it has time `until` then
     unready: str = ""
     ready_by: Optional[float] = None
+    # of a parent's stop that no worker has yet: the child that stops first; "" until that is known
+    awaited_child: Optional[str] = None
+    checks_first: bool = False  # of such a stop: see `RunAction`
 
 
 @dataclass(frozen=True)
@@ -149,7 +152,8 @@ class NextStart:
 
     offer: Optional[Offer] = None  # our request for the peers' permission; set only in START_READY
     takeover_requested: bool = False  # an operator's consent for `takeover = ask`; cleared by the start
-    waits_for: tuple[tuple[str, float], ...] = ()  # the nodes that go first, each with its deadline
+    ignores_relations: bool = False  # an operator's `start --force`; it lasts for one offer
+    waits_for: tuple[tuple[str, float], ...] = ()  # the nodes that go first, or R1 to R4, with deadlines
     paused_until: Optional[float] = None  # the end of the pause after a permitted start could not begin
     failure: Optional[StartFailure] = None  # the consecutive failed starts, which decide the next retry
     last_error: Optional[str] = None  # the message of the last failed start; stored until a start succeeds

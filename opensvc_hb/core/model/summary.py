@@ -44,6 +44,7 @@ class Summary:
     guarded: tuple[tuple[str, str], ...] = ()
     ending: tuple[str, ...] = ()  # instances that need the lease and are stopping
     being_probed: tuple[str, ...] = ()  # instances with a running action of `PROBING_ACTIONS`
+    queued_stops: tuple[str, ...] = ()  # instances whose stop waits for their children
     offering: tuple[str, ...] = ()  # instances with an open offer
     handing: tuple[str, ...] = ()  # instances that are being switched to another node
     moving: tuple[str, ...] = ()  # instances with a `Move`

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.queries.relations import unmet_preferences
 from opensvc_hb.core.queries.takeover_candidates import could_take, failed_check
 
 
@@ -16,13 +17,15 @@ class Rank(NamedTuple):
     """A node's rank for a service; the smallest is the best. The fields are in their order of precedence."""
 
     is_unfit: bool  # a check of the service fails on the node
+    unmet_preferences: int  # the soft relations that the node does not fulfil
     position: int  # the node's place in `nodes`
 
 
 def rank(state: NodeState, name: str, node: str, first: int = 0) -> Rank:
     """Return a node's rank; the list of nodes is read as a circle that begins at the index `first`."""
     nodes = state.config.services[name].nodes
-    return Rank(bool(failed_check(state, name, node)), (nodes.index(node) - first) % len(nodes))
+    position = (nodes.index(node) - first) % len(nodes)
+    return Rank(bool(failed_check(state, name, node)), unmet_preferences(state, name, node), position)
 
 
 def ranked_nodes(state: NodeState, name: str, first: int = 0) -> list[str]:

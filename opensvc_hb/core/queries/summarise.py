@@ -154,6 +154,7 @@ def _groups(state: NodeState, instance: Instance) -> dict[str, Any]:
         "guarded": guarded,
         "ending": guarded and instance.state is State.STOPPING,
         "being_probed": instance.action is not None and instance.action.verb in PROBING_ACTIONS,
+        "queued_stops": instance.action is not None and instance.action.awaited_child is not None,
         "offering": instance.next_start.offer is not None,
         "handing": instance.switchover.until is not None,
         "requesting": instance.switchover.request is not None,

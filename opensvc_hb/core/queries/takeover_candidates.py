@@ -15,6 +15,7 @@ from opensvc_hb.core.model.instance import Instance, obstacle
 from opensvc_hb.core.model.messages import UNABLE_MARKS, Entry
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.states import FAILED, FROZEN, State
+from opensvc_hb.core.queries.relations import excluded_by_relation
 from opensvc_hb.core.queries.remedy import command_for_peer
 from opensvc_hb.core.queries.summarise import lease_block
 
@@ -66,7 +67,7 @@ def _standby(state: NodeState, _name: str, node: str) -> str:
 
 
 # Each takes a service's name and a node, and returns why the service must not start there, or "".
-_EXCLUSIONS: tuple[Callable[[NodeState, str, str], str], ...] = (_standby,)
+_EXCLUSIONS: tuple[Callable[[NodeState, str, str], str], ...] = (_standby, excluded_by_relation)
 
 
 def exclusion(state: NodeState, name: str, node: str) -> str:

@@ -16,4 +16,9 @@ PLACEMENT_RULES = {
     "A6": "failback: the service returns once an earlier node that was away has been ready for long enough",
     "A7": "the service's file differs on the earlier node: there is no failback",
     "A8": "a start has failed on the earlier node: no other service returns there until that is repaired",
+    "R7": "the service that it follows is up on another node: it moves there when that node can take it",
+    "R8": "a service that it must avoid is up here: it moves as soon as another node can take it",
+    "R10": "a running child, or another relation, keeps the service from stopping or moving",
+    "R11": "services that hard_affinity ties together move in one step to one node",
+    "R12": "a planned stop begins when the service's children on this node have stopped",
 }

@@ -21,10 +21,12 @@ from opensvc_hb.core.peers import duplicate_node, fencing, openha_peer
 from opensvc_hb.core.peers.membership import PERMISSION_SHARE
 from opensvc_hb.core.queries.health import summary
 from opensvc_hb.core.queries.owners import lists_same_nodes, rivals
+from opensvc_hb.core.queries.relations import unmet_preferences
 from opensvc_hb.core.queries.standby import runs_nowhere
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.rules import retry
+from opensvc_hb.core.rules.related import START_RULES, relation_rule, wait_limit_s
 from opensvc_hb.core.rules.situation import (
     LeaseLoss,
     Precedence,
@@ -208,12 +210,20 @@ def matching_rule(state: NodeState, instance: Instance, now: float) -> Rule:
     if not rules:
         rules.append(decide(_postpone_retry(_local_situation(state, instance, now))))
     rule = strictest(rules)
-    if rule.verdict in _START_VERDICTS and instance.state in IDLE:
+    if rule.verdict not in _START_VERDICTS or instance.next_start.ignores_relations:
+        return rule
+    if instance.service in state.config.relations.of and (related := relation_rule(state, instance, now)):
+        return related
+    if instance.state in IDLE:
         first = start_order.preceding_peer(state, instance, now)
         if first is not None:
-            return _with_node(
-                decide(replace(situation(state, instance, first, now), peer_first=True)), first.node
+            rule = decide(replace(situation(state, instance, first, now), peer_first=True))
+            own, theirs = (
+                unmet_preferences(state, instance.service, n) for n in (state.config.node, first.node)
             )
+            if rule.when.peer_first and theirs < own:
+                rule = replace(rule, id="R5", sentence=START_RULES["R5"])
+            return _with_node(rule, first.node)
     return rule
 
 
@@ -247,7 +257,8 @@ def apply_verdict(turn: Turn, name: str) -> None:
         instance = turn.put_quiet(next_start.pause(instance, None))
     if rule.verdict is Verdict.START:
         start(turn, instance, rule.sentence, rule.id)
-        turn.dirty.discard(name)  # the service has just been started: no need to evaluate it again
+        if name not in turn.config.relations.neighbours:
+            turn.dirty.discard(name)  # the service has just been started: no need to evaluate it again
     elif rule.verdict is Verdict.KEEP:
         target_sync.freeze_for_target(turn, instance, rule)
     elif rule.verdict is Verdict.LIFT:
@@ -279,10 +290,17 @@ def _note_hold(turn: Turn, instance: Instance, rule: Rule) -> None:
     """Record the row that blocks a service; journal a new row if it is an alarm or prevents a start."""
     if rule.id == "H2" and not instance.contested:
         instance = turn.put(replace(instance, contested=True))
+    is_related = rule.id in ("R1", "R2", "R3", "R4")
+    if is_related and rule.id not in dict(instance.next_start.waits_for):
+        until = turn.now + wait_limit_s(turn.config, instance.service, rule.id)
+        instance = turn.put_quiet(next_start.wait_for(instance, rule.id, until))
+    elif rule.id == "S4" != instance.holding_rule_id and instance.service in turn.config.relations.of:
+        instance = next_start.end_waits(instance)
     # A retried claim is not journaled again until its result changes.
     is_retry = rule.when.proof in _PROOF_PENDING and instance.holding_rule_id in (CLAIM_REFUSED, NOT_FENCED)
-    if rule.id != instance.holding_rule_id and not is_retry:
-        instance = turn.put_quiet(replace(instance, holding_rule_id=rule.id))
+    held = f"{rule.id} alarm" if is_related and rule.alarm else rule.id  # such a wait may become an alarm
+    if held != instance.holding_rule_id and not is_retry:
+        instance = turn.put_quiet(replace(instance, holding_rule_id=held))
         if rule.verdict is Verdict.HOLD and (rule.alarm or instance.state in (State.STOPPED, State.UNKNOWN)):
             kind = "alarm" if rule.alarm else "hold"
             problems = summary(unmonitored_problems(turn.config.services[instance.service], instance))

@@ -16,7 +16,7 @@ from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries import standby
 from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.rules.placement_rules import PLACEMENT_RULES
-from opensvc_hb.core.services import checks, failback, resource_monitor, switchover
+from opensvc_hb.core.services import checks, failback, related_moves, resource_monitor
 from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.core.turn import Turn, decision_inputs
 
@@ -24,6 +24,7 @@ from opensvc_hb.core.turn import Turn, decision_inputs
 # evaluation of a running service.
 _PLANNERS: tuple[Callable[[NodeState, Instance], Optional[Move]], ...] = (
     standby.plan_move,
+    related_moves.plan,
     checks.plan,
     failback.plan,
 )
@@ -40,6 +41,8 @@ def wanted_move(state: NodeState, instance: Instance, now: float) -> Optional[Mo
     is_on = instance.target is None or instance.target.state is TargetState.ON
     if not is_on or matching_rule(state, instance, now).id not in resource_monitor.RUNNING_RULE_IDS:
         return None
+    if move.to and name in state.config.relations.neighbours:
+        move = related_moves.adjusted(state, name, move)
     moves_max = state.config.services[name].monitoring.moves_max
     if move.to and move.is_counted and resource_monitor.moves_count(state, instance, now) >= moves_max:
         return Move("A1", f"{move.text}: it stays, because max_moves is used up", is_alarm=True)
@@ -67,7 +70,7 @@ def progress(turn: Turn, name: str) -> None:
     # A node that is merely not timed out yet may be dead.
     if is_due(turn, move) and resource_monitor.is_fresh(turn.peers[move.to], turn.now):
         instance = resource_monitor.count_move(turn, instance) if move.is_counted else instance
-        switchover.begin_move(turn, instance, move.to, f"{move.text}: switch to {move.to}", move.rule_id)
+        related_moves.move_group(turn, instance, move.to, f"{move.text}: switch to {move.to}", move.rule_id)
     elif not is_same:
         text = f"{move.text}: it moves to {move.to} in {move.delay_s:.0f} s" if move.to else move.text
         kind, inputs = "alarm" if move.is_alarm else "hold", decision_inputs(turn, instance)

@@ -18,7 +18,7 @@ from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import State, Verb
 from opensvc_hb.core.model.target import TargetState, one_line
 from opensvc_hb.core.queries.takeover_candidates import refusal, start_obstacles, why_not_on
-from opensvc_hb.core.services import switchover
+from opensvc_hb.core.services import related_moves, switchover
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
 
@@ -71,9 +71,10 @@ def _handle_request(turn: Turn, instance: Instance, peer: Peer) -> None:
     is_blocked = instance.target is not None and instance.target.state is not TargetState.ON
     why = refusal(turn.state, name) or why_not_on(turn.current(), name, to)
     why = why or ("its target is not on" if is_blocked else "")
+    why = why or related_moves.destination(turn.current(), name, to)[1]
     turn.journal(name, "operator", text, why and f"refused: {why}", facts=Facts(peer.node, "switch", who=who))
     if not why:
-        switchover.begin_move(turn, instance, to, text, kind="operator")
+        related_moves.move_group(turn, instance, to, text)
 
 
 def _track_request(turn: Turn, instance: Instance, request: SwitchRequest) -> None:

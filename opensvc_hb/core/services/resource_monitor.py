@@ -33,6 +33,7 @@ from opensvc_hb.core.model.monitored_resources import (
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ActionVerb, ProbeStatus, State
+from opensvc_hb.core.queries.relations import unmet
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import TakeoverReadiness, candidates
 from opensvc_hb.core.rules.monitor_table import (
@@ -91,10 +92,11 @@ def best_readiness(state: NodeState, service: str, now: float) -> TakeoverReadin
     """Return the best readiness of any other node to take a service over now."""
     # A node that has just acknowledged our beat is alive. A node that is merely not yet timed out may be
     # dead, and a service that we froze here for it would run nowhere.
-    matches = [
-        candidate.readiness if is_fresh(state.peers[candidate.node], now) else TakeoverReadiness.UNHEARD
-        for candidate in candidates(state, service)
-    ]
+    matches = []
+    for candidate in candidates(state, service):
+        # The monitor moves this service only, so its relations must hold on the other node already.
+        level = TakeoverReadiness.EXCLUDED if unmet(state, service, candidate.node) else candidate.readiness
+        matches.append(level if is_fresh(state.peers[candidate.node], now) else TakeoverReadiness.UNHEARD)
     return next((level for level in TakeoverReadiness if level in matches), TakeoverReadiness.NOBODY)
 
 

@@ -28,6 +28,15 @@ def request_takeover(instance: Instance, is_requested: bool = True) -> Instance:
     return replace(instance, next_start=replace(instance.next_start, takeover_requested=is_requested))
 
 
+def ignore_relations(instance: Instance) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, ignores_relations=True))
+
+
+def end_waits(instance: Instance) -> Instance:
+    """Forget the waits and the force of a start: another node has made it, or it is ordered again."""
+    return replace(instance, next_start=replace(instance.next_start, waits_for=(), ignores_relations=False))
+
+
 def request_retry(instance: Instance, is_requested: bool = True) -> Instance:
     return replace(instance, next_start=replace(instance.next_start, retry_requested=is_requested))
 
@@ -57,6 +66,7 @@ def in_state(instance: Instance, state: State) -> NextStart:
         start,
         offer=start.offer if state is State.START_READY else None,
         takeover_requested=start.takeover_requested and state in _KEEPS_CONSENT,
+        ignores_relations=start.ignores_relations and state is State.START_READY,
         waits_for=(),
         retry_requested=start.retry_requested and {instance.state, state} <= UP,
         failure=start.failure if state in _KEEPS_FAILURE else None,

@@ -40,6 +40,7 @@ ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
     services.resource_problems,
     services.missing_prerequisites,
     services.frozen_everywhere,
+    services.ignored_relations,
     disks.stopped_for_disks,
     disks.taken_by_foreign_host,
     disks.unreserved_disks,

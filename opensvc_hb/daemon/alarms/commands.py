@@ -55,6 +55,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
     NOT_FENCED: _ONLY_IF_DEAD,
     "U20": _ONLY_IF_DEAD,
     "U14": (_ONLY_IF_DEAD[0], f"{_ONLY_IF_DEAD[1]} --force"),
+    **dict.fromkeys(("R1", "R2", "R3"), ("to start it anyway:", "hbmgr start {name} --force")),
     "U15": ("repair the link that fails:", "hbmgr links"),
     "Y3": ("to start it here:", "hbmgr online"),
 }
@@ -62,6 +63,7 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
 
 # Rules whose sentence ends with advice; the command replaces that part.
 _RULES_WITH_ADVICE = frozenset({"H3", "D3", "D12", "D13", "O6", "O7", "O15", "O9", "S5", "U7", "U15", "U20"})
+_RULES_WITH_ADVICE |= {"R1", "R2", "R3"}
 
 
 def or_confirm_dead(problem: str, *peers: str) -> Advice:

@@ -7,10 +7,12 @@ from typing import Any, Iterator, Mapping
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.instance import Instance
 from opensvc_hb.core.model.node_state import NodeState, Phase
+from opensvc_hb.core.model.relations import CIRCLE_TEXT
 from opensvc_hb.core.model.states import Avail, ProbeStatus, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.health import AgentStatus, alarms_of, check_text, probes_of, summary
 from opensvc_hb.core.queries.owners import listed_peers
+from opensvc_hb.core.queries.relations import is_unknown
 from opensvc_hb.core.queries.takeover_candidates import candidates
 from opensvc_hb.core.rules.retry import is_consecutive
 from opensvc_hb.core.rules.running import RETRY_LATER
@@ -191,6 +193,18 @@ def frozen_everywhere(inputs: AlarmInput) -> Iterator[Alarm]:
             if all(peer.state_of(name) is State.FROZEN_STOP for peer in takers):
                 problem = "its target is on, but it is frozen on all its nodes; to start it here:"
                 yield Alarm("frozen-everywhere", problem, f"hbmgr unfreeze {name}", name)
+
+
+def ignored_relations(inputs: AlarmInput) -> Iterator[Alarm]:
+    """Report circles, unknown names, and nodes that obey no relation."""
+    state, graph = inputs.state, inputs.state.config.relations
+    found = [(circle[0], circle[1], CIRCLE_TEXT.format(" -> ".join(circle))) for circle in graph.circles]
+    for name, relations in graph.of.items():
+        unknown = {other for _, other, _ in relations if is_unknown(state, other)}
+        found += [(name, it, f"no node has a heartbeat service {it}: correct the name") for it in unknown]
+        found += [(name, p.node, f"{p.node} runs OpenHA") for p in listed_peers(state, name) if p.is_openha]
+    for name, subject, why in sorted(found):
+        yield Alarm("relation-ignored", f"a relation is ignored: {why}", service=name, subject=subject)
 
 
 def without_a_file(inputs: AlarmInput) -> Iterator[Alarm]:

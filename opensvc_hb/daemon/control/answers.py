@@ -247,6 +247,7 @@ class RequestHandler:
         collector = _Collector(len(names), reply)
         if not names:
             collector.close()
+        orders = []
         for name in names:
             event = ev.CommandGiven(
                 command_id=next(self._ids),
@@ -259,7 +260,8 @@ class RequestHandler:
                 waits=request.get("wait") is not False,
                 to=printable(str(request.get("to") or "")).lower(),
             )
-            self._inbox.put(OperatorRequest(event, collector.add))
+            orders.append(OperatorRequest(event, collector.add))
+        self._inbox.put(*orders)
 
     def _monitor(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         """Handle `{"request": "monitor", "service": S, "avail": A, "resources": [[rid, answer, detail]]}`."""

@@ -8,7 +8,7 @@ Runs in: control thread, on the state that the event loop published last.
 
 from __future__ import annotations
 
-from typing import Any, Mapping, Optional, cast
+from typing import Any, Iterator, Mapping, Optional, cast
 
 from opensvc_hb.core.lease.renewal import are_peers_dead, uses_lease
 from opensvc_hb.core.model.config import Link
@@ -16,9 +16,12 @@ from opensvc_hb.core.model.guardian_schedule import END_SHARE
 from opensvc_hb.core.model.instance import Instance, obstacle
 from opensvc_hb.core.model.messages import link_tag
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
+from opensvc_hb.core.model.relations import RelationKind
+from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetOrder
 from opensvc_hb.core.peers.fencing import is_pinned_to_peer
+from opensvc_hb.core.queries import relations
 from opensvc_hb.core.queries.health import check_text
 from opensvc_hb.core.queries.owners import unlisted_owners
 from opensvc_hb.core.queries.summarise import needs_lease
@@ -203,6 +206,8 @@ def service_document(
     """Return a service's state on each node and its rule; `rule` is None until the first probe ends."""
     service = state.config.services[instance.service]
     because = f": {obstacle(service, instance)}" if rule is not None and rule.when.obstructed else ""
+    if rule is not None and instance.action is not None and instance.action.awaited_child:
+        rule = replace(rule, id="R12", sentence=f"its child stops first: {instance.action.awaited_child}")
     instances = {}
     for node in (*service.nodes, *(peer.node for peer in unlisted_owners(state, instance))):
         if node == state.config.node:
@@ -221,6 +226,7 @@ def service_document(
         "monitored": _monitored_resources(state, instance, now),
         "checks": {check.rid: check.status.value for check in instance.health.checks},
         "placement": _placement(state, instance, now),
+        "relations": list(_relations(state, instance.service)),
         "cannot_start": start_obstacles(state, instance),
     }
 
@@ -234,6 +240,15 @@ def _placement(state: NodeState, instance: Instance, now: float) -> Optional[st.
     is_away = any(shown_state(state, instance, node) is State.STARTED for node in nodes[1:])
     advice = "" if start_obstacles(state, instance).get(nodes[0]) else f": hbmgr giveback {name}"
     return {"id": "", "sentence": f"away from its first node, {nodes[0]}{advice}"} if is_away else None
+
+
+def _relations(state: NodeState, name: str) -> Iterator[st.RelationStatus]:
+    """Yield a service's relations, and whether each holds where the service runs, or else here."""
+    for it in state.config.relations.of.get(name, ()):
+        node = min(relations.nodes_in(state, name, relations.ACTIVE), default=state.config.node)
+        holds = it.kind is RelationKind.CHILD or relations.holds(state, it, node)
+        text = relations.describe(state, it) + ("" if holds else f": not met on {node}")
+        yield {"keyword": it.kind.value, "service": it.other, "holds": holds, "text": text}
 
 
 def target_document(goal: Optional[TargetOrder]) -> Optional[st.Order]:

@@ -39,6 +39,7 @@ _HELP = {
     "service_on_first_node": "Whether a service that runs on this node has this node first in its list.",
     "service_move": "The rule by which a service that runs on this node is about to move, or stays.",
     "check_passes": "Whether a check of the service passes on this node.",
+    "service_relation_holds": "Whether a relation to another service holds.",
     "notifications_total": "Events for the command of notify, by what became of them, "
     "since the daemon began.",
 }
@@ -105,6 +106,11 @@ def _service_samples(node: str, services: Mapping[str, ServiceStatus]) -> dict[s
         "service_wanted": [
             (labels, state != "FROZEN_STOP" if target is None else target["word"] == "on")
             for labels, state, target in labelled
+        ],
+        "service_relation_holds": [
+            ({"service": name, "keyword": it["keyword"], "other": it["service"]}, it["holds"])
+            for name, svc in services.items()
+            for it in svc.get("relations", ())
         ],
         "service_state": [({**labels, "state": state}, 1) for labels, state, _target in labelled],
         "service_on_first_node": [({"service": name}, node == first) for name, first in firsts],

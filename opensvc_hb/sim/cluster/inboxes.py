@@ -34,14 +34,14 @@ class Inboxes:
         self._shared = shared
         self._executor = SimExecutor(shared, self)
 
-    def give(self, node: str, event: ev.Event) -> None:
+    def give(self, node: str, *events: ev.Event) -> None:
         host = self._shared.hosts[node]
         if host.core is None:
             return
         if host.is_busy:
-            host.queued_events.append(event)
-        elif not isinstance(event, ev.BeatReceived) or self._is_newer(host, event):
-            self._step(node, host, (event,))
+            host.queued_events.extend(events)
+        elif not isinstance(events[0], ev.BeatReceived) or self._is_newer(host, events[0]):
+            self._step(node, host, events)
 
     def later(self, delay_s: float, node: str, event: ev.Event) -> None:
         """Deliver an event after `delay_s`, unless the daemon has exited or restarted by then."""

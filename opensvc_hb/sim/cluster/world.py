@@ -179,13 +179,16 @@ class World(Shared):
             self.resume(node)
 
     def command(self, node: str, service: str, verb: Verb, force: bool = False, reason: str = "") -> int:
-        """Give an operator's command on a node; return its id, the key in `replies`."""
-        command_id, core, to = self.timeline.next_id(), self.hosts[node].core, ""
-        if core is not None:
-            self.orders[command_id] = (node, self.hosts[node].run_id, f"{verb.value} {service}")
-            is_idle = service in core.instances and core.instances[service].state is State.STOPPED
-            to = node if verb is Verb.SWITCH and is_idle else ""  # as a `switch` without `--to` advises
-        self.inboxes.give(node, ev.CommandGiven(command_id, service, verb, force, "operator", reason, to=to))
+        """Give an operator's command for `SVC[,SVC...]`; return its last id, the key in `replies`."""
+        core, events = self.hosts[node].core, []
+        for name in service.split(","):
+            command_id, to = self.timeline.next_id(), ""
+            if core is not None:
+                self.orders[command_id] = (node, self.hosts[node].run_id, f"{verb.value} {name}")
+                is_idle = name in core.instances and core.instances[name].state is State.STOPPED
+                to = node if verb is Verb.SWITCH and is_idle else ""  # as a `switch` without `--to` advises
+            events.append(ev.CommandGiven(command_id, name, verb, force, "operator", reason, to=to))
+        self.inboxes.give(node, *events)
         return command_id
 
     def block_ports(self, node: str, is_deaf: bool = True) -> None:

@@ -19,6 +19,7 @@ from opensvc_hb.core.services.negotiation import matching_rule
 from opensvc_hb.sim.cluster.disk_threads import beat_in_slot
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.world import World
+from opensvc_hb.sim.invariants.relations import unmet_here
 
 
 @dataclass(frozen=True)
@@ -76,6 +77,10 @@ def _may_not_retry(world: World, host: Host, instance: Instance) -> bool:
     return host.config.services[instance.service].reserves and bool(silent)
 
 
+def _is_related(_world: World, host: Host, instance: Instance) -> bool:
+    return host.core is not None and bool(unmet_here(host.core, instance.service))
+
+
 # By row id, while both nodes are present.
 HOLDS: Mapping[str, Hold] = {
     "O4": Hold("somebody froze it", "unfreeze {service} on {node}", _is_frozen),
@@ -90,11 +95,12 @@ HOLDS: Mapping[str, Hold] = {
     "S4": Hold("the same, on the other node", "", _always),
     "Y2": Hold("somebody works on this node", "standby {node} on {node} online", _always),
     "Y3": Hold("the same, and no other node can take it", "standby {node} on {node} online", _always),
+    **dict.fromkeys(("R1", "R2", "R3"), Hold("a relation", "start {service} on {node} force", _is_related)),
 }
 
 # By row id, when the other node is gone for good.
 HOLDS_WITHOUT_PEER: Mapping[str, Hold] = {
-    **{row: HOLDS[row] for row in ("O4", "O5", "D11", "O6", "O7", "O9", "Y3")},
+    **{row: HOLDS[row] for row in ("O4", "O5", "D11", "O6", "O7", "O9", "Y3", "R1", "R2", "R3")},
     "O15": Hold("each try takes the disks of a silent node", "confirm-dead {peer} on {node}", _may_not_retry),
     "U7": Hold("takeover = ask", "start {service} on {node}", _always),
     "U6": Hold("it may run there without a daemon", "confirm-dead {peer} on {node}", _always),

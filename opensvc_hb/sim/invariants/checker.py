@@ -28,6 +28,7 @@ from opensvc_hb.sim.cluster.world import World
 from opensvc_hb.sim.invariants.failback import FailbackChecker
 from opensvc_hb.sim.invariants.heartbeats import BeatChecker
 from opensvc_hb.sim.invariants.moves import MoveChecker
+from opensvc_hb.sim.invariants.relations import check_relations
 from opensvc_hb.sim.invariants.replies import ReplyChecker
 from opensvc_hb.sim.invariants.reservations import ReservationChecker
 from opensvc_hb.sim.invariants.suspend import SuspendChecker
@@ -237,6 +238,8 @@ class Checker:
             stays = core.phase is Phase.RUNNING and it.state is State.STARTED and it.action is None
             goes = it.move is not None and (it.move.to != "" or not it.move.rule_id.startswith("Y"))
             self.must(goes or not stays, f"{name} stays on {node}", "standby stalls")
+        if last is not None and core.config.relations.neighbours:
+            check_relations(last, core, effects, self.must)
         self._last[node] = (host.run_id, core)
         self._failbacks.check(node, core)
         if core.phase in (Phase.RUNNING, Phase.RESTARTING, Phase.LEAVING):

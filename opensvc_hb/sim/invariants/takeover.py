@@ -50,6 +50,7 @@ class TakeoverChecker:
                 not others
                 or None in delays
                 or obstacle(service, instance)
+                or service.relations  # see `relations`, and the liveness phase
                 or instance.switchover.until is not None
             ):
                 continue

@@ -22,6 +22,7 @@ from opensvc_hb.core.model.config import (
     Service,
     TakeoverPolicy,
 )
+from opensvc_hb.core.model.relations import Relation, RelationKind
 from opensvc_hb.sim.cluster.network import Network
 from opensvc_hb.sim.cluster.shared_state import SimSettings
 from opensvc_hb.sim.cluster.world import World
@@ -77,6 +78,7 @@ class Spec:
     watchdog_s: float = 0.0  # the timeout of a hardware watchdog; 0 for none
     # a command such as `kill@deb1` for when the faults end: that node then stays away for long; "" for none
     gone: str = ""
+    relations: str = ""  # `svc2/parents/svc1,...`; with `/deb1` at its end only that node's file has one
 
     @property
     def timeout_s(self) -> float:
@@ -103,7 +105,7 @@ class Spec:
         """All services, those configured later included."""
         return tuple(item.partition("@")[0] for item in self.services.split(","))
 
-    def all_services(self) -> Mapping[str, Service]:
+    def all_services(self, node: str = "") -> Mapping[str, Service]:
         services: dict[str, Service] = {}
         for item in self.services.split(","):
             name, _, order = item.partition("@")
@@ -120,6 +122,11 @@ class Spec:
                 required_checks=("check#1",) if self.check_s else (),
                 check_timeout_s=self.check_s,
                 failback_s=self.failback_s,
+                relations=tuple(
+                    Relation(RelationKind(parts[1]), parts[2])
+                    for parts in (text.split("/") for text in self.relations.split(","))
+                    if parts[0] == name and parts[3:] in ([], [node])
+                ),
             )
         return services
 
@@ -146,7 +153,7 @@ class Spec:
                 links.append(
                     Link(sender, kind, device, address, 0 if disk else 1234, timeout_s, len(links) + 1)
                 )
-        services = self.all_services()
+        services = self.all_services(node)
         names = list(services)[: len(services) - self.later]
         policies = Policies(
             self.wait_for_peer_s,

@@ -6,6 +6,7 @@ from dataclasses import replace
 from random import Random
 from typing import Callable
 
+from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 from opensvc_hb.sim.scenarios.near_timeout import NearTimeoutScenarios
 
@@ -13,10 +14,14 @@ from opensvc_hb.sim.scenarios.near_timeout import NearTimeoutScenarios
 def with_placement(spec: Spec, random: Random) -> Spec:
     """Return a spec whose services have random keywords for their placement."""
     timeout_s = spec.longest_timeout_s
+    names, kinds = spec.service_names, [kind.value for kind in RelationKind]
+    parts = (names, kinds, [*names * 8, *(f"{name}/deb1" for name in names), "nobody"])
+    relations = ["/".join(map(random.choice, parts)) for _ in names[1:] * random.choice([0, 1, 2, 4])]
     return replace(
         spec,
         check_s=random.choice([0.0, 0.1, 0.5]),
         failback_s=timeout_s * random.choice([0.0, 0.5, 3.0]),
+        relations=",".join(relations),
         max_moves=random.choice([1, 2, 5]),
         move_window_s=round(timeout_s * random.choice([5.0, 20.0, 60.0]), 3),
     )
@@ -45,6 +50,7 @@ class PlacementScenarios(NearTimeoutScenarios):
             (self.switched_in_vain, 0.7),
             (self.check_fails, 3.0),
             (self.returns, 2.0),
+            (self.common_command, 2.0),
         ]
 
     def check_fails(self, node: str) -> list[str]:
@@ -60,3 +66,8 @@ class PlacementScenarios(NearTimeoutScenarios):
         order = f"{self.random.choice(['switch', 'giveback'])} {name} on {node}"
         lines = [f"freeze-stop {name} on {node}", f"+{back_s:.4f} unfreeze {name} on {node}"]
         return [*lines, f"+{back_s + self._time(0.0, 6.0):.4f} {order}"]
+
+    def common_command(self, node: str) -> list[str]:
+        """An operator gives one command for all services, or forces starts against their relations."""
+        verb = self.random.choice(["switch", "switch", "stop", "off", "on", "start"])
+        return [f"{verb} {','.join(self.spec.service_names)} on {node}{' force' if verb == 'start' else ''}"]

@@ -95,7 +95,8 @@ def test_new_service_file_is_loaded_before_name_is_rejected(is_behind):
     """A script copies the file and gives the order; a mistyped name has nothing read again."""
     before, after = make_config(services=("svc1",)), make_config(services=("svc1", "new"))
     state = make_node(before, [make_instance(State.STOPPED)])
-    inbox, reloads = SimpleQueue(), []
+    batches, reloads = [], []
+    inbox = SimpleNamespace(put=lambda *orders: batches.append([order.event.service for order in orders]))
 
     def reload(done, is_final, removed):
         reloads.append(is_final)
@@ -106,7 +107,7 @@ def test_new_service_file_is_loaded_before_name_is_rejected(is_behind):
     said = []
     RequestHandler(inbox, sources).handle(request, PeerCredentials(0, 0, 0), said.append)
     if is_behind:
-        assert [inbox.get_nowait().event.service for _ in range(2)] == ["svc1", "new"]
+        assert batches == [["svc1", "new"]], "one turn gets the whole command"
         assert (reloads, said) == ([False], [])
     else:
         assert reloads == []

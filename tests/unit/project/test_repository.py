@@ -97,6 +97,7 @@ def test_core_imports_only_data_modules_and_itself():
     """The core stays pure: no clock, no thread, no socket, no file, no random number, no log."""
     data_modules = (
         "__future__ bisect collections dataclasses enum functools hashlib heapq itertools math struct zlib"
+        " graphlib"
     )
     allowed = [*data_modules.split(), "operator", "typing", "opensvc_hb.core", "opensvc_hb.errors"]
     wrong = [

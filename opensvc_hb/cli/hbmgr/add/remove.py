@@ -30,7 +30,10 @@ def remove_service(name: str, proc: Procedure, clients: Mapping[str, Client]) ->
         by_node = {node: client({"do": "service parts", "service": name}) for node, client in clients.items()}
     except HbError as error:
         raise SetupRefused(f"{error}\nnothing was stopped or removed: all nodes must be reachable") from error
+    named_by = ", ".join(sorted({other for parts in by_node.values() for other in parts.get("named_by", ())}))
     by_node = {node: parts for node, parts in by_node.items() if parts["exists"]}
+    if by_node and named_by:
+        raise SetupRefused(f"{name} is not removed: first remove it from the relations of {named_by}")
     if not by_node:
         next(iter(clients.values()))({"do": "service forget", "service": name})  # an interrupted add
         proc.report(f"no node has the service {name}: nothing to do")

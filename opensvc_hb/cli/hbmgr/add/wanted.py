@@ -193,6 +193,7 @@ class AddRequest:
     def _apply_keywords(self, text: str) -> str:
         more = [f"check#{number}.check={line}" for number, line in enumerate(self._options.check, 1)]
         more += [] if self._options.failback is None else [f"hb#0.failback={self._options.failback}"]
+        more += [f"DEFAULT.parents={' '.join(self._options.after)}"] if self._options.after else []
         for keyword in (*more, *self._options.kw):
             parameter, equals, value = keyword.partition("=")
             section, key = split_parameter(parameter)

@@ -20,6 +20,7 @@ from opensvc_hb.cli.hbmgr.provisioning.heartbeat_disks import disk_obstacles
 from opensvc_hb.cli.hbmgr.text import standby_notes, takeover_notes, verdict
 from opensvc_hb.client import is_locked
 from opensvc_hb.core.model.config import Config, LinkType, ResetKind, Service
+from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.daemon.advice.failure_forecast import Outlook, forecast
 from opensvc_hb.daemon.advice.pause_cost import pause_notes
 from opensvc_hb.daemon.advice.settings import standing_notes
@@ -138,6 +139,8 @@ class _Checker:
         config = compose(self._node, files, services)
         self._errors += map(str, protocol_errors(self._root, files, config))
         self._notes += standing_notes(config)
+        self._notes += relation_warnings(config)
+        self._resource_hints += relation_warnings(config)
         if not self._with_machine:
             return
         self._notes += pause_notes(config)
@@ -224,6 +227,20 @@ class _Checker:
         if self._with_machine and not has_our_driver(driving, self._root):
             self._notes.append(f"{driving.name} does not show the heartbeat: hbmgr agent install")
         return hints
+
+
+def relation_warnings(config: Config) -> Iterator[str]:
+    """Yield a warning for each relation that keeps a service down if a node dies."""
+    for name, relations in config.relations.of.items():
+        nodes = set(config.services[name].nodes)
+        for kind, other, pinned in (relation for relation in relations if relation.other in config.services):
+            theirs = {pinned} if pinned else set(config.services[other].nodes)
+            if kind is RelationKind.APART and len(nodes) == 2 and theirs & nodes:
+                yield f"{name}: it stays down if only the node of {other} is left: see soft_anti_affinity"
+            elif kind is RelationKind.WITH and theirs - nodes:
+                yield f"{name}: it stays down if {other} goes to {' or '.join(sorted(theirs - nodes))}"
+            elif kind is RelationKind.PARENT and len(theirs) == 1 and nodes - theirs:
+                yield f"{name}: it stays down if {min(theirs)} dies, because it needs {other} there"
 
 
 def unfenced_nodes(root: Root, settings: Settings, config: Config) -> list[str]:
@@ -326,13 +343,14 @@ def degraded_nodes(root: Root, status: NodeStatus) -> list[str]:
 def takeover_obstacles(status: NodeStatus) -> Iterator[str]:
     """Report the services that the daemon knows would not be taken over, unless that is intended."""
     for alarm in status.get("alarms", ()):
-        if alarm.get("id") in ("peer-lacks-service", "node-not-listed"):
+        if alarm.get("id") in ("peer-lacks-service", "node-not-listed", "relation-ignored"):
             yield f"{alarm['service']}: {alarm['text']}"
     for name, service in status.get("services", {}).items():
         for node, there in service["instances"].items():
             reason, peer = service.get("cannot_start", {}).get(node), status["peers"].get(node)
             is_online = peer and peer["liveness"] == "alive" and node not in status.get("standby", ())
-            is_spare = is_online and status["node"] in runs_on(service)
+            is_avoided = (reason or "").startswith(f"not on {node}: hard_")  # by the service's own file
+            is_spare = is_online and not is_avoided and status["node"] in runs_on(service)
             if there["state"] == "STOP_FAILED":
                 yield f"{name}: its stop failed on {node}, so no node starts it; there: hbmgr status {name}"
             elif is_spare and reason and there["last_heard_state"] not in (None, "FROZEN_STOP"):

@@ -13,6 +13,7 @@ from opensvc_hb.cli.hbmgr.peer_text import readable_record
 from opensvc_hb.core.model.journal_entry import BOOTED, HEARD, RESTARTED, SILENT, JournalRecord
 from opensvc_hb.core.reporting.history import Outage, Span, build_histories
 from opensvc_hb.core.reporting.journal_merge import TimedRecord, merge_journals
+from opensvc_hb.core.rules.related import START_RULES
 
 _CAUSE_WITHIN_S = 5.0  # the cause of a move is at most this much older than the move
 _CAUSE_KINDS = frozenset({"operator", "wish", "monitor", "alarm"})  # kinds of entries that give a cause
@@ -147,7 +148,8 @@ class _StoryBuilder:
         if record.kind == "peer state" and record.facts.node in self._writers:
             return False  # that node's own journal has the change
         if is_this_service:  # entries that report no change are skipped
-            return record.kind != "resources" and not record.text.startswith("stays ")
+            is_hold = record.text.startswith("stays ") and record.rule not in START_RULES
+            return record.kind != "resources" and not is_hold
         return not record.service and record.kind in _NODE_KINDS
 
     def parts(self) -> list[Stretch]:
@@ -166,7 +168,12 @@ class _StoryBuilder:
             parts.append(Stretch(self._start_s - dead_s, f"until it could be started: {label}"))
         else:
             parts.append(Stretch(self._start_s - begin_s, "until its start"))
-        for record in (m.record for m in during if m.record.service == self._service):
+        own = [m for m in during if m.record.service == self._service]
+        waits = (m for m in own if m.record.node == outage.target and m.record.rule in START_RULES)
+        if wait := next((m for m in waits if m.at_s <= self._start_s), None):
+            reason = wait.record.reason.partition(":")[0]
+            parts.append(Stretch(self._start_s - wait.at_s, f"of that: {reason}"))
+        for record in (m.record for m in own):
             facts = record.facts
             if record.kind == "action" and facts.seconds is not None:
                 label = f"the {facts.part} action on {record.node}, {facts.after}"

@@ -24,6 +24,7 @@ from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service import change
 from opensvc_hb.agent.service.change import BadNameError, RefusedTextError, create_file, require_new
 from opensvc_hb.agent.service.loader import Loader
+from opensvc_hb.agent.service.relations import relation_errors
 from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query, query_daemon
 from opensvc_hb.cli.hbmgr.provisioning import containers, directories, installed, inventory
 from opensvc_hb.cli.hbmgr.provisioning.application import NewService
@@ -122,6 +123,7 @@ def _validate(root: Root, node: str, request: Request) -> dict[str, Any]:
     new = NewService(root, node, request)
     if new.agent is not None:
         errors = list(installed.validation_errors(root, new.agent, new.config))
+        errors += map(str, relation_errors(new.loader, new.config))
         kvm_warning = "fails a start unless the guest answers to ping and to root's ssh, by its name"
         is_kvm = value_of(new.config, "container#1", "type") == "kvm"
         warnings = [f"{new.agent.name} {kvm_warning}"] if is_kvm else []
@@ -225,9 +227,13 @@ def _service_parts(root: Root, node: str, request: Request) -> dict[str, Any]:
     name = request["service"]
     drop_ins = DropIns(str(root.run), run)
     units = sorted(u for u, owner in drop_ins.installed().items() if owner == name and root.top == Path("/"))
+    services = query(root, {"request": "status"})["status"]["services"]
+    hb_names = {key for key, it in services.items() if name in (key, it["service"])}
+    named = ((key, it["service"]) for key in services for it in services[key].get("relations", ()))
     return {
         "exists": _file_of(root, name) is not None,
-        "is_loaded": bool(_status_of(root, name)),
+        "is_loaded": bool(hb_names),
+        "named_by": [key for key, other in named if other in hb_names],
         "mounts": mount_commands(root, node, name),
         "units": units,
         "drop_ins": [str(drop_ins.mounts_path(unit)) for unit in units],

@@ -18,8 +18,8 @@ from opensvc_hb.node.paths import Root
 FILE = """[DEFAULT]
 nodes = n1 n2
 topology = flex
-parents = db
-anti_affinity = mail
+slaves = db
+placement = spread
 rollback = false
 pg_cpus@n2 = 1
 [ip#1]
@@ -29,7 +29,7 @@ prkey = 0x1
 [hb#0]
 type = openha
 """
-OF_CLUSTERS = ["3: DEFAULT.topology", "4: DEFAULT.parents", "5: DEFAULT.anti_affinity"]
+OF_CLUSTERS = ["3: DEFAULT.topology", "4: DEFAULT.slaves", "5: DEFAULT.placement"]
 OF_AGENTS = ["6: DEFAULT.rollback", "7: DEFAULT.pg_cpus@n2", "9: ip#1.dns_update", "11: fs#1.prkey"]
 
 

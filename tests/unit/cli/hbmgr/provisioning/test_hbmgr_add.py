@@ -127,6 +127,17 @@ def test_a_dry_run_writes_nothing(cluster):
     assert "[app#1]" in said
 
 
+def test_after_writes_the_parents_and_refuses_a_circle(cluster):
+    """The circle may be closed by a file that only another node has."""
+    other = cluster.roots["n2"].etc / "db.env"
+    other.write_text("[DEFAULT]\nservice_type = TST\nhard_affinity = web\n")
+    with pytest.raises(SetupRefused, match="is a circle"):
+        cluster.add("--script", cluster.script, "--after", "db")
+    other.unlink()
+    cluster.add("--script", cluster.script, "--after", "db", "--after", "ldap")
+    assert "parents = db ldap\n" in (cluster.roots["n2"].etc / "web.env").read_text()
+
+
 def test_more_keywords_are_set_as_svcmgr_does(cluster):
     """In sections that are there, or new."""
     cluster.add("--script", cluster.script, "--kw", "app#1.restart=5", "--kw", "DEFAULT.comment=a shop")

@@ -407,6 +407,15 @@ def test_remove_is_refused_in_a_shell_that_the_stop_would_end(cluster, daemon, m
         removed(cluster)
 
 
+def test_remove_is_refused_while_another_service_names_the_service(cluster, monkeypatch):
+    """That service would wait for a name that no node has."""
+    cluster.add_all()
+    services = {"web": {"service": "web"}, "shop": {"service": "shop", "relations": [{"service": "web"}]}}
+    monkeypatch.setattr(service_steps, "query", lambda *_: {"status": {"services": services}})
+    with pytest.raises(SetupRefused, match="relations of shop"):
+        removed(cluster)
+
+
 def test_remove_claims_no_stop_of_a_service_that_no_daemon_knows(cluster, monkeypatch):
     """Its application may run on, with its disk mounted."""
     cluster.add_all()

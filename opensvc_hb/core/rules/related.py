@@ -1,0 +1,79 @@
+"""Rows about relations between services. They are asked only if the table would begin a start."""
+
+from __future__ import annotations
+
+from typing import Optional
+
+from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.node_state import NodeState
+from opensvc_hb.core.model.relations import SOFT, Relation, RelationKind
+from opensvc_hb.core.model.replace import replace
+from opensvc_hb.core.model.states import PERMISSIVE, RUNNING, UNDER_WAY, State
+from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.queries.relations import describe, nodes_in, unmet
+from opensvc_hb.core.queries.takeover_candidates import could_take
+from opensvc_hb.core.rules.situation import Condition, Rule, Verdict
+
+START_RULES = {
+    "R1": "it waits until its parent is up",
+    "R2": "it starts only where the service that it follows is up",
+    "R3": "it does not start next to a service that it must avoid",
+    "R4": "the other service chooses its node first, so this one waits one timeout",
+    "R5": "its soft relations prefer the peer, so this node waits one timeout",
+    "R6": "a relation no longer allows the start, so the offer is withdrawn",
+    "R9": "an operator has forced one start without regard to its relations",
+}
+_RULE_IDS = {RelationKind.PARENT: "R1", RelationKind.WITH: "R2", RelationKind.APART: "R3"}
+_ORDERED_KINDS = (RelationKind.APART, *SOFT)  # the named service chooses its node first (R4)
+
+
+def relation_rule(state: NodeState, instance: Instance, now: float) -> Optional[Rule]:
+    """Return the row by which a relation delays a start here; None if none does."""
+    name, timed_out = instance.service, {key for key, until in instance.next_start.waits_for if until <= now}
+    relation = unmet(state, name, state.config.node)
+    if relation is not None and instance.state is State.START_READY:
+        return _rule(state, "R6", relation, Verdict.WITHDRAW)
+    if relation is not None:
+        rule = _rule(state, _RULE_IDS[relation.kind], relation)
+        is_changing = nodes_in(state, relation.other, UNDER_WAY) or _waiting_on(state, relation.other)
+        peers = (node for node in state.peers if could_take(state, name, node, even_unfit=True))
+        may_end = is_changing or any(not unmet(state, name, node) for node in peers)
+        sentence = f"{rule.sentence}: to start it anyway: hbmgr start {name} --force"
+        return replace(rule, sentence=sentence, alarm=rule.id in timed_out or not may_end)
+    if instance.state is State.START_READY or "R4" in timed_out:
+        return None
+    relations = state.config.relations.named(name, *_ORDERED_KINDS)
+    first = (each for each in relations if goes_first(state, each.other, name) and _is_due(state, each.other))
+    return next((_rule(state, "R4", each) for each in first), None)
+
+
+def wait_limit_s(config: Config, name: str, rule_id: str) -> float:
+    """Return after how long R4 ends, or one of R1 to R3 is an alarm."""
+    others = (config.services.get(it.other, config.services[name]) for it in config.relations.of[name])
+    return config.longest_timeout_s + (0.0 if rule_id == "R4" else max(it.start_limit_s for it in others))
+
+
+def goes_first(state: NodeState, other: str, name: str) -> bool:
+    """Tell whether the service `other`, which `name` names, chooses its node first."""
+    if not state.config.relations.names(other, name, *_ORDERED_KINDS):
+        return True
+    return (state.config.services[other].priority, other) < (state.config.services[name].priority, name)
+
+
+def _rule(state: NodeState, rule_id: str, relation: Relation, verdict: Verdict = Verdict.HOLD) -> Rule:
+    return Rule(rule_id, verdict, f"{START_RULES[rule_id]} ({describe(state, relation)})", Condition())
+
+
+def _waiting_on(state: NodeState, name: str) -> list[str]:
+    """Return the nodes that may be about to start a service; none if it runs."""
+    if nodes_in(state, name, RUNNING):
+        return []
+    own = state.instances.get(name)
+    is_on = own is not None and own.target is not None and own.target.state is TargetState.ON
+    is_thawing = is_on and own is not None and own.freeze is not None and own.freeze.until_on
+    return nodes_in(state, name, {State.START_READY, *(PERMISSIVE if is_thawing else {State.STOPPED})})
+
+
+def _is_due(state: NodeState, name: str) -> bool:
+    return any(unmet(state, name, node) is None for node in _waiting_on(state, name))

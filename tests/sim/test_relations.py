@@ -1,0 +1,381 @@
+"""Relations between services on simulated clusters; each rule, broken, makes its scenario fail."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from mutants import Edit, Mutant, applied
+
+from opensvc_hb.core import step, turn
+from opensvc_hb.core.commands import deferred, instance_commands
+from opensvc_hb.core.model import relations as model
+from opensvc_hb.core.model.states import Verb
+from opensvc_hb.core.queries import relations
+from opensvc_hb.core.rules import related
+from opensvc_hb.core.services import related_moves
+from opensvc_hb.daemon.alarms import alarms
+from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
+from opensvc_hb.daemon.control.documents import status_document
+from opensvc_hb.daemon.notifications.metrics import metrics_text
+from opensvc_hb.errors import ExitCode
+from opensvc_hb.sim.invariants.checker import Checker
+from opensvc_hb.sim.scenarios.cluster_spec import Spec
+from opensvc_hb.sim.scenarios.profiles import Profile
+from opensvc_hb.sim.trial import Trial
+
+
+class Cluster:
+    """A simulated cluster with all invariants, on which all services are turned on together."""
+
+    def __init__(self, relations, services="app,db", nodes=2, priorities=None, **more):
+        rates = ",".join(["1.0"] * nodes)
+        spec = Spec(1, nodes, "net:2,dio:2", services=services, rates=rates, relations=relations, **more)
+        self.world, network = spec.world()
+        self.trial = Trial(spec, self.world, network, Checker(self.world, one_instance=True))
+        for host in self.world.hosts.values():
+            ranked = {n: replace(host.config.services[n], priority=p) for n, p in (priorities or {}).items()}
+            host.config = replace(host.config, services={**host.config.services, **ranked})
+        self.do(*(f"boot {node}" for node in spec.node_names), run=1)
+        self.answer = self.command(f"on {','.join(spec.service_names)}")
+
+    def do(self, *lines, run=5):
+        for line in lines:
+            self.trial.do(line)
+        self.world.run(run)
+
+    def command(self, text, node="deb1", run=5):
+        """Give a command; return its replies."""
+        verb, names, *force = text.split()
+        known = set(self.world.replies)
+        with self.trial.checker.operator():
+            self.world.command(node, names, Verb(verb), bool(force))
+        self.trial.checker.calm_since = self.world.now
+        self.world.run(run)
+        replies = [reply for number, reply in self.world.replies.items() if number not in known]
+        assert len(replies) == len(names.split(",")), "each service gets its answer"
+        return replies
+
+    def where(self):
+        names = self.trial.spec.service_names
+        return {name: "+".join(self.world.nodes_running(name)) for name in names}
+
+    def index(self, *words):
+        """Return the place of the last line of the log with all these words."""
+        found = [n for n, line in enumerate(self.world.log) if all(word in line.text for word in words)]
+        assert found, words
+        return found[-1]
+
+    def at(self, *words):
+        return self.world.log[self.index(*words)].at
+
+    def alarms(self, node="deb1"):
+        host = self.world.hosts[node]
+        return [it for it in alarms(AlarmInput(host.core, host.local_time(self.world.now))) if it.service]
+
+    def status(self, node="deb1"):
+        host = self.world.hosts[node]
+        return status_document(host.core, {}, DaemonProblems(), host.local_time(self.world.now))
+
+
+def codes(replies):
+    return {reply.code for reply in replies}
+
+
+def test_a_child_starts_after_its_parent_at_first_and_at_a_takeover():
+    """The wait is no alarm, and the last table of the dead node does not count."""
+    cluster = Cluster("app/parents/db")
+    assert codes(cluster.answer) == {ExitCode.DONE}
+    assert not [line for line in cluster.world.log if "[alarm" in line.text]
+    cluster.do("action db start on deb2 takes 3s", "kill deb1", run=3)
+    assert cluster.status("deb2")["services"]["app"]["rule"]["id"] == "R1"
+    assert cluster.alarms("deb2") == []
+    cluster.do()
+    assert cluster.where() == {"app": "deb2", "db": "deb2"}
+    assert 0 <= cluster.at("app", "-> STARTING") - cluster.at("db", "-> STARTED") < 0.1
+
+
+def test_a_child_of_a_parent_that_is_off_has_an_alarm_and_starts_by_force():
+    """A running child stays, but is not switched while its parent is down."""
+    cluster = Cluster("app/parents/db")
+    cluster.command("off db")
+    assert cluster.where() == {"app": "deb1", "db": ""}
+    metric = 'opensvc_hb_service_relation_holds{service="app",keyword="parents",other="db"} 0'
+    assert metric in metrics_text(cluster.status(), 0.0)
+    assert codes(cluster.command("switch app")) == {ExitCode.REFUSED}
+    cluster.command("stop app")
+    assert [(it.subject, it.command) for it in cluster.alarms()] == [("R1", "hbmgr start app --force")]
+    assert codes(cluster.command("start app") + cluster.command("on app")) == {ExitCode.REFUSED}
+    assert codes(cluster.command("start app force")) == {ExitCode.DONE}
+    cluster.command("stop app")
+    assert cluster.where()["app"] == "", "the force was for one start"
+
+
+def test_a_wait_that_outlasts_the_start_limit_of_the_parent_is_an_alarm():
+    """The parent is only waiting, so nothing else shows that it will not come."""
+    cluster = Cluster("app/parents/db,db/parents/disk", "app,db,disk", limit_s=10.0)
+    cluster.command("off disk")
+    cluster.command("stop app,db")
+    assert [it.service for it in cluster.alarms()] == ["db"]
+    assert codes(cluster.command("on app", run=13)) == {ExitCode.REFUSED}
+    assert [it.service for it in cluster.alarms()] == ["app", "db"]
+
+
+def test_an_offer_is_withdrawn_when_the_parent_stops():
+    """The parent stops between the offer and its acknowledgement."""
+    cluster = Cluster("app/parents/db")
+    cluster.command("off app")
+    cluster.do("on app on deb1", "freeze-stop db on deb2", "freeze-stop db on deb1")
+    assert cluster.index("app", "R6")
+    assert cluster.where() == {"app": "", "db": ""}
+
+
+def test_a_follower_starts_on_the_node_of_its_leader():
+    """It does not wait for the nodes that come earlier in its own list."""
+    cluster = Cluster("app/hard_affinity/db", "app,db@deb3+deb1+deb2", 3)
+    assert cluster.where() == {"app": "deb3", "db": "deb3"}
+    assert cluster.at("app", "-> STARTING") - cluster.at("db", "STARTING -> STARTED") < 1.0
+    assert cluster.alarms() == cluster.alarms("deb3") == []
+
+
+def test_services_that_avoid_each_other_never_meet():
+    """The smaller priority chooses first; on the last node the other service stays down."""
+    cluster = Cluster("app/hard_anti_affinity/db,db/hard_anti_affinity/app", priorities={"db": 1})
+    assert cluster.where() == {"app": "deb2", "db": "deb1"}
+    assert codes(cluster.command("switch db")) == {ExitCode.REFUSED}
+    cluster.do("kill deb2")
+    assert cluster.where() == {"app": "", "db": "deb1"}
+    assert [it.subject for it in cluster.alarms()] == ["R3"]
+
+
+def test_the_named_service_chooses_first_and_a_soft_relation_chooses_the_node():
+    """A soft relation delays no switch, and prevents no takeover."""
+    assert Cluster("app/soft_affinity/db", "app,db@deb2+deb1").where() == {"app": "deb2", "db": "deb2"}
+    cluster = Cluster("app/soft_anti_affinity/db")
+    assert cluster.where() == {"app": "deb2", "db": "deb1"}
+    assert cluster.index("app", "R4") < cluster.index("app", "R5")
+    assert codes(cluster.command("switch app", "deb2", run=1.5)) == {ExitCode.DONE}
+    cluster.do("kill deb1")
+    assert cluster.where() == {"app": "deb2", "db": "deb2"}
+
+
+def test_starts_that_are_due_together_begin_by_priority():
+    """The order of the names does not matter."""
+    cluster = Cluster("", "a,b,c", priorities={"c": 1, "b": 2})
+    cluster.do("kill deb1")
+    assert sorted("abc", key=lambda name: cluster.index(f"{name} [action] start done")) == ["c", "b", "a"]
+
+
+@pytest.mark.parametrize("names", ["db", "app", "app,db"])
+def test_tied_services_switch_together_to_a_node_that_takes_all(names):
+    """Either service may be named; a frozen one keeps both where they are."""
+    cluster = Cluster("app/hard_affinity/db", nodes=3)
+    cluster.command("freeze-stop app", "deb2")
+    assert codes(cluster.command(f"switch {names}")) == {ExitCode.DONE}
+    assert cluster.where() == {"app": "deb3", "db": "deb3"}
+    assert cluster.at("app", "STARTED -> STOPPING") == pytest.approx(cluster.at("db", "STARTED -> STOPPING"))
+    cluster.command("freeze-start app", "deb3")
+    assert "app must move with it" in cluster.command("switch db", "deb3")[0].text
+
+
+def test_a_follower_comes_back_with_a_leader_whose_start_fails():
+    """It does not wait for the end of its own switch."""
+    cluster = Cluster("app/hard_affinity/db")
+    cluster.do("action db start on deb2 fails")
+    assert codes(cluster.command("switch db")) == {ExitCode.FAILED}
+    assert cluster.where() == {"app": "deb1", "db": "deb1"}
+
+
+def test_a_follower_moves_to_its_leader_or_stays_with_an_alarm():
+    """The move follows as soon as the other node can take it."""
+    cluster = Cluster("app/hard_affinity/db")
+    cluster.command("freeze-stop app", "deb2")
+    cluster.command("freeze-stop db")
+    assert cluster.where() == {"app": "deb1", "db": "deb2"}
+    assert "R7" in [it.subject for it in cluster.alarms()]
+    cluster.command("unfreeze app", "deb2")
+    assert cluster.where() == {"app": "deb2", "db": "deb2"}
+
+
+def test_a_standby_moves_tied_services_together_or_is_refused():
+    """Children do not prevent a standby; a follower without a node does."""
+    cluster = Cluster("app/hard_affinity/db,db/children/app", nodes=3)
+    cluster.command("freeze-stop app", "deb2")
+    cluster.do("standby deb1 on deb1 entering")
+    assert cluster.where() == {"app": "deb3", "db": "deb3"}
+    cluster.do("standby deb3 on deb3 entering")
+    assert cluster.where() == {"app": "deb3", "db": "deb3"}
+    assert cluster.index("app would run nowhere")
+
+
+def test_a_follower_has_no_failback_and_no_giveback_of_its_own():
+    """A healthy leader is not moved for it."""
+    cluster = Cluster("app/hard_affinity/db", "app@deb2+deb1,db", failback_s=2.0)
+    cluster.do("kill deb2")
+    cluster.do("boot deb2", run=10)
+    assert codes(cluster.command("giveback app,db")) == {ExitCode.DONE}
+    assert (cluster.where(), cluster.alarms()) == ({"app": "deb1", "db": "deb1"}, [])
+    cluster.do("kill deb1")
+    cluster.do("boot deb1", run=10)
+    assert cluster.where() == {"app": "deb1", "db": "deb1"}, "it returns with its leader"
+
+
+def test_the_monitor_moves_no_follower():
+    """No other node has the service that it follows."""
+    cluster = Cluster("app/hard_affinity/db", monitor="switch", evaluate_every_s=0.5)
+    cluster.do("resource app down on deb1")
+    assert [it.subject for it in cluster.alarms()] == ["app#1 M11"]
+
+
+def test_a_service_leaves_the_node_to_which_an_avoided_one_comes():
+    """Only the service that states the relation moves."""
+    cluster = Cluster("app/hard_anti_affinity/db")
+    assert cluster.where() == {"app": "deb2", "db": "deb1"}
+    cluster.command("switch db")
+    assert cluster.where() == {"app": "deb1", "db": "deb2"}
+
+
+def test_services_do_not_chase_each_other():
+    """Three services that avoid each other in a ring cannot all be content on two nodes."""
+    ring = "a/hard_anti_affinity/b,b/hard_anti_affinity/c,c/hard_anti_affinity/a"
+    cluster = Cluster(ring, "a,b,c", max_moves=50)
+    for name in "abc":
+        cluster.command(f"start {name} force")
+    cluster.do(run=20)
+    assert all(cluster.where().values())
+    assert cluster.at("-> STARTING") < cluster.world.now - 10
+
+
+@pytest.mark.parametrize("verb", ["switch", "stop", "freeze-stop", "off"])
+def test_a_parent_stops_only_with_its_children_and_after_them(verb):
+    """The refusal has the command that works."""
+    cluster = Cluster("db/children/web,web/parents/db", "db,web")
+    (refusal,) = cluster.command(f"{verb} db")
+    assert refusal.code is ExitCode.REFUSED
+    assert refusal.text.endswith(f"hbmgr {verb} db,web")
+    assert codes(cluster.command(f"{verb} db,web")) == {ExitCode.DONE}
+    assert cluster.at("db", "stop done") - cluster.at("web", "stop done") >= 0.5
+
+
+def test_off_waits_for_a_child_on_another_node_unless_it_is_forced():
+    """No other command can stop that child from here."""
+    cluster = Cluster("db/children/web", "db,web@deb2+deb1")
+    assert cluster.command("switch db")[0].text.endswith("hbmgr switch db --force")
+    assert codes(cluster.command("off db,web")) == {ExitCode.DONE}
+    assert cluster.at("db", "stop done") - cluster.at("web", "stop done") >= 0.5
+    cluster.command("on db,web")
+    assert codes(cluster.command("off db force")) == {ExitCode.DONE}
+    assert cluster.where() == {"db": "", "web": "deb2"}
+
+
+def test_a_leave_stops_children_first_but_does_not_wait_for_ever():
+    """The parent's stop begins after half of leave_within at the latest."""
+    cluster = Cluster("db/children/web", "db,web", leave_within_s=10.0)
+    cluster.do("action web stop on deb1 takes 8s", "leave deb1", run=4)
+    assert cluster.status()["services"]["db"]["rule"]["id"] == "R12"
+    cluster.do(run=8)
+    assert cluster.at("db", "stop done") < cluster.at("web", "stop done")
+
+
+def test_an_expired_lease_ends_the_wait_for_a_child():
+    """The other node takes both services over."""
+    cluster = Cluster("db/children/web", "db,web")
+    cluster.do("action web stop on deb1 takes 8s", "switch db,web on deb1", "cut net deb1<>deb2", run=0)
+    cluster.do("disk deb1 fails", run=10)
+    assert cluster.where() == {"db": "deb2", "web": "deb2"}
+
+
+@pytest.mark.parametrize("wrong", ["app/parents/db,db/hard_affinity/app", "app/parents/nobody"])
+def test_circles_and_unknown_names_are_ignored_with_an_alarm(wrong):
+    """The services start."""
+    cluster = Cluster(wrong)
+    assert cluster.where() == {"app": "deb1", "db": "deb1"}
+    assert [it.id for it in cluster.alarms()] == ["relation-ignored"]
+
+
+def test_a_long_chain_is_decided_in_one_step():
+    """Each link may cost a round of evaluation."""
+    names = [f"s{number:02}" for number in range(30)]
+    chain = ",".join(f"{name}/soft_affinity/{after}" for name, after in zip(names, names[1:]))
+    cluster = Cluster(chain, ",".join(names))
+    cluster.do("kill deb1", run=3)
+    assert set(cluster.where().values()) == {"deb2"}
+
+
+TAKEOVER = test_a_child_starts_after_its_parent_at_first_and_at_a_takeover
+SOFT = test_the_named_service_chooses_first_and_a_soft_relation_chooses_the_node
+BROKEN = {
+    "R1": (TAKEOVER, Edit(relations.unmet, "*HARD", "*HARD[1:]")),
+    "R1 silent": (TAKEOVER, Edit(relations.states_of, "peer.liveness in _COUNTED and ", "")),
+    "wakes": (
+        test_a_service_leaves_the_node_to_which_an_avoided_one_comes,
+        Edit(step._evaluate_dirty, "if name in neighbours)", "if False)"),
+    ),
+    "R1 late": (
+        test_a_wait_that_outlasts_the_start_limit_of_the_parent_is_an_alarm,
+        Edit(related.relation_rule, "rule.id in timed_out or ", ""),
+    ),
+    "R2": (test_a_follower_starts_on_the_node_of_its_leader, Edit(relations.unmet, "*HARD", "*HARD[::2]")),
+    "R3": (test_services_that_avoid_each_other_never_meet, Edit(relations.unmet, "*HARD", "*HARD[:2]")),
+    "R4": (SOFT, Edit(related._is_due, "return any(", "return False and any(")),
+    "R5": (SOFT, Edit(relations.unmet_preferences, "*SOFT", "")),
+    "R6": (
+        test_an_offer_is_withdrawn_when_the_parent_stops,
+        Edit(related.relation_rule, 'return _rule(state, "R6", relation, Verdict.WITHDRAW)', "return None"),
+    ),
+    "R7": (
+        test_a_follower_moves_to_its_leader_or_stays_with_an_alarm,
+        Edit(related_moves.plan, "RelationKind.WITH, ", ""),
+    ),
+    "R8": (
+        test_a_service_leaves_the_node_to_which_an_avoided_one_comes,
+        Edit(related_moves.plan, "WITH, RelationKind.APART", "WITH"),
+    ),
+    "R8 chase": (
+        test_services_do_not_chase_each_other,
+        Edit(related_moves._free_node, "in avoiders", "in ()"),
+    ),
+    "R9": (
+        test_a_child_of_a_parent_that_is_off_has_an_alarm_and_starts_by_force,
+        Edit(instance_commands._start, "event.force and ", ""),
+    ),
+    "R10": (
+        lambda: test_a_parent_stops_only_with_its_children_and_after_them("stop"),
+        Edit(related_moves.running_children, "return found", "return []"),
+    ),
+    "R10 off": (
+        test_off_waits_for_a_child_on_another_node_unless_it_is_forced,
+        Edit(deferred._awaits_child, "return True", "pass"),
+    ),
+    "R11": (
+        lambda: test_tied_services_switch_together_to_a_node_that_takes_all("db"),
+        Edit(related_moves.move_group, "in others", "in ()"),
+    ),
+    "R12": (
+        lambda: test_a_parent_stops_only_with_its_children_and_after_them("switch"),
+        Edit(turn.begin_stop, "if is_planned and", "if False and"),
+    ),
+    "R12 lease": (
+        test_an_expired_lease_ends_the_wait_for_a_child,
+        Edit(related_moves._awaited_child, " or is_lost", ""),
+    ),
+    "priority": (
+        test_starts_that_are_due_together_begin_by_priority,
+        Edit(turn.Turn.close, "if self.config.has_priorities", "if False"),
+    ),
+    "circle": (
+        lambda: test_circles_and_unknown_names_are_ignored_with_an_alarm(
+            "app/parents/db,db/hard_affinity/app"
+        ),
+        Edit(model.make_graph, "_break_circles(of, NEEDS, circles)", "pass"),
+    ),
+}
+
+
+@pytest.mark.patient
+@pytest.mark.parametrize("rule", BROKEN)
+def test_a_broken_rule_fails_its_scenario(rule):
+    """So each scenario really depends on its rule."""
+    scenario, edit = BROKEN[rule]
+    with applied(Mutant(rule, rule, Profile.PLACEMENT, (edit,))), pytest.raises(AssertionError):
+        scenario()

@@ -1,0 +1,86 @@
+"""The keywords that relate services are read alike with every agent, and wrong ones are refused."""
+
+import sys
+from pathlib import Path
+
+import pytest
+
+sys.path.insert(0, str(Path(__file__).parents[3] / "lab"))
+
+from agents.trees import make_tree
+from core_builders import make_config
+
+from opensvc_hb.cli.hbmgr.check.command import declared_here, relation_warnings
+from opensvc_hb.core.model.config import Config, Service
+from opensvc_hb.core.model.relations import Relation, RelationKind, make_graph
+from opensvc_hb.node.paths import Root
+
+AGENTS = pytest.mark.parametrize("version", ["", "1.8", "2.1"])
+
+
+def declared(top, version, lines):
+    root = Root(make_tree(top, version) if version else top)
+    root.hb.mkdir(parents=True)
+    (root.etc / "web.conf").write_text(f"[DEFAULT]\nnodes = n1 n2\n{lines}\n[hb#0]\ntype = openha\n")
+    (root.etc / "web").symlink_to(top / "usr/share/opensvc/bin/svcmgr")  # agent 1.8 needs it
+    found = declared_here(root, "n1")
+    return found.services[0], "\n".join(found.errors)
+
+
+@AGENTS
+def test_lists_scopes_nodes_and_older_names_are_read(tmp_path, version):
+    """A scope for another node does not count here."""
+    lines = "parents = db@N2, ldap\nanti_affinity = mail\nsoft_affinity@n2 = cache\npriority = 7"
+    service, _ = declared(tmp_path, version, lines)
+    assert service.priority == 7
+    assert service.relations == (
+        Relation(RelationKind.PARENT, "db", "n2"),
+        Relation(RelationKind.PARENT, "ldap"),
+        Relation(RelationKind.APART, "mail"),
+    )
+
+
+@AGENTS
+@pytest.mark.parametrize(
+    ("lines", "said"),
+    [
+        ("parents = prod/svc/db", "not the plain name"),
+        ("hard_affinity = db@n1", "not the plain name"),
+        ("priority = high", "DEFAULT.priority"),
+        ("affinity = db\nhard_anti_affinity = db", "remove one of them"),
+    ],
+)
+def test_a_wrong_value_is_an_error_and_prevents_the_start(tmp_path, version, lines, said):
+    """The service stays declared."""
+    service, errors = declared(tmp_path, version, lines)
+    assert service.obstacle
+    assert said in errors
+
+
+def test_names_are_resolved_and_only_the_circle_is_left_out():
+    """A service's own name is ignored, and a file's name becomes the hb name."""
+
+    def parents(*names):
+        return [Relation(RelationKind.PARENT, name) for name in names]
+
+    written = {"a": parents("b", "a"), "b": parents("c"), "c": parents("a", "db.prod")}
+    graph = make_graph(written, {"db.prod": "db"})
+    assert graph.of == {"a": [], "b": [], "c": parents("db")}
+    assert " ".join(graph.circles[0]) in "a b c a b c"
+
+
+@pytest.mark.parametrize(
+    ("kind", "nodes", "said"),
+    [
+        (RelationKind.APART, ("deb1", "deb2"), "soft_anti_affinity"),
+        (RelationKind.WITH, ("deb1", "deb3"), "if db goes to deb3"),
+        (RelationKind.PARENT, ("deb1",), "if deb1 dies"),
+        (RelationKind.PARENT, ("deb1", "deb2"), ""),
+    ],
+)
+def test_check_warns_of_relations_that_keep_a_service_down(kind, nodes, said):
+    """A parent that can move with the service is no risk."""
+    web = Service("web", "web", ("deb1", "deb2"), relations=(Relation(kind, "db"),))
+    config = Config("deb1", make_config().nodes, (), {"web": web, "db": Service("db", "db", nodes)})
+    warnings = list(relation_warnings(config))
+    assert [said in warning for warning in warnings] == ([True] if said else [])
