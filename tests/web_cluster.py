@@ -77,7 +77,9 @@ class WebCluster:
         return found
 
     def histories(self, node):
-        return histories([self.journals[node]])
+        return histories(
+            [self.journals[node], *(entries for name, entries in self.journals.items() if name != node)]
+        )
 
     def page(self, node, status=None):
         now_s = self.began_s + self.world.now

@@ -40,6 +40,16 @@ function filterServices() {
   }
 }
 
+// Nobody scrolls a wall: if long names or many alarms need more room, a page of few services gets smaller.
+function fitWindow() {
+  if (find("details[open]")) return;
+  const root = document.documentElement;
+  root.style.fontSize = "";
+  if (innerWidth <= 1000 || findAll("details").length > 12) return;
+  let size = parseFloat(getComputedStyle(root).fontSize);
+  while (root.scrollHeight > innerHeight && size > 13) root.style.fontSize = `${(size -= 0.5)}px`;
+}
+
 function show(page) {
   for (const row of findAll("details[open]")) page.getElementById(row.id)?.setAttribute("open", "");
   update(find("#page"), find("#page", page));
@@ -48,6 +58,7 @@ function show(page) {
   answeredAt = Date.now();
   linkNodes();
   filterServices();
+  fitWindow();
 }
 
 function showLost(reason) {
@@ -58,6 +69,7 @@ function showLost(reason) {
   find("#lost p").textContent = `The last state is of ${find("#verdict time").textContent}. Trying again. ${reason}`;
   if (find("#lost").hidden) find("#lost nav").replaceChildren(...find("#others").cloneNode(true).childNodes);
   find("#lost").hidden = false;
+  fitWindow();
 }
 
 async function refresh() {
@@ -79,5 +91,7 @@ async function refresh() {
 }
 
 document.addEventListener("input", filterServices);
+window.addEventListener("resize", fitWindow);
 linkNodes();
+fitWindow();
 setTimeout(refresh, REFRESH_MS);

@@ -73,6 +73,12 @@ def _frame_fields(node: str, nodes: Sequence[str], now_s: float) -> Mapping[str,
     return defaultdict(str, node=escape(node), now=now, others="".join(links))
 
 
+def _short_name(document: NodeStatus, node: str) -> str:
+    """Return a node's name without its domain, unless only the domain tells it from another node."""
+    hosts = [name.partition(".")[0] for name in (document["node"], *document["peers"])]
+    return node.partition(".")[0] if len(set(hosts)) == len(hosts) else node
+
+
 def _headline(document: NodeStatus, conditions: Mapping[str, str]) -> tuple[str, str]:
     """Return the CSS class and the words of the verdict, which names the worst fact."""
     problems = [name for name, condition in conditions.items() if is_problem(condition)]
@@ -82,7 +88,7 @@ def _headline(document: NodeStatus, conditions: Mapping[str, str]) -> tuple[str,
         return "bad" if problems else "warn", f"{subject} {kinds.pop() if len(kinds) == 1 else 'in trouble'}"
     for node, peer in document["peers"].items():
         if peer["liveness"] != "alive" and node not in document.get("standby", ()):
-            return "warn", f"{node} is {peer_text(peer['liveness'])}"
+            return "warn", f"{_short_name(document, node)} is {peer_text(peer['liveness'])}"
     if document["alarms"]:
         return "warn", "The cluster needs attention"
     text, notes = verdict(document)
@@ -96,7 +102,9 @@ def _node_heading(document: NodeStatus, node: str) -> str:
         level, state = "warn", f"in standby, {state}" if level else "in standby"
     count = sum(node in runs_on(service) for service in document["services"].values())
     text = state if level else f"up, runs {count}"
-    return f'<div class="node {level}">{escape(node)}<small>{escape(text)}</small></div>'
+    return (
+        f'<div class="node {level}">{escape(_short_name(document, node))}<small>{escape(text)}</small></div>'
+    )
 
 
 def _alarm_items(document: NodeStatus) -> Iterator[str]:

@@ -92,7 +92,7 @@ def _remark(service: ServiceStatus) -> str:
     """Return in a few words what is unusual about a service that runs; its open row has the sentences."""
     remarks = [f"{rid} {result}" for rid, result in service.get("checks", {}).items() if result != "up"]
     if placement := service.get("placement"):
-        remarks.append(placement["sentence"] if placement["id"] else f"away from {service['nodes'][0]}")
+        remarks.append(placement["sentence"] if placement["id"] else "not on its first node")
     return ", ".join(remarks)
 
 

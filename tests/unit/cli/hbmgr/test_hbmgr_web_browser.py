@@ -118,6 +118,7 @@ def test_a_power_cut_changes_colour_and_words_without_a_reload(browser, site, pi
     wait_for_text(browser, "#verdict h1", "shop is ")
     assert "Resources on n1" in browser.text("#service-web")
     browser.click("#service-web summary")
+    browser.send("/refresh")
     picture("power-cut-failed")
     assert colour(browser, "#verdict") == RED
     assert "start failed" in browser.text("details")
@@ -164,6 +165,17 @@ def test_a_page_opened_without_a_daemon_waits_for_it(browser, site, picture):
     site.is_daemon_up = True
     wait_for_text(browser, "#verdict h1", "All is well")
     picture("four-nodes")
+
+
+def test_long_names_fit_a_wall_too(browser, site, picture):
+    """A node's domain is left out of the large words, and the page shrinks if it must."""
+    site.cluster = WebCluster([f"{name}-production.example.com" for name in TEN], ("n1", "n2.example.com"))
+    site.cluster.world.kill("n2.example.com")
+    site.cluster.world.run(20)
+    browser.open(site.start())
+    picture("long-names")
+    assert browser.text("#verdict h1") == "n2 is silent on every path"
+    assert browser.value(f"{FITS_WIDTH} && {FITS_HEIGHT}")
 
 
 def test_of_200_services_the_one_in_trouble_comes_first(browser, site, picture):
