@@ -28,6 +28,7 @@ from opensvc_hb.node.paths import Root, node_name
 from opensvc_hb.node.status_types import NodeStatus
 
 PASSWORD_LENGTH_MAX = 1000
+JOURNAL_BYTES = 4 << 20  # the page reads only so much of each journal's end, so that it answers in time
 STATUS_CACHE_S = 2.0
 REPORT_CACHE_S = 300.0
 REPORT_PERIOD_S = 30 * 86400.0
@@ -143,7 +144,8 @@ def _status_html(root: Root) -> str:
         with contextlib.suppress(HbError):
             nodes += read_nodes(root.hb / "nodes")
         return failure_page(node_name(), nodes, str(error), time.time())
-    return status_page(document, evaluations, local_histories(root.log / "hb.journal"), time.time())
+    histories = local_histories(root.log / "hb.journal", JOURNAL_BYTES)
+    return status_page(document, evaluations, histories, time.time())
 
 
 def _metrics(root: Root) -> str:

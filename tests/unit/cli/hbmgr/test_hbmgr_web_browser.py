@@ -59,7 +59,7 @@ def site(tmp_path, monkeypatch, browser):
     site = Site(tmp_path)
     monkeypatch.setattr(command, "query", site.query)
     monkeypatch.setattr(command, "query_daemon", site.query)
-    monkeypatch.setattr(command, "local_histories", lambda _path: site.cluster.histories("n1"))
+    monkeypatch.setattr(command, "local_histories", lambda *_: site.cluster.histories("n1"))
     yield site
     browser.open("about:blank")
     site.stop()
@@ -140,6 +140,9 @@ def test_the_last_state_stays_while_the_own_node_is_dead(browser, site, picture)
     site.cluster = WebCluster()
     url = site.start()
     browser.open(url)
+    with site.lock:  # a node without power does not refuse a request: it never answers
+        wait_for_text(browser, "#lost h1", "No answer from n1 for ")
+    wait_for(lambda: not browser.text("#lost"), "the page is current again")
     site.stop()
     wait_for_text(browser, "#lost h1", "No answer from n1 for ")
     picture("own-node-dead")
