@@ -101,7 +101,7 @@ def test_package_installs_commands_drivers_units_and_documents(installed):
     expected = {
         *(f"usr/bin/{command}" for command in (*COMMANDS, *MASS_COMMANDS)),
         *(f"usr/share/man/man1/{command}.1.gz" for command in MASS_COMMANDS),
-        f"{MODULES}/core/rules.py",
+        f"{MODULES}/core/rules/table.py",
         f"{MODULES}/drivers/resource/app/simple.py",
         "lib/systemd/system/opensvc-hb.service",
         "lib/systemd/system/libpod-.scope.d/opensvc-hb.conf",
