@@ -166,7 +166,7 @@ class Configuration:
     def lookup(self, section: str, keyword: str, scopes: Sequence[str] = ()) -> Optional[Entry]:
         """Return the entry that applies for a keyword, considering scopes and [DEFAULT]; else None."""
         # As with the agents, an inherited key with a more specific scope beats the section's own key with a
-        # less specific one. `scopes`: the possible `key@...`, in the order tried (`agent/config/scopes`);
+        # less specific one. `scopes`: the possible `key@...`, in the order tried (`agent/config/resolve`);
         # () for a keyword that cannot be scoped. A [check#N] inherits nothing.
         if keyword not in self.keywords:
             return None

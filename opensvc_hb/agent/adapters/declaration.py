@@ -59,8 +59,8 @@ def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
     """Return the heartbeat's settings, even if a timeout is invalid; None if no hb drives it here."""
     if config.node not in config.nodes:
         return None
-    for section in config.file.sections:
-        if section.partition("#")[0] == "hb" and _is_active(config, section):
+    for section in _openha_sections(config):
+        if _is_active(config, section):
             limits_s, first_error = [], ""
             for keyword in ("start_timeout", "stop_timeout"):
                 try:
@@ -114,14 +114,16 @@ def written_at(config: ResolvedConfig) -> int:
 
 def is_disabled(conf: ResolvedConfig) -> bool:
     """Tell whether a file has an hb section of our type, and disables it here or everywhere."""
-    hb = [section for section in conf.file.sections if section.partition("#")[0] == "hb"]
-    openha = [section for section in hb if str(_value(conf, section, _TYPE) or "").lower() == HEARTBEAT_TYPE]
-    return bool(openha) and conf.node in conf.nodes and not any(_is_active(conf, s) for s in openha)
+    sections = _openha_sections(conf)
+    return bool(sections) and conf.node in conf.nodes and not any(_is_active(conf, s) for s in sections)
+
+
+def _openha_sections(config: ResolvedConfig) -> list[str]:
+    hb = [section for section in config.file.sections if section.partition("#")[0] == "hb"]
+    return [section for section in hb if str(_value(config, section, _TYPE) or "").lower() == HEARTBEAT_TYPE]
 
 
 def _is_active(config: ResolvedConfig, section: str) -> bool:
-    if str(_value(config, section, _TYPE) or "").lower() != HEARTBEAT_TYPE:
-        return False
     local_scopes = {"nodes", config.node}
     if _value(config, DEFAULT, BY_NAME["disable"]):
         return False

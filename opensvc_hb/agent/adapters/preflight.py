@@ -15,7 +15,7 @@ from typing import Iterator, NamedTuple, Sequence
 from opensvc_hb.agent.adapters.comparison import KINDS, prerequisites, probe
 from opensvc_hb.agent.config.keywords import node_list
 from opensvc_hb.agent.config.names import list_services
-from opensvc_hb.agent.config.scopes import scopes_of
+from opensvc_hb.agent.config.resolve import scopes_of
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, fault_text
 from opensvc_hb.agent.monitoring.checks import run_checks

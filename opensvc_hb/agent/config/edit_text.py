@@ -133,13 +133,7 @@ def delete_sections(text: str, sections: Sequence[str]) -> str:
 def _lines(text: str) -> list[_Line]:
     pieces = re.findall(r"[^\n]*\n|[^\n]+", text)
     return [
-        _Line(
-            raw,
-            line.section,
-            line.key,
-            is_key=line.kind is LineKind.KEY,
-            is_header=line.kind is LineKind.HEADER,
-        )
+        _Line(raw, line.section, line.key, line.kind is LineKind.KEY, line.kind is LineKind.HEADER)
         for raw, line in zip(pieces, classify_lines(text, KEYS))
     ]
 
@@ -151,11 +145,8 @@ def _value_lines(value: str, newline: str) -> str:
 
 
 def _values(file: Configuration) -> Values:
-    return {
-        (section, key): entry.value
-        for section, entries in file.sections.items()
-        for key, entry in entries.items()
-    }
+    sections = file.sections
+    return {(name, key): entry.value for name in sections for key, entry in sections[name].items()}
 
 
 def _verified(

@@ -6,7 +6,7 @@ except for `prkey`: with another key a node would not recognise its own reservat
 
 from __future__ import annotations
 
-from typing import NamedTuple, Optional
+from typing import Any, NamedTuple, Optional
 
 from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.node.paths import Root
@@ -89,13 +89,8 @@ def read_node_configuration(root: Root) -> NodeConfiguration:
         except ConfigurationError as error:
             key_err = error
             errors.append(error)
-    return NodeConfiguration(
-        **values,
-        is_environment_set="environment" in values,
-        reservation_key=key,
-        errors=tuple(errors),
-        key_error=key_err,
-    )
+    fields: dict[str, Any] = {**values, "is_environment_set": "environment" in values}
+    return NodeConfiguration(**fields, reservation_key=key, errors=tuple(errors), key_error=key_err)
 
 
 def _reservation_key(file: Configuration) -> Optional[int]:

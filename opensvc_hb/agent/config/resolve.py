@@ -14,10 +14,11 @@ import re
 from typing import Optional, Sequence
 
 from opensvc_hb.agent.config.keywords import PROSE, Keyword, kind_of, node_list
-from opensvc_hb.agent.config.scopes import scopes_of
 from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry
 from opensvc_hb.parsing.values import SIMPLE, Kind, Parsed, parse_value, value_error
 
+# Scopes that name a group of nodes (`mnt@drpnodes`).
+SCOPE_GROUPS = ("nodes", "drpnodes", "encapnodes", "flex_primary")
 ENV = "env"  # the section of user-defined variables, for references
 
 ALL_NODES = ("*", "{clusternodes}")  # values of `nodes` that mean every node of the cluster
@@ -164,9 +165,8 @@ class ResolvedConfig:
             if builtin is not None:
                 return str(len(builtin.split())) if wants_count else builtin
         sections = (ref_section,) if ref_section else (DEFAULT, section)
-        entry = next(
-            (entry for entry in (self.file.lookup(p, key.lower(), scopes) for p in sections) if entry), None
-        )
+        entries = (self.file.lookup(candidate, key.lower(), scopes) for candidate in sections)
+        entry = next(filter(None, entries), None)
         if ref_section and ref_section not in self.file.sections:
             raise UnresolvedError(f"cannot be put in: there is no section [{ref_section}]")
         if entry is None or (ref_section == ENV and entry.section != ENV):
@@ -178,9 +178,8 @@ class ResolvedConfig:
         value_kind = kind if entry.section == ENV or entry.keyword in PROSE else Kind.WORD
         if entry.keyword in ("nodes", "drpnodes", "encapnodes"):
             value_kind = Kind.NODES
-        value = self._expand(
-            parse_value(entry.value, value_kind).text, entry.section, value_kind, scopes, depth + 1
-        )
+        written = parse_value(entry.value, value_kind).text
+        value = self._expand(written, entry.section, value_kind, scopes, depth + 1)
         return str(len(value.split())) if wants_count else value
 
     def _builtin_value(self, name: str) -> Optional[str]:
@@ -208,3 +207,11 @@ def _leading_dash_error(text: str, kind: Optional[Kind]) -> str:
         return ""  # a command line: the keyword's own check reports that
     name = next((word for word in words if word.startswith("-")), "")
     return f"'{name}' begins with '-': the command that gets it would take it for an option" if name else ""
+
+
+def scopes_of(
+    node: str, nodes: Sequence[str], drpnodes: Sequence[str] = (), encapnodes: Sequence[str] = ()
+) -> tuple[str, ...]:
+    """Return the scopes that apply on a node, by priority: its name, `nodes`, `drpnodes`, `encapnodes`."""
+    groups = (("nodes", nodes), ("drpnodes", drpnodes), ("encapnodes", encapnodes))
+    return (node, *(name for name, members in groups if node in members))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 import shlex
+from functools import partial
 from typing import Any
 
 from opensvc_hb.agent.config import sync_schedule
@@ -102,22 +103,18 @@ def _relation(name: str, text: str, *aliases: str) -> Keyword:
     return scoped(name, text, convert=convert, default=(), kind=Kind.WORDS, aliases=aliases)
 
 
+_nodes = partial(Keyword, convert=known_nodes, default=())
+_flag = partial(scoped, convert=boolean, default=False)
+_seconds = partial(scoped, convert=seconds, default=600.0)
+_command = partial(scoped, convert=command, default=(), kind=Kind.COMMAND)
+_paths = partial(scoped, convert=lambda v: tuple(map(absolute_path, v.split())), default=(), kind=Kind.PATHS)
+
 # The keywords of [DEFAULT] that have an effect here, except those common to all resources.
 DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
-    Keyword(
-        "nodes",
-        "Nodes that may run the service, the primary first; * for all nodes of the cluster.",
-        convert=known_nodes,
-        default=(),
-    ),
-    Keyword(
-        "drpnodes",
-        "Disaster recovery nodes, which the heartbeat does not use.",
-        convert=known_nodes,
-        default=(),
-    ),
-    Keyword("drpnode", "The first of the disaster recovery nodes.", convert=known_nodes, default=()),
-    Keyword("encapnodes", "Guests of the service.", convert=known_nodes, default=()),
+    _nodes("nodes", "Nodes that may run the service, the primary first; * for all nodes of the cluster."),
+    _nodes("drpnodes", "Disaster recovery nodes, which the heartbeat does not use."),
+    _nodes("drpnode", "The first of the disaster recovery nodes."),
+    _nodes("encapnodes", "Guests of the service."),
     Keyword(
         "autostart_node",
         "Nodes where `boot` starts the service; not allowed with an hb resource.",
@@ -144,18 +141,15 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         convert=data_directory,
         kind=Kind.PATH,
     ),
-    scoped(
+    _command(
         "docker_daemon_args",
         "Further options for the service's docker daemon. With --config-file it reads that file, "
         "and nothing from the node's daemon.json.",
         convert=daemon_arguments,
-        default=(),
-        kind=Kind.COMMAND,
     ),
-    scoped(
+    _flag(
         "docker_daemon_private",
         "With false the system's daemon runs the containers although docker_data_dir is set.",
-        convert=boolean,
         default=True,
         since="1.8",
     ),
@@ -169,28 +163,20 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
     scoped(
         "dockerd_exe", "The docker daemon, by path or name.", default="dockerd", kind=Kind.PATH, since="1.8"
     ),
-    scoped(
+    _paths(
         "node_paths",
         "Directories and files that the application writes, and that each node keeps for itself: no warning "
         "says that they will not move.",
-        convert=lambda text: tuple(map(absolute_path, text.split())),
-        default=(),
-        kind=Kind.PATHS,
     ),
-    scoped(
+    _paths(
         "config_paths",
         "Directories and files with the application's settings: a warning says if they differ between nodes.",
-        convert=lambda text: tuple(map(absolute_path, text.split())),
-        default=(),
-        kind=Kind.PATHS,
     ),
     scoped("accept_differences", "Paths, names or patterns that may differ between nodes.", kind=Kind.PATHS),
-    scoped("start_timeout", "Seconds after which a start is killed.", convert=seconds, default=600.0),
-    scoped(
+    _seconds("start_timeout", "Seconds after which a start is killed."),
+    _seconds(
         "stop_timeout",
         "Seconds after which a stop is killed. Programs have nine tenths of it to save their data and end.",
-        convert=seconds,
-        default=600.0,
     ),
     scoped(
         "monitor_action",
@@ -199,20 +185,10 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         default="freezestop",
         candidates=MONITOR_ACTIONS,
     ),
-    scoped(
-        "pre_monitor_action",
-        "Command run before the monitor action; its exit code is ignored.",
-        convert=command,
-        kind=Kind.COMMAND,
-        default=(),
-        since="1.8",
+    _command(
+        "pre_monitor_action", "Command run before the monitor action; its exit code is ignored.", since="1.8"
     ),
-    scoped(
-        "restart_window",
-        "Seconds for which a restart of a monitored resource counts.",
-        convert=seconds,
-        default=600.0,
-    ),
+    _seconds("restart_window", "Seconds for which a restart of a monitored resource counts."),
     scoped(
         "max_moves",
         "How often the monitors of all nodes together may move the service within move_window.",
@@ -220,7 +196,7 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         kind=Kind.NUMBER,
         default=2,
     ),
-    scoped("move_window", "Seconds for which a move counts.", convert=seconds, default=3600.0),
+    _seconds("move_window", "Seconds for which a move counts.", default=3600.0),
     _relation("parents", "Services that must be up, on any node, before this one starts; db@n1: up on n1."),
     _relation("children", "Services that must stop before this one is stopped or switched."),
     _relation("hard_affinity", "Services that this one follows: it runs only on their node.", "affinity"),
@@ -235,26 +211,20 @@ _TRIGGER_ACTIONS = ("start", "stop", "syncnodes", "syncdrp", "syncresync")
 _NAMES_IN_1_8 = {"syncnodes": "sync_nodes", "syncdrp": "sync_drp", "syncresync": "sync_resync"}
 
 TRIGGERS: tuple[Keyword, ...] = tuple(
-    scoped(
+    _command(
         f"{moment}_{action}",
         f"Command run {when} this action on the resource; its exit code is ignored."
         if action != "syncresync"
         else "Not used here.",
-        convert=command,
-        default=(),
         aliases=(f"{moment}_{_NAMES_IN_1_8[action]}",) if action in _NAMES_IN_1_8 else (),
-        kind=Kind.COMMAND,
     )
     for moment, when in (("pre", "before"), ("post", "after"))
     for action in _TRIGGER_ACTIONS
 ) + tuple(
-    scoped(
+    _command(
         f"blocking_{moment}_{action}",
         f"Command run {when} this action, after {moment}_ACTION; if it fails, the action fails.",
-        convert=command,
-        default=(),
         since="1.8",
-        kind=Kind.COMMAND,
     )
     for moment, when in (("pre", "before"), ("post", "after"))
     for action in ("start", "stop")
@@ -262,26 +232,19 @@ TRIGGERS: tuple[Keyword, ...] = tuple(
 
 # Keywords of every resource section.
 RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
-    scoped("disable", "All actions skip the resource, and its status is n/a.", boolean, default=False),
-    Keyword(
+    _flag("disable", "All actions skip the resource, and its status is n/a."),
+    _nodes(
         "enable_on",
         "Nodes, `nodes` or `drpnodes` where it is used in spite of disable and disable_on.",
-        known_nodes,
-        default=(),
         since="1.8",
     ),
-    Keyword("disable_on", "Nodes, `nodes` or `drpnodes` where it is disabled.", known_nodes, default=()),
-    scoped(
-        "optional", "An error of this resource is logged, and the action continues.", boolean, default=False
+    _nodes("disable_on", "Nodes, `nodes` or `drpnodes` where it is disabled."),
+    _flag("optional", "An error of this resource is logged, and the action continues."),
+    _nodes("optional_on", "Nodes, `nodes` or `drpnodes` where it is optional."),
+    _flag(
+        "monitor", "The daemon checks the resource, and restarts it or moves the service: docs/monitoring.md."
     ),
-    Keyword("optional_on", "Nodes, `nodes` or `drpnodes` where it is optional.", known_nodes, default=()),
-    scoped(
-        "monitor",
-        "The daemon checks the resource, and restarts it or moves the service: docs/monitoring.md.",
-        boolean,
-        default=False,
-    ),
-    Keyword("monitor_on", "Nodes, `nodes` or `drpnodes` where it is monitored.", known_nodes, default=()),
+    _nodes("monitor_on", "Nodes, `nodes` or `drpnodes` where it is monitored."),
     scoped("restart", "Restarts before the monitor action.", integer, default=0),
     scoped(
         "ready_timeout",
@@ -290,11 +253,8 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
         default=READY_LIMIT_S,
         kind=Kind.NUMBER,
     ),
-    Keyword(
-        "always_on",
-        "Nodes, `nodes` or `drpnodes` where it stays up without the service (standby resource).",
-        known_nodes,
-        default=(),
+    _nodes(
+        "always_on", "Nodes, `nodes` or `drpnodes` where it stays up without the service (standby resource)."
     ),
     scoped("tags", "Words for the option --tags.", words, default=(), kind=Kind.WORDS),
     scoped("subset", "Name of its subset within the family.", default="", kind=Kind.WORD),
@@ -303,27 +263,19 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
 
 # Keywords of every resource section whose resource is on disks; [DEFAULT] gives them to all.
 RESERVATION_KEYWORDS: tuple[Keyword, ...] = (
-    scoped(
+    _flag(
         "scsireserv",
         "Reserve the disks of the resource (SCSI-3 persistent reservations), so that no other "
         "node can write to them: docs/disks.md.",
-        boolean,
-        default=False,
         aliases=("scsi_reserve",),
     ),
-    scoped(
+    _flag(
         "no_preempt_abort",
         "For disks that do not support preempt-abort: take a reservation over with preempt.",
-        boolean,
-        default=False,
     ),
 )
 
-SUBSET_KEYWORDS: tuple[Keyword, ...] = (
-    scoped(
-        "parallel", "Start and stop the resources of the subset at the same time.", boolean, default=False
-    ),
-)
+SUBSET_KEYWORDS = (_flag("parallel", "Start and stop the resources of the subset at the same time."),)
 
 STONITH = "stonith"  # the family of sections that configure fencing
 
@@ -346,8 +298,8 @@ STONITH_KEYWORDS: tuple[Keyword, ...] = (
 
 CHECK_KEYWORDS: tuple[Keyword, ...] = (
     scoped("check", "Exits with 0 if this node is fit.", command, required=True, kind=Kind.COMMAND),
-    scoped("timeout", "Seconds for one call, at most 20; a slower call has failed.", seconds, default=3.0),
-    scoped("optional", "A failure is only an alarm.", boolean, default=False),
+    _seconds("timeout", "Seconds for one call, at most 20; a slower call has failed.", default=3.0),
+    _flag("optional", "A failure is only an alarm."),
     *(keyword for keyword in RESOURCE_KEYWORDS if keyword.name in ("disable", "disable_on", "comment")),
 )
 
@@ -375,10 +327,7 @@ def subset_name(section: str) -> str:
 _ALL = (*DEFAULT_KEYWORDS, *RESOURCE_KEYWORDS, *RESERVATION_KEYWORDS, *SUBSET_KEYWORDS, *STONITH_KEYWORDS)
 # The known keywords, which tell an indented keyword from a continuation line. A keyword of a site's own
 # driver is recognised only with blanks around its `=`.
-KEYS = Keywords(
-    keywords=all_names().union(*((keyword.name, *keyword.aliases) for keyword in _ALL)),
-    prose=PROSE,
-)
+KEYS = Keywords(all_names().union(*((keyword.name, *keyword.aliases) for keyword in _ALL)), prose=PROSE)
 
 BY_NAME = {keyword.name: keyword for keyword in (*DEFAULT_KEYWORDS, *RESOURCE_KEYWORDS)}
 

@@ -10,9 +10,10 @@ from __future__ import annotations
 import json
 import re
 import time
+from functools import partial
 from typing import Any, NamedTuple, Optional, Sequence
 
-from opensvc_hb.agent.config.keywords import Keyword, scoped
+from opensvc_hb.agent.config.keywords import Keyword
 from opensvc_hb.parsing.values import Kind, parse_number
 
 STAMP_FORMAT = "%Y-%m-%d %H:%M:%S"  # a stamp's time; a dot, six digits of microseconds and the zone follow
@@ -136,42 +137,32 @@ def schedule(text: str) -> Schedule:
     return tuple(window for item in items for window in _parse_windows(item))
 
 
+_minutes = partial(Keyword, convert=minutes, kind=Kind.NUMBER)
+_items = partial(Keyword, kind=Kind.ITEMS)
+
 # When copies are sent, and when they are late: in [DEFAULT], and in each [sync#N].
 KEYWORDS: tuple[Keyword, ...] = (
-    scoped(
+    _minutes(
         "sync_max_delay",
         "Minutes after which a copy on another node is late.",
-        convert=minutes,
         default=MAX_DELAY_MIN,
-        kind=Kind.NUMBER,
+        scopable=True,
     ),
-    Keyword(
-        "sync_interval",
-        "Minutes between two copies; --force ignores it.",
-        convert=minutes,
-        default=INTERVAL_MIN,
-        kind=Kind.NUMBER,
-    ),
-    Keyword(
+    _minutes("sync_interval", "Minutes between two copies; --force ignores it.", default=INTERVAL_MIN),
+    _items(
         "sync_period",
         "Hours in which copies are sent: a list like the default, or a list of such lists.",
         convert=periods,
         default=(PERIOD,),
-        kind=Kind.ITEMS,
     ),
-    Keyword(
-        "sync_days",
-        'Days on which copies are sent: ["monday", "friday"]; all by default.',
-        convert=days,
-        default=(),
-        kind=Kind.ITEMS,
+    _items(
+        "sync_days", 'Days on which copies are sent: ["monday", "friday"]; all by default.', days, default=()
     ),
-    Keyword(
+    _items(
         "sync_schedule",
         "Replaces sync_period, sync_interval and sync_days: 04:00-06:00@121 mon-fri.",
         convert=schedule,
         since="1.8",
-        kind=Kind.ITEMS,
     ),
 )
 

@@ -198,11 +198,12 @@ class ResourceMonitorCommand:
             log.info(REFUSAL)
             return 1
         status = evaluate(self._loader, service)
-        if not any(m for m in service.of_group("hb") if not m.disable):
+        has_heartbeat = any(not member.disable for member in service.of_group("hb"))
+        if not has_heartbeat or status.totals.groups["hb"] is not Status.UP:
             return 0
-        if status.totals.groups["hb"] is not Status.UP:
-            return 0
-        down = self._first_down(service, status)
+        by_rid = {resource.rid: resource for resource in status.resources}
+        probes = ((member, by_rid[member.rid]) for member in monitored_members(service))
+        down = next(((m, probe) for m, probe in probes if _status_of(probe) is ProbeStatus.DOWN), None)
         if down is None:
             return 0
         member, probed = down
@@ -226,29 +227,14 @@ class ResourceMonitorCommand:
             self._report_to_daemon(service, status)
         return 0
 
-    @staticmethod
-    def _first_down(
-        service: Service, status: ServiceStatus
-    ) -> Optional[tuple[ServiceResource, ResourceStatus]]:
-        by_rid = {resource.rid: resource for resource in status.resources}
-        for member in monitored_members(service):
-            resource = by_rid[member.rid]
-            if _status_of(resource) is ProbeStatus.DOWN:
-                return member, resource
-        return None
-
     def _report_to_daemon(self, service: Service, status: ServiceStatus) -> None:
         """Report the monitored resources' statuses to the daemon, which decides whether to move."""
         watched = {member.rid for member in monitored_members(service)}
         reports: list[list[str]] = [
             [r.rid, _status_of(r).value, "; ".join(r.messages)] for r in status.resources if r.rid in watched
         ]
-        request = {
-            "request": "monitor",
-            "service": service.name,
-            "avail": Avail.UNKNOWN.value,
-            "resources": reports,
-        }
+        request: dict[str, object] = {"request": "monitor", "service": service.name}
+        request.update(avail=Avail.UNKNOWN.value, resources=reports)
         send = self._loader.send
         reply = ask_daemon(self._loader.root, request) if send is None else send(request)
         if not reply.get("ok"):

@@ -14,8 +14,7 @@ from opensvc_hb.agent import drivers
 from opensvc_hb.agent.config import foreign_keywords, sections
 from opensvc_hb.agent.config.keywords import Keyword, boolean, kind_of, known_nodes, scoped
 from opensvc_hb.agent.config.merged_sections import find_merged_resources
-from opensvc_hb.agent.config.resolve import ENV, ResolvedConfig
-from opensvc_hb.agent.config.scopes import SCOPE_GROUPS, scopes_of
+from opensvc_hb.agent.config.resolve import ENV, SCOPE_GROUPS, ResolvedConfig, scopes_of
 from opensvc_hb.agent.config.sections import INTERNAL_SYNCS, RESERVATION_KEYWORDS, subset_name
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, NoDriver, fault_text
 from opensvc_hb.agent.resource import Resource, ResourceContext

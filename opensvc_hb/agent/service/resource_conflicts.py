@@ -11,7 +11,7 @@ import re
 from typing import Iterator, NamedTuple, Sequence
 
 from opensvc_hb.agent.config.keywords import boolean
-from opensvc_hb.agent.config.scopes import scopes_of
+from opensvc_hb.agent.config.resolve import scopes_of
 from opensvc_hb.agent.config.sections import subset_name
 from opensvc_hb.agent.service.model import Service, ServiceResource, subset_names
 from opensvc_hb.errors import ConfigurationError

@@ -13,7 +13,7 @@ import stat
 from pathlib import Path
 from typing import Iterator, Optional, Sequence
 
-from opensvc_hb.agent.config.scopes import scopes_of
+from opensvc_hb.agent.config.resolve import scopes_of
 from opensvc_hb.agent.service.model import Service
 from opensvc_hb.parsing.ini import DEFAULT, Configuration, Entry, Notice
 

@@ -9,7 +9,7 @@ import argparse
 import difflib
 import textwrap
 from pathlib import Path
-from typing import Any, Callable, Collection, Mapping, Sequence
+from typing import Any, Callable, Collection, Mapping, Optional, Sequence
 
 from opensvc_hb import __version__
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation
@@ -147,119 +147,109 @@ def make_parser(runs: Mapping[str, Run]) -> HbmgrParser:
     return parser
 
 
+def _flag(command: Any, option: str, text: str, *short: str) -> None:
+    command.add_argument(option, *short, action="store_true", help=text)
+
+
+def _value(command: Any, name: str, metavar: str, text: Optional[str] = None, **more: Any) -> None:
+    command.add_argument(name, metavar=metavar, help=text, **more)
+
+
+def _file(command: Any, name: str, text: Optional[str] = None, **more: Any) -> None:
+    _value(command, name, "FILE", text, type=Path, **more)
+
+
+def _repeated(command: Any, option: str, metavar: str, text: str) -> None:
+    _value(command, option, metavar, text, action="append", default=[])
+
+
 def _add_display(add: AddCommandParser) -> None:
     add("daemon", "run this node's daemon in the foreground")
     status = add("status", "show alarms, peers, links and services")
-    status.add_argument("services", nargs="?", metavar="SVC[,SVC...]", help="only these, with their alarms")
-    status.add_argument("--all", action="store_true", help="also the lease, each link, and each rule")
-    status.add_argument("--exit-code", action="store_true", help="0 no alarm, 1 alarms")
-    status.add_argument("--watch", "-w", action="store_true", help="draw it again and again, until Ctrl-C")
-    status.add_argument(
-        "--interval",
-        type=_seconds,
-        default=1.0,
-        metavar="SECONDS",
-        help="with --watch: between two looks (1)",
-    )
+    _value(status, "services", "SVC[,SVC...]", "only these, with their alarms", nargs="?")
+    _flag(status, "--all", "also the lease, each link, and each rule")
+    _flag(status, "--exit-code", "0 no alarm, 1 alarms")
+    _flag(status, "--watch", "draw it again and again, until Ctrl-C", "-w")
+    _value(status, "--interval", "SECONDS", "with --watch: between two looks (1)", type=_seconds, default=1.0)
     add("links", "show each line of the monitor file, with counters")
     add("metrics", "print what Prometheus reads of this node")
     add("health", "answer as a check of Nagios, Icinga or Checkmk")
     add("notify", "send a test through the command of notify").add_argument("what", choices=("test",))
     support = add("support", "pack files, status and logs of all nodes, without secrets")
-    support.add_argument("--output", type=Path, metavar="FILE", help="(hbmgr-support-NODE-TIME.tar.gz)")
-    support.add_argument("--told", action="store_true", help=argparse.SUPPRESS)
+    _file(support, "--output", "(hbmgr-support-NODE-TIME.tar.gz)")
+    _flag(support, "--told", argparse.SUPPRESS)
     events = add("events", "show when a service moved, and why; without SVC, all decisions")
-    events.add_argument("service", nargs="?", metavar="SVC", help="only this service")
-    events.add_argument("--all", action="store_true", help="every entry, not only each move of SVC")
-    events.add_argument("--last", type=_count, metavar="N", help="so many entries (50; 0: all)")
-    events.add_argument(
-        "--since", metavar="WHEN", help="later than that: 2h, 30min, 03:12, '2014-06-12 03:12'"
-    )
-    events.add_argument(
-        "--follow", "-f", action="store_true", help="then each new one as it comes, until Ctrl-C"
-    )
-    events.add_argument("--explain", action="store_true", help="how SVC last came from another node")
-    events.add_argument(
-        "--journal", type=Path, metavar="FILE", action="append", help="with --explain: another node's journal"
-    )
+    _value(events, "service", "SVC", "only this service", nargs="?")
+    _flag(events, "--all", "every entry, not only each move of SVC")
+    _value(events, "--last", "N", "so many entries (50; 0: all)", type=_count)
+    _value(events, "--since", "WHEN", "later than that: 2h, 30min, 03:12, '2014-06-12 03:12'")
+    _flag(events, "--follow", "then each new one as it comes, until Ctrl-C", "-f")
+    _flag(events, "--explain", "how SVC last came from another node")
+    _file(events, "--journal", "with --explain: another node's journal", action="append")
     report = add("report", "write a page for a browser: where services ran, their outages")
-    report.add_argument("--since", default="30d", metavar="WHEN", help="from then on: 12h, 2026-06-01 (30d)")
-    report.add_argument(
-        "--journal",
-        type=Path,
-        metavar="FILE",
-        action="append",
-        help="another node's journal, if ssh gets none",
-    )
+    _value(report, "--since", "WHEN", "from then on: 12h, 2026-06-01 (30d)", default="30d")
+    _file(report, "--journal", "another node's journal, if ssh gets none", action="append")
     web = add("web", "show the cluster as a page in a browser; it only reads")
-    web.add_argument("--listen", default="127.0.0.1:8480", metavar="ADDRESS:PORT", help="(127.0.0.1:8480)")
-    web.add_argument(
-        "--password-file", type=Path, metavar="FILE", help="needed for an address that others reach"
-    )
-    web.add_argument("--certificate", type=Path, metavar="FILE", help="PEM; the page is served by TLS")
-    web.add_argument("--certificate-key", type=Path, metavar="FILE", help="if it has a file of its own")
+    _value(web, "--listen", "ADDRESS:PORT", "(127.0.0.1:8480)", default="127.0.0.1:8480")
+    _file(web, "--password-file", "needed for an address that others reach")
+    _file(web, "--certificate", "PEM; the page is served by TLS")
+    _file(web, "--certificate-key", "if it has a file of its own")
 
 
 def _add_service(add: AddCommandParser) -> None:
     new = add("add", "write the file of a new service on all nodes; asks for what no option says")
-    new.add_argument("service", metavar="SVC")
-    new.add_argument("--unit", metavar="UNIT", help="a systemd unit")
-    new.add_argument("--container", metavar="NAME", help="a container that podman or docker has here")
-    new.add_argument("--image", metavar="IMAGE", help="for a new container of podman's")
-    new.add_argument("--compose", metavar="FILE", help="a compose file")
-    new.add_argument("--script", metavar="FILE", help="called with start, stop or status")
-    new.add_argument("--vm", metavar="NAME", help="a virtual machine of libvirt's")
-    new.add_argument("--disk", metavar="DEVICE", help="with its data; all nodes see it")
-    new.add_argument("--mount", metavar="DIRECTORY", help="where the disk is mounted")
-    new.add_argument("--mkfs", action="store_true", help="make an ext4 if the disk is blank")
-    new.add_argument("--move-data", action="store_true", help="move its volumes and other data there, too")
-    new.add_argument("--data-from", metavar="NODE|disk", help="whose data count if several have some")
-    new.add_argument("--ip", action="append", default=[], metavar="ADDRESS", help="that moves with it")
-    new.add_argument(
-        "--kw", action="append", default=[], metavar="SECTION.KEYWORD=TEXT", help="what else it says"
-    )
-    new.add_argument(
-        "--check", action="append", default=[], metavar="COMMAND", help="exits with 0 on a fit node"
-    )
-    new.add_argument("--failback", metavar="SECONDS", help="after which it returns to its first node")
-    new.add_argument("--after", action="append", default=[], metavar="SVC", help="start it after that one")
-    new.add_argument("--start", action="store_true", help="start it, too")
-    new.add_argument("--dry-run", action="store_true", help="show the file and the steps; write nothing")
+    _value(new, "service", "SVC")
+    _value(new, "--unit", "UNIT", "a systemd unit")
+    _value(new, "--container", "NAME", "a container that podman or docker has here")
+    _value(new, "--image", "IMAGE", "for a new container of podman's")
+    _value(new, "--compose", "FILE", "a compose file")
+    _value(new, "--script", "FILE", "called with start, stop or status")
+    _value(new, "--vm", "NAME", "a virtual machine of libvirt's")
+    _value(new, "--disk", "DEVICE", "with its data; all nodes see it")
+    _value(new, "--mount", "DIRECTORY", "where the disk is mounted")
+    _flag(new, "--mkfs", "make an ext4 if the disk is blank")
+    _flag(new, "--move-data", "move its volumes and other data there, too")
+    _value(new, "--data-from", "NODE|disk", "whose data count if several have some")
+    _repeated(new, "--ip", "ADDRESS", "that moves with it")
+    _repeated(new, "--kw", "SECTION.KEYWORD=TEXT", "what else it says")
+    _repeated(new, "--check", "COMMAND", "exits with 0 on a fit node")
+    _value(new, "--failback", "SECONDS", "after which it returns to its first node")
+    _repeated(new, "--after", "SVC", "start it after that one")
+    _flag(new, "--start", "start it, too")
+    _flag(new, "--dry-run", "show the file and the steps; write nothing")
     remove = add("remove", "stop a service on all nodes and remove its file; its data stay")
-    remove.add_argument("service", metavar="SVC")
+    _value(remove, "service", "SVC")
     drill = add("drill", "move a service to another node and back, and tell how long it was away")
-    drill.add_argument("service", nargs="?", metavar="SVC[,SVC...]")
-    drill.add_argument("--all", action="store_true", help="each service that runs, one after the other")
-    drill.add_argument("--yes", action="store_true", help="begin without a question")
+    _value(drill, "service", "SVC[,SVC...]", nargs="?")
+    _flag(drill, "--all", "each service that runs, one after the other")
+    _flag(drill, "--yes", "begin without a question")
     for name, text in VERBS.items():
         verb = add(name, text)
-        verb.add_argument("services", nargs="?", metavar="SVC[,SVC...]", help="service names or hb names")
-        verb.add_argument("--all", action="store_true", help="every service of this node")
+        _value(verb, "services", "SVC[,SVC...]", "service names or hb names", nargs="?")
+        _flag(verb, "--all", "every service of this node")
         if name in TARGET_VERBS and name != "off":
             verb.set_defaults(force=False)
         else:
-            verb.add_argument("--force", action="store_true", help="do it although it is refused as unsafe")
+            _flag(verb, "--force", "do it although it is refused as unsafe")
         if name == "switch":
-            verb.add_argument("--to", metavar="NODE", help="the node that is to run it; works on any node")
+            _value(verb, "--to", "NODE", "the node that is to run it; works on any node")
         verb.add_argument("--reason", default="", help="why, for the journal and the next colleague")
 
 
 def _add_node(add: AddCommandParser) -> None:
     sub = add("confirm-dead", "confirm that a silent node is dead: takeovers go on")
-    sub.add_argument("node", metavar="NODE")
+    _value(sub, "node", "NODE")
     sub.add_argument("--reason", required=True, help="how you know; it is kept in the journal")
-    sub.add_argument("--force", action="store_true", help="although beats arrive that our key does not open")
+    _flag(sub, "--force", "although beats arrive that our key does not open")
     standby = add("standby", "move a node's services away; it starts none until online")
-    standby.add_argument("--force", action="store_true", help="stop the services that cannot move")
+    _flag(standby, "--force", "stop the services that cannot move")
     for command in (standby, add("online", "end a node's standby")):
-        command.add_argument("node", nargs="?", metavar="NODE", help="(this node)")
+        _value(command, "node", "NODE", "(this node)", nargs="?")
         command.add_argument("--reason", default="", help="why, for the journal and the next colleague")
     leave = add("leave", "hand the services to the other nodes, and end the daemon")
-    leave.add_argument("--force", action="store_true", help="although a service does not stop")
+    _flag(leave, "--force", "although a service does not stop")
     reload = add("reload", "have the daemon read its files again")
-    reload.add_argument(
-        "--force", action="store_true", help="take it although protection is lost, or a service is forgotten"
-    )
+    _flag(reload, "--force", "take it although protection is lost, or a service is forgotten")
 
 
 def _add_check(add: AddCommandParser) -> None:
@@ -267,38 +257,32 @@ def _add_check(add: AddCommandParser) -> None:
     config.add_argument("what", choices=("check",))
     check = add("check", "report problems, and how to fix them")
     for command in (config, check):
-        command.add_argument(
-            "--all", action="store_true", help="notes, too, and what would happen in a failure"
-        )
+        _flag(command, "--all", "notes, too, and what would happen in a failure")
     decode = add("decode", "show the content of a captured beat or disk slot")
-    decode.add_argument("file", type=Path, metavar="FILE")
+    _file(decode, "file")
     simulation = add("simulate", "test the rules on simulated clusters with random faults")
-    simulation.add_argument("--seed", type=_count, default=1, metavar="N", help="same seed, same trace")
-    simulation.add_argument(
-        "--steps", type=_count, default=20_000, metavar="N", help="events given to a node (%(default)s)"
-    )
+    _value(simulation, "--seed", "N", "same seed, same trace", type=_count, default=1)
+    _value(simulation, "--steps", "N", "events given to a node (%(default)s)", type=_count, default=20_000)
     profiles = "quiet lossy partition disk chaos resources reload"
     profiles += " wishes ears fences reserved silences suspended twins copies placement"
     simulation.add_argument(
         "--faults", choices=profiles.split(), default="chaos", help="what goes wrong (chaos)"
     )
     simulation.add_argument("--nodes", type=int, choices=range(2, 9), default=2, help="in each cluster (2)")
-    simulation.add_argument("--save", type=Path, metavar="FILE", help="write a failing schedule there")
+    _file(simulation, "--save", "write a failing schedule there")
 
 
 def _add_openha(add: AddCommandParser) -> None:
     importing = add("import", "take over the configuration and states of an OpenHA installation")
-    importing.add_argument("directory", nargs="?", type=Path, metavar="DIR", help="/usr/local/cluster, or /")
-    importing.add_argument("--dry-run", action="store_true", help="show what would be written; write nothing")
-    importing.add_argument(
-        "--unfreeze", action="store_true", help="later, with the daemon: unfreeze what was not frozen there"
-    )
+    _value(importing, "directory", "DIR", "/usr/local/cluster, or /", nargs="?", type=Path)
+    _flag(importing, "--dry-run", "show what would be written; write nothing")
+    _flag(importing, "--unfreeze", "later, with the daemon: unfreeze what was not frozen there")
     migrate = add("migrate", "move this node from OpenHA to here, or back; services run on")
-    migrate.add_argument("directory", type=Path, metavar="DIR", help="OpenHA's: /usr/local/cluster, or /")
-    migrate.add_argument("--back", action="store_true", help="from our daemon to OpenHA")
+    _value(migrate, "directory", "DIR", "OpenHA's: /usr/local/cluster, or /", type=Path)
+    _flag(migrate, "--back", "from our daemon to OpenHA")
     compat = add("compat", "create or remove a directory with OpenHA's layout and commands")
     compat.add_argument("what", choices=("install", "remove"))
-    compat.add_argument("--prefix", type=Path, metavar="DIR", help="where (/usr/local/cluster)")
+    _value(compat, "--prefix", "DIR", "where (/usr/local/cluster)", type=Path)
     agent = add("agent", "tell which OpenSVC agent starts and stops the services")
     agent.add_argument(
         "what", nargs="?", choices=("install", "remove", "check"), help="our driver in the OpenSVC agent"
@@ -308,55 +292,46 @@ def _add_openha(add: AddCommandParser) -> None:
 def _add_fence(add: AddCommandParser) -> None:
     fence = add("fence", "show and test the devices that switch other nodes off")
     fence.add_argument("what", choices=("list", "describe", "test"))
-    fence.add_argument("name", nargs="?", metavar="AGENT|NODE", help="describe AGENT, test NODE")
-    fence.add_argument("--off", action="store_true", help="with test: really switch the node off")
+    _value(fence, "name", "AGENT|NODE", "describe AGENT, test NODE", nargs="?")
+    _flag(fence, "--off", "with test: really switch the node off")
     guard = add("guard", "test everything that can prove a silent node dead")
-    guard.add_argument("what", choices=("test",), metavar="test")
-    guard.add_argument(
-        "services", nargs="?", metavar="SVC[,SVC...]", help="only these services' reserved disks"
-    )
+    _value(guard, "what", "test", choices=("test",))
+    _value(guard, "services", "SVC[,SVC...]", "only these services' reserved disks", nargs="?")
 
 
 def _add_setup(add: AddCommandParser) -> None:
     clear = add("clear-disk", "erase a disk that the heartbeat will use")
-    clear.add_argument("device", metavar="DEVICE", help="as the monitor file names it")
-    clear.add_argument("--force", action="store_true", help="do not ask: what is on the disk is lost")
+    _value(clear, "device", "DEVICE", "as the monitor file names it")
+    _flag(clear, "--force", "do not ask: what is on the disk is lost")
     setup = add("setup", "make two nodes a cluster, or add a node to one")
-    setup.add_argument("node", nargs="?", metavar="NODE", help="the other node, as ssh reaches it")
-    setup.add_argument(
-        "--networks", metavar="IF[,IF]", help="interfaces here that carry beats (all that fit)"
-    )
-    setup.add_argument("--disk", metavar="DEVICE", help="an empty disk that all nodes see")
-    setup.add_argument("--etcd", metavar="URL[,URL]", help="an etcd on a third machine")
-    setup.add_argument(
-        "--etcd-prefix", default="/web/", metavar="KEY", help="its keys begin so (%(default)s)"
-    )
-    setup.add_argument("--etcd-ca", type=Path, metavar="FILE", help="certificate that its own is signed by")
-    setup.add_argument("--etcd-user", metavar="USER")
-    setup.add_argument("--etcd-password-file", type=Path, metavar="FILE")
-    setup.add_argument(
-        "--card", action="append", default=[], metavar="NODE=ADDRESS", help="a node's management card (IPMI)"
-    )
-    setup.add_argument("--card-user", metavar="USER")
-    setup.add_argument("--card-password-file", type=Path, metavar="FILE")
-    setup.add_argument(
-        "--networks-alone", action="store_true", help="no guard: cut off, each node runs the services"
-    )
-    setup.add_argument(
+    _value(setup, "node", "NODE", "the other node, as ssh reaches it", nargs="?")
+    _value(setup, "--networks", "IF[,IF]", "interfaces here that carry beats (all that fit)")
+    _value(setup, "--disk", "DEVICE", "an empty disk that all nodes see")
+    _value(setup, "--etcd", "URL[,URL]", "an etcd on a third machine")
+    _value(setup, "--etcd-prefix", "KEY", "its keys begin so (%(default)s)", default="/web/")
+    _file(setup, "--etcd-ca", "certificate that its own is signed by")
+    _value(setup, "--etcd-user", "USER")
+    _file(setup, "--etcd-password-file")
+    _repeated(setup, "--card", "NODE=ADDRESS", "a node's management card (IPMI)")
+    _value(setup, "--card-user", "USER")
+    _file(setup, "--card-password-file")
+    _flag(setup, "--networks-alone", "no guard: cut off, each node runs the services")
+    _value(
+        setup,
         "--timeout",
+        "SECONDS",
+        "of silence before a takeover (5); 10 for machines that are moved or snapshotted running, or "
+        "services that take longer than a second to stop",
         type=_seconds,
         default=5.0,
-        metavar="SECONDS",
-        help="of silence before a takeover (5); 10 for machines that are moved or snapshotted running, or "
-        "services that take longer than a second to stop",
     )
-    setup.add_argument("--dry-run", action="store_true", help="show what would be written; write nothing")
-    setup.add_argument("--told", action="store_true", help=argparse.SUPPRESS)
+    _flag(setup, "--dry-run", "show what would be written; write nothing")
+    _flag(setup, "--told", argparse.SUPPRESS)
     replica = add("replica", "tell DRBD whether this node may write without the other copy")
     replica.add_argument("handler", choices=("fence-peer", "split-brain"), help="as in DRBD's configuration")
     keygen = add("keygen", "make the cluster's key, or take the next step of its rotation")
-    keygen.add_argument("--rotate", action="store_true", help="add a new key, then use it, then drop the old")
-    keygen.add_argument("--force", action="store_true", help="rotate although a node may have missed a step")
+    _flag(keygen, "--rotate", "add a new key, then use it, then drop the old")
+    _flag(keygen, "--force", "rotate although a node may have missed a step")
 
 
 _GROUPS = (_add_display, _add_service, _add_node, _add_check, _add_openha, _add_fence, _add_setup)

@@ -68,11 +68,8 @@ def _usage_as_json(argv: Sequence[str]) -> Iterator[None]:
     try:
         yield
     except SystemExit as system_exit:
-        if (
-            system_exit.code
-            and {"json", "--format=json"} & set(argv)
-            and {"add", "remove", "drill", "setup"} & set(argv[:1])
-        ):
+        is_promised = {"add", "remove", "drill", "setup"} & set(argv[:1])
+        if system_exit.code and is_promised and {"json", "--format=json"} & set(argv):
             reason = "the command line is wrong: standard error says how"
             print_json({"ok": False, "code": system_exit.code, "changed": False, "error": reason})
         raise
@@ -97,13 +94,8 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
     if options.all == (options.services is not None):
         raise WrongInvocation(f"{options.command}: name SVC[,SVC...], or --all")
     services = None if options.all else service_names(options)
-    message = {
-        "request": "command",
-        "verb": options.command,
-        "services": services,
-        "force": options.force,
-        "reason": options.reason,
-    }
+    message = {"request": "command", "verb": options.command, "services": services}
+    message.update(force=options.force, reason=options.reason)
     if getattr(options, "to", None) is not None:
         if not options.to.strip():
             raise WrongInvocation("switch: the name of the node after --to is empty")
@@ -183,16 +175,12 @@ def _reload(options: argparse.Namespace, node_root: Root) -> ExitCode:
     return send_order(options, node_root, {"request": "reload", "force": options.force})
 
 
-def _config_check(options: argparse.Namespace, node_root: Root) -> ExitCode:
-    from opensvc_hb.cli.hbmgr.check.command import check_files
-
-    return _show_check(options, check_files(node_root, node_name(), with_machine=False), "hbmgr config check")
-
-
 def _check(options: argparse.Namespace, node_root: Root) -> ExitCode:
+    """Run `check`, or `config check`, which leaves this machine out."""
     from opensvc_hb.cli.hbmgr.check.command import check_files
 
-    return _show_check(options, check_files(node_root, node_name(), with_machine=True), "hbmgr check")
+    result = check_files(node_root, node_name(), with_machine=options.command == "check")
+    return _show_check(options, result, "hbmgr check" if options.command == "check" else "hbmgr config check")
 
 
 def _show_check(options: argparse.Namespace, result: Any, command: str) -> ExitCode:
@@ -201,12 +189,7 @@ def _show_check(options: argparse.Namespace, result: Any, command: str) -> ExitC
     errors = [*result.errors, *result.obstacles]
     code = ExitCode.CONFIGURATION if result.errors else ExitCode.FAILED if errors else ExitCode.DONE
     if options.format == "json":
-        document = {
-            "ok": not errors,
-            "errors": errors,
-            "notes": list(result.notes),
-            "warnings": result.warnings,
-        }
+        document = {"ok": not errors, "errors": errors, "notes": result.notes, "warnings": result.warnings}
         print_json({**document, **({} if result.forecast is None else {"grade": result.forecast.as_json()})})
         return code
     for line in verdict_lines(result):
@@ -250,9 +233,8 @@ def _import(options: argparse.Namespace, node_root: Root) -> ExitCode:
         raise WrongInvocation(
             "import: name the directory of the OpenHA installation: /usr/local/cluster, or /"
         )
-    return hb_import.run_import(
-        options.directory.absolute(), node_root, node_name(), running_programs, options.dry_run, is_json
-    )
+    directory = options.directory.absolute()
+    return hb_import.run_import(directory, node_root, node_name(), running_programs, options.dry_run, is_json)
 
 
 def _migrate(options: argparse.Namespace, root: Root) -> ExitCode:
@@ -293,9 +275,8 @@ def _compat(options: argparse.Namespace, node_root: Root) -> ExitCode:
         record = openha_compat.disable_tree(node_root, options.prefix)
         _reload_if_running(node_root)
         lines = [f"{record.prefix}: taken away", *openha_compat.remove(node_root, record)]
-    print_result(
-        options, {"ok": True, "prefix": lines[0].partition(":")[0], "lines": lines}, "\n".join(lines) + "\n"
-    )
+    document = {"ok": True, "prefix": lines[0].partition(":")[0], "lines": lines}
+    print_result(options, document, "\n".join(lines) + "\n")
     return ExitCode.DONE
 
 
@@ -306,9 +287,8 @@ def _agent(options: argparse.Namespace, node_root: Root) -> ExitCode:
         document = agent.agent_document(node_root)
         print_result(options, document, agent.agent_text(document))
         return ExitCode.DONE
-    text = {"install": agent_driver.install, "remove": agent_driver.remove, "check": agent_driver.verify}[
-        options.what
-    ](node_root)
+    actions = {"install": agent_driver.install, "remove": agent_driver.remove, "check": agent_driver.verify}
+    text = actions[options.what](node_root)
     print_result(options, {"ok": True, "text": text}, f"{text}\n")
     return ExitCode.DONE
 
@@ -337,7 +317,7 @@ HANDLERS: Mapping[str, Run] = {
     "standby": _standby,
     "online": _standby,
     "reload": _reload,
-    "config": _config_check,
+    "config": _check,
     "check": _check,
     "report": partial(run_lazily, "report.command", "show_report"),
     "drill": partial(run_lazily, "drill", "drill"),

@@ -87,15 +87,13 @@ def _guarded(config: Config) -> tuple[GuardedGroup, ...]:
     if config.policies.takeover is TakeoverPolicy.ASK:
         guards.append("a person who decides (takeover = ask)")
     guard = f"runs on one node at most, by {' and '.join(guards)}" if guards else ""
-    groups = []
-    if unreserved:
-        groups.append(GuardedGroup(tuple(unreserved), guard or "NOTHING keeps it from running twice"))
-    if reserved:
-        disk_why = "its disks take writes of one node alone (reservation), and the other node ends it at once"
-        groups.append(GuardedGroup(tuple(reserved), f"{guard}; {disk_why}" if guard else disk_why))
-    if single_node:
-        groups.append(GuardedGroup(tuple(single_node), "on one node alone, so nobody takes it over"))
-    return tuple(groups)
+    disk_why = "its disks take writes of one node alone (reservation), and the other node ends it at once"
+    groups = (
+        GuardedGroup(tuple(unreserved), guard or "NOTHING keeps it from running twice"),
+        GuardedGroup(tuple(reserved), f"{guard}; {disk_why}" if guard else disk_why),
+        GuardedGroup(tuple(single_node), "on one node alone, so nobody takes it over"),
+    )
+    return tuple(group for group in groups if group.services)
 
 
 def _devices(config: Config, node: str, slots: bool) -> list[str]:
@@ -105,12 +103,9 @@ def _devices(config: Config, node: str, slots: bool) -> list[str]:
 
 def _surviving_paths(failure: Failure, networks: Sequence[str], disks: Sequence[str]) -> list[str]:
     """Return the paths that still work after a cut."""
-    paths = {
-        Failure.ONE_NETWORK: [*networks[1:], *disks],
-        Failure.ALL_NETWORKS: disks,
-        Failure.DISK: networks,
-    }
-    return list(paths.get(failure, ()))
+    if failure is Failure.ONE_NETWORK:
+        return [*networks[1:], *disks]
+    return list({Failure.ALL_NETWORKS: disks, Failure.DISK: networks}.get(failure, ()))
 
 
 class _Model:
@@ -156,14 +151,12 @@ class _Model:
         if paths:
             return Case(failure, Fate(FailureOutcome.STAYS), f"beats still go over {' and '.join(paths)}")
         if self._is_leased and failure is not Failure.CUT_OFF:
-            return Case(
-                failure, Fate(FailureOutcome.STOPS), "no node can prove that it is in contact: add a network"
-            )
+            why = "no node can prove that it is in contact: add a network"
+            return Case(failure, Fate(FailureOutcome.STOPS), why)
         if self._is_leased:
             case = self._silence_case(failure)
-            return replace(
-                case, why=case.why or f"that node stops them after {END_SHARE * self._timeout_s:g} s"
-            )
+            why = f"that node stops them after {END_SHARE * self._timeout_s:g} s"
+            return replace(case, why=case.why or why)
         if self._manual:
             return Case(failure, Fate(FailureOutcome.STAYS), "a person decides")
         if self._is_fenced:
@@ -199,11 +192,8 @@ class _Model:
             return replace(case, fate=Fate(FailureOutcome.STARTS, 60), why="it has them again when it wakes")
         if self._manual or self._is_fenced or self._has_watchdog or self._is_reserved or self._is_replicated:
             return case
-        return replace(
-            case,
-            fate=replace(case.fate, overlaps_on_resume=True),
-            why="they run twice for a moment when it wakes; a watchdog (hb.conf) prevents that",
-        )
+        why = "they run twice for a moment when it wakes; a watchdog (hb.conf) prevents that"
+        return Case(Failure.HANG, replace(case.fate, overlaps_on_resume=True), why)
 
     def _lone_boot_case(self) -> Case:
         if self._manual:

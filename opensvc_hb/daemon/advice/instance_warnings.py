@@ -48,8 +48,7 @@ def warnings_of(state: NodeState, instance: Instance) -> Iterator[str]:
     silent = (peer.node for peer in peers if peer.liveness is Liveness.UNKNOWN)
     yield from (f"{node} is silent" for node in silent if not state.in_standby(node))
     entries = [peer.table.get(name) for peer in peers if peer.liveness is Liveness.ALIVE]
-    is_wanted = not frozen_by_target(instance) and (
-        instance.target is None or instance.target.state is TargetState.ON
-    )
+    is_on = instance.target is None or instance.target.state is TargetState.ON
+    is_wanted = is_on and not frozen_by_target(instance)
     if is_wanted and instance.verified and not {e.state for e in (instance, *entries) if e} & _UNDER_WAY:
         yield f"{name} runs on no node that is heard: see hbmgr status"

@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 
 from opensvc_hb.core.model.config import Config, Protocol, Service, TakeoverPolicy
+from opensvc_hb.core.model.guardian_schedule import END_SHARE
 
 SERVICES_PER_S = 1000  # the number of services that is safe for each second of the timeout
 UNGUARDED = "no guard: a split brain is possible, see hbmgr status"
@@ -77,9 +78,8 @@ def guard_notes(config: Config) -> list[str]:
     who = "each node" if len(slotless) in (0, len(config.nodes)) else f"{' and '.join(slotless)}, too"
     remedy = f"add a disk or etcd line for {who}, name what switches each off ([fence#N] in hb.conf)"
     if config.protocol is not Protocol.NATIVE:
-        remedy = (
-            f"leave protocol = {config.protocol.value}, which knows no lease, as soon as no node needs it"
-        )
+        protocol = config.protocol.value
+        remedy = f"leave protocol = {protocol}, which knows no lease, as soon as no node needs it"
     return [
         *notes,
         "no guard: if every link is cut while the nodes live, more than one starts the services (split "
@@ -100,3 +100,26 @@ def has_guard(config: Config) -> bool:
     if shared and all(service.reserves for service in shared):
         return True  # both nodes may start it, but the node that loses the disks stops it at once
     return config.policies.takeover is TakeoverPolicy.ASK
+
+
+def pause_notes(config: Config) -> list[str]:
+    """Return a note on the effect of pausing this machine; none with fencing or `takeover = ask`."""
+    # A machine is paused for a snapshot, a backup or a move, or by a fault. Its guardian is paused with it.
+    if len(config.nodes) < 2 or config.policies.takeover is TakeoverPolicy.ASK:
+        return []
+    if config.fenced >= set(config.peers):
+        return []  # a paused node is powered off before its services start elsewhere
+    timeout_s, beat_s = config.longest_timeout_s, math.ceil(10 * config.beat_interval_s) / 10
+    safe_s = END_SHARE * timeout_s - beat_s
+    text = (
+        f"a pause of this whole machine (snapshot, move, fault) costs nothing up to {safe_s:.3g} s; after "
+        f"{timeout_s:g} s another node starts its services, and when this one wakes, both run them"
+    )
+    if not config.lease_links:
+        return [f"{text}, UNTIL THEY HAVE STOPPED on one; a shared disk, etcd or fencing would shorten that"]
+    if config.policies.resets_at_once:
+        return [f"{text}, for {beat_s:g} s at most: then this one is reset"]
+    return [
+        f"{text}, for {beat_s:g} s at most: then they are killed here. With a watchdog device (hb.conf) "
+        "the node is reset instead, and writes nothing more"
+    ]

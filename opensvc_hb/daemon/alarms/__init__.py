@@ -10,29 +10,16 @@ from __future__ import annotations
 
 from typing import Callable, Iterable, Sequence
 
-from opensvc_hb.daemon.alarms import (
-    actions,
-    daemon_itself,
-    disks,
-    duplicate_node,
-    guards,
-    node,
-    notifications,
-    peers,
-    replicas,
-    service_files,
-    services,
-    unnoticed,
-)
+from opensvc_hb.daemon.alarms import daemon_itself, guards, node, peers, replicas, service_files, services
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 
 # The most urgent first.
 ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
     peers.openha_peers,
-    duplicate_node.duplicate_names,
+    peers.duplicate_names,
     peers.removed_but_running,
     node.openha_runs_here,
-    unnoticed.takeovers,
+    peers.takeovers,
     services.rule_alarms,
     services.failed_earlier,
     services.unknown_status,
@@ -41,11 +28,11 @@ ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
     services.missing_prerequisites,
     services.frozen_everywhere,
     services.ignored_relations,
-    disks.stopped_for_disks,
-    disks.taken_by_foreign_host,
-    disks.unreserved_disks,
+    guards.stopped_for_disks,
+    guards.taken_by_foreign_host,
+    guards.unreserved_disks,
     replicas.replica_alarms,
-    actions.slow_action_alarms,
+    services.slow_action_alarms,
     daemon_itself.start_blockers,
     node.degraded_nodes,
     guards.different_etcd,
@@ -57,7 +44,7 @@ ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
     services.without_a_file,
     service_files.peer_file_alarms,
     daemon_itself.file_problems,
-    notifications.undelivered,
+    daemon_itself.undelivered,
 )
 
 

@@ -27,13 +27,7 @@ _ONLY_IF_DEAD = (
 )
 
 COMMANDS: Mapping[str, tuple[str, str]] = {
-    "P1": _SHOW_EVENTS,
-    "L1": _SHOW_EVENTS,
-    "L2": _SHOW_EVENTS,
-    "K1": _SHOW_EVENTS,
-    "L4": _SHOW_EVENTS,
-    "H1": _SHOW_EVENTS,
-    "H2": _SHOW_EVENTS,
+    **dict.fromkeys(("P1", "L1", "L2", "K1", "L4", "H1", "H2"), _SHOW_EVENTS),
     "H3": ("stop one of them, here:", "hbmgr freeze-stop {name}"),
     "D3": ("to let it stop:", "hbmgr unfreeze {name}"),
     "D6": _SHOW_STATUS,

@@ -1,4 +1,4 @@
-"""Alarms about the daemon itself: its store, journal, guardian and files, and stalls."""
+"""Alarms about the daemon itself: its store, journal, guardian, files and notifications, and stalls."""
 
 from __future__ import annotations
 
@@ -53,3 +53,16 @@ def file_problems(inputs: AlarmInput) -> Iterator[Alarm]:
     if problems.state_files:
         problem = f"OpenHA's state files are out of date: {problems.state_files}"
         yield Alarm("openha-state-outdated", problem, severity=WARNING)
+
+
+def undelivered(inputs: AlarmInput) -> Iterator[Alarm]:
+    """Report events that could not be delivered, and outdated metrics."""
+    stats = inputs.problems.notify
+    if stats is not None and stats["problem"]:
+        lost = stats["failed"] + stats["dropped"]
+        lost_text = f", {lost} events reached nobody" if lost else ""
+        text = f"the command of notify fails{lost_text}: {stats['problem']}: try it by hand:"
+        yield Alarm("notify-fails", text, "hbmgr notify test", severity=WARNING)
+    if inputs.problems.metrics:
+        text = f"metrics are out of date: {inputs.problems.metrics}: fix metrics_directory in hb.conf, then:"
+        yield Alarm("metrics-outdated", text, "hbmgr reload", severity=WARNING)

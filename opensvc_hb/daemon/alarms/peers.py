@@ -1,9 +1,10 @@
-"""Which other node is silent, deaf, not understood or different?"""
+"""Which other node is silent, deaf, not understood, different, or there twice?"""
 
 from __future__ import annotations
 
 from typing import Iterator, Optional, Sequence
 
+from opensvc_hb.core.lease.poison_pill import DID_NOT_NOTICE
 from opensvc_hb.core.lease.renewal import uses_lease
 from opensvc_hb.core.model.config import Link
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, PeerLink
@@ -16,6 +17,10 @@ from opensvc_hb.daemon.alarms.service_files import has_other_config, missing_ser
 from opensvc_hb.links.manager import LinkCounters
 from opensvc_hb.links.wire.keyring import accepted_key_ids
 
+TAKEOVER_SHOWN_S = 3600.0  # long enough for the operator on call
+# How long a duplicate node stays among the alarms after its last sign.
+DUPLICATE_SHOWN_S = 60.0
+_STOP = "systemctl stop opensvc-hb"
 _START_DAEMON = "systemctl start opensvc-hb"
 
 
@@ -30,9 +35,8 @@ def openha_peers(inputs: AlarmInput) -> Iterator[Alarm]:
     links = inputs.state.config.links
     # With OpenHA there is no lease, so an operator who has one must confirm its loss.
     force = " --force" if inputs.state.config.lease_links else ""
-    for node in dict.fromkeys(
-        link.node for link in links if speaks_openha(link, inputs.counters.get(link.id), inputs.now)
-    ):
+    speaking = (link for link in links if speaks_openha(link, inputs.counters.get(link.id), inputs.now))
+    for node in dict.fromkeys(link.node for link in speaking):
         problem = (
             f"{node} runs OpenHA, which protocol = native does not understand. It believes that this "
             "node is dead, and starts what runs here; set protocol = both in hb.conf, then:"
@@ -96,14 +100,9 @@ def _is_down(peer: Peer, link: PeerLink, now: float) -> bool:
 def _firewall_hint(inputs: AlarmInput, peer: Peer, down: Sequence[str]) -> str:
     """Return a hint about a firewall, naming the ports on which a live node was never heard."""
     unheard = {i for i in down if peer.links[i].heard_at is None and not peer.links[i].error}
-    ports = [
-        str(link.port) for link in inputs.state.config.links if link.id in unheard and not link.type.is_slot
-    ]
-    return (
-        f", and never was: a firewall or a switch may stop UDP {', '.join(ports)} on the way here"
-        if ports
-        else ""
-    )
+    links = [link for link in inputs.state.config.links if link.id in unheard and not link.type.is_slot]
+    ports = ", ".join(str(link.port) for link in links)
+    return ports and f", and never was: a firewall or a switch may stop UDP {ports} on the way here"
 
 
 def _config_mismatch_text(state: NodeState, peer: Peer) -> Alarm:
@@ -166,3 +165,35 @@ def _liveness_text(inputs: AlarmInput, peer: Peer) -> Optional[Alarm]:
         text = f"{peer.node} was not heard since this daemon started: {text}"
         return Alarm("peer-never-heard", f"{text}; if its daemon does not run, type there:", _START_DAEMON)
     return None
+
+
+def duplicate_names(inputs: AlarmInput) -> Iterator[Alarm]:
+    """Report a duplicate node name, this node's or a peer's: both machines and their peers do."""
+    state, name = inputs.state, inputs.state.config.node
+    if state.dup_check is not None and state.dup_check.evidence_at is not None:
+        msg = f"another machine uses the name {name} ({state.dup_check.evidence}), so nothing starts here"
+        yield Alarm("duplicate-node", f"{msg}: rename one of the two; first type there:", _STOP, subject=name)
+    elif state.duplicates.seen_at is not None and inputs.now - state.duplicates.seen_at < DUPLICATE_SHOWN_S:
+        msg = f"another machine sends heartbeats as {name}: rename it"
+        yield Alarm("duplicate-node", f"{msg}; first type there:", _STOP, subject=name)
+    for peer in state.peers.values():
+        if peer.duplicate_at is not None and inputs.now - peer.duplicate_at < DUPLICATE_SHOWN_S:
+            msg = f"two machines use the name {peer.node}: rename the one that runs nothing"
+            yield Alarm("duplicate-node", f"{msg}; first type there:", _STOP, subject=peer.node)
+
+
+def takeovers(inputs: AlarmInput) -> Iterator[Alarm]:
+    """Report a takeover that the previously active node did not notice; on both, also after a reset."""
+    takeover = inputs.state.takeover
+    if takeover is None or inputs.now - takeover.at >= TAKEOVER_SHOWN_S:
+        return
+    ago = f"{inputs.now - takeover.at:.0f} s ago"
+    advice = "check the data, and find out why the machine was paused"
+    if takeover.was_reset:
+        text = f"{takeover.node} had taken over, so this node was reset, and began {ago}: it {DID_NOT_NOTICE}"
+    elif takeover.was_our_lease:
+        text = f"{takeover.node} had taken over, so what ran here was ended {ago}: this node {DID_NOT_NOTICE}"
+    else:
+        text = f"{takeover.node} came back {ago}, and still ran what runs here: it was told to end it"
+        advice = "check the data, and whether the machine was stalled or its stop took too long"
+    yield Alarm("takeover-unnoticed", f"{text}; {advice}", subject=takeover.node)

@@ -41,11 +41,8 @@ def replica_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
                 yield Alarm("replica-unusable", f"it could not start here: {replica.problem}", service=name)
         elif _blocks_writes(inputs, name, replica):
             text = f"its writes wait: the copy on {other} is not connected, and that node not known to be off"
-            yield Alarm(
-                "replica-writes-wait",
-                *or_confirm_dead(f"{text}; repair the networks: hbmgr links", other),
-                name,
-            )
+            advice = or_confirm_dead(f"{text}; repair the networks: hbmgr links", other)
+            yield Alarm("replica-writes-wait", *advice, name)
 
 
 def recovery_commands(state: NodeState) -> list[str]:

@@ -99,12 +99,9 @@ def _peer_problem(state: NodeState, instance: Instance, peer: Peer, file: str) -
             return Alarm("peer-lacks-service", text)
         text = f"{node} does not have {file}, or has it disabled, and cannot take it over"
         return Alarm("peer-lacks-service", f"{text}: send it with:", _copy_cmd(instance, service, node, file))
-    if (
-        entry is not None
-        and entry.state in _FAILED
-        and instance.state in _RUNNING
-        and peer.liveness in _HEARD
-    ):
+    if entry is None or peer.liveness not in _HEARD:
+        return None
+    if entry.state in _FAILED and instance.state in _RUNNING:
         verb = "start" if entry.state is State.START_FAILED else "stop"
         effect = "may fail to take it over" if verb == "start" else "does not take it over"
         text = f"its {verb} failed on {node}, which {effect}"
@@ -112,48 +109,37 @@ def _peer_problem(state: NodeState, instance: Instance, peer: Peer, file: str) -
         if not peer.follows_targets:
             retry = command_for_peer(peer, instance.service)
         return Alarm("peer-action-failed", f"{text}; after the repair there:", retry)
-    if entry is not None and entry.failed_check and peer.liveness in _HEARD:
+    if entry.failed_check:
         return Alarm("peer-check-failed", f"on {node} {entry.failed_check}")
-    if entry is not None and entry.file_digest == CANNOT_START and peer.liveness in _HEARD:
+    if entry.file_digest == CANNOT_START:
         text = f"{node} cannot start it: {reason_of(entry)}; there:"
         return Alarm("peer-cannot-start", text, "hbmgr check")
-    if entry is not None and entry.file_digest == COPY_IS_OLD and instance.state in _RUNNING:
-        text = f"{node} cannot take it over: {reason_of(entry)}"
-        return Alarm("peer-replica-outdated", text) if peer.liveness in _HEARD else None
-    is_unknown = entry is not None and entry.state is State.UNKNOWN and instance.state in _RUNNING
-    if is_unknown and peer.liveness in _HEARD:
+    if entry.file_digest == COPY_IS_OLD and instance.state in _RUNNING:
+        return Alarm("peer-replica-outdated", f"{node} cannot take it over: {reason_of(entry)}")
+    if entry.state is State.UNKNOWN and instance.state in _RUNNING:
         text = f"{node} does not know whether it runs there, so it does not take it over"
         return Alarm("peer-status-unknown", f"{text}; there:", f"svcmgr -s {service.svcname} print status")
-    if is_same_file(state, instance, peer) is not False or peer.liveness not in _HEARD:
+    if is_same_file(state, instance, peer) is not False:
         return None
-    assert entry is not None, "its mark is another one"
     if service.file.startswith(NO_FILE_PREFIX):
         text = f"{node} has another line for it: compare /etc/opensvc/hb/services"
         return Alarm("service-file-differs", text)
     runs_there = entry.state in _RUNNING and instance.state not in _RUNNING
     peer_text = f"{node}, where it runs," if runs_there else node
-    sync = _SYNC_COMMAND.format(service.svcname)
+    sync, send = _SYNC_COMMAND.format(service.svcname), _copy_cmd(instance, service, node, file)
     has_times = entry.file_mtime or peer.mac_addresses  # a node of an older release sends neither
-    if service.file_at == entry.file_mtime or not has_times:
-        if runs_there:
-            text = f"{peer_text} has another version of {file}; if that is right, there:"
-            return Alarm("service-file-differs", text, sync)
-        send = _copy_cmd(instance, service, node, file)
-        text = f"{peer_text} has another version of {file}; if the one here is right:"
-        return Alarm("service-file-differs", text, send)
     times = f"there {_format_time(entry.file_mtime)}, here {_format_time(service.file_at)}"
-    if service.file_at > entry.file_mtime:
-        send = _copy_cmd(instance, service, node, file)
-        send = f"{send} && ssh {node} {sync}" if runs_there else send
-        text = f"{peer_text} has an older version of {file} ({times}); if the one here is right:"
-        return Alarm("service-file-differs", text, send)
-    text = f"{peer_text} has a newer version of {file} ({times}); if that is right"
-    if runs_there:
-        return Alarm("service-file-differs", f"{text}, there:", sync)
-    fetch = f"scp -p {node}:/etc/opensvc/{file} /etc/opensvc/"
-    return Alarm(
-        "service-file-differs", f"{text}:", f"{fetch} && {sync}" if instance.state in _RUNNING else fetch
-    )
+    if service.file_at == entry.file_mtime or not has_times:
+        advice = "if that is right, there:" if runs_there else "if the one here is right:"
+        text, command = f"another version of {file}; {advice}", sync if runs_there else send
+    elif service.file_at > entry.file_mtime:
+        text = f"an older version of {file} ({times}); if the one here is right:"
+        command = f"{send} && ssh {node} {sync}" if runs_there else send
+    else:
+        text = f"a newer version of {file} ({times}); if that is right{', there' if runs_there else ''}:"
+        fetch = f"scp -p {node}:/etc/opensvc/{file} /etc/opensvc/"
+        command = sync if runs_there else f"{fetch} && {sync}" if instance.state in _RUNNING else fetch
+    return Alarm("service-file-differs", f"{peer_text} has {text}", command)
 
 
 _SYNC_COMMAND = "svcmgr -s {} syncnodes --force"

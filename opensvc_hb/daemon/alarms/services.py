@@ -1,4 +1,4 @@
-"""Which services need somebody: failed, frozen for a reason, down though started, or without a file?"""
+"""Which services need somebody: failed, slow, frozen for a reason, down though started, or without a file?"""
 
 from __future__ import annotations
 
@@ -20,9 +20,10 @@ from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.services.negotiation import retry_blocker, unmonitored_problems
 from opensvc_hb.core.services.resource_monitor import BY_MONITOR, monitor_rows
 from opensvc_hb.core.services.split_brain import BY_HEALING
-from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
+from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
 from opensvc_hb.daemon.alarms.causes import failure_cause
 from opensvc_hb.daemon.alarms.commands import rule_advice
+from opensvc_hb.daemon.alarms.slow_actions import long_actions
 
 SETTLE_S = 10.0  # time for a repeated probe to answer, before an alarm is raised
 _STOPPED = frozenset({State.STOPPED, State.FROZEN_STOP})
@@ -98,9 +99,8 @@ def failed_earlier(inputs: AlarmInput) -> Iterator[Alarm]:
     state = inputs.state
     for name, instance in state.instances.items():
         service, error = state.config.services[name], instance.next_start.last_error
-        if len(service.nodes) < 2 or (
-            instance.target is not None and instance.target.state is TargetState.OFF
-        ):
+        is_off = instance.target is not None and instance.target.state is TargetState.OFF
+        if len(service.nodes) < 2 or is_off:
             continue
         advice = "so a takeover may fail; after the repair, test a start with:"
         if error is not None and instance.state in _STOPPED:
@@ -159,9 +159,8 @@ def resource_alarms(name: str, svcname: str, document: Mapping[str, Any]) -> Ite
     """Report the dangers in a service's status document, and its `always_on` resources that are down."""
     for rid, text in alarms_of(document):
         yield Alarm("resource-danger", f"{rid}: {text}", service=name, subject=rid)
-    down = ", ".join(
-        part.rid for part in probes_of(document) if part.standby and part.status is AgentStatus.DOWN
-    )
+    standby = (part for part in probes_of(document) if part.standby)
+    down = ", ".join(part.rid for part in standby if part.status is AgentStatus.DOWN)
     if down and not document.get("in_hand"):
         problem = f"{down}: down, but must stay up on this node without the service (always_on); to start it:"
         yield Alarm("standby-down", problem, f"svcmgr -s {svcname} startstandby", name, down)
@@ -184,11 +183,8 @@ def frozen_everywhere(inputs: AlarmInput) -> Iterator[Alarm]:
     for name, instance in state.instances.items():
         is_wanted = instance.target is not None and instance.target.state is TargetState.ON
         is_frozen = instance.state is State.FROZEN_STOP and inputs.now >= instance.since + SETTLE_S
-        if (
-            is_wanted
-            and is_frozen
-            and not (instance.freeze and instance.freeze.who in (BY_HEALING, BY_MONITOR))
-        ):
+        has_own_alarm = instance.freeze and instance.freeze.who in (BY_HEALING, BY_MONITOR)
+        if is_wanted and is_frozen and not has_own_alarm:
             takers = [state.peers[node] for node in state.config.services[name].nodes if node in state.peers]
             if all(peer.state_of(name) is State.FROZEN_STOP for peer in takers):
                 problem = "its target is on, but it is frozen on all its nodes; to start it here:"
@@ -218,9 +214,23 @@ def without_a_file(inputs: AlarmInput) -> Iterator[Alarm]:
         yield Alarm("service-unmanaged", problem, "hbmgr reload --force", name)
     unreadable = [name for name, _svcname in state.inherited if name not in state.instances]
     for name in unreadable if state.phase is Phase.RUNNING else ():
-        yield Alarm(
-            "service-file-unreadable",
+        problem = (
             "it ran here when this daemon started, and its file cannot be read: the guardian stops "
-            "it when the lease expires. Fix the file, then check the service",
-            service=name,
+            "it when the lease expires. Fix the file, then check the service"
         )
+        yield Alarm("service-file-unreadable", problem, service=name)
+
+
+def slow_action_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
+    """Report each start or stop that takes unusually long, with its program and the time left."""
+    # A successful start that only waits for a resource to be ready does not count.
+    for name, _, action, limit_s in long_actions(inputs.state, inputs.now):
+        if action.unready:
+            continue
+        running_s = inputs.now - action.started_at
+        verb, program = action.verb.value, inputs.problems.awaited_programs.get(name)
+        waiting = f", and waits for {program}" if program else ""
+        text = f"its {verb} has run for {running_s:.0f} s{waiting}"
+        time_left = f"it is ended in {max(0.0, limit_s - running_s):.0f} s ({verb}_timeout)"
+        text += f"; {time_left}; at once:"
+        yield Alarm("action-slow", text, f"hbmgr stop {name} --force", name, subject=verb, severity=WARNING)

@@ -99,9 +99,7 @@ def awaited_program(root: Root, svcname: str, verb: str, processes: Processes) -
     expected = {f"{SERVICE_TAG}={svcname}", f"{ROOT_TAG}={root.top}"}
     workers = [process.pid for process in processes.values() if process.name == worker]
     children = [process for process in processes.values() if process.parent in workers]
-    awaited = [
-        processes[pid] for worker_pid in workers for pid in _awaited_by(worker_pid) if pid in processes
-    ]
+    awaited = [processes[pid] for waiter in workers for pid in _awaited_by(waiter) if pid in processes]
     tags = TagReader(str(root.run))
     tags.reload()
     for process in (*children, *awaited):

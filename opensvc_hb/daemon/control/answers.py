@@ -27,11 +27,7 @@ from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.peers import openha_peers
 from opensvc_hb.daemon.alarms.replicas import recovery_commands
 from opensvc_hb.daemon.configuration.composing import Loaded
-from opensvc_hb.daemon.control.documents import (
-    instance_document,
-    shown_state,
-    status_document,
-)
+from opensvc_hb.daemon.control.documents import instance_document, shown_state, status_document
 from opensvc_hb.daemon.inbox import Inbox, JournalDue, OperatorRequest
 from opensvc_hb.daemon.journal.format import wall_text
 from opensvc_hb.daemon.watchers.status_cache import FreshStatus
@@ -362,9 +358,8 @@ def _reload_result(loaded: Loaded) -> Mapping[str, object]:
     if not loaded.problems:
         return {"ok": True, "text": f"read again: {in_force}"}
     outcome = "nothing was changed" if loaded.refused else f"the rest was read again: {in_force}"
-    return error_answer(
-        ExitCode.REFUSED if loaded.losses else ExitCode.CONFIGURATION, "\n".join((*loaded.problems, outcome))
-    )
+    code = ExitCode.REFUSED if loaded.losses else ExitCode.CONFIGURATION
+    return error_answer(code, "\n".join((*loaded.problems, outcome)))
 
 
 _QUERIES: Mapping[str, Callable[[RequestHandler, NodeState, Mapping[str, object]], dict[str, Any]]] = {
@@ -407,7 +402,4 @@ def _instance_named(state: NodeState, request: Mapping[str, object]) -> Instance
 
 def _hb_names(services: Mapping[str, Service]) -> Mapping[str, str]:
     """Map each svcname and hb name to the service's hb name; in a conflict the hb name wins."""
-    return {
-        **{service.svcname: name for name, service in services.items()},
-        **{name: name for name in services},
-    }
+    return {service.svcname: name for name, service in services.items()} | {name: name for name in services}

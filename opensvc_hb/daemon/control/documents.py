@@ -42,9 +42,8 @@ from opensvc_hb.linux.network.addresses import MAC_BYTES
 from opensvc_hb.node import status_types as st
 
 SCHEMA = "opensvc.hb.status/1"
-_Traffic = tuple[
-    str, Optional[float], list[str]
-]  # a link's status, its last beat, and the peers that miss it
+# A link's status, its last beat, and the peers that miss it.
+_Traffic = tuple[str, Optional[float], list[str]]
 _TRUSTED = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Liveness.LEFT)  # their states count
 
 
@@ -98,13 +97,17 @@ def _age(at: Optional[float], now: float) -> Optional[float]:
     return None if at is None else round(max(0.0, now - at), 3)
 
 
+def _left_s(until: Optional[float], now: float) -> Optional[float]:
+    return None if until is None else round(max(0.0, until - now), 3)
+
+
 def _lease_document(state: NodeState, now: float) -> Optional[st.LeaseStatus]:
     """Return this node's lease; None if the cluster uses no lease."""
     if not uses_lease(state):
         return None
     lease = state.lease
     return {
-        "left_s": None if lease.until is None else round(max(0.0, lease.until - now), 3),
+        "left_s": _left_s(lease.until, now),
         "lasts_s": END_SHARE * state.config.longest_timeout_s,
         "renewed_by": lease.renewed_by,
         "renewed_s_ago": _age(lease.renewed_at, now),
@@ -123,9 +126,7 @@ def _peer_doc(state: NodeState, peer: Peer, keys: Mapping[int, bytes], now: floa
         "hears_us": peer.acked_at is not None and peer.liveness is Liveness.ALIVE,
         "same_configuration": not peer.config_digest or peer.config_digest == state.config.digest,
         "runs_openha": peer.is_openha,
-        "restarting_for_s": (
-            None if peer.promise.until is None else round(max(0.0, peer.promise.until - now), 3)
-        ),
+        "restarting_for_s": _left_s(peer.promise.until, now),
         "waiting_for_s": round(wait_s, 3) if peer.liveness is Liveness.WAITING else None,
         "confirmed_dead": peer.confirmed_dead,
         "ails": peer.node_degraded,
@@ -294,7 +295,7 @@ def _own_instance(state: NodeState, instance: Instance, now: float) -> st.Instan
             "verb": action.verb.value,
             "running_for_s": round(now - action.started_at, 3),
             "awaits": action.unready,
-            "awaits_for_s": None if action.ready_by is None else round(max(0.0, action.ready_by - now), 3),
+            "awaits_for_s": _left_s(action.ready_by, now),
         },
         "detail": instance.health.detail,
     }
@@ -317,15 +318,12 @@ def _peer_instance(peer: Optional[Peer], name: str) -> st.InstanceStatus:
 
 def instance_document(state: NodeState, instance: Instance) -> dict[str, Any]:
     """Return what `print status` needs to know of one service here."""
+    name, checks = instance.service, instance.health.checks
     return {
-        "service": state.config.services[instance.service].svcname,
+        "service": state.config.services[name].svcname,
         "state": instance.state.name if instance.verified else State.UNKNOWN.name,
         "wish": target_document(instance.target),
-        "notes": [
-            *_standby_notes(state, instance.service),
-            *_instance_notes(state),
-            *map(check_text, instance.health.checks),
-        ],
+        "notes": [*_standby_notes(state, name), *_instance_notes(state), *map(check_text, checks)],
         "warnings": list(warnings_of(state, instance)),
         "copies": compare_copies(state, instance),
         "newer_copies": newer_copies(state, instance),
@@ -341,9 +339,7 @@ def _peers_by_mac(state: NodeState, service: str) -> dict[str, dict[str, Any]]:
         peer.mac_addresses[offset : offset + MAC_BYTES].hex(":"): {
             "node": peer.node,
             "gone": peer.is_gone and not is_pinned_to_peer(state, peer, service),
-            "leaves": peer.liveness is Liveness.ALIVE
-            and service in peer.table
-            and peer.table[service].state is State.STOPPING,
+            "leaves": peer.liveness is Liveness.ALIVE and peer.state_of(service) is State.STOPPING,
         }
         for peer in state.peers.values()
         for offset in range(0, len(peer.mac_addresses), MAC_BYTES)

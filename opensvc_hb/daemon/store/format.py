@@ -266,18 +266,20 @@ class StoreContent:
     damaged: Optional[str] = None
 
 
-def valid_copies(data: bytes) -> list[Copy]:
-    """Return the valid copies in the bytes of a whole store."""
+def _both_copies(data: bytes) -> tuple[Union[Copy, Unreadable], Union[Copy, Unreadable], int]:
+    """Return the two copies in the bytes of a whole store, and the size of one."""
     first = decode_copy(data)
     copy_bytes = first.copy_bytes if isinstance(first, Copy) else len(data) // 2
-    return [copy for copy in (first, decode_copy(data[copy_bytes:])) if isinstance(copy, Copy)]
+    return first, decode_copy(data[copy_bytes:]), copy_bytes
+
+
+def valid_copies(data: bytes) -> list[Copy]:
+    return [copy for copy in _both_copies(data)[:2] if isinstance(copy, Copy)]
 
 
 def parse_store(data: bytes) -> StoreContent:
     """Find the newest valid copy in the bytes of a whole store."""
-    first = decode_copy(data)
-    copy_bytes = first.copy_bytes if isinstance(first, Copy) else len(data) // 2
-    second = decode_copy(data[copy_bytes:])
+    first, second, copy_bytes = _both_copies(data)
     newest, latest = 0, first
     if isinstance(second, Copy) and not (isinstance(first, Copy) and first.generation > second.generation):
         newest, latest = 1, second

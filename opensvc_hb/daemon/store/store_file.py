@@ -139,10 +139,8 @@ class Store:
         if content.copy is not None:
             self._generation, self._stored = content.copy.generation, content.copy.stored
         if not content.has_right_size:
-            self._replace(
-                max(copy_bytes_for(capacity_services), content.copy_bytes if content.copy else 0),
-                content.copy.stored if content.copy else None,
-            )
+            stored, old_bytes = (content.copy.stored, content.copy_bytes) if content.copy else (None, 0)
+            self._replace(max(copy_bytes_for(capacity_services), old_bytes), stored)
             return
         if content.damaged is not None:
             # Another version's copy, unreadable for us, must not look newer than ours one day.

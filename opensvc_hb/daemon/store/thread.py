@@ -121,7 +121,9 @@ class StoreThread:
             if services is not None:
                 self._reserve(services)
             problem = self._write(record[1]) if record is not None else self._problem
-            self._log_slowness(self.clock() - began_at)
+            if (took_s := self.clock() - began_at) > SLOW_S:
+                text = "%s: a write took %.1f s, and decisions had to wait: see what else uses its disk"
+                log.warning(text, self.store.path, took_s)
             with self._changed:
                 self._writing_since = None
                 if record is None:
@@ -158,11 +160,3 @@ class StoreThread:
         elif self._problem and not problem:
             log.warning("states are stored again")
         self._problem = problem
-
-    def _log_slowness(self, took_s: float) -> None:
-        if took_s > SLOW_S:
-            log.warning(
-                "%s: a write took %.1f s, and decisions had to wait: see what else uses its disk",
-                self.store.path,
-                took_s,
-            )

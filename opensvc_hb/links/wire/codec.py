@@ -172,18 +172,15 @@ class Sealer:
         # Raises BeatTooLargeError: no datagram of that size can hold a head, or its table is beyond every
         # limit.
         is_new, self._table_digest = beat.table_digest != self._table_digest, beat.table_digest
-        head, room_bytes = (
-            wire_head.encode_head(beat, self._fingerprints),
-            limit_bytes - self._overhead_bytes,
-        )
+        head = wire_head.encode_head(beat, self._fingerprints)
+        room_bytes = limit_bytes - self._overhead_bytes
         free_bytes = room_bytes - _PIECE.size - len(head)
         pieces = chain(*(topic.pieces(self._link_tag, beat, free_bytes) for topic in self._documents))
         # A new table never waits for the document. An older release rejects a piece as a replay unless it
         # seems to begin another table, so the length that is claimed changes with each datagram.
         claimed = (_PIECE.pack(TABLE_COMPRESSED_MAX_BYTES - self._counter % 4096, 0) + it for it in pieces)
-        datagrams = [
-            self._seal(head, it) for it in islice(claimed, 0 if is_new or beat.is_name_query else most)
-        ]
+        count = 0 if is_new or beat.is_name_query else most
+        datagrams = [self._seal(head, piece) for piece in islice(claimed, count)]
         if not with_table or beat.table is None:
             return datagrams or [self._seal(self._encode_head(beat, room_bytes, limit_bytes), b"")]
         start = 0
@@ -198,7 +195,9 @@ class Sealer:
         # The next start is 0 when this piece was the last one. `start` must come from a piece of the same
         # table (same digest), or be 0.
         assert beat.table is not None, "a steady beat has no pieces"
-        table = self._compressed(beat)
+        table = self._tables.encode(beat.table, beat.standby)
+        if len(table) > TABLE_COMPRESSED_MAX_BYTES:
+            raise BeatTooLargeError(f"the table of {len(beat.table)} services is too large to be sent")
         room = limit_bytes - self._overhead_bytes - _PIECE.size
         piece_bytes = min(len(table), PIECE_MIN_BYTES if len(beat.acks) > 1 else 1)
         head = self._encode_head(beat, room - piece_bytes, -limit_bytes)
@@ -218,30 +217,12 @@ class Sealer:
             raise BeatTooLargeError(f"what is heard of {len(beat.acks)} peers has no room in a beat")
         return wire_head.encode_head(replace(beat, acks=acks), self._fingerprints)
 
-    def _compressed(self, beat: Beat) -> bytes:
-        assert beat.table is not None, "only a beat with a table is asked for it"
-        table = self._tables.encode(beat.table, beat.standby)
-        if len(table) > TABLE_COMPRESSED_MAX_BYTES:
-            raise BeatTooLargeError(f"the table of {len(beat.table)} services is too large to be sent")
-        return table
-
     def _seal(self, head: bytes, tail: bytes) -> bytes:
         plain = _HEAD_LENGTH.pack(len(head)) + head + tail
         self._counter += 1
         counter = self._counter << NONCE_HASH_BITS | self._nonce_hash(plain)
-        clear = (
-            _CLEAR_HEADER.pack(
-                MAGIC,
-                FORMAT_VERSION,
-                len(self._sender),
-                self._key_id,
-                self._cluster_tag,
-                self._link_tag,
-                self.session,
-                counter,
-            )
-            + self._sender
-        )
+        fields = (len(self._sender), self._key_id, self._cluster_tag, self._link_tag, self.session, counter)
+        clear = _CLEAR_HEADER.pack(MAGIC, FORMAT_VERSION, *fields) + self._sender
         return clear + self._cipher.seal(_NONCE.pack(0, counter), plain, clear)
 
     def _nonce_hash(self, plain: bytes) -> int:
@@ -311,10 +292,8 @@ class Opener:
             if sender == self._node_bytes:
                 return Rejected(RejectReason.OWN_BEAT, "our own beat came back")
             # The name is unauthenticated: it is shown quoted, and never used.
-            return Rejected(
-                RejectReason.WRONG_SENDER,
-                f"the line is {self.sender}'s, the beat says {sender.decode('utf-8', 'replace')!a}",
-            )
+            text = f"the line is {self.sender}'s, the beat says {sender.decode('utf-8', 'replace')!a}"
+            return Rejected(RejectReason.WRONG_SENDER, text)
         if self._keyring.key(key_id) is None:
             return _unknown_key(key_id)
         return None
@@ -323,8 +302,7 @@ class Opener:
         self, data: bytes, clear_length: int, key_id: int, session: bytes, counter: int
     ) -> Optional[bytes]:
         """Return the decrypted data, None if it is not authentic."""
-        cached = self._ciphers.get((key_id, session))
-        cipher = cached
+        cipher = cached = self._ciphers.get((key_id, session))
         if cipher is None:
             key = self._keyring.key(key_id)
             assert key is not None, "the clear part was checked before"
@@ -343,10 +321,8 @@ class Opener:
             return Rejected(RejectReason.NAME_QUERY, f"{beat.sender} was switched on, and listens")
         position = (beat.incarnation, beat.sequence)
         if beat.incarnation < self._floor:
-            return Rejected(
-                RejectReason.REPLAYED,
-                f"incarnation {beat.incarnation}, while {self._floor} was accepted before this daemon",
-            )
+            text = f"incarnation {beat.incarnation}, while {self._floor} was accepted before this daemon"
+            return Rejected(RejectReason.REPLAYED, text)
         is_new = self._last is None or position > self._last
         if not is_new and (position != self._last or self._last_is_complete):
             return self._replayed(position)

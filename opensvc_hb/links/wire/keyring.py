@@ -165,12 +165,8 @@ def parse(text: str, path: str) -> Keyring:
         elif keyword == "key" and len(columns) == 3:
             keys.append(_parse_key(columns[1], columns[2], keys, path, number))
         else:
-            raise ConfigurationError(
-                path,
-                number,
-                "",
-                "not one of `version 1`, `cluster HEX`, `key ID HEX`, or there twice",
-            )
+            problem = "not one of `version 1`, `cluster HEX`, `key ID HEX`, or there twice"
+            raise ConfigurationError(path, number, "", problem)
     if version is None:
         remedy = f"`version {FORMAT_VERSION}` comes first; copy the whole file from another node"
         raise ConfigurationError(path, 0, "version", f"is missing: {remedy}")
@@ -194,9 +190,8 @@ def read(path: Path) -> Keyring:
         finally:
             os.close(descriptor)
     except FileNotFoundError:
-        raise ConfigurationError(
-            str(path), 0, "", "does not exist: run `hbmgr keygen` on one node, then copy it to the others"
-        ) from None
+        problem = "does not exist: run `hbmgr keygen` on one node, then copy it to the others"
+        raise ConfigurationError(str(path), 0, "", problem) from None
     except OSError as error:
         raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from error
     return parse(decode(check_size(content, str(path)), str(path)).text, str(path))

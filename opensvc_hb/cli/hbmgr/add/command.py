@@ -188,25 +188,18 @@ class AddCommand:
         running, former = self._validate(is_final_check=True), request.node_facts[self._node]["former"]
         if former and not plan.device:
             self._run.report(f"warning: {plan.called} had its data on {former['disk']}, and gets no disk now")
-        copy_steps = (
-            self._copy_steps(disk, self._survey()[1] if request.extra_dirs else survey, running)
-            if plan.device
-            else []
-        )
+        if plan.device and request.extra_dirs:
+            survey = self._survey()[1]
+        copy_steps = self._copy_steps(disk, survey, running) if plan.device else []
         needs_stop = bool(copy_steps or plan.renamed.get(self._node) or (plan.device and not disk.is_mounted))
         for node in (node for node in running if node != self._node or needs_stop):
             plan.restarts.setdefault(node, running[node])
+        mkfs = Step(f"make an ext4 on {plan.device}", self._format, self._unformat)
+        removals = [Step(f"take the file back on {n}", partial(self._call, n, "remove")) for n in written]
         return [
-            *(
-                [Step(f"make an ext4 on {plan.device}", self._format, self._unformat)]
-                if request.is_blank
-                else []
-            ),
+            *([mkfs] if request.is_blank else []),
             *map(self._stop_step, reversed([node for node in self._clients if node in plan.restarts])),
-            *(
-                Step(f"take the file back on {node}", partial(self._call, node, "remove"))
-                for node in reversed(written)
-            ),
+            *reversed(removals),
             *copy_steps,
             *map(self._write_step, self._clients),
             *self._renames(),
@@ -250,14 +243,12 @@ class AddCommand:
                 conflicts.append(f"{node}: {plan.device} is in use: {facts['in_use_by']}")
         if conflicts:
             raise SetupRefused("\n".join([*conflicts, "nothing was written"]))
-        disk = DataDisk(
-            self._root, self._node, self._name, plan.device, mount, bool(self._mounted), plan.suffix
-        )
+        is_mounted = bool(self._mounted)
+        disk = DataDisk(self._root, self._node, self._name, plan.device, mount, is_mounted, plan.suffix)
         if not plan.device or self._request.is_blank:
             size_bytes = self._request.node_facts[self._node]["disk"].get("size_bytes", 0)
-            return disk, Survey(
-                dict.fromkeys(plan.directories, Contents()), dialogue.usable_bytes(size_bytes)
-            )
+            empty = dict.fromkeys(plan.directories, Contents())
+            return disk, Survey(empty, dialogue.usable_bytes(size_bytes))
         return disk, disk.survey(plan.directories)
 
     def _copy_steps(self, disk: DataDisk, survey: Survey, running: Container[str]) -> list[Step]:
@@ -269,18 +260,15 @@ class AddCommand:
         data = Holders(self._node, {**held, DISK: {d: survey.contents[d] for d in plan.directories}})
         plan.source = self._options.data_from or plan.source
         if data.is_ambiguous and not plan.source:
-            self._run.report(
-                "\n".join(["The service can have the data of one place only:", *data.summary(time.time())])
-            )
+            heading = "The service can have the data of one place only:"
+            self._run.report("\n".join([heading, *data.summary(time.time())]))
             holders = list(dict.fromkeys((self._node, *data.holders())))
             if not self._run.is_interactive:
                 choices = " or ".join(f"--data-from {holder}" for holder in holders)
                 raise SetupRefused(f"say whose data are the right ones: {choices}; the others are kept")
             plan.source = dialogue.choose_source(holders, data.default_source)
         copied = data.to_copy(plan.source, plan.device)
-        copied = {
-            directory: content for directory, content in copied.items() if directory not in self._mounted
-        }
+        copied = {path: content for path, content in copied.items() if path not in self._mounted}
         former = self._request.node_facts[self._node]["former"]
         if former and not data.holders():
             why = f"{plan.called} had its data on {former['disk']}, and {plan.device} is empty"

@@ -79,9 +79,8 @@ class DataDisk:
             copies = self._unused_copies(top, contents)
             free = os.statvfs(top)
         freed = sum(contents[d].needs_bytes for d in copies if d in contents)
-        return Survey(
-            {**contents, **dict.fromkeys(copies, Contents())}, free.f_bavail * free.f_frsize + freed
-        )
+        free_bytes = free.f_bavail * free.f_frsize + freed
+        return Survey({**contents, **dict.fromkeys(copies, Contents())}, free_bytes)
 
     def _unused_copies(self, top: Path, contents: dict[str, Contents]) -> list[str]:
         """Return the directories whose files on the disk are a copy that nobody has used."""
@@ -160,11 +159,7 @@ class DataDisk:
 
     def _delete_copy(self, top: Path, directory: str) -> None:
         target = Path(self._target(top, directory))
-        paths = (
-            [str(path) for path in target.iterdir() if path.name not in IGNORED]
-            if target == top
-            else [target]
-        )
+        paths = [path for path in top.iterdir() if path.name not in IGNORED] if target == top else [target]
         for path in paths:
             run_ok("rm", "--recursive", "--force", "--one-file-system", "--", str(path))
 

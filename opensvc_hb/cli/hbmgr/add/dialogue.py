@@ -44,9 +44,8 @@ def choose_disk(service: str, node_facts: NodeFacts, needs_bytes: int, has_data:
         print(f"  {name:<{width}}  {questions.size_text(info['size_bytes']):>9}  {content}")
     fitting = [name for name in shared if usable_bytes(shared[name]["size_bytes"]) > needs_bytes]
     candidates: list[str] = [name for name in shared if shared[name]["label"] == service[:16]]
-    candidates += sorted(
-        (path for path in fitting if not shared[path]["type"]), key=lambda path: -shared[path]["size_bytes"]
-    )
+    blank = [name for name in fitting if not shared[name]["type"]]
+    candidates += sorted(blank, key=lambda name: -shared[name]["size_bytes"])
     candidates += fitting * (len(fitting) == 1)
     return _prompt_optional("Disk for its data", next(iter(candidates), "") if has_data else "none")
 

@@ -135,9 +135,8 @@ class AddRequest:
         if is_embedded and found.get("config_paths") and "\nconfig_paths " not in self.render():
             self._options.kw = [*self._options.kw, f"DEFAULT.config_paths={' '.join(found['config_paths'])}"]
         movable = [place for place in places if self.disk and is_embedded and not place.obstacle]
-        self._show(
-            "These data are not on a shared disk, so the other nodes would start without them:", places
-        )
+        heading = "These data are not on a shared disk, so the other nodes would start without them:"
+        self._show(heading, places)
         should_prompt = self._procedure.is_interactive and not self._options.move_data
         if movable and (
             dialogue.confirm(f"Move them to {self.disk}, too?") if should_prompt else self._options.move_data

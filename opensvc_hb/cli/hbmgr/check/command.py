@@ -22,8 +22,7 @@ from opensvc_hb.client import is_locked
 from opensvc_hb.core.model.config import Config, LinkType, ResetKind, Service
 from opensvc_hb.core.model.relations import RelationKind
 from opensvc_hb.daemon.advice.failure_forecast import Outlook, forecast
-from opensvc_hb.daemon.advice.pause_cost import pause_notes
-from opensvc_hb.daemon.advice.settings import standing_notes
+from opensvc_hb.daemon.advice.settings import pause_notes, standing_notes
 from opensvc_hb.daemon.configuration.composing import compose, protocol_errors, unmanaged_service_notes
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
 from opensvc_hb.daemon.configuration.settings import Settings
@@ -102,9 +101,8 @@ class _Checker:
         compared = compare_nodes(self._root) if self._with_machine else {}
         self._obstacles += [f"{name}: {text}" for name, _node, text in compared.get("errors", ())]
         warnings = tuple(f"{name}: {text}" for name, _node, text in compared.get("warnings", ()))
-        warnings += (
-            tuple(cannot_stop(self._root, self._node, declared.services)) if self._with_machine else ()
-        )
+        if self._with_machine:
+            warnings += tuple(cannot_stop(self._root, self._node, declared.services))
         self._notes += [*warnings, *self._caveats]
         links, count = len(files.links) if files else 0, len(declared.services)
         return Findings(
@@ -207,9 +205,8 @@ class _Checker:
 
     def _ignored_lines(self) -> list[str]:
         """Return the lines of services' files that are not obeyed, unless they are errors already."""
-        unused = (
-            unused_keys(self._root, self._choice.active) if self._choice.driver is not Driver.NONE else ()
-        )
+        has_agent = self._choice.driver is not Driver.NONE
+        unused = unused_keys(self._root, self._choice.active) if has_agent else ()
         bad_lines = {error.partition(" ")[0] for error in self._errors}
         hints = [str(line) for line in unused if f"{line.path}:{line.line}:" not in bad_lines]
         self._notes += hints

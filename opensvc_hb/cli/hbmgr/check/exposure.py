@@ -35,13 +35,8 @@ def exposures(root: Root, settings: Settings, lines: Sequence[ServiceLine]) -> l
 
 def replaceable_scripts(root: Root, lines: Sequence[ServiceLine]) -> list[str]:
     """Report the scripts in the services file that a user other than root can replace."""
-    problems = []
-    for line in lines:
-        for script in (line.script, line.check_script):
-            problem = writable_warning(script)
-            if problem:
-                problems.append(f"{services_path(root)}:{line.line}: {line.name}: {problem}")
-    return problems
+    found = ((line, writable_warning(path)) for line in lines for path in (line.script, line.check_script))
+    return [f"{services_path(root)}:{line.line}: {line.name}: {text}" for line, text in found if text]
 
 
 def _programs(root: Root, settings: Settings) -> Iterator[tuple[str, str]]:

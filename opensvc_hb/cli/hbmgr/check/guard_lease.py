@@ -73,14 +73,8 @@ def check_lease(
         return LeaseCheck(False, f"the daemon does not write there: {reason}", ("see hbmgr links",))
     if status and own_link is None:
         return LeaseCheck(False, "the daemon does not use it yet", ("hbmgr reload",))
-    text = "the slots of all nodes were read"
-    ages = [age for age in write_ages if age]
-    return LeaseCheck(
-        True,
-        f"{text}; {', '.join(ages)}"
-        if ages
-        else f"{text}; no daemon answers here, so this node's slot is not written",
-    )
+    ages = ", ".join(filter(None, write_ages)) or "no daemon answers here, so this node's slot is not written"
+    return LeaseCheck(True, f"the slots of all nodes were read; {ages}")
 
 
 def _slot_problem(config: Config, keyring: Keyring, access: Access, link: Link, is_ours: bool) -> str:

@@ -13,6 +13,7 @@ import re
 import sys
 import textwrap
 import time
+from functools import partial
 from typing import Any, Iterator
 
 from opensvc_hb.agent.support.progress import ERASE, is_terminal, raw_writer, width_getter
@@ -25,6 +26,8 @@ from opensvc_hb.parsing.printable import sanitize
 INDENT = 16
 _NO_BREAK = "\N{NO-BREAK SPACE}"
 _COMMAND = re.compile(r"(hbmgr|lsblk|systemctl|tail) [^,]*$")  # a command, which stays on one line
+# Indents a text below its head, without breaking the names of disks.
+_wrap = partial(textwrap.wrap, subsequent_indent=" " * INDENT, break_on_hyphens=False, break_long_words=False)
 
 # A guard, the result of its test, and how many seconds that took.
 GuardTrial = tuple[GuardStep, GuardResult, float]
@@ -73,23 +76,11 @@ def result_lines(guard: GuardStep, result: GuardResult, took_s: float, width: in
     if guard.limit_s:
         took = f"(took {_format_seconds(took_s)} s, limit {guard.limit_s:g} s)"
         text = f"{text} {took.replace(' ', _NO_BREAK)}"
-    lines = _wrap(f"{result.verdict.value:<{INDENT}}", text, width)
+    lines = _wrap(text, width, initial_indent=f"{result.verdict.value:<{INDENT}}")
     for step in result.next_steps:
-        is_command = _COMMAND.match(step)
-        lines += _wrap(f"{'':<{INDENT - 4}}--> ", step.replace(" ", _NO_BREAK) if is_command else step, width)
+        unbroken = step.replace(" ", _NO_BREAK) if _COMMAND.match(step) else step
+        lines += _wrap(unbroken, width, initial_indent=f"{'':<{INDENT - 4}}--> ")
     return [line.replace(_NO_BREAK, " ") for line in lines]
-
-
-def _wrap(head: str, text: str, width: int) -> list[str]:
-    """Return a text indented below its head, without breaking the names of disks."""
-    return textwrap.wrap(
-        text,
-        width,
-        initial_indent=head,
-        subsequent_indent=" " * INDENT,
-        break_on_hyphens=False,
-        break_long_words=False,
-    )
 
 
 def _format_seconds(seconds: float) -> str:

@@ -53,7 +53,6 @@ def check_watchdog(
     pid, name = process_info
     if name != "the guardian":
         hint = "RuntimeWatchdogSec=off in /etc/systemd/system.conf" if pid == 1 else f"end {name}"
-        return LeaseCheck(
-            False, f"{name} (process {pid}) has {device}, so the guardian cannot use it", (hint,)
-        )
+        problem = f"{name} (process {pid}) has {device}, so the guardian cannot use it"
+        return LeaseCheck(False, problem, (hint,))
     return LeaseCheck(True, f"{note}; the guardian has it")

@@ -132,6 +132,10 @@ def guard_steps(context: GuardContext) -> list[GuardStep]:
     return [step for make_steps in kinds for step in make_steps(context)]
 
 
+def _failure(text: str, *next_steps: str, took_s: Optional[float] = None) -> GuardResult:
+    return GuardResult(GuardVerdict.FAILS, text, next_steps, took_s)
+
+
 def _absent_step(ctx: GuardContext, kind: str, name: str, hint: str) -> list[GuardStep]:
     """Return the step of a guard that is missing; if all are missing, the heading says so once."""
     return [GuardStep(kind, name, partial(GuardResult, GuardVerdict.ABSENT, hint))] if ctx.is_guarded else []
@@ -143,9 +147,8 @@ def _watchdog_steps(context: GuardContext) -> list[GuardStep]:
         return _absent_step(context, "watchdog", "watchdog", "see watchdog in docs/lease.md")
 
     def check() -> GuardResult:
-        passed, text, next_steps = check_watchdog(
-            device, timeout_s, context.root, runs_here=context.runs_shared_service
-        )
+        runs_here = context.runs_shared_service
+        passed, text, next_steps = check_watchdog(device, timeout_s, context.root, runs_here=runs_here)
         return GuardResult(GuardVerdict.PASSES if passed else GuardVerdict.FAILS, text, next_steps)
 
     return [GuardStep("watchdog", "watchdog", check)]
@@ -156,8 +159,8 @@ def _daemon_steps(context: GuardContext) -> list[GuardStep]:
     if context.status:
         return []
     problem = "it does not answer, and without it nothing is taken over here"
-    result = GuardResult(GuardVerdict.FAILS, problem, ("systemctl start opensvc-hb",))
-    return [GuardStep("daemon", "the daemon of this node", lambda: result)]
+    check = partial(_failure, problem, "systemctl start opensvc-hb")
+    return [GuardStep("daemon", "the daemon of this node", check)]
 
 
 def _lease_steps(context: GuardContext) -> list[GuardStep]:
@@ -188,12 +191,10 @@ def _run_limited(limit_s: float, check: Callable[[], LeaseCheck]) -> GuardResult
 
     [answer] = run_forked([timed], limit_s + SLACK_S)
     if answer.problem:
-        return GuardResult(GuardVerdict.FAILS, answer.problem, ("see what the kernel says of it: dmesg",))
+        return _failure(answer.problem, "see what the kernel says of it: dmesg")
     took_s, (passed, text, next_steps) = answer.value
     if passed and took_s > limit_s:
-        return GuardResult(
-            GuardVerdict.FAILS, f"it answers too late: {text}", ("see what else keeps it busy",), took_s
-        )
+        return _failure(f"it answers too late: {text}", "see what else keeps it busy", took_s=took_s)
     return GuardResult(GuardVerdict.PASSES if passed else GuardVerdict.FAILS, text, tuple(next_steps), took_s)
 
 
@@ -223,25 +224,20 @@ def _check_device(ctx: GuardContext, device: Device, is_first: bool) -> GuardRes
     power = perform("check", [device])
     took_s = power.took_s
     node, text = device.node, power.detail.replace(f"{device.name} says that it is", f"{device.node} is")
-    for prefix in (
-        f"{device.name}: ",
-        f"{device.location}: {device.section}: ",
-        f"{device.location}: {device.section}.",
-    ):
+    section = f"{device.location}: {device.section}"
+    for prefix in (f"{device.name}: ", f"{section}: ", f"{section}."):
         text = text.replace(prefix, "")
     if not power.is_known:
         source = device.location if device.line else f"[stonith#N] in the file of {device.path}"
-        return GuardResult(GuardVerdict.FAILS, text, (f"see {source}", f"hbmgr fence test {node}"), took_s)
+        return _failure(text, f"see {source}", f"hbmgr fence test {node}", took_s=took_s)
     history = FenceLog(ctx.root.var)
     history.record([device], power, partial(is_still_heard, partial(last_heard_at, ctx.root, node)))
     if history.fault(device):
-        return GuardResult(
-            GuardVerdict.FAILS, f"it {history.fault(device)}", (f"see {device.location}",), took_s
-        )
+        return _failure(f"it {history.fault(device)}", f"see {device.location}", took_s=took_s)
     text = "the command is there" if device.command else text
     trial = history.warning(device, ctx.config) if is_first else DeviceWarning("", is_bad=False)
     if trial.is_bad:
-        return GuardResult(GuardVerdict.FAILS, trial.text, took_s=took_s)
+        return _failure(trial.text, took_s=took_s)
     # No command is suggested here: somebody would type it, and power the node off.
     return GuardResult(GuardVerdict.PASSES, "; ".join(filter(None, (text, trial.text))), took_s=took_s)
 
@@ -267,12 +263,9 @@ def _check_script(script: str, source: str) -> GuardResult:
     """Tell whether a script exists; it is not run, because it may power the other node off."""
     problem = program_problem(script)
     if problem:
-        return GuardResult(
-            GuardVerdict.FAILS, f"{script} {problem}, so the service would not start here", (f"see {source}",)
-        )
-    return GuardResult(
-        GuardVerdict.PASSES, f"{script} is there; it was not tried, since it may switch the other node off"
-    )
+        return _failure(f"{script} {problem}, so the service would not start here", f"see {source}")
+    text = f"{script} is there; it was not tried, since it may switch the other node off"
+    return GuardResult(GuardVerdict.PASSES, text)
 
 
 # -- reserved disks ------------------------------------------------------------------------------
@@ -284,15 +277,11 @@ def _disk_steps(context: GuardContext) -> list[GuardStep]:
     if not reserving:
         return _absent_step(context, "disks", "reserved disks", "see scsireserv in docs/disks.md")
     loader = Loader(context.root, context.node)
-    return [
-        GuardStep(
-            "disks",
-            f"disks of {service.name}",
-            partial(_run_limited, HUNG_AFTER_S, partial(check_disks, loader, service.svcname)),
-            HUNG_AFTER_S,
-        )
-        for service in reserving
-    ]
+    steps = []
+    for service in reserving:
+        check = partial(_run_limited, HUNG_AFTER_S, partial(check_disks, loader, service.svcname))
+        steps.append(GuardStep("disks", f"disks of {service.name}", check, HUNG_AFTER_S))
+    return steps
 
 
 def check_disks(loader: Loader, svcname: str) -> LeaseCheck:

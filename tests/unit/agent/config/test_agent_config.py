@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from opensvc_hb.agent.config.scopes import scopes_of
+from opensvc_hb.agent.config.resolve import scopes_of
 from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.parsing.ini import parse, read
 

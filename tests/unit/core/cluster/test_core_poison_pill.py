@@ -47,7 +47,7 @@ from opensvc_hb.core.model.node_state import AcquiredLease, Lease, Liveness, Slo
 from opensvc_hb.core.model.states import Avail, State
 from opensvc_hb.core.step import step, steps
 from opensvc_hb.daemon.alarms.alarm_input import AlarmInput
-from opensvc_hb.daemon.alarms.unnoticed import SHOWN_S, takeovers
+from opensvc_hb.daemon.alarms.peers import TAKEOVER_SHOWN_S, takeovers
 from opensvc_hb.daemon.store.format import copy_bytes_for, decode_copy, encode_copy
 from opensvc_hb.links.wire.head import decode_head, encode_head
 
@@ -388,7 +388,7 @@ def test_both_nodes_show_pill_for_an_hour():
     (alarm,) = takeovers(AlarmInput(woken, NOW + 60.0))
     assert "deb2 had taken over" in alarm.line
     assert "60 s ago" in alarm.line
-    assert not list(takeovers(AlarmInput(woken, NOW + SHOWN_S)))
+    assert not list(takeovers(AlarmInput(woken, NOW + TAKEOVER_SHOWN_S)))
     taker = node(taken=AcquiredLease(THEIR_LIFE, (7, 250)))
     taker, _ = receive(taker, word(taker, taken=False))
     (alarm,) = takeovers(AlarmInput(taker, NOW + 1.0))

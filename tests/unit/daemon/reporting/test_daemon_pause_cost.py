@@ -8,7 +8,7 @@ import pytest
 from core_builders import make_config
 
 from opensvc_hb.core.model.config import Policies, TakeoverPolicy
-from opensvc_hb.daemon.advice.pause_cost import pause_notes
+from opensvc_hb.daemon.advice.settings import pause_notes
 
 
 @pytest.mark.parametrize(

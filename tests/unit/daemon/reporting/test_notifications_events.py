@@ -15,7 +15,7 @@ from waiting import wait_for
 
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, DaemonProblems
-from opensvc_hb.daemon.alarms.notifications import undelivered
+from opensvc_hb.daemon.alarms.daemon_itself import undelivered
 from opensvc_hb.daemon.configuration.settings import Settings
 from opensvc_hb.daemon.control.documents import alarm_document
 from opensvc_hb.daemon.journal.old_entries import facts_from_text
