@@ -8,7 +8,7 @@ that does not hide the failure.
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Callable, Optional, Sequence
+from typing import Sequence
 
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 from opensvc_hb.sim.scenarios.script import ScriptLine
@@ -49,11 +49,10 @@ class Shrinker:
     def _drop_lines(self) -> None:
         size = max(1, len(self._best.schedule) // 2)
         while self.attempts < self._attempts_max:
-            dropped = self._drop_pieces(size)
-            if size == 1 and not dropped:
-                return
-            if not dropped:
-                size = max(1, size // 2)
+            if not self._drop_pieces(size):
+                if size == 1:
+                    return
+                size //= 2
 
     def _drop_pieces(self, size: int) -> bool:
         """Drop each run of `size` lines that the failure does not need, last first; tell whether any was."""
@@ -67,36 +66,27 @@ class Shrinker:
         return dropped
 
     def _simplify_spec(self) -> None:
-        for simplify in _SIMPLIFIERS:
-            spec = simplify(self._best.spec)
-            if spec is not None and spec != self._best.spec:
-                self._still_fails(spec, self._best.schedule)
+        self._try_spec(_fewer_services(self._best.spec))
+        self._try_spec(_fewer_links(self._best.spec))
+        for name in _RESETTABLE.split():
+            self._try_spec(replace(self._best.spec, **{name: getattr(Spec(), name)}))
+
+    def _try_spec(self, spec: Spec) -> None:
+        if spec != self._best.spec:
+            self._still_fails(spec, self._best.schedule)
 
 
-def _fewer_services(spec: Spec) -> Optional[Spec]:
+def _fewer_services(spec: Spec) -> Spec:
     names = spec.services.split(",")
-    return replace(spec, services=names[0], later=0) if len(names) > 1 else None
+    return replace(spec, services=names[0], later=0) if len(names) > 1 else spec
 
 
-def _fewer_links(spec: Spec) -> Optional[Spec]:
+def _fewer_links(spec: Spec) -> Spec:
     first: dict[str, str] = {}
     for item in spec.links.split(","):
         first.setdefault(item.partition(":")[0], item)
     return replace(spec, links=",".join(first.values()))
 
 
-# Each returns a simpler spec, or None if there is nothing to simplify.
-_SIMPLIFIERS: tuple[Callable[[Spec], Optional[Spec]], ...] = (
-    _fewer_services,
-    _fewer_links,
-    lambda spec: replace(spec, rates="1.0,1.0"),
-    lambda spec: replace(spec, uneven=1.0),
-    lambda spec: replace(spec, holds_more=False),
-    lambda spec: replace(spec, has_others_begin=False),
-    lambda spec: replace(spec, kill_s=0.0),
-    lambda spec: replace(spec, takeover_frozen=False),
-    lambda spec: replace(spec, heal="freeze"),
-    lambda spec: replace(spec, wait_for_peer_s=0.0),
-    lambda spec: replace(spec, gone=""),
-    lambda spec: replace(spec, seed=1),
-)
+# The fields of a spec that the shrinker tries to set back to their defaults, in this order.
+_RESETTABLE = "rates uneven holds_more has_others_begin kill_s takeover_frozen heal wait_for_peer_s gone seed"

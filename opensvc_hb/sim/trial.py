@@ -8,6 +8,7 @@ shows.
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Optional, Sequence
@@ -95,16 +96,9 @@ def perform(spec: Spec, schedule: Sequence[ScriptLine], with_liveness: bool = Tr
         violation = Violation(CORE_RAISED, f"{type(error).__name__}: {error}", world.now, log_lines(world))
     for line in world.log:
         world.trace.update(f"{line.at:.6f} {line.node} {line.text}".encode())
-    return TrialResult(
-        spec,
-        tuple(schedule),
-        violation,
-        world.trace.hexdigest(),
-        _tally(world, checker, trial.steps_at_calm),
-        dict(checker.rules),
-        checker.in_liveness_phase,
-        tuple(trial.liveness_script),
-    )
+    trace, tally = world.trace.hexdigest(), _tally(world, checker, trial.steps_at_calm)
+    liveness = (checker.in_liveness_phase, tuple(trial.liveness_script))
+    return TrialResult(spec, tuple(schedule), violation, trace, tally, dict(checker.rules), *liveness)
 
 
 def _tally(world: World, checker: Checker, steps_at_calm: Optional[int]) -> Tally:
@@ -157,10 +151,7 @@ class Trial:
             self.liveness_script.append(ScriptLine(self.world.now, line))
         self.world.log_line("-", line)
         self.checker.calm_since = self.world.now  # time limits count from this line
-        if keyword in _VERBS:
-            with self.checker.operator():
-                self.script.do(line)
-        else:
+        with self.checker.operator() if keyword in _VERBS else nullcontext():
             self.script.do(line)
         if keyword == "revert":
             self.checker.on_revert(line.split()[1])

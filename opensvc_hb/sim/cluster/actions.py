@@ -71,9 +71,9 @@ class ActionFaults:
 
 @dataclass
 class Action:
-    """One action on this machine; `daemon_run` is that of the daemon that ordered it, None for the guardian.
+    """One action on this machine; `run_id` is that of the daemon that ordered it, None for the guardian.
 
-    `awaits_ready`: the start has succeeded, but its resources are not ready yet.
+    `waits`: the start has succeeded, but its resources are not ready yet.
     """
 
     request: RunAction
@@ -161,10 +161,7 @@ class Runner:
             return
         self._set_up(service)
         self.hidden.discard(service)
-        if avail is Avail.MIXED:
-            self.mixed.add(service)
-        else:
-            self.mixed.discard(service)
+        (self.mixed.add if avail is Avail.MIXED else self.mixed.discard)(service)
         self.broken.discard(service)
         self.occupied(service)
 
@@ -199,14 +196,11 @@ class Runner:
 
     def occupies(self, service: str) -> bool:
         """Tell whether a service has resources up on this machine, or a start or restart running."""
-        return service in self.running or any(
-            a.is_running and a.request.service == service and a.request.verb in _STARTING_VERBS
-            for a in self.actions
-        )
+        return service in self.running or not self._running_verbs(service).isdisjoint(_STARTING_VERBS)
 
     def observe(self, service: str) -> Observation:
         """Return what the guardian sees of a service; it misses processes that other programs started."""
-        verbs = {a.request.verb for a in self.actions if a.is_running and a.request.service == service}
+        verbs = self._running_verbs(service)
         only_holds = service in self.killed or service in self.hidden
         has_processes = service in self.running and not only_holds and not self.starts_indirectly
         return Observation(
@@ -239,27 +233,25 @@ class Runner:
         partly = self.mixed | self.broken | self.hidden
         if service in self.running and service not in partly:
             return ProbeStatus.UP
-        return (
-            self._broken_status.get(service, ProbeStatus.DOWN) if service in self.broken else ProbeStatus.DOWN
-        )
+        down = ProbeStatus.DOWN
+        return self._broken_status.get(service, down) if service in self.broken else down
 
     def is_acting(self, service: str) -> bool:
-        return any(
-            a.is_running and a.request.service == service and a.request.verb in CHANGING for a in self.actions
-        )
+        return not self._running_verbs(service).isdisjoint(CHANGING)
 
     def is_stopping(self, service: str) -> bool:
         """Tell whether a service that ran here is being stopped; its stop may touch shared resources."""
-        requests = (a.request for a in self.actions if a.is_running and service in self.unstopped)
-        return any(request.service == service and request.verb is ActionVerb.STOP for request in requests)
+        return service in self.unstopped and ActionVerb.STOP in self._running_verbs(service)
 
     # -- inside ----------------------------------------------------------------------------
 
+    def _running_verbs(self, service: str) -> set[ActionVerb]:
+        return {a.request.verb for a in self.actions if a.is_running and a.request.service == service}
+
     def _has_pending_change(self, service: str) -> bool:
         """Tell whether a start, stop or restart of a service is running or waiting for the lock."""
-        return any(
-            a.request.service == service and a.request.verb in CHANGING and not a.waits for a in self.actions
-        )
+        requests = (action.request for action in self.actions if not action.waits)
+        return any(request.service == service and request.verb in CHANGING for request in requests)
 
     def _begin(self, action: Action) -> None:
         if action.has_ended:

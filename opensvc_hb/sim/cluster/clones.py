@@ -3,7 +3,7 @@
 It has the original's configuration and store as of the copy, reaches the same networks and disk, and is a
 host of its own: `deb1'` for deb1. It is in no list of nodes.
 
-During the duplicate name check, `poll_own_slot` is the thread that reads a daemon's own slot.
+During the duplicate name check, `poll_slot` is the thread that reads a daemon's own slot.
 """
 
 from __future__ import annotations

@@ -73,15 +73,8 @@ def _port(shared: Shared, host: Host) -> DaemonPort:
         if host.links_opened == opened:
             when_running(host, callback, daemon_run)
 
-    return DaemonPort(
-        shared.timeline,
-        shared.random,
-        host.path,
-        put,
-        lambda: shared.local_time(host.name),
-        unless_relinked,
-        host.clock.true_duration,
-    )
+    clock, duration = partial(shared.local_time, host.name), host.clock.true_duration
+    return DaemonPort(shared.timeline, shared.random, host.path, put, clock, unless_relinked, duration)
 
 
 def when_running(host: Host, callback: Callable[[], None], daemon_run: Optional[int] = None) -> None:

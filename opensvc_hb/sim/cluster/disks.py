@@ -150,7 +150,10 @@ class Writer:
             queued, self._mailbox = self._mailbox, None
             problem = (yield from self._read_own_slot()) or (yield from self._write_beat(*queued))
             if problem:
-                self._fail(problem)
+                self._found_id = self._last_content = None
+                if not self._failed:
+                    self._failed = True
+                    self._port.put(ev.LinkFailed(self._link.id, problem))
         self._busy = False
 
     def _read_own_slot(self) -> Work:
@@ -222,12 +225,6 @@ class Writer:
         found = None if self._port.path.fails else self._slots.get(self._link.id)
         yield self._port.when_running
         return "" if found == content else "read back differs"
-
-    def _fail(self, reason: str) -> None:
-        self._found_id = self._last_content = None
-        if not self._failed:
-            self._failed = True
-            self._port.put(ev.LinkFailed(self._link.id, reason))
 
 
 @dataclass(eq=False)

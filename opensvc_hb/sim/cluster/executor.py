@@ -7,7 +7,8 @@ depend on a state that is not stored wait at the same write barrier as in the da
 
 from __future__ import annotations
 
-from typing import Optional, Protocol
+from dataclasses import dataclass
+from typing import Callable
 
 from opensvc_hb.core.lifecycle.write_barrier import STORE_WAIT_S
 from opensvc_hb.core.model import effects as fx
@@ -25,25 +26,14 @@ UNSTORED = "not started, its state cannot be stored"
 CONFIRM_WITHIN_S = 0.25  # how long a daemon waits for its guardian to confirm an order that adds a service
 
 
-class EventLoops(Protocol):
-    """The methods of the event loops that the executor calls."""
-
-    def arm(self, node: str, at: float) -> None:
-        """Set the timer of a daemon."""
-
-    def resume(self, node: str, daemon_run: int) -> None:
-        """Unblock the event loop of a daemon."""
-
-    def deliver(self, node: str, daemon_run: int, link_id: str) -> None:
-        """Deliver the unread beats of a network link to the daemon."""
-
-
+@dataclass(eq=False)
 class SimExecutor:
     """Performs the effects of all nodes of a world."""
 
-    def __init__(self, shared: Shared, loops: EventLoops) -> None:
-        self._shared = shared
-        self._loops = loops
+    _shared: Shared
+    _arm_timer: Callable[[str, float], None]  # `Inboxes.arm`
+    _unblock_loop: Callable[[str, int], None]  # `Inboxes.resume`
+    _deliver_unread: Callable[[str, int, str], None]  # `Inboxes.deliver`
 
     def resume(self, node: str, host: Host) -> None:
         """Perform the remaining effects of a step, until one blocks or the daemon dies."""
@@ -61,7 +51,7 @@ class SimExecutor:
                 return
             if wait_s > 0:
                 host.busy = True
-                self._shared.timeline.after(wait_s, self._loops.resume, node, daemon_run)
+                self._shared.timeline.after(wait_s, self._unblock_loop, node, daemon_run)
                 return
         if not effects and host.step_effects:
             done, host.step_effects = host.step_effects, ()
@@ -70,7 +60,7 @@ class SimExecutor:
     def _crash_if_due(self, node: str, host: Host) -> bool:
         """If a crash is scheduled before this effect, carry it out and return True."""
         crash = host.crash
-        assert crash is not None, "asked by `go_on`"
+        assert crash is not None, "checked by `resume`"
         matters = any(isinstance(e, (fx.Persist, fx.RunAction, fx.Exit)) for e in host.step_effects)
         done = len(host.step_effects) - len(host.effects)
         if not matters or done != crash.effects % len(host.step_effects):
@@ -88,18 +78,20 @@ class SimExecutor:
     def _perform(self, node: str, host: Host, effect: fx.Effect) -> float:
         """Carry out one effect; return how long the event loop waits afterwards, true seconds."""
         if isinstance(effect, fx.RunAction) and host.barrier.refuses(effect):
-            self._report_not_run(node, effect, ActionResult.UNSTORED, UNSTORED)
+            self._report_not_run(node, effect, UNSTORED)
             return 0.0
         return 0.0 if host.barrier.defers(effect) else self._dispatch(node, host, effect)
 
     def _dispatch(self, node: str, host: Host, effect: fx.Effect) -> float:
         shared = self._shared
         if isinstance(effect, fx.SendNow):
-            self._send(node, host, effect)
+            send = host.barrier.beat_to_send(effect)
+            if send is not None:
+                transport.deliver(shared, node, send.beat, send.with_table)
         elif isinstance(effect, fx.SendNameQuery):
             transport.send_name_query(shared, node)
         elif isinstance(effect, fx.ArmTimer):
-            self._loops.arm(node, effect.at)
+            self._arm_timer(node, effect.at)
         elif isinstance(effect, fx.Persist):
             return self._persist(node, host, effect.stored)
         elif isinstance(effect, fx.Journal):
@@ -115,7 +107,7 @@ class SimExecutor:
         elif isinstance(effect, fx.CancelAction):
             deferred = host.barrier.cancel(effect.action_id)
             if deferred is not None:
-                self._report_not_run(node, deferred, ActionResult.NOT_RUN, "not begun: it was cancelled")
+                self._report_not_run(node, deferred, "not begun: it was cancelled")
             else:
                 host.runner.cancel(host.run_id, effect.action_id)
         elif isinstance(effect, fx.Reply):
@@ -175,8 +167,7 @@ class SimExecutor:
         if host.run_id != daemon_run:
             return
         if host.next_write is not None and host.writing is None:
-            record, host.next_write = host.next_write, None
-            self._write(node, host, record)
+            self._write(node, host, host.next_write)
         if is_late and not host.store_progress[1]:
             self._shared.post_after(0.0, node, StatesStored())
 
@@ -184,14 +175,9 @@ class SimExecutor:
         """Perform the effects whose records are now stored, and fail the starts whose records are not."""
         ready, refused = host.barrier.advance(*host.store_progress)
         for action in refused:
-            self._report_not_run(node, action, ActionResult.UNSTORED, UNSTORED)
+            self._report_not_run(node, action, UNSTORED)
         for effect in ready:
             self._dispatch(node, host, effect)
-
-    def _send(self, node: str, host: Host, effect: fx.SendNow) -> None:
-        send = host.barrier.beat_to_send(effect)
-        if send is not None:
-            transport.deliver(self._shared, node, send.beat, send.with_table)
 
     def _arm_guardian(self, host: Host, effect: fx.ArmGuardian) -> float:
         if host.guardian.order(effect):
@@ -213,7 +199,7 @@ class SimExecutor:
                 shared.timeline.after(0.0, self._drain_reader, node, host.run_id, link.id, token)
             else:
                 wait_s = max(0.0, host.listens_at.get(link.id, 0.0) - shared.now)
-                shared.timeline.after(wait_s, self._loops.deliver, node, host.run_id, link.id)
+                shared.timeline.after(wait_s, self._deliver_unread, node, host.run_id, link.id)
                 shared.post_after(wait_s, node, LinkDrained(link.id, token))
 
     def _drain_reader(self, node: str, daemon_run: int, link_id: str, token: int) -> None:
@@ -229,26 +215,21 @@ class SimExecutor:
     def _run_action(self, node: str, host: Host, action: fx.RunAction) -> None:
         if action.verb is ActionVerb.STOP:
             _note_stop_cause(host, action)
-        refused = self._refusal(node, host, action)
-        if refused is not None:
-            self._report_not_run(node, action, *refused)
-        else:
-            host.runner.run(action, host.run_id)
-
-    def _report_not_run(self, node: str, action: fx.RunAction, outcome: ActionResult, detail: str) -> None:
-        finished = ActionFinished(
-            action.service, action.action_id, action.verb, outcome, Avail.UNKNOWN, 1, detail
-        )
-        self._shared.post_after(0.0, node, finished)
-
-    def _refusal(self, node: str, host: Host, action: fx.RunAction) -> Optional[tuple[ActionResult, str]]:
         starts = action.verb is ActionVerb.START
         permit = host.permit if starts else StartPermit()
         if not may_begin(permit, action.action_id, action.begin_by, self._shared.local_time(node)):
-            return ActionResult.NOT_RUN, "not begun: what permitted it had run out"
-        if starts and action.service in host.unguarded:
-            return ActionResult.NOT_RUN, "not begun: the guardian does not answer"
-        return None
+            self._report_not_run(node, action, "not begun: what permitted it had run out")
+        elif starts and action.service in host.unguarded:
+            self._report_not_run(node, action, "not begun: the guardian does not answer")
+        else:
+            host.runner.run(action, host.run_id)
+
+    def _report_not_run(self, node: str, action: fx.RunAction, detail: str) -> None:
+        result = ActionResult.UNSTORED if detail == UNSTORED else ActionResult.NOT_RUN
+        event = ActionFinished(
+            action.service, action.action_id, action.verb, result, Avail.UNKNOWN, 1, detail
+        )
+        self._shared.post_after(0.0, node, event)
 
 
 def _note_stop_cause(host: Host, stop: fx.RunAction) -> None:
@@ -257,7 +238,4 @@ def _note_stop_cause(host: Host, stop: fx.RunAction) -> None:
     is_forced = action is not None and (
         action.purpose in (Purpose.LEASE, Purpose.LEAVE) or action.success_state is State.START_FAILED
     )
-    if is_forced:
-        host.forced_stops.add(stop.service)
-    else:
-        host.forced_stops.discard(stop.service)
+    (host.forced_stops.add if is_forced else host.forced_stops.discard)(stop.service)

@@ -9,15 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Callable, Optional
 
+from opensvc_hb.core.model import guardian_schedule as schedule
 from opensvc_hb.core.model.effects import ArmGuardian, RunAction
-from opensvc_hb.core.model.guardian_schedule import (
-    GuardianMemory,
-    GuardOrder,
-    KillInstance,
-    StopInstance,
-    apply_order,
-    next_actions,
-)
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.sim.cluster.actions import Runner
 from opensvc_hb.sim.cluster.timeline import Timeline
@@ -43,7 +36,7 @@ class Guardian:
     watchdog_s: float  # a watchdog resets the machine if it is not fed for this long; 0: none
 
     def __post_init__(self) -> None:
-        self.memory = GuardianMemory()
+        self.memory = schedule.GuardianMemory()
         self.is_unreachable = False
         self._check_count = 0
         self._asleep = False
@@ -58,9 +51,8 @@ class Guardian:
             self._missed_order = guard
             return False
         self._missed_order = None
-        self.memory = apply_order(
-            self.memory, GuardOrder(guard.until, guard.timeout_s, guard.services, guard.ending)
-        )
+        order = schedule.GuardOrder(guard.until, guard.timeout_s, guard.services, guard.ending)
+        self.memory = schedule.apply_order(self.memory, order)
         self._check()
         return True
 
@@ -72,7 +64,7 @@ class Guardian:
 
     def restart(self) -> None:
         """Simulate a restart of the guardian, which then gets the last order again."""
-        self.memory = GuardianMemory(self.memory.order)
+        self.memory = schedule.GuardianMemory(self.memory.order)
         self._check()
 
     def lease(self) -> tuple[Optional[float], float, tuple[tuple[str, str], ...]]:
@@ -83,9 +75,7 @@ class Guardian:
     def guards(self, service: str) -> bool:
         """Tell whether the guardian has an unexpired order that includes a service."""
         order = self.memory.order
-        if order is None or self.clock() >= order.until:
-            return False
-        return any(name == service for name, _ in order.services)
+        return order is not None and self.clock() < order.until and service in dict(order.services)
 
     def power_off(self) -> None:
         self._is_off = True
@@ -118,12 +108,12 @@ class Guardian:
             return
         self._check_count += 1
         observed = {name: self.runner.observe(name) for name, _ in self.memory.order.services}
-        self.memory, actions, next_at = next_actions(self.memory, observed, self.clock())
+        self.memory, actions, next_at = schedule.next_actions(self.memory, observed, self.clock())
         for action in actions:
-            if isinstance(action, StopInstance):
+            if isinstance(action, schedule.StopInstance):
                 self.acted(action.service, f"the guardian stops {action.service}")
                 self.timeline.after(self.kill_s, self._stop, action.service, action.svcname)
-            elif isinstance(action, KillInstance):
+            elif isinstance(action, schedule.KillInstance):
                 self.acted(action.service, f"the guardian kills {action.service}")
                 self.timeline.after(self.kill_s, self._kill, action.service)
                 if action.then_stops:

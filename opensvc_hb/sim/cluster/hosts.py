@@ -147,9 +147,7 @@ class Host:
     def local_time(self, now: float) -> float:
         """Return the reading of the machine's monotonic clock at the true time `now`."""
         reading = self.clock.reading_at(now)
-        if self.core is not None and self.core.step_at > reading:
-            return self.core.step_at
-        return reading
+        return reading if self.core is None else max(reading, self.core.step_at)
 
     def forget_daemon(self) -> None:
         """Clear the daemon's in-memory state, because it has exited or a new daemon starts."""
@@ -165,9 +163,8 @@ class Host:
         self.writing = self.next_write = None
         self.store_progress = (0, 0)
         self.unguarded = frozenset()
-        for queue in (self.queued_events, self.deferred):
+        for queue in (self.queued_events, self.deferred, self.effects):
             queue.clear()
         tables = (self.unread, self.newest_beats, self.listens_at, self.writers, self.readers, self.probes)
         for table in tables:
             table.clear()
-        self.effects.clear()

@@ -10,9 +10,7 @@ from __future__ import annotations
 import struct
 from dataclasses import replace
 
-from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model import events as ev
-from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.peers.start_permit import renew_permit
 from opensvc_hb.core.step import steps
 from opensvc_hb.sim.cluster.executor import SimExecutor
@@ -32,7 +30,7 @@ class Inboxes:
 
     def __init__(self, shared: Shared) -> None:
         self._shared = shared
-        self._executor = SimExecutor(shared, self)
+        self._executor = SimExecutor(shared, self.arm, self.resume, self.deliver)
 
     def give(self, node: str, *events: ev.Event) -> None:
         host = self._shared.hosts[node]
@@ -40,7 +38,7 @@ class Inboxes:
             return
         if host.is_busy:
             host.queued_events.extend(events)
-        elif not isinstance(events[0], ev.BeatReceived) or self._is_newer(host, events[0]):
+        elif self._is_newer(host, events[0]):
             self._step(node, host, events)
 
     def later(self, delay_s: float, node: str, event: ev.Event) -> None:
@@ -108,16 +106,13 @@ class Inboxes:
         host.core, effects = steps(core, events, now)
         host.permit = renew_permit(host.permit, host.core, core.next_id)
         self._shared.steps_count += len(events)
-        self._trace(node, host.core, events[0], effects)
+        numbers = (self._shared.now, host.core.incarnation, host.core.sequence, host.core.next_id)
+        label = f"{node}{type(events[0]).__name__}".encode()
+        self._shared.trace.update(label + struct.pack("<dqqqq", *numbers, len(effects)))
         self._shared.on_step(node, effects, False)
         host.step_effects = effects
         host.effects.extend(effects)
         self._executor.resume(node, host)
-
-    def _trace(self, node: str, core: NodeState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
-        label = f"{node}{type(event).__name__}".encode()
-        numbers = (self._shared.now, core.incarnation, core.sequence, core.next_id, len(effects))
-        self._shared.trace.update(label + struct.pack("<dqqqq", *numbers))
 
     def resume(self, node: str, daemon_run: int) -> None:
         """Unblock the event loop: finish its step, then process the queued events."""
@@ -126,8 +121,7 @@ class Inboxes:
             return
         host.busy = False
         if not host.paused:
-            self._executor.resume(node, host)
-            self._process_queued(node, host)
+            self._continue(node, host)
 
     def wake(self, node: str, host: Host) -> None:
         """Resume a paused daemon; with a seed, its threads resume in random order."""
@@ -153,24 +147,25 @@ class Inboxes:
             host.listens_at[link.id] = self._shared.now + lag_s
             self._shared.timeline.after(lag_s, self.deliver, node, host.run_id, link.id)
         if not host.busy:
-            self._executor.resume(node, host)
-            self._process_queued(node, host)
+            self._continue(node, host)
 
-    def _process_queued(self, node: str, host: Host) -> None:
-        """Process all queued events in one turn, then schedule the timer again."""
+    def _continue(self, node: str, host: Host) -> None:
+        """Finish the current step, process all queued events in one turn, then schedule the timer again."""
+        self._executor.resume(node, host)
         if host.core is None or host.is_busy:
             return
-        if host.queued_events:
-            events, host.queued_events = host.queued_events, []
-            fresh = [e for e in events if not isinstance(e, ev.BeatReceived) or self._is_newer(host, e)]
-            if fresh:
-                self._step(node, host, tuple(fresh))
+        events, host.queued_events = host.queued_events, []
+        fresh = tuple(event for event in events if self._is_newer(host, event))
+        if fresh:
+            self._step(node, host, fresh)
         if host.core is not None and host.timer is not None and not host.is_busy:
             self.arm(node, host.timer)
 
     @staticmethod
-    def _is_newer(host: Host, event: ev.BeatReceived) -> bool:
-        """Tell whether a beat is newer than the last one on its link, and if so record its number."""
+    def _is_newer(host: Host, event: ev.Event) -> bool:
+        """Tell whether an event is not a replayed beat; record the number of a new beat."""
+        if not isinstance(event, ev.BeatReceived):
+            return True
         beat_id = (event.beat.incarnation, event.beat.sequence)
         if beat_id <= host.newest_beats.get(event.link_id, (0, 0)):
             return False

@@ -26,7 +26,7 @@ def new_host(shared: Shared, reservations: Reservations, config: Config, node: s
         shared.on_occupied(node, service)
 
     def true_duration(seconds: float) -> float:
-        return shared.hosts[node].clock.true_duration(seconds)
+        return host.clock.true_duration(seconds)
 
     def awaits(action: Action, ready_s: float) -> None:
         request = action.request

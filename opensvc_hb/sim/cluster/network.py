@@ -69,7 +69,5 @@ class Network:
         return self._random.uniform(stream, 0.0, self.faults.delay_s)
 
     def _must_pass(self, sender: str, listener: str) -> bool:
-        if self.silence_max_s is None:
-            return False
-        passed_at = self._passed_at.get((sender, listener))
-        return passed_at is None or self._clock() - passed_at >= self.silence_max_s
+        passed_at = self._passed_at.get((sender, listener), float("-inf"))
+        return self.silence_max_s is not None and self._clock() - passed_at >= self.silence_max_s

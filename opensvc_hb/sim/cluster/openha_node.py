@@ -112,9 +112,7 @@ class OpenHaNode:
             if link.type.is_slot:
                 continue
             event = OpenHaBeatReceived(link.id, self._node, states, int(shared.now), 4711)
-            for listener, other in shared.hosts.items():
-                if listener == self._node or (link.id, listener) in shared.cuts:
-                    continue
+            for listener, other in shared.listeners(self._node, link.id):
                 if other.core is not None:
                     shared.post_after(LINK_DELAY_S, listener, event)
                 elif other.openha is not None:
@@ -154,9 +152,8 @@ class OpenHaNode:
         service = self._config.services[name]
         number = self._shared.timeline.next_id()
         self._script_ids.add(number)
-        self._shared.hosts[self._node].runner.run(
-            RunAction(name, service.svcname, number, verb, service.start_limit_s, None), None
-        )
+        request = RunAction(name, service.svcname, number, verb, service.start_limit_s, None)
+        self._shared.hosts[self._node].runner.run(request, None)
 
     def _set_state(self, name: str, state: State) -> None:
         self.states[name] = state

@@ -51,10 +51,9 @@ def change_config(shared: Shared, node: str, config: Config) -> None:
 def restore_services(shared: Shared, node: str) -> None:
     """Let the agent report its services again, and reload the configuration."""
     host = shared.hosts[node]
-    if not host.agent_is_mute and not host.files_gone:
-        return
-    host.agent_is_mute = host.files_gone = False
-    _reload(shared, node)
+    if host.agent_is_mute or host.files_gone:
+        host.agent_is_mute = host.files_gone = False
+        _reload(shared, node)
 
 
 def set_file_validity(shared: Shared, node: str, service: str, is_valid: bool) -> None:
@@ -82,9 +81,8 @@ def _close_links(shared: Shared, host: Host, previous: Config) -> None:
     """Close the old links; messages that wait on them are lost."""
     host.pending_relinks += 1
     host.links_opened += 1
-    host.writers.clear()
-    host.readers.clear()
-    host.unread.clear()
+    for table in (host.writers, host.readers, host.unread):
+        table.clear()
     shortest_s = min(link.timeout_s for link in previous.links)
     is_stuck = host.path.hangs or host.path.slow_s > 0
     wait_s = min(CLOSE_MAX_S, CLOSE_SHARE * shortest_s) if is_stuck else CLOSE_S

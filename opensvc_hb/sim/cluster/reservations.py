@@ -63,8 +63,7 @@ class Reservations:
         self.free_since.pop(service, None)
         if service in self.foreign_hosts:
             shared.timeline.after(self.foreign_hosts[service], self._steal, node, service)
-        if previous not in (None, node, FOREIGN_HOST):
-            assert previous is not None, "just checked"
+        if previous is not None and previous not in (node, FOREIGN_HOST):
             self.taken_at[service] = (*self.taken_at.get(service, ()), shared.now)
             is_stolen = lost_at in self.stolen_at.get((node, service), ())
             self.previous_loss_at[service] = 0.0 if is_stolen else lost_at
@@ -98,9 +97,7 @@ class Reservations:
             if instance is None or host.asleep or not instance.verified or instance.epoch != epoch:
                 continue
             if instance.state in HAS_DISKS:
-                shared.post(node, DisksTaken(service, epoch, self._holder_text(service)))
+                holder = self._holders.get(service)
+                text = "another node has had its disks" if holder is None else f"{holder} has its disks"
+                shared.post(node, DisksTaken(service, epoch, text))
         shared.timeline.after(shared.settings.watch_s, self._poll)
-
-    def _holder_text(self, service: str) -> str:
-        holder = self._holders.get(service)
-        return "another node has had its disks" if holder is None else f"{holder} has its disks"

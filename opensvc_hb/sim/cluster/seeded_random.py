@@ -27,8 +27,7 @@ class SeededRandom:
         """Return the next number of a stream, in the range [0, 1)."""
         if self._seed is None:
             return 0.0
-        count = self._counts.get(stream, 0) + 1
-        self._counts[stream] = count
+        count = self._counts[stream] = self._counts.get(stream, 0) + 1
         start = zlib.crc32(stream.encode()) << 32 ^ self._seed
         mixed = (start + count * 0x9E3779B97F4A7C15) & _MASK
         mixed = (mixed ^ mixed >> 30) * 0xBF58476D1CE4E5B9 & _MASK

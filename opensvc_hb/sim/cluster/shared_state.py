@@ -114,6 +114,10 @@ class Shared(ABC):
     def log_line(self, node: str, text: str) -> None:
         self.log.append(LogLine(self.now, node, text))
 
+    def listeners(self, sender: str, link_id: str) -> list[tuple[str, Host]]:
+        """Return the other machines that a link reaches, with their names."""
+        return [(n, host) for n, host in self.hosts.items() if n != sender and (link_id, n) not in self.cuts]
+
     def local_time(self, node: str) -> float:
         return self.hosts[node].local_time(self.now)
 

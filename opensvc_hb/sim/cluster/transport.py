@@ -27,17 +27,13 @@ def deliver(shared: Shared, node: str, beat: Beat, with_table: bool) -> None:
     host.has_sent_beat, host.reads_own = True, False
     shared.beats.append((shared.now, node, beat))
     shared.on_send(node, beat)
-    sent = beat if with_table else replace(beat, table=None)
-    if sent.claimed_node:
-        sent = replace(sent, claimed_node="")
+    sent = replace(beat, table=beat.table if with_table else None, claimed_node="")
     for link in host.config.links_from(host.config.node):
         writer = host.writers.get(link.id)
         if writer is not None:
             writer.enqueue(beat, with_table)
             continue
-        for listener, other in shared.hosts.items():
-            if listener == node or (link.id, listener) in shared.cuts:
-                continue
+        for listener, other in shared.listeners(node, link.id):
             if other.config.node == link.node:
                 _notify_duplicate(shared, other, link, beat.restarting_for_s)
                 continue
@@ -55,15 +51,18 @@ def deliver(shared: Shared, node: str, beat: Beat, with_table: bool) -> None:
 def send_name_query(shared: Shared, node: str) -> None:
     """Send a node's duplicate name query on its networks, and have it listen on its own links."""
     host = shared.hosts[node]
+    links = host.config.links_from(host.config.node)
     if not host.reads_own:
         host.reads_own = True
-        _listen_to_own_lines(shared, host)
-    for link in host.config.links_from(host.config.node):
+        for link in links:
+            if link.type.is_slot:
+                watch_own_slot(shared, host, link)
+            elif link.type is LinkType.NET:
+                shared.post_after(0.0, host.name, OwnLinkListening(link.id, True))
+    for link in links:
         if link.type.is_slot or host.pending_relinks:
             continue
-        for listener, other in shared.hosts.items():
-            if listener == node or (link.id, listener) in shared.cuts:
-                continue
+        for listener, other in shared.listeners(node, link.id):
             if other.config.node == link.node:
                 _notify_duplicate(shared, other, link)
             elif other.core is not None:
@@ -74,14 +73,6 @@ def _notify_duplicate(shared: Shared, other: Host, link: Link, restarting_for_s:
     """Tell a listening machine that another machine with its name sends on its link."""
     if other.core is not None and other.reads_own and link.type is LinkType.NET:
         shared.post_after(LINK_DELAY_S, other.name, DuplicateNodeDetected(link.id, restarting_for_s))
-
-
-def _listen_to_own_lines(shared: Shared, host: Host) -> None:
-    for link in host.config.links_from(host.config.node):
-        if link.type.is_slot:
-            watch_own_slot(shared, host, link)
-        elif link.type is LinkType.NET:
-            shared.post_after(0.0, host.name, OwnLinkListening(link.id, True))
 
 
 def replay_beats(shared: Shared, node: str, listener: str) -> None:

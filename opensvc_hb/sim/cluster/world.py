@@ -3,7 +3,7 @@
 The world plays the daemon's shell. This module has the operations on it: machines are booted, killed, paused
 and reverted, daemons die, paths are cut, operators give commands. Other modules do the rest: `executor`
 (effects), `inboxes` (events), `transport` and `disk_threads` (beats), `agents` (probes), `machines`
-(construction). Nothing is random unless `WorldSettings` has a seed: then delays vary, in the same way for the
+(construction). Nothing is random unless `SimSettings` has a seed: then delays vary, in the same way for the
 same seed. The caller decides what goes wrong.
 
 Every event carries the time of its node's own clock; `now` is the world's true time.
@@ -73,11 +73,8 @@ class World(Shared):
         connect(self, host)
         self.log_line(node, "boots" if booted else "daemon starts")
         first_start = not host.has_sent_beat
-        inherited = host.guardian.lease()
-        started = ev.DaemonStarted(
-            config, host.stored, booted or first_start, *inherited, first_start=first_start
-        )
-        self.inboxes.give(node, started)
+        inherited, is_boot = host.guardian.lease(), booted or first_start
+        self.post(node, ev.DaemonStarted(config, host.stored, is_boot, *inherited, first_start=first_start))
         if host.is_deaf:
             self.block_ports(node)
         if host.frozen:

@@ -1,6 +1,6 @@
 """The invariants that must hold in every step of a simulated cluster, and their checker.
 
-Give `InvariantChecker` a world before its first boot. It checks every step's effects, every beat, and every
+Give `Checker` a world before its first boot. It checks every step's effects, every beat, and every
 instance that comes up; a broken invariant raises `Violation`. It believes the world, never a core: two
 instances at once are two machines on which resources of a service are really up.
 
@@ -143,10 +143,9 @@ class Checker:
         self._suspended.on_service_up(node, service)
         if self.one_instance:
             where = self.world.nodes_running(service)
-            if len(where) > 1 and not (
-                is_undetectable_clone(self.world, service) or self._suspended.excuses(service, where)
-            ):
-                self.must(False, f"{service} is up on {' and '.join(where)}", ONE_INSTANCE)
+            if len(where) > 1 and not is_undetectable_clone(self.world, service):
+                is_excused = self._suspended.excuses(service, where)
+                self.must(is_excused, f"{service} is up on {' and '.join(where)}", ONE_INSTANCE)
             for other, other_host in self.world.hosts.items():
                 # A stop on a paused machine touches nothing, and is killed when the machine resumes.
                 is_late = other != node and other_host.runner.is_stopping(service) and not other_host.asleep
@@ -290,39 +289,34 @@ class Checker:
                 self._guarded[node] = frozenset(effect.services)
         last = effects[-1]
         self.must(isinstance(last, fx.ArmTimer), "one timer, at the end")
-        assert isinstance(last, fx.ArmTimer), "just checked"
-        self.must(last.at > core.step_at, "a timer in the past never lets time pass")
+        is_ahead = isinstance(last, fx.ArmTimer) and last.at > core.step_at
+        self.must(is_ahead, "a timer in the past never lets time pass")
         self.must(sends <= 1, "one beat a step at most")
         return commanded
 
     def _check_stop_cancels(self, node: str, last: NodeState, effects: tuple[fx.Effect, ...]) -> None:
         """Check that an operator's stop at once cancels a start that only waits for readiness."""
         cancelled = {effect.action_id for effect in effects if isinstance(effect, fx.CancelAction)}
-        for effect in effects:
-            if not isinstance(effect, fx.Journal) or effect.kind != "operator":
-                continue
+        for effect in _commands(effects):
             previous = last.instances.get(effect.service)
             action = previous.action if previous is not None else None
             if (
-                action is None
-                or not action.unready
-                or not effect.text.startswith(("stop by", "freeze-stop by"))
+                action is not None
+                and action.unready
+                and effect.text.startswith(("stop by", "freeze-stop by"))
             ):
-                continue
-            aborted = action.action_id in cancelled
-            self.must(aborted, f"{node} has a stop of {effect.service} wait for its start", "stop that waits")
+                text = f"{node} has a stop of {effect.service} wait for its start"
+                self.must(action.action_id in cancelled, text, "stop that waits")
 
     def _check_freeze_stop(self, node: str, core: NodeState, effects: tuple[fx.Effect, ...]) -> None:
         """Check that `freeze-stop` leaves a service unable to start on that node, whatever its target."""
-        logged = [e for e in effects if isinstance(e, fx.Journal) and e.kind == "operator"]
-        verbs = [(entry.service, entry.text.partition(" by ")[0]) for entry in logged if " by " in entry.text]
+        verbs = [(e.service, e.text.partition(" by ")[0]) for e in _commands(effects) if " by " in e.text]
         for name, verb in verbs:
             is_sole = [service for service, _ in verbs].count(name) == 1
             if verb == "freeze-stop" and is_sole and core.phase is Phase.RUNNING and name in core.instances:
                 startable = core.instances[name].state in (State.STOPPED, State.START_READY)
-                self.must(
-                    not startable, f"{node} may start {name}, which was frozen", "freeze without effect"
-                )
+                text = f"{node} may start {name}, which was frozen"
+                self.must(not startable, text, "freeze without effect")
 
     def _check_start(
         self, node: str, core: NodeState, last: NodeState, effect: fx.RunAction, forced: bool
@@ -332,29 +326,24 @@ class Checker:
         obstacle = core.config.services[name].obstacle
         self.must(not obstacle, f"{node} starts {name}, although {obstacle}", "started against its file")
         if instance.action is not None and instance.action.purpose is Purpose.REPAIR:
-            self.must(
-                instance.state is State.STARTED, f"{node} restarts parts of what does not run there", "start"
-            )
+            text = f"{node} restarts parts of what does not run there"
+            self.must(instance.state is State.STARTED, text, "start")
             is_twice = old.state is State.STOPPING and set(self.world.nodes_running(name)) - {node}
             self.must(not is_twice, f"{node} starts {name} again, which is up elsewhere", "back too late")
             return
-        self.must(
-            instance.state is State.STARTING, f"{node} starts what it does not announce as STARTING", "start"
-        )
-        self.must(
-            not core.in_standby(), f"{node} starts {name}, and knows of {core.standby}", "started in standby"
-        )
+        text = f"{node} starts what it does not announce as STARTING"
+        self.must(instance.state is State.STARTING, text, "start")
+        text = f"{node} starts {name}, and knows of {core.standby}"
+        self.must(not core.in_standby(), text, "started in standby")
         target = known_target(core, name)
         is_on = target is None or target.state is TargetState.ON
         self.must(is_on, f"{node} starts {name}, and knows of {target}", "started against a wish")
-        self.must(
-            core.phase is Phase.RUNNING,
-            f"{node} starts something while {core.phase.value}",
-            "start while going",
-        )
+        text = f"{node} starts something while {core.phase.value}"
+        self.must(core.phase is Phase.RUNNING, text, "start while going")
         may_unfreeze = self._operator or forced or _is_force_stop_probe(old) or may_lift_freeze(old, instance)
-        if not may_unfreeze:
-            self.must(old.state not in FROZEN, f"{node} starts {name}, which is frozen", "frozen start")
+        self.must(
+            may_unfreeze or old.state not in FROZEN, f"{node} starts {name}, which is frozen", "frozen start"
+        )
         entries = [peer.table[name] for peer in core.peers.values() if name in peer.table]
         highest = max([old.epoch, old.highest_epoch] + [max(e.epoch, e.highest_epoch) for e in entries])
         self.must(instance.epoch > highest, f"{node} starts {name} without a new epoch", "epoch")
@@ -389,13 +378,8 @@ class Checker:
             self._failbacks.on_lease_stop(node, name)
         elif action.purpose is Purpose.SPLIT_BRAIN:
             self._check_yield(node, core, instance)
-        elif action.purpose is Purpose.MONITOR or self._is_monitor_move(instance):
-            self._check_move(node, core, name)
-
-    @staticmethod
-    def _is_monitor_move(instance: Instance) -> bool:
-        """Tell whether the resource monitor, rather than an operator, began the hand-over."""
-        return instance.action is not None and instance.monitored.moves[-1:] == (instance.action.started_at,)
+        elif action.purpose is Purpose.MONITOR or instance.monitored.moves[-1:] == (action.started_at,):
+            self._check_move(node, core, name)  # the resource monitor began the move, not an operator
 
     def _check_restart(self, node: str, core: NodeState, name: str) -> None:
         instance = core.instances[name]
@@ -413,13 +397,8 @@ class Checker:
         twice = results[-2:] == (ProbeStatus.DOWN, ProbeStatus.DOWN)
         twice = twice or core.instances[name].switchover.rule_id in PLACEMENT_RULES  # these need no resource
         self.must(twice, f"{prefix} and was told {[a.value for a in results]}", "moved without being down")
-        takers = [
-            peer
-            for peer in core.peers.values()
-            if peer.liveness is Liveness.ALIVE
-            and name in peer.table
-            and peer.table[name].state is State.STOPPED
-        ]
+        alive = [peer for peer in core.peers.values() if peer.liveness is Liveness.ALIVE]
+        takers = [peer for peer in alive if name in peer.table and peer.table[name].state is State.STOPPED]
         self.must(bool(takers), f"{prefix} and nobody can take it", "moved to nobody")
         monitoring = core.config.services[name].monitoring
         window_s = monitoring.move_window_s / RATE_RATIO_MAX
@@ -456,12 +435,15 @@ class Checker:
             return
         ends = instance.action is not None and instance.action.purpose in _FREEZE_ENDING_PURPOSES
         started = old.state is State.FROZEN_START and instance.state is State.STOPPING
-        self.must(
-            ends and started, f"{name} was {old.state.name} and is {instance.state.name}", "frozen moved"
-        )
+        text = f"{name} was {old.state.name} and is {instance.state.name}"
+        self.must(ends and started, text, "frozen moved")
 
 
 _FREEZE_ENDING_PURPOSES = frozenset({Purpose.SPLIT_BRAIN, Purpose.LEAVE, Purpose.LEASE})
+
+
+def _commands(effects: tuple[fx.Effect, ...]) -> list[fx.Journal]:
+    return [effect for effect in effects if isinstance(effect, fx.Journal) and effect.kind == "operator"]
 
 
 def _is_force_stop_probe(instance: Instance) -> bool:

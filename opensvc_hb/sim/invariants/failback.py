@@ -1,6 +1,6 @@
 """Invariant: if a service stopped for a takeover and fails to start on the other node, it comes back.
 
-Called by `invariants` after every step.
+Called by `checker` after every step.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _STOPPED = frozenset({State.STOPPING, State.STOPPED, State.FROZEN_STOP, State.ST
 class FailbackChecker:
     """Checks nodes that stopped a service because another node had started it, or could have."""
 
-    # `must`: see `InvariantChecker.must`.
+    # `must`: see `Checker.must`.
     def __init__(self, world: World, must: Callable[[bool, str, str], None]) -> None:
         self._world = world
         self._must = must
@@ -61,15 +61,9 @@ class FailbackChecker:
                 and not core.config.services[service].obstacle
                 and (target is None or target.state is TargetState.ON)
             )
-            failed = [
-                peer.node
-                for peer, entry in entries
-                if peer.liveness is Liveness.ALIVE
-                and entry.state is State.START_FAILED
-                and not entry.resources_up
-            ]
-            may_start = may_start and len(failed) == len(
-                rivals(core, instance)
-            )  # else another node goes first
+            alive = [(peer.node, entry) for peer, entry in entries if peer.liveness is Liveness.ALIVE]
+            failed = [n for n, entry in alive if entry.state is State.START_FAILED and not entry.resources_up]
+            # Unless all rivals have failed, another node goes first.
+            may_start = may_start and len(failed) == len(rivals(core, instance))
             text = f"{node} made room for {service}, which has failed to start on {', '.join(failed)}"
             self._must(not (may_start and failed), text, "does not come back")

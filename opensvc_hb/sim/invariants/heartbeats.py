@@ -1,6 +1,6 @@
 """Invariants of every beat that is sent: it is true, stored, new and on time.
 
-Called by `invariants`.
+Called by `checker`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ LATE_BEAT_S = CONFIRM_WITHIN_S + 2 * STORE_WAIT_S
 class BeatChecker:
     """Checks every beat of a world."""
 
-    # `one_instance`, `must`: as in `InvariantChecker`.
+    # `one_instance`, `must`: as in `Checker`.
     def __init__(self, world: World, one_instance: bool, must: Callable[[bool, str, str], None]) -> None:
         self.announced_timeouts: dict[str, set[float]] = {}  # by node, every T that it has announced
         self._world = world
@@ -49,11 +49,8 @@ class BeatChecker:
         host = self._world.hosts[node]
         self._check_interval(node, host)
         stored = host.stored
-        self._must(
-            stored.incarnation == beat.incarnation,
-            f"{node} sends incarnation {beat.incarnation}, and has stored {stored.incarnation}",
-            "incarnation not stored",
-        )
+        text = f"{node} sends incarnation {beat.incarnation}, and has stored {stored.incarnation}"
+        self._must(stored.incarnation == beat.incarnation, text, "incarnation not stored")
         for entry in beat.table or ():
             record = stored.instances.get(entry.service)
             announced = StoredInstance(entry.state, entry.state_sequence, entry.epoch, entry.highest_epoch)
@@ -72,20 +69,14 @@ class BeatChecker:
                 and record is not None
                 and record.state_sequence >= entry.state_sequence
             )
-            self._must(
-                is_stored or is_repeat,
-                f"{node} announces {announced} and has stored {record}",
-                "stored is not announced",
-            )
+            text = f"{node} announces {announced} and has stored {record}"
+            self._must(is_stored or is_repeat, text, "stored is not announced")
             if is_stored:
                 self._announced[node, entry.service] = announced
             self._check_target(node, entry)
             if entry.state in PERMISSIVE and self._one_instance:
-                self._must(
-                    not host.runner.occupies(entry.service),
-                    f"{node} announces {entry.service} {entry.state.name} while it is up there",
-                    "permission while up",
-                )
+                text = f"{node} announces {entry.service} {entry.state.name} while it is up there"
+                self._must(not host.runner.occupies(entry.service), text, "permission while up")
         beat_id = (beat.incarnation, beat.sequence)
         last_id = self._last_ids.get(node, (0, 0))
         self._must(beat_id > last_id, f"{node} sends {beat_id} after {last_id}", "numbers repeat")

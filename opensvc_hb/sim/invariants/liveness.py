@@ -62,9 +62,8 @@ class LivenessPhase:
         for node in self._spec.node_names if timeouts_changed else ():
             self._do(f"timeout {node} {self._spec.longest_timeout_s:.4f}")
         for node in self._spec.node_names:
-            placed = {
-                name: service.nodes for name, service in self._world.hosts[node].config.services.items()
-            }
+            services = self._world.hosts[node].config.services
+            placed = {name: service.nodes for name, service in services.items()}
             if placed != {name: self._spec.all_services()[name].nodes for name in self._services_of(node)}:
                 self._do(f"configure {node} services={self._spec.services}")
         if self._spec.gone:
@@ -116,12 +115,8 @@ class LivenessPhase:
 
     def _stable_s(self) -> float:
         """Return how long the cluster must stay healthy; after a failure, until the next probe."""
-        failed = any(
-            i.state in _FAILED
-            for host in self._nodes().values()
-            if host.core
-            for i in host.core.instances.values()
-        )
+        cores = [host.core for host in self._nodes().values() if host.core]
+        failed = any(instance.state in _FAILED for core in cores for instance in core.instances.values())
         probe_s = self._spec.evaluate_every_s + self._spec.longest_timeout_s
         return probe_s if failed else POLL_SHARE * self._spec.longest_timeout_s
 
@@ -131,11 +126,8 @@ class LivenessPhase:
 
     def _instances(self, name: str) -> dict[str, Instance]:
         """Return a service's instances by node, for the nodes whose daemon is running."""
-        return {
-            node: host.core.instances[name]
-            for node, host in self._nodes().items()
-            if host.core is not None and name in host.core.instances
-        }
+        cores = {node: host.core for node, host in self._nodes().items() if host.core is not None}
+        return {node: core.instances[name] for node, core in cores.items() if name in core.instances}
 
     def _nodes(self) -> dict[str, Host]:
         """Return the hosts by name, without clones and without the node that stays away."""
@@ -192,11 +184,8 @@ class LivenessPhase:
                 is_unfit = self._spec.check_s and (node, name) in self._world.faults.unfit
                 if is_unfit and instance.move is None and instance.holding_rule_id == "O1":
                     return f"{name} stays on {node}, where its check fails, without a reason"
-        for name in self._spec.service_names:
-            problem = self._down_problem(name, after_operators)
-            if problem is not None:
-                return problem
-        return None
+        problems = (self._down_problem(name, after_operators) for name in self._spec.service_names)
+        return next(filter(None, problems), None)
 
     def _down_problem(self, name: str, after_operators: bool) -> Optional[str]:
         """Return a problem unless the service is up on one node, or is down for an accepted reason."""
@@ -223,9 +212,7 @@ class LivenessPhase:
             problem = self._hold_problem(node, name)
             if problem is not None:
                 return f"{summary}: {problem}"
-        if not self._operator_commands(name):
-            return f"{summary}: each node waits for the other"
-        return None
+        return None if self._operator_commands(name) else f"{summary}: each node waits for the other"
 
     def _hold_problem(self, node: str, name: str) -> Optional[str]:
         """Return a problem unless an accepted row rightly keeps the service down on this node."""
@@ -239,9 +226,8 @@ class LivenessPhase:
         if not hold.is_true(self._world, host, host.core.instances[name]):
             return f"on {node} {rule.id} ({rule.sentence}) keeps it down, and that is not so"
         prefix = f"{name} [alarm {rule.id}]"
-        if rule.alarm and not any(
-            line.node == node and line.text.startswith(prefix) for line in self._world.log
-        ):
+        own_lines = (line.text for line in self._world.log if line.node == node)
+        if rule.alarm and not any(text.startswith(prefix) for text in own_lines):
             return f"on {node} {rule.id} keeps it down, and the journal does not say so"
         return None
 

@@ -1,6 +1,6 @@
 """Invariants for operators: every command gets exactly one answer, and a switch leaves no service down.
 
-Called by `invariants` after every step, and by `liveness` when all is at rest.
+Called by `checker` after every step, and by `liveness` when all is at rest.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ OFFERS_MAX = 8
 class ReplyChecker:
     """Checks the replies of each run of a daemon."""
 
-    # `must`: see `InvariantChecker.must`.
+    # `must`: see `Checker.must`.
     def __init__(self, world: World, must: Callable[[bool, str, str], None]) -> None:
         self._world = world
         self._must = must
@@ -50,10 +50,8 @@ class ReplyChecker:
                 continue
             heard = [peer for peer in core.peers.values() if peer.liveness is Liveness.ALIVE]
             entries = [peer.table[name] for peer in heard if name in peer.table]
-            has_taker = any(
-                it.state is State.STOPPED and (it.file_digest not in UNABLE_MARKS or it.failed_check)
-                for it in entries
-            )
+            idle = [entry for entry in entries if entry.state is State.STOPPED]
+            has_taker = any(entry.file_digest not in UNABLE_MARKS or entry.failed_check for entry in idle)
             self._must(has_taker, f"{node} stops {name}, which nobody can take", "stopped in vain")
 
     def check_offer_rate(self, core: NodeState, effects: tuple[fx.Effect, ...]) -> None:

@@ -2,7 +2,7 @@
 
 Nor does a service stay away from a node for longer than it must.
 
-Called by `invariants` after every step.
+Called by `checker` after every step.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ GRACE_S = 0.5
 class ReservationChecker:
     """Checks the nodes whose disks were preempted."""
 
-    # `must`: see `InvariantChecker.must`.
+    # `must`: see `Checker.must`.
     def __init__(self, world: World, must: Callable[[bool, str, str], None]) -> None:
         self._world = world
         self._must = must
@@ -56,9 +56,8 @@ class ReservationChecker:
             if not lost_disks(instance) or instance.action is not None:
                 self._frozen_since.pop((node, name), None)
                 continue
-            frozen_since = max(
-                self._frozen_since.setdefault((node, name), world.now), host.clock.true_time(instance.since)
-            )
+            seen_since = self._frozen_since.setdefault((node, name), world.now)
+            frozen_since = max(seen_since, host.clock.true_time(instance.since))
             prefix = f"{name} stays away from {node}, which"
             others = rivals(core, instance)
             heard = bool(others) and all(peer.liveness is Liveness.ALIVE for peer in others)

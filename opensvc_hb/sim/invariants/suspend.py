@@ -6,7 +6,7 @@ lease is accurate again, and nothing is excused any more.
 
 A node must not obey a pill that is older than the start of its service.
 
-Called by `invariants`.
+Called by `checker`.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ STOP_WITHIN_S = READ_S + RATE_RATIO_MAX * POLL_MAX_S + 0.02
 class SuspendChecker:
     """Tolerates two instances only until a resumed node can know of the takeover."""
 
-    # `one_instance`, `must`: as in `InvariantChecker`.
+    # `one_instance`, `must`: as in `Checker`.
     def __init__(self, world: World, one_instance: bool, must: Callable[[bool, str, str], None]) -> None:
         self._world = world
         self._one_instance = one_instance
@@ -68,10 +68,8 @@ class SuspendChecker:
         """Record that a node is reverted to a snapshot, and whether peers know a newer incarnation."""
         self._reverted_at[node] = self._world.now
         core = self._world.hosts[node].core
-        others = [host.core for name, host in self._world.hosts.items() if name != node]
-        incarnations = [
-            other.peers[node].incarnation for other in others if other is not None and node in other.peers
-        ]
+        others = [host.core for name, host in self._world.hosts.items() if name != node and host.core]
+        incarnations = [other.peers[node].incarnation for other in others if node in other.peers]
         self._behind_peers.discard(node)
         if core is not None and max(incarnations, default=0) > core.incarnation:
             self._behind_peers.add(node)
@@ -89,9 +87,8 @@ class SuspendChecker:
             self._must(not is_older or bool(others) or not is_aware, text, "old word obeyed")
             since = max(self._lease_lost_at.get(node, 0.0), self._reverted_at.get(node, 0.0))
             is_last = all(since >= at for other, at in self._lease_lost_at.items() if other != node)
-            self._must(
-                is_last, f"{node} ends {service}, and was the last one to take over", "old word obeyed"
-            )
+            text = f"{node} ends {service}, and was the last one to take over"
+            self._must(is_last, text, "old word obeyed")
 
     def _on_resumed(self, node: str) -> None:
         host = self._world.hosts[node]

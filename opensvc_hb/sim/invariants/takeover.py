@@ -1,6 +1,6 @@
 """What must hold when a node is off: the other one takes its services over, within a bound.
 
-Called by `invariants` after every step.
+Called by `checker` after every step.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from opensvc_hb.sim.cluster.world import World
 class TakeoverChecker:
     """Checks that the services of a dead peer are taken over."""
 
-    # `announced_s`: by node, every T that it has announced. `must`: see `InvariantChecker.must`.
+    # `announced_s`: by node, every T that it has announced. `must`: see `Checker.must`.
     def __init__(
         self, world: World, timeouts: Mapping[str, AbstractSet[float]], must: Callable[[bool, str, str], None]
     ) -> None:
@@ -46,14 +46,10 @@ class TakeoverChecker:
             service = core.config.services[name]
             others = [other for other in service.nodes if other != node]
             delays = [overdue.get(other) for other in others]
-            if (
-                not others
-                or None in delays
-                or obstacle(service, instance)
-                or service.relations  # see `relations`, and the liveness phase
-                or instance.switchover.until is not None
-            ):
+            if not others or None in delays or obstacle(service, instance):
                 continue
+            if service.relations or instance.switchover.until is not None:
+                continue  # services with relations are checked by `relations`, and by the liveness phase
             waits = instance.state is State.STOPPED and instance.verified and instance.action is None
             waits = waits and core.step_at > instance.since + 0.2 * core.config.longest_timeout_s
             is_pinned = any(is_pinned_to_peer(core, core.peers[other], name) for other in others)
@@ -96,9 +92,8 @@ class TakeoverChecker:
 def _may_be_sending(peer: Peer, now: float, timeout_s: float) -> bool:
     """Tell whether unreadable messages in a peer's name may come from the peer itself."""
     # Not if they came for a whole timeout next to the peer's readable beats.
-    refusing = [
-        k for k in peer.links.values() if k.refused_at is not None and now < k.refused_at + 1.7 * timeout_s
-    ]
+    window_s = 1.7 * timeout_s
+    refusing = [k for k in peer.links.values() if k.refused_at is not None and now < k.refused_at + window_s]
     return any(last_readable_at(peer) < link.refused_since + 1.1 * timeout_s for link in refusing)
 
 

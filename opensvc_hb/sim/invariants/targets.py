@@ -1,6 +1,6 @@
 """Invariants of targets: a node adopts a newer target at once, and obeys it.
 
-Called by `invariants` after every step.
+Called by `checker` after every step.
 """
 
 from __future__ import annotations
@@ -66,6 +66,5 @@ def _by_target(instance: Instance) -> bool:
 def may_lift_freeze(before: Instance, instance: Instance) -> bool:
     """Tell whether an instance's freeze may be lifted without an operator's `unfreeze`."""
     target = instance.target
-    return lost_disks(before) or (
-        _by_target(before) and target is not None and target.state is not TargetState.HELD
-    )
+    is_released = target is not None and target.state is not TargetState.HELD
+    return lost_disks(before) or (_by_target(before) and is_released)

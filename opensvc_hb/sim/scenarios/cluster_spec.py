@@ -9,19 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass, fields, replace
 from typing import Mapping
 
-from opensvc_hb.core.model.config import (
-    Config,
-    HealPolicy,
-    LeasePolicy,
-    Link,
-    LinkType,
-    MonitorAction,
-    Monitored,
-    Monitoring,
-    Policies,
-    Service,
-    TakeoverPolicy,
-)
+from opensvc_hb.core.model import config as model
+from opensvc_hb.core.model.config import Config, Link, LinkType, Monitored, Monitoring, Policies, Service
 from opensvc_hb.core.model.relations import Relation, RelationKind
 from opensvc_hb.sim.cluster.network import Network
 from opensvc_hb.sim.cluster.shared_state import SimSettings
@@ -133,7 +122,7 @@ class Spec:
     def _monitoring(self) -> Monitoring:
         return Monitoring(
             resources=(Monitored("app#1", self.restarts),) if self.monitor else (),
-            action=MonitorAction(self.monitor or "freezestop"),
+            action=model.MonitorAction(self.monitor or "freezestop"),
             restart_window_s=self.move_window_s / 2,
             moves_max=self.max_moves,
             move_window_s=self.move_window_s,
@@ -150,17 +139,16 @@ class Spec:
                 disk = kind.is_slot
                 device = "/dev/shared" if disk else f"eth{number}"
                 address = str(10 * index + 100 * number) if disk else f"10.0.{number}.{index}"
-                links.append(
-                    Link(sender, kind, device, address, 0 if disk else 1234, timeout_s, len(links) + 1)
-                )
+                port = 0 if disk else 1234
+                links.append(Link(sender, kind, device, address, port, timeout_s, len(links) + 1))
         services = self.all_services(node)
         names = list(services)[: len(services) - self.later]
         policies = Policies(
             self.wait_for_peer_s,
-            TakeoverPolicy(self.takeover),
+            model.TakeoverPolicy(self.takeover),
             self.takeover_frozen,
-            LeasePolicy(self.lease),
-            HealPolicy(self.heal),
+            model.LeasePolicy(self.lease),
+            model.HealPolicy(self.heal),
             self.restart_within_s,
             self.leave_within_s,
             fence_delay_s=self.fence_delay_s or self.fence_s + self.longest_timeout_s,
@@ -187,13 +175,8 @@ class Spec:
 
     def line(self) -> str:
         """Return the spec as a conversation's `scene` line."""
-        defaults = Spec()
-        items = []
-        for field in fields(self):
-            value = getattr(self, field.name)
-            if value != getattr(defaults, field.name):
-                items.append(f"{field.name}={value}")
-        return " ".join(["scene", *items])
+        changed = [field.name for field in fields(self) if getattr(self, field.name) != field.default]
+        return " ".join(["scene", *(f"{name}={getattr(self, name)}" for name in changed)])
 
 
 def parse_spec(items: list[str]) -> Spec:

@@ -17,9 +17,8 @@ class LinkScenarios(NodeScenarios):
         loss = self.random.choice([0.0, 0.3, 0.8, 0.95])
         delay_s = self.random.choice([0.001, 0.1, 0.5, 2.0]) * self.t
         bare = self.random.choice([0.0, 0.0, 0.5])
-        return [
-            f"weather loss={loss} doubles={self.random.choice([0.0, 0.3])} delay={delay_s:.4f} bare={bare}"
-        ]
+        doubles = self.random.choice([0.0, 0.3])
+        return [f"weather loss={loss} doubles={doubles} delay={delay_s:.4f} bare={bare}"]
 
     def mild_weather(self, node: str) -> list[str]:
         """Beats are lost or delayed, but no node is silent for the timeout."""
@@ -40,9 +39,7 @@ class LinkScenarios(NodeScenarios):
         if self.random.random() < 0.4:
             lines += self._disk_fails(node, back_s)
         if self.random.random() < 0.4:
-            dies_s = self._time(0.0, 0.8)
-            restart_s = dies_s + self._time(0.0, 0.5)
-            lines += [f"+{dies_s:.4f} daemon-kill {node}", f"+{restart_s:.4f} daemon-start {node}"]
+            lines += self._daemon_dies(node, self._time(0.0, 0.8), self._time(0.0, 0.5))
         return lines
 
     def healed(self, node: str) -> list[str]:
@@ -56,12 +53,9 @@ class LinkScenarios(NodeScenarios):
         back_s = works_s + self._time(0.5, 3.0)
         disk = self.random.choice(["readonly", "readonly", "works"])
         lines = [f"kill {node}", f"kill {other}", *self._networks_cut(node, back_s), f"disk all {disk}"]
-        return [
-            *lines,
-            f"+{boots_s:.4f} boot {node}",
-            f"+{boots_s + self.random.choice([0.0, 0.001, 0.3 * self.t]):.4f} boot {other}",
-            f"+{works_s:.4f} disk all works",
-        ]
+        other_boots_s = boots_s + self.random.choice([0.0, 0.001, 0.3 * self.t])
+        boots = [f"+{boots_s:.4f} boot {node}", f"+{other_boots_s:.4f} boot {other}"]
+        return [*lines, *boots, f"+{works_s:.4f} disk all works"]
 
     def bare_return(self, node: str) -> list[str]:
         """A node is unreachable for a long time; then beats arrive again, mostly without their tables."""
@@ -123,10 +117,7 @@ class LinkScenarios(NodeScenarios):
         name = self._service()
         verb = self.random.choice(["switch", "stop", "retry", "force-stop"])
         at_s = self.t + self.random.choice([0.0, self.spec.start_s]) - self._time(0.0, 0.2)
-        return [
-            *self._networks_cut(node, self._time(2.0, 8.0)),
-            f"+{at_s:.4f} {verb} {name} on {node}",
-        ]
+        return [*self._networks_cut(node, self._time(2.0, 8.0)), f"+{at_s:.4f} {verb} {name} on {node}"]
 
     def copies_apart(self, node: str) -> list[str]:
         """Replication is cut for a while; sometimes the nodes are also isolated, or a node or daemon dies."""
@@ -138,9 +129,7 @@ class LinkScenarios(NodeScenarios):
         elif kind == "killed":
             lines.append(f"+{self._time(0.0, 2.5):.4f} kill {node}")
         elif kind == "daemon":
-            dies_s = self._time(0.0, 2.0)
-            lines += [f"+{dies_s:.4f} daemon-kill {node}"]
-            lines += [f"+{dies_s + self._time(0.0, 3.0):.4f} daemon-start {node}"]
+            lines += self._daemon_dies(node, self._time(0.0, 2.0), self._time(0.0, 3.0))
         return lines
 
     def copy_left_behind(self, node: str) -> list[str]:
@@ -152,12 +141,8 @@ class LinkScenarios(NodeScenarios):
         stop, back = self.random.choice([("daemon-kill", "daemon-start"), ("daemon-pause", "daemon-resume")])
         dies_s = self._time(1.5, 3.0)
         back_s, later_s = dies_s + self._time(-0.02, 0.1), dies_s + 4 * self.t
-        lines = [
-            "copies apart",
-            f"{stop} {node}",
-            f"+{back_s:.4f} {back} {node}",
-            f"+{dies_s:.4f} kill {other}",
-        ]
+        absence = [f"{stop} {node}", f"+{back_s:.4f} {back} {node}"]
+        lines = ["copies apart", *absence, f"+{dies_s:.4f} kill {other}"]
         return [*lines, f"+{later_s:.4f} boot {other}", f"+{later_s:.4f} copies together"]
 
     def disks_stolen(self, node: str) -> list[str]:
@@ -169,10 +154,8 @@ class LinkScenarios(NodeScenarios):
 
     def no_power_device(self, node: str) -> list[str]:
         """A fencing device fails for a while, and its node loses power or is isolated."""
-        lines = [
-            f"power {node} {self.random.choice(['fails', 'hangs', 'lies'])}",
-            f"{self._back_after()} power {node} works",
-        ]
+        fault = self.random.choice(["fails", "hangs", "lies"])
+        lines = [f"power {node} {fault}", f"{self._back_after()} power {node} works"]
         return [*lines, *self.random.choice([self.power_cut, self.both_networks_cut])(node)]
 
     def recorded(self, node: str) -> list[str]:
@@ -183,14 +166,8 @@ class LinkScenarios(NodeScenarios):
 
     def disk(self, node: str) -> list[str]:
         slow_s = self.random.choice([0.02, 0.2, 0.8]) * self.t
-        faults = [
-            "hangs",
-            "hangs",
-            "fails",
-            "readonly",
-            f"slow {slow_s:.4f}",
-            f"loses {self.random.randrange(1, 30)}",
-        ]
+        loses = f"loses {self.random.randrange(1, 30)}"
+        faults = ["hangs", "hangs", "fails", "readonly", f"slow {slow_s:.4f}", loses]
         fault = self.random.choice([*faults, f"tears {self.random.randrange(1, 10)}"])
         return [f"disk {node} {fault}", f"{self._back_after()} disk {node} works"]
 
@@ -206,10 +183,8 @@ class LinkScenarios(NodeScenarios):
         return [*lines, f"+{back_s + self._time(0.0, 4.0):.4f} disk {node} same"]
 
     def disk_everywhere(self, node: str) -> list[str]:
-        return [
-            f"disk all {self.random.choice(['hangs', 'fails', 'readonly'])}",
-            f"{self._back_after()} disk all works",
-        ]
+        fault = self.random.choice(["hangs", "fails", "readonly"])
+        return [f"disk all {fault}", f"{self._back_after()} disk all works"]
 
     def lost_writes(self, node: str) -> list[str]:
         """Networks are cut, and a disk confirms writes that it has lost."""
@@ -237,9 +212,6 @@ class LinkScenarios(NodeScenarios):
         back_s = works_s + self._time(0.5, 2.0)
         name = self._service()
         victim = self.random.choice([node, "all"])
-        return [
-            *self._networks_cut(node, back_s),
-            f"action {name} stop on {node} takes {self._time(0.1, 2.0):.3f}s",
-            f"disk {victim} hangs",
-            f"+{works_s:.4f} disk {victim} works",
-        ]
+        slow = f"action {name} stop on {node} takes {self._time(0.1, 2.0):.3f}s"
+        hang = [f"disk {victim} hangs", f"+{works_s:.4f} disk {victim} works"]
+        return [*self._networks_cut(node, back_s), slow, *hang]

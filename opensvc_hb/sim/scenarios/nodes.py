@@ -2,7 +2,7 @@
 
 Many scenarios aim at one clause of the rules: a node that is paused just when it gets permission to start, an
 answer that arrives long after it was true, a final beat that is read when its sender is back. Scenarios only
-write lines; whether a line applies is known when it is due. `faults` chooses among them.
+write lines; whether a line applies is known when it is due. `profiles` chooses among them.
 
 This file has those about machines, daemons and their stores; other subjects have a file each.
 """
@@ -63,6 +63,9 @@ class NodeScenarios:
         if "dio" not in self.spec.links:
             return []
         return [f"disk {node} {self.random.choice(['hangs', 'fails'])}", f"+{back_s:.4f} disk {node} works"]
+
+    def _daemon_dies(self, node: str, at_s: float, down_s: float) -> list[str]:
+        return [f"+{at_s:.4f} daemon-kill {node}", f"+{at_s + down_s:.4f} daemon-start {node}"]
 
     def operator(self, node: str) -> list[str]:
         command = self.random.choices(list(_COMMAND_WEIGHTS), list(_COMMAND_WEIGHTS.values()))[0]
@@ -147,10 +150,8 @@ class NodeScenarios:
         # A command, so that there is a step to crash in.
         verb = self.random.choice(["switch", "unfreeze", "stop", "freeze-stop", "start"])
         name = self._service()
-        lines = [
-            f"crash {node} {victim} {self.random.randrange(12)}",
-            f"{verb} {name} on {self.random.choice(self.spec.node_names)}",
-        ]
+        crash = f"crash {node} {victim} {self.random.randrange(12)}"
+        lines = [crash, f"{verb} {name} on {self.random.choice(self.spec.node_names)}"]
         return [*lines, f"{back} {restart_verb} {node}", f"+{5 * self.t:.4f} {restart_verb} {node}"]
 
     def reinstalled(self, node: str) -> list[str]:
@@ -216,27 +217,18 @@ class NodeScenarios:
         """A node is paused just when it asks for permission to start, or has received it."""
         name = self._service()
         other = self.other(node)
-        requests = self.random.choice(
-            [
-                [
-                    f"freeze-stop {name} on {node}",
-                    f"+{self.spec.start_s * 1.5:.4f} unfreeze {name} on {node}",
-                ],
-                [f"switch {name} on {other}"],
-                [f"switch {name} on {other}"],
-                [f"stop {name} on {node}", f"stop {name} on {other}"],
-            ]
-        )
+        thaw = [f"freeze-stop {name} on {node}", f"+{self.spec.start_s * 1.5:.4f} unfreeze {name} on {node}"]
+        switch = [f"switch {name} on {other}"]
+        stops = [f"stop {name} on {node}", f"stop {name} on {other}"]
+        requests = self.random.choice([thaw, switch, switch, stops])
         request_s = self.random.choice([0.0, self.spec.start_s, self.spec.start_s * 1.5])
         request_s += self.random.uniform(0.0, 0.01)
         wakes_s = request_s + self._time(0.5, 3.0)
         lines = [*requests, f"+{request_s:.4f} daemon-pause {node}"]
         if self.random.random() < 0.6:
             begins_s = self.random.choice([0.0, max(0.0, self.spec.start_s - 0.01)])
-            lines = [
-                *requests,
-                f"+{begins_s:.4f} crash {node} pause {self.random.choice([-1, self.random.randrange(8)])}",
-            ]
+            effects = self.random.choice([-1, self.random.randrange(8)])
+            lines = [*requests, f"+{begins_s:.4f} crash {node} pause {effects}"]
         if self.spec.is_leased and self.random.random() < 0.6:
             # So that no newer beat is queued when the node resumes.
             cut_s = request_s + self._time(0.0, 0.5)
@@ -251,25 +243,17 @@ class NodeScenarios:
         back_s = self._time(1.0, 8.0)
         lines = [f"freeze-start {name} on {node}", f"+{self._time(0.0, 0.5):.4f} {stop_line}"]
         if self.random.random() < 0.5:
-            other, restart_s = self.other(node), self._time(0.5, 2.0)
-            lines += [
-                f"+{restart_s:.4f} daemon-kill {other}",
-                f"+{restart_s + 0.05 * self.t:.4f} daemon-start {other}",
-            ]
-        return [
-            *lines,
-            f"+{back_s:.4f} daemon-start {node}",
-            f"+{back_s + self.t:.4f} unfreeze {name} on {node}",
-        ]
+            lines += self._daemon_dies(self.other(node), self._time(0.5, 2.0), 0.05 * self.t)
+        unfreeze = f"+{back_s + self.t:.4f} unfreeze {name} on {node}"
+        return [*lines, f"+{back_s:.4f} daemon-start {node}", unfreeze]
 
     def both_restart(self, node: str) -> list[str]:
         """n1's daemon restarts cleanly; n2's daemon dies and is back before n1's promise has expired."""
         other = self.other(node)
         dies_s = self._time(0.05, 1.5)
         back_s = self.random.uniform(0.5, 1.1) * self.spec.restart_within_s
-        restart_s = dies_s + self._time(0.0, 0.3)
-        lines = [f"daemon-stop {node}", f"+{dies_s:.4f} daemon-kill {other}"]
-        return [*lines, f"+{restart_s:.4f} daemon-start {other}", f"+{back_s:.4f} daemon-start {node}"]
+        dies = self._daemon_dies(other, dies_s, self._time(0.0, 0.3))
+        return [f"daemon-stop {node}", *dies, f"+{back_s:.4f} daemon-start {node}"]
 
     def last_word_in_a_queue(self, node: str) -> list[str]:
         """n1 leaves while n2 is paused, and boots again before n2 has read n1's last beat."""

@@ -90,7 +90,7 @@ _UNLEASED_SHARES: Mapping[Profile, float] = {
 
 
 def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
-    """Return a random scene with `nodes` nodes; the profile with replicated disks always has two."""
+    """Return a random spec with `nodes` nodes; the profile with replicated disks always has two."""
     nodes = 2 if profile is Profile.COPIES else nodes
     timeout_s = random.choice([0.5, 1.0, 1.0, 2.0, 5.0])
     leased_kinds = [["net", "dio"], ["net", "net", "dio"], ["net", "unicast", "dio"], ["dio"]]
@@ -101,7 +101,8 @@ def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
         kinds = random.choice([["net"], ["net", "net"], ["net", "unicast"], ["net", "dio"]])
         lease = "no"
     equal = random.random() < 0.6
-    links = ",".join(f"{k}:{timeout_s if equal else _varied_timeout(timeout_s, random)!r}" for k in kinds)
+    factors = [1.0 if equal else random.choice([0.5, 1.0, 1.0, 2.0]) for _ in kinds]
+    links = ",".join(f"{kind}:{timeout_s * factor!r}" for kind, factor in zip(kinds, factors))
     counts = [1, 2, 10] if profile is Profile.SILENCES else [1, 1, 2, 3]
     names = [f"svc{number + 1}" for number in range(random.choice(counts))]
     services = ",".join(name + random.choice(["", "", "@deb2+deb1"]) for name in names)
@@ -171,10 +172,6 @@ def _with_monitoring(spec: Spec, random: Random) -> Spec:
     )
 
 
-def _varied_timeout(timeout_s: float, random: Random) -> float:
-    return timeout_s * random.choice([0.5, 1.0, 1.0, 2.0])
-
-
 # -- schedules --------------------------------------------------------------------------------
 
 
@@ -200,8 +197,7 @@ def draw_script(profile: Profile, spec: Spec, random: Random, only: Sequence[str
                 schedule.append(ScriptLine(now + delay_s, line))
             now += random.choice([0.0, random.uniform(0.0, 0.02), random.uniform(0.0, 0.5) * t])
         now += random.uniform(0.1, 2.0) * t if random.random() < 0.8 else random.uniform(2.0, 5.0) * t
-    schedule.sort(key=lambda step: step.at)
-    return schedule
+    return sorted(schedule, key=lambda step: step.at)
 
 
 def draw_gone(spec: Spec, random: Random) -> str:
@@ -219,44 +215,29 @@ def _opening_lines(spec: Spec, random: Random) -> list[ScriptLine]:
     both = random.random() < 0.85
     first = random.choice(spec.node_names)
     schedule = []
-    ready = 0.0
     for node in spec.node_names:
         at = 0.0 if both else 0.0 if node == first else random.uniform(0.5, 3.0) * timeout_s
         schedule.append(ScriptLine(at, f"boot {node}"))
-        ready = max(ready, at)
-    at = ready + 0.5 * timeout_s
+    at = max(step.at for step in schedule) + 0.5 * timeout_s
     for name, service in spec.all_services().items():
         for node in random.sample(sorted(service.nodes), len(service.nodes)):
             schedule.append(ScriptLine(at, f"unfreeze {name} on {node}"))
             at += random.choice([0.0, 0.3 * timeout_s])
-    schedule.sort(key=lambda step: step.at)
-    return schedule
+    return sorted(schedule, key=lambda step: step.at)
 
 
 def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tuple[Scenario, float]]:
-    """Return the plots that a run may use, with weights; most runs get only a subset."""
+    """Return the scenarios that a run may use, with weights; most runs get only a subset."""
     spec, random = cases.spec, cases.random
     leased, judged = spec.is_leased, spec.judged
     may_cut = leased or not judged or bool(spec.fence_s)
-    pool: list[tuple[Scenario, float]] = [
-        (cases.operator, 3.0),
-        (cases.restart, 1.0),
-        (cases.halt, 0.7),
-        (cases.action, 2.0),
-    ]
-    pool.append((cases.power_cut, 1.5 if profile is not Profile.QUIET else 0.8))
+    pool: list[tuple[Scenario, float]] = [(cases.operator, 3.0), (cases.restart, 1.0), (cases.halt, 0.7)]
+    pool += [(cases.action, 2.0), (cases.power_cut, 1.5 if profile is not Profile.QUIET else 0.8)]
     pool.append((cases.service_dies, 0.3))
-    if spec.later:
-        pool.append((cases.configured, 1.0))
+    pool += [(cases.configured, 1.0)] if spec.later else []
     if profile is Profile.EARS:
-        return [
-            *pool,
-            (cases.daemon_killed, 1.0),
-            (cases.deaf, 4.0),
-            (cases.other_key, 2.0),
-            (cases.recorded, 1.0),
-            (cases.copy_heard, 1.0),
-        ]
+        pool += [(cases.daemon_killed, 1.0), (cases.deaf, 4.0), (cases.other_key, 2.0)]
+        return [*pool, (cases.recorded, 1.0), (cases.copy_heard, 1.0)]
     if profile is Profile.CLONES:
         pool += [(cases.copied, 3.0), (cases.both_copied, 1.0), (cases.copied_while_busy, 3.0)]
         pool += [(cases.daemon_killed, 1.0)]
@@ -265,12 +246,8 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tup
         return pool
     if profile is Profile.SUSPENDED:
         pool += [(cases.suspended, 3.0), (cases.suspended_unheard, 2.0), (cases.suspended_in_turn, 2.0)]
-        return [
-            *pool,
-            (cases.suspended_while_offering, 1.0),
-            (cases.both_networks_cut, 1.0),
-            (cases.reverted, 1.5),
-        ]
+        pool += [(cases.suspended_while_offering, 1.0), (cases.both_networks_cut, 1.0), (cases.reverted, 1.5)]
+        return pool
     if profile is Profile.FENCES:
         pool += [(cases.both_networks_cut, 4.0), (cases.no_power_device, 2.0)]
     if profile is Profile.RESERVED:
@@ -326,8 +303,7 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tup
         pool += [(cases.promise_forgotten, 0.4)] if leased else []
     if profile in (Profile.LOSSY, Profile.CHAOS, Profile.RELOAD):
         pool.append((cases.weather if may_cut else cases.mild_weather, 4.0))
-        if may_cut:
-            pool.append((cases.bare_return, 1.5))
+        pool += [(cases.bare_return, 1.5)] if may_cut else []
     if profile in (Profile.PARTITION, Profile.DISK, Profile.CHAOS, Profile.RELOAD):
         pool += [(cases.cut, 3.0), (cases.isolated, 3.0), (cases.both_boot_apart, 1.0), (cases.healed, 1.0)]
         pool += [(cases.taken_over_in_vain, 1.0)]
@@ -337,14 +313,8 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tup
         pool += [(cases.slow_answers, 2.0), (cases.slow_writes, 2.0), (cases.woken_late, 2.0)]
     if profile is Profile.RELOAD:
         cases.shortest_share, cases.longest_share = SHORTEST_SHARE, LONGEST_SHARE
-        pool += [
-            (cases.undeclared, 1.5),
-            (cases.files_gone, 1.5),
-            (cases.file_wrong, 1.5),
-            (cases.file_wrong_while_offering, 0.7),
-            (cases.cut_off, 2.0),
-            (cases.unstored, 1.5),
-        ]
+        pool += [(cases.undeclared, 1.5), (cases.files_gone, 1.5), (cases.file_wrong, 1.5)]
+        pool += [(cases.file_wrong_while_offering, 0.7), (cases.cut_off, 2.0), (cases.unstored, 1.5)]
         pool += [(cases.longer_while_unstored, 1.0), (cases.asleep_with_a_longer_timeout, 1.0)]
         pool.append((cases.other_nodes, 2.0))
     # A run with few kinds of fault tests each of them more deeply.

@@ -150,10 +150,7 @@ class ReloadScenarios(ServiceScenarios, LinkScenarios):
             f"+{cut_s + self.t:.4f} configure {other} services={new_list}",
             f"+{cut_s + 1.5 * self.t:.4f} unfreeze {name} on {other}",
             f"+{cut_s + back_s:.4f} disk {node} works",
-            *delay_lines(
-                [f"configure {n} services={self.spec.services}" for n in (node, other)],
-                cut_s + back_s + self.t,
-            ),
+            *delay_lines([*self.configured(node), *self.configured(other)], cut_s + back_s + self.t),
         ]
 
     def undeclared(self, node: str) -> list[str]:
@@ -184,11 +181,8 @@ class ReloadScenarios(ServiceScenarios, LinkScenarios):
         back_s = self._time(0.3, 4.0) + 2 * self.spec.start_s
         verb = self.random.choice(["stop", "stop", "switch", "start", "unfreeze"])
         at = self.random.uniform(0.0, 0.5) * back_s
-        return [
-            f"file {name} on {node} wrong",
-            f"+{at:.4f} {verb} {name} on {self.other(node) if verb == 'switch' else node}",
-            f"+{back_s:.4f} file {name} on {node} right",
-        ]
+        command = f"+{at:.4f} {verb} {name} on {self.other(node) if verb == 'switch' else node}"
+        return [f"file {name} on {node} wrong", command, f"+{back_s:.4f} file {name} on {node} right"]
 
     def file_wrong_while_offering(self, node: str) -> list[str]:
         """A node asks for permission to start and gets no answer; then the service's file turns invalid."""

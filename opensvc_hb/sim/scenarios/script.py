@@ -65,6 +65,7 @@ from __future__ import annotations
 import hashlib
 import re
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Callable, Iterator, Mapping, Optional
 
 from opensvc_hb.core.model.config import Service
@@ -85,33 +86,32 @@ from opensvc_hb.sim.cluster.world import World
 VERBS: Mapping[str, Verb] = {verb.value: verb for verb in Verb}
 
 
+def _has_daemon(host: Host) -> bool:
+    return host.core is not None
+
+
+def _is_awake(host: Host) -> bool:
+    return host.is_on and not host.asleep
+
+
 # Commands for a node: the condition that its machine must meet, and the action.
 _NODE_COMMANDS: Mapping[str, tuple[Callable[[Host], bool], Callable[[World, str], object]]] = {
     "boot": (lambda host: not host.is_on, World.boot),
     "boot-openha": (lambda host: not host.is_on, World.boot_openha),
     "kill": (lambda host: host.is_on, World.kill),
-    "daemon-start": (
-        lambda host: host.is_on and not host.asleep and host.core is None,
-        lambda world, node: world.boot(node, booted=False),
-    ),
+    "daemon-start": (lambda host: _is_awake(host) and host.core is None, partial(World.boot, booted=False)),
     "openha-start": (
         lambda host: host.is_on and host.core is None and host.openha is None,
         lambda world, node: world.boot_openha(node, booted=False),
     ),
-    "daemon-stop": (
-        lambda host: host.core is not None,
-        lambda world, node: world.stop(node, StopKind.RESTART),
-    ),
+    "daemon-stop": (_has_daemon, partial(World.stop, kind=StopKind.RESTART)),
     "daemon-kill": (lambda host: host.core is not None or host.openha is not None, World.kill_daemon),
-    "leave": (lambda host: host.core is not None, lambda world, node: world.stop(node, StopKind.LEAVE)),
-    "pause": (lambda host: host.is_on and not host.asleep, World.pause),
-    "suspend": (
-        lambda host: host.is_on and not host.asleep,
-        lambda world, node: world.pause(node, with_clock=True),
-    ),
+    "leave": (_has_daemon, partial(World.stop, kind=StopKind.LEAVE)),
+    "pause": (_is_awake, World.pause),
+    "suspend": (_is_awake, partial(World.pause, with_clock=True)),
     "resume": (lambda host: host.asleep, World.resume),
-    "daemon-pause": (lambda host: host.core is not None, World.pause_daemon),
-    "daemon-resume": (lambda host: host.core is not None, World.resume_daemon),
+    "daemon-pause": (_has_daemon, World.pause_daemon),
+    "daemon-resume": (_has_daemon, World.resume_daemon),
 }
 
 
@@ -228,12 +228,8 @@ class ScriptRunner:
     def _is_store_needed(self, host: Host) -> bool:
         """Tell whether a store must be kept: its machine is on, or only it holds a restart promise."""
         promised = [node for node, record in host.stored.peers.items() if record.restarting_for_s > 0]
-        unwritten = [
-            node
-            for node in promised
-            if node in self._had_disk_trouble and not disk_threads.has_promise_in_slot(self.world, node)
-        ]
-        cores = [self._host(node).core for node in unwritten]
+        doubtful = [node for node in promised if node in self._had_disk_trouble]
+        cores = [self._host(n).core for n in doubtful if not disk_threads.has_promise_in_slot(self.world, n)]
         return host.is_on or any(core is None or is_stopping(core.phase) for core in cores)
 
     # -- links and disks -----------------------------------------------------------------------
@@ -241,9 +237,8 @@ class ScriptRunner:
     def paths(self, kind: str, direction: str) -> Iterator[tuple[str, str]]:
         """Yield (link id, listener) for each path that a `cut` or `heal` line names."""
         first, second = re.split("<?>", direction)
-        for sender, listener in (
-            [(first, second), (second, first)] if "<>" in direction else [(first, second)]
-        ):
+        pairs = [(first, second), (second, first)] if "<>" in direction else [(first, second)]
+        for sender, listener in pairs:
             numbers: dict[str, int] = {}
             for link in self._host(sender).config.links_from(sender):
                 name = link.type.value

@@ -33,11 +33,12 @@ class ServiceScenarios(NodeScenarios):
     def slow_to_verify(self, node: str) -> list[str]:
         """A daemon restarts quickly, but its probe of a service is slow."""
         name = self._service()
+        verify = f"action {name} verify on {node} takes"
+        lines = [f"{verify} {self._time(0.5, 4.0):.3f}s", f"daemon-kill {node}"]
         return [
-            f"action {name} verify on {node} takes {self._time(0.5, 4.0):.3f}s",
-            f"daemon-kill {node}",
+            *lines,
             f"+{self._time(0.0, 0.4):.4f} daemon-start {node}",
-            f"+{6 * self.t:.4f} action {name} verify on {node} takes 0.01s",
+            f"+{6 * self.t:.4f} {verify} 0.01s",
         ]
 
     def takeover_during_probe(self, node: str) -> list[str]:
@@ -48,7 +49,7 @@ class ServiceScenarios(NodeScenarios):
         at = start_s + takes_s - self._time(0.1, 0.4)
         commands = [f"+{at:.4f} force-stop {probed} on {node}"]
         if self.random.random() < 0.5:
-            commands = [f"+{at:.4f} daemon-kill {node}", f"+{at + 0.05 * self.t:.4f} daemon-start {node}"]
+            commands = self._daemon_dies(node, at, 0.05 * self.t)
         end_delay = f"+{at + 6 * self.t:.4f}"
         return [
             f"stranger {name} takes {takes_s:.4f}",
@@ -72,23 +73,14 @@ class ServiceScenarios(NodeScenarios):
         """Some processes cannot be killed, and their stop hangs."""
         name = self._service()
         back = self._back_after()
-        return [
-            f"processes {name} on {node} stuck",
-            f"action {name} stop on {node} hangs",
-            f"{back} processes {name} on {node} mortal",
-            f"{back} action {name} stop on {node} works",
-        ]
+        processes, stop = f"processes {name} on {node}", f"action {name} stop on {node}"
+        return [f"{processes} stuck", f"{stop} hangs", f"{back} {processes} mortal", f"{back} {stop} works"]
 
     def leaves_with_a_failed_stop(self, node: str) -> list[str]:
         """A node leaves, but the stop of a service fails."""
         name = self._service()
-        back_s = self._time(2.0, 6.0)
-        return [
-            f"action {name} stop on {node} fails",
-            f"leave {node}",
-            f"+{back_s:.4f} action {name} stop on {node} works",
-            f"+{back_s:.4f} daemon-start {node}",
-        ]
+        stop, back = f"action {name} stop on {node}", f"+{self._time(2.0, 6.0):.4f}"
+        return [f"{stop} fails", f"leave {node}", f"{back} {stop} works", f"{back} daemon-start {node}"]
 
     def not_ready(self, node: str) -> list[str]:
         """A start succeeds, but its resources get ready late or too late; an operator may stop it first."""

@@ -79,11 +79,8 @@ class TargetScenarios(ReloadScenarios):
         verb = self.random.choice(["off", "off", "hold"])
         command = f"{verb} {name} on {self.random.choice(self.spec.node_names)}"
         back_s = command_s + self._time(0.1, 3.0)
-        return [
-            f"freeze-start {name} on {node}",
-            f"+{command_s:.4f} {command}",
-            f"+{back_s:.4f} unfreeze {name} on {node}",
-        ]
+        unfreeze = f"+{back_s:.4f} unfreeze {name} on {node}"
+        return [f"freeze-start {name} on {node}", f"+{command_s:.4f} {command}", unfreeze]
 
     def target_while_unannounced(self, node: str) -> list[str]:
         """The agent cannot tell whether a service runs here when a target is given."""
@@ -101,8 +98,5 @@ class TargetScenarios(ReloadScenarios):
         name = self._service()
         cut_s = self._time(0.1, 0.5) + self.spec.start_s
         on_s = cut_s + self._time(0.6, 1.5)
-        return [
-            f"hold {name} on {node}",
-            *delay_lines(self.cut_off(node), cut_s),
-            f"+{on_s:.4f} on {name} on {node}",
-        ]
+        cut = delay_lines(self.cut_off(node), cut_s)
+        return [f"hold {name} on {node}", *cut, f"+{on_s:.4f} on {name} on {node}"]
