@@ -10,12 +10,8 @@ from opensvc_hb.core.model.journal_entry import REMOVED, Facts
 from opensvc_hb.core.model.node_state import Peer, Phase
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import RUNNING
-from opensvc_hb.core.peers import (
-    membership,
-)
-from opensvc_hb.core.services import (
-    partial_restart,
-)
+from opensvc_hb.core.peers import membership
+from opensvc_hb.core.services import partial_restart
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.errors import ExitCode
 

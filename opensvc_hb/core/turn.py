@@ -40,11 +40,7 @@ from opensvc_hb.core.queries.evidence import age_text, claim_evidence, lease_evi
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.snapshot import make_beat, make_record, record_sent
 from opensvc_hb.core.queries.summarise import is_current, summary_of
-from opensvc_hb.core.queries.takeover_candidates import (
-    candidates,
-    outage_reason,
-    why_no_candidate,
-)
+from opensvc_hb.core.queries.takeover_candidates import candidates, outage_reason, why_no_candidate
 from opensvc_hb.core.writers import disk_loss, instance_health, next_start, pending_stop
 from opensvc_hb.errors import ExitCode
 
@@ -281,11 +277,8 @@ class Turn:
 
     def _send(self) -> fx.SendNow:
         sequence = self.next_sequence
-        self.update(
-            sequence=sequence,
-            sent_beats=record_sent(self.state.sent_beats, sequence, self.now, self.config.longest_timeout_s),
-            next_beat_at=self.now + self._pause_s(),
-        )
+        sent_beats = record_sent(self.state.sent_beats, sequence, self.now, self.config.longest_timeout_s)
+        self.update(sequence=sequence, sent_beats=sent_beats, next_beat_at=self.now + self._pause_s())
         beat = make_beat(self.state)
         synced = all(peer.ack.table_digest == beat.table_digest for peer in self.peers.values() if peer.heard)
         unheard = any(not peer.heard for peer in self.peers.values())
@@ -313,15 +306,8 @@ def change_state(
             health=instance_health.in_state(instance, new_state),
         )
     )
-    turn.journal(
-        instance.service,
-        kind,
-        f"{old_state.name} -> {new_state.name}",
-        reason,
-        rule,
-        decision_inputs(turn, changed),
-        _facts(turn, old_state, changed),
-    )
+    text, inputs = f"{old_state.name} -> {new_state.name}", decision_inputs(turn, changed)
+    turn.journal(instance.service, kind, text, reason, rule, inputs, _facts(turn, old_state, changed))
     turn.persist()
     turn.send()
     return _reply_to_waiters(turn, changed, reason)

@@ -95,13 +95,7 @@ def begin(turn: Turn, node: str, after: float = 0.0) -> None:
         (last.refusals, last.refusal, last.peer_writes) if last is not None else (0, "", False)
     )
     deadline = turn.now + max(CLAIM_ANSWER_SHARE * timeout_s, CLAIM_ANSWER_MIN_S)
-    claim = Claim(
-        started_at=turn.now,
-        deadline=deadline,
-        refusals=refusals,
-        last_refusal=last_refusal,
-        peer_writes=is_writing,
-    )
+    claim = Claim(turn.now, deadline, refusals=refusals, last_refusal=last_refusal, peer_writes=is_writing)
     peer = replace(peer, claim=claim)
     slot = peer.slot
     is_fresh = (
@@ -178,12 +172,8 @@ def progress(turn: Turn) -> None:
                 problem = "our own slot was not written and read back"
             else:
                 problem = f"the slot of {peer.node} was not read"
-            _refuse(
-                turn,
-                peer,
-                claim,
-                f"{problem} within {turn.now - claim.started_at:.1f} s: it does not answer",
-            )
+            took_s = turn.now - claim.started_at
+            _refuse(turn, peer, claim, f"{problem} within {took_s:.1f} s: it does not answer")
         else:
             on_slot_read(turn, peer.node)
 
@@ -258,12 +248,8 @@ def _refuse(turn: Turn, peer: Peer, claim: Claim, why: str, is_writing: bool = F
         peer_writes=is_writing,
     )
     if why != claim.last_refusal:
-        turn.journal(
-            "",
-            "alarm",
-            f"the lease of {peer.node} was not acquired",
-            f"{why}; tried again in {pause_s:.1f} s, then more seldom",
-        )
+        reason = f"{why}; tried again in {pause_s:.1f} s, then more seldom"
+        turn.journal("", "alarm", f"the lease of {peer.node} was not acquired", reason)
     turn.put_peer(replace(peer, claim=refused))
     turn.mark_all_dirty()
     for instance in list(turn.instances.values()):

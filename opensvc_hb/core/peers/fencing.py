@@ -80,13 +80,8 @@ def order_power_off(turn: Turn, node: str) -> None:
     if last is not None:
         fence = replace(fence, refusals=last.refusals, last_refusal=last.refusal, was_on=last.was_on)
     if wait_s:
-        turn.journal(
-            "",
-            "fence",
-            f"{node} is to be powered off in {wait_s:g} s",
-            "if it lives, it goes first: it ran more services, is listed first, or was not stalled",
-            "U16",
-        )
+        order = "if it lives, it goes first: it ran more services, is listed first, or was not stalled"
+        turn.journal("", "fence", f"{node} is to be powered off in {wait_s:g} s", order, "U16")
     turn.put_peer(replace(peer, fence=fence))
     progress(turn)
 
@@ -213,12 +208,9 @@ def on_fence_result(turn: Turn, event: FenceResult) -> None:
     fence = peer.fence
     pause_s = min(RETRY_MAX_S, RETRY_MIN_S * 2.0 ** min(fence.refusals, 10))
     if event.detail != fence.last_refusal:
-        turn.journal(
-            "",
-            "fence" if peer.liveness is Liveness.WAITING else "alarm",
-            f"{event.node} is not known to be off",
-            f"{event.detail}; tried again in {pause_s:g} s, then more seldom",
-        )
+        kind = "fence" if peer.liveness is Liveness.WAITING else "alarm"
+        reason = f"{event.detail}; tried again in {pause_s:g} s, then more seldom"
+        turn.journal("", kind, f"{event.node} is not known to be off", reason)
     refused = Attempt(
         fence.due_at, 0, event.detail, turn.now + pause_s, fence.refusals + 1, was_on=event.is_on
     )

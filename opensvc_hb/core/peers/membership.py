@@ -327,18 +327,10 @@ def _expire_links(turn: Turn, peer: Peer) -> Peer:
         due = link.heard_at is None or turn.now >= link.heard_at + link.timeout_s
         if link.up and due:
             links[link_id] = replace(link, up=False)
-            turn.journal(
-                "",
-                "link",
-                f"{link_id} from {peer.node} is DOWN",
-                f"last beat {age_text(link.heard_at, turn.now)} ago",
-                facts=Facts(
-                    peer.node,
-                    link_id,
-                    after="DOWN",
-                    seconds=None if link.heard_at is None else round(turn.now - link.heard_at, 3),
-                ),
-            )
+            silent_s = None if link.heard_at is None else round(turn.now - link.heard_at, 3)
+            facts = Facts(peer.node, link_id, after="DOWN", seconds=silent_s)
+            reason = f"last beat {age_text(link.heard_at, turn.now)} ago"
+            turn.journal("", "link", f"{link_id} from {peer.node} is DOWN", reason, facts=facts)
     return replace(peer, links=links)
 
 

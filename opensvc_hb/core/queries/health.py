@@ -124,12 +124,9 @@ def down_status(detail: str) -> ProbeStatus:
 
 def alarms_of(document: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
     """Return the rid and the text of each alarm that a resource reports, whatever its status."""
-    return tuple(
-        (rid, text[len(ALARM_PREFIX) :])
-        for rid, resource in document.get("resources", {}).items()
-        for text in _messages(str(resource.get("log", "")))
-        if text.startswith(ALARM_PREFIX)
-    )
+    logs = {rid: str(resource.get("log", "")) for rid, resource in document.get("resources", {}).items()}
+    logged = [(rid, text) for rid, log in logs.items() for text in _messages(log)]
+    return tuple((rid, text[len(ALARM_PREFIX) :]) for rid, text in logged if text.startswith(ALARM_PREFIX))
 
 
 def _messages(log: str) -> list[str]:

@@ -80,13 +80,8 @@ def _lists_us(config: Config, peer: Peer, name: str) -> bool:
 
 def has_our_table(peer: Peer, digest: bytes) -> bool:
     """Tell whether a peer holds our table with this digest, or does not need to know it."""
-    return (
-        peer.ack.table_digest == digest
-        or peer.confirmed_dead
-        or peer.is_openha
-        or peer.liveness is Liveness.LEFT
-        or _has_never_run(peer)
-    )
+    is_gone = peer.confirmed_dead or peer.liveness is Liveness.LEFT
+    return peer.ack.table_digest == digest or is_gone or peer.is_openha or _has_never_run(peer)
 
 
 def lists_same_nodes(config: Config, service: Service, peer: Peer) -> bool:

@@ -10,6 +10,12 @@ from opensvc_hb.core.rules.state_groups import IDLE, OFFERING, SILENT
 CLAIM_REFUSED = "U13"  # the row that blocks a start because the peer's lease could not be acquired
 NOT_FENCED = "U18"  # the row that blocks a start because the silent peer is not known to be off
 
+
+def _may_take_over(proof: ProofState, liveness: frozenset[Liveness] = OVERDUE) -> Condition:
+    """Return the condition that neither maintenance nor `takeover = ask` forbids a takeover."""
+    return Condition(own=IDLE | OFFERING, liveness=liveness, maintenance=False, manual=False, proof=proof)
+
+
 # The service is stopped here, and the peer is not heard.
 PEER_SILENT: tuple[Rule, ...] = (
     Rule(
@@ -99,9 +105,7 @@ PEER_SILENT: tuple[Rule, ...] = (
         "U8",
         Verdict.START,
         "the peer has been silent for the timeout: take over",
-        Condition(
-            own=IDLE | OFFERING, liveness=SILENT, maintenance=False, manual=False, proof=ProofState.NONE
-        ),
+        _may_take_over(ProofState.NONE, SILENT),
     ),
     Rule(
         "U9",
@@ -114,25 +118,19 @@ PEER_SILENT: tuple[Rule, ...] = (
         "U10",
         Verdict.CLAIM,
         "the peer has been silent for the timeout: claim its lease",
-        Condition(
-            own=IDLE | OFFERING, liveness=OVERDUE, maintenance=False, manual=False, proof=ProofState.WANTED
-        ),
+        _may_take_over(ProofState.WANTED),
     ),
     Rule(
         "U11",
         Verdict.WAIT,
         "the peer has been silent for the timeout: its lease is being claimed",
-        Condition(
-            own=IDLE | OFFERING, liveness=OVERDUE, maintenance=False, manual=False, proof=ProofState.PENDING
-        ),
+        _may_take_over(ProofState.PENDING),
     ),
     Rule(
         "U12",
         Verdict.START,
         "the peer has been silent for the timeout and its lease has expired: take over",
-        Condition(
-            own=IDLE | OFFERING, liveness=OVERDUE, maintenance=False, manual=False, proof=ProofState.PASSED
-        ),
+        _may_take_over(ProofState.PASSED),
     ),
     Rule(
         CLAIM_REFUSED,
@@ -146,17 +144,13 @@ PEER_SILENT: tuple[Rule, ...] = (
         "U16",
         Verdict.CLAIM,
         "the peer has been silent for the timeout: have it powered off",
-        Condition(
-            own=IDLE | OFFERING, liveness=OVERDUE, maintenance=False, manual=False, proof=ProofState.FENCE
-        ),
+        _may_take_over(ProofState.FENCE),
     ),
     Rule(
         "U17",
         Verdict.WAIT,
         "the peer has been silent for the timeout: waiting until it is off",
-        Condition(
-            own=IDLE | OFFERING, liveness=OVERDUE, maintenance=False, manual=False, proof=ProofState.FENCING
-        ),
+        _may_take_over(ProofState.FENCING),
     ),
     Rule(
         NOT_FENCED,

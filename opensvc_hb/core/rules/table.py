@@ -64,12 +64,9 @@ def _rows_for(own: State, liveness: Liveness) -> tuple[tuple[_Conditions, Rule],
     """Return the rows that match this state and liveness, in order, each with its other conditions."""
     # Few rows with few conditions are left: a node that takes over asks the table about all services at
     # once.
-    return tuple(
-        (_conditions(rule), rule)
-        for rule in RULES
-        if (rule.when.own is None or own in rule.when.own)
-        and (rule.when.liveness is None or liveness in rule.when.liveness)
-    )
+    rules = (rule for rule in RULES if rule.when.own is None or own in rule.when.own)
+    rules = (rule for rule in rules if rule.when.liveness is None or liveness in rule.when.liveness)
+    return tuple((_conditions(rule), rule) for rule in rules)
 
 
 def _conditions(rule: Rule) -> _Conditions:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.rules.situation import Condition, Rule, Verdict
-from opensvc_hb.core.rules.state_groups import HELD, OFF, ON, states
+from opensvc_hb.core.rules.state_groups import ACTIVE, HELD, OFF, ON, states
 
 # The service's target is off, and the service still runs here.
 TARGET_OFF: tuple[Rule, ...] = (
@@ -36,12 +36,7 @@ OTHER_TARGETS: tuple[Rule, ...] = (
         Verdict.HOLD,
         "the service's target is off, but this node's agent refuses to act on it, because it is "
         "frozen or disabled there: it stops when that ends",
-        Condition(
-            own=states(State.STARTED, State.STARTING, State.FROZEN_START),
-            target=OFF,
-            refused=True,
-            stopping=False,
-        ),
+        Condition(own=ACTIVE, target=OFF, refused=True, stopping=False),
         alarm=True,
     ),
     Rule(

@@ -58,14 +58,10 @@ def on_action_finished(turn: Turn, event: ActionFinished) -> None:
     instance = turn.put(replace(pending_stop.note_restart(instance, is_cancelled=False), action=None))
     instance = note_resources(turn, instance, event.avail)
     if action.verb not in (ActionVerb.VERIFY, ActionVerb.ANNOUNCE):
-        turn.journal(
-            event.service,
-            "action",
-            f"{action.verb.value} {event.outcome.value} in {took_s:.1f} s",
-            event.detail,
-            inputs=(("exit status", str(event.exit_status)), ("resources", event.avail.value)),
-            facts=Facts(part=action.verb.value, after=event.outcome.value, seconds=round(took_s, 3)),
-        )
+        text = f"{action.verb.value} {event.outcome.value} in {took_s:.1f} s"
+        inputs = (("exit status", str(event.exit_status)), ("resources", event.avail.value))
+        facts = Facts(part=action.verb.value, after=event.outcome.value, seconds=round(took_s, 3))
+        turn.journal(event.service, "action", text, event.detail, inputs=inputs, facts=facts)
     if action.purpose is Purpose.REPAIR:
         if not _handle_cancel(turn, instance, "the start of what was down was cancelled; the service stops"):
             partial_restart.on_repair_finished(turn, instance, action, event)
@@ -339,9 +335,6 @@ def _finish_force_stop(turn: Turn, instance: Instance, action: RunningAction, ev
     freeze = None if instance.pending_stop.final_state is None else instance.pending_stop.freeze
     turn.put(replace(pending_stop.then_freeze(instance, freeze), pending=()))
     for waiter in waiting:
-        turn.reply(
-            waiter.command_id,
-            ExitCode.REFUSED,
-            f"{instance.service}: {problem}: stop it first "
-            f"(svcmgr -s {turn.config.services[instance.service].svcname} --cluster stop), or use --force",
-        )
+        command = f"svcmgr -s {turn.config.services[instance.service].svcname} --cluster stop"
+        text = f"{instance.service}: {problem}: stop it first ({command}), or use --force"
+        turn.reply(waiter.command_id, ExitCode.REFUSED, text)

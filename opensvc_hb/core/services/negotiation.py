@@ -108,11 +108,9 @@ def situation(state: NodeState, instance: Instance, peer: Peer, now: float) -> S
     facts = _postpone_retry(facts, _would_disturb(service, facts, peer))
     peer_degraded = peer.liveness is Liveness.ALIVE and entry is not None and entry.failed_resources
     is_due = failure is not None and failure.retry_at is not None and now >= failure.retry_at
-    return (
-        replace(facts, retry=Retry.DEGRADED_ON_PEER)
-        if facts.retry is Retry.LATER and peer_degraded and is_due
-        else facts
-    )
+    if facts.retry is Retry.LATER and peer_degraded and is_due:
+        return replace(facts, retry=Retry.DEGRADED_ON_PEER)
+    return facts
 
 
 def _has_moved(instance: Instance, peer: Peer) -> bool:
@@ -304,14 +302,9 @@ def _note_hold(turn: Turn, instance: Instance, rule: Rule) -> None:
         if rule.verdict is Verdict.HOLD and (rule.alarm or instance.state in (State.STOPPED, State.UNKNOWN)):
             kind = "alarm" if rule.alarm else "hold"
             problems = summary(unmonitored_problems(turn.config.services[instance.service], instance))
-            turn.journal(
-                instance.service,
-                kind,
-                f"stays {instance.state.name}{f': {problems}' if problems else ''}",
-                rule.sentence,
-                rule.id,
-                decision_inputs(turn, instance),
-            )
+            text = f"stays {instance.state.name}{f': {problems}' if problems else ''}"
+            inputs = decision_inputs(turn, instance)
+            turn.journal(instance.service, kind, text, rule.sentence, rule.id, inputs)
     announce_if_settled(turn, instance)
 
 

@@ -108,12 +108,8 @@ def reservation_state(state: NodeState, instance: Instance, peer: Peer) -> Reser
     if not lost_disks(instance):
         return ReservationState.NO
     owners = (other for other in rivals(state, instance) if other.node != peer.node)
-    other_has_disks = any(
-        other.liveness is Liveness.ALIVE
-        and other.heard_since > instance.since
-        and other.state_of(instance.service) in HAS_DISKS
-        for other in owners
-    )
+    heard = [p for p in owners if p.liveness is Liveness.ALIVE and p.heard_since > instance.since]
+    other_has_disks = any(other.state_of(instance.service) in HAS_DISKS for other in heard)
     is_free = instance.disk_loss.released or has_died(instance, peer) or other_has_disks
     return ReservationState.RELEASED if is_free else ReservationState.TAKEN
 
