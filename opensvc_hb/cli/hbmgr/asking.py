@@ -113,7 +113,8 @@ def service_names(options: argparse.Namespace) -> list[str]:
     try:
         return list(split_names(options.services))
     except ValueError as error:
-        hint = "--all means all" if "all" in options else "without a name all are shown"
+        needs_name = "all" in options and options.command != "status"
+        hint = "--all means all" if needs_name else "without a name all are shown"
         raise WrongInvocation(f"{options.command}: {error}; {hint}") from None
 
 
