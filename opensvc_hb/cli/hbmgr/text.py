@@ -308,7 +308,7 @@ def detail_texts(
         for resource in service.get("monitored", ())
         if resource["rule"]["id"] != RESOURCE_UP_RULE
     ]
-    texts += [relation["text"] for relation in service.get("relations", ())]
+    texts += [rel["text"] for rel in service.get("relations", ()) if shows_all or not rel["holds"]]
     if action := own.get("action"):
         texts.append(_action_text(action))
     if not own.get("confirmed", True):

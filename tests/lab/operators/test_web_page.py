@@ -21,10 +21,11 @@ def words(node):
     return " ".join(re.sub(r"<[^>]*>", " ", fetch(node, "")).split())
 
 
-def test_the_page_shows_a_service_of_the_other_node_and_then_its_takeover(lab):
+def test_the_page_shows_a_service_of_the_other_node_and_then_its_takeover(lab, workdir):
     """The address, the start time and the move come from the daemon and the journals, without root."""
     lab.configure(TIMEOUT_S, [ProbeService("web", address="10.101.0.100")])
     n1, n2 = lab.nodes
+    workdir.chmod(0o755)
     for name, line in ACCOUNTS.items():
         copy = n2.root / name
         n2.run(

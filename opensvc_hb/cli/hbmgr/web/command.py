@@ -141,7 +141,7 @@ def _status_html(root: Root) -> str:
         evaluations = query_daemon(root, {"request": "statuses"}).get("services", {})
     except HbError as error:
         nodes: list[str] = []
-        with contextlib.suppress(HbError):
+        with contextlib.suppress(HbError, OSError):
             nodes += read_nodes(root.hb / "nodes")
         return failure_page(node_name(), nodes, str(error), time.time())
     histories = local_histories(root.log / "hb.journal", JOURNAL_BYTES)

@@ -34,7 +34,7 @@ WRONG_PASSWORD_DELAY_S = 1.0  # slows down the guessing of passwords
 class Page(NamedTuple):
     """The function that builds a page, and how long its result is cached."""
 
-    make: Callable[[], str]  # an HbError becomes the status 503
+    make: Callable[[], str]  # an HbError or an OSError becomes the status 503
     cache_s: float
     media_type: str = "text/html"
 
@@ -120,7 +120,7 @@ class _CachedPage:
             if time.monotonic() >= self._expires_at:
                 try:
                     self._answer = Answer(HTTPStatus.OK, self._page.make(), self._page.media_type)
-                except HbError as error:
+                except (HbError, OSError) as error:
                     self._answer = Answer(HTTPStatus.SERVICE_UNAVAILABLE, f"{error}\n")
                 self._expires_at = time.monotonic() + self._page.cache_s
             return self._answer

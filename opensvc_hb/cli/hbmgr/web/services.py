@@ -91,6 +91,7 @@ def service_row(
 def _remark(service: ServiceStatus) -> str:
     """Return in a few words what is unusual about a service that runs; its open row has the sentences."""
     remarks = [f"{rid} {result}" for rid, result in service.get("checks", {}).items() if result != "up"]
+    remarks += [relation["text"] for relation in service.get("relations", ()) if not relation["holds"]]
     if placement := service.get("placement"):
         remarks.append(placement["sentence"] if placement["id"] else "not on its first node")
     return ", ".join(remarks)

@@ -130,6 +130,12 @@ def test_without_a_daemon_no_path_says_that_all_is_well(serve, tmp_path):
     assert '<a data-node="n2">' in page
 
 
+def test_a_file_that_cannot_be_read_gives_an_answer(serve, tmp_path):
+    """The server does not run as root."""
+    ask = serve(closed=tmp_path.read_text)
+    assert ask("/closed")[0] == 503
+
+
 def test_one_client_too_many_is_sent_away(serve, monkeypatch):
     """The others are served."""
     monkeypatch.setattr(web_server, "CONNECTIONS_MAX", 1)

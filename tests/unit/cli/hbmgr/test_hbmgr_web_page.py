@@ -82,7 +82,7 @@ def test_a_row_has_address_start_time_resources_and_what_is_unusual():
     resources = {"ip#1": {"status": "up", "label": "192.0.2.1@eth0"}}
     evaluations = {"svcname": {"age_s": 3.0, "status": {"resources": resources}}}
     text = words(document(db=unusual), evaluations, {"db": History("db", (Run("n1", at(NOW)),))})
-    assert "db 192.0.2.1 check#1 down, not on its first node running since " in text
+    assert "db 192.0.2.1 check#1 down, it needs dns, not on its first node running since " in text
     assert "target: on by eve: new disk" in text
     assert "Resources on n1, 3.0 s ago ip#1 up 192.0.2.1@eth0" in text
 
