@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
-import math
 import os
 import pwd
 import re
@@ -68,8 +67,8 @@ def pages_of(root: Root) -> dict[str, Page]:
     style, script = read_asset("page.css"), read_asset("page.js")  # now: an upgrade may replace the files
     return {
         "/": Page(lambda: _status_html(root), STATUS_CACHE_S),
-        "/page.css": Page(lambda: style, math.inf, "text/css"),
-        "/page.js": Page(lambda: script, math.inf, "text/javascript"),
+        "/page.css": Page(lambda: style, 0.0, "text/css"),
+        "/page.js": Page(lambda: script, 0.0, "text/javascript"),
         "/report": Page(lambda: page_of_this_node(root, _status(root), REPORT_PERIOD_S), REPORT_CACHE_S),
         "/status.json": Page(lambda: json.dumps(_status(root)), STATUS_CACHE_S, "application/json"),
         "/metrics": Page(lambda: _metrics(root), STATUS_CACHE_S, "text/plain; version=0.0.4"),
