@@ -1,4 +1,4 @@
-"""What the documents have people type: every command line of ours in a block or between backticks."""
+"""What the documents contain: their headings, and our command lines in a block or between backticks."""
 
 from __future__ import annotations
 
@@ -22,3 +22,14 @@ def commands(page: Path) -> Iterator[str]:
         typed = re.split(r" {2,}|\s#\s|\s[;&|>]|;", found)[0]
         if not _FORM.search(typed):
             yield typed
+
+
+def anchor(heading: str) -> str:
+    """Return the name by which a link leads to a heading."""
+    return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+
+
+def sections(page: Path) -> dict[str, str]:
+    """Return the text below each heading of a page, by the heading's anchor."""
+    parts = re.split(r"^#+ (.+)$", page.read_text(encoding="utf-8"), flags=re.MULTILINE)
+    return dict(zip(map(anchor, parts[1::2]), parts[2::2]))

@@ -127,7 +127,7 @@ def test_package_installs_commands_drivers_units_and_documents(installed):
         "usr/share/man/man5/hb.conf.5.gz",
         "usr/share/man/man5/svc.env.5.gz",
         "usr/share/doc/opensvc-hb/README.md",
-        "usr/share/doc/opensvc-hb/docs/operations.md",
+        "usr/share/doc/opensvc-hb/docs/troubleshooting.md",
         "usr/share/doc/opensvc-hb/docs/performance.md",
         "usr/share/doc/opensvc-hb/examples/monitor",
         "usr/share/doc/opensvc-hb/examples/web.example.com.env",

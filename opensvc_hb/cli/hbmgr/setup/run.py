@@ -150,7 +150,7 @@ class Setup:
         if flag:
             raise SetupRefused(
                 f"{model} is set up already, and otherwise than {flag} says: nothing was changed; leave the "
-                "option out, or see Planned work in docs/operations.md"
+                "option out, or see docs/planned-work.md"
             )
         if new or is_unconfigured:
             self._discover_others(members, new)

@@ -1,11 +1,14 @@
-"""docs/alarms.md lists each alarm of the code once, with its severity."""
+"""docs/alarms.md lists each alarm of the code once, with its severity and a link to its remedy."""
 
 import ast
 import re
+import sys
 from pathlib import Path
 
-TOP = Path(__file__).resolve().parents[4]
-ROW = re.compile(r"^\| `([^`]+)` \| ((?:error|warning|note)[a-z, ]*) \|", re.MULTILINE)
+sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
+from documented import TOP, sections
+
+ROW = re.compile(r"^\| \[`([^`]+)`\]\S+ \| ((?:error|warning|note)[a-z, ]*) \|", re.MULTILINE)
 
 
 def literals(node):
@@ -38,6 +41,20 @@ def test_the_page_lists_each_alarm_once_with_its_severity():
     rows = ROW.findall((TOP / "docs/alarms.md").read_text())
     assert len(rows) == len(dict(rows)) > 50
     assert {alarm_id: set(severity.split(", ")) for alarm_id, severity in rows} == alarms_in_code()
+
+
+def test_each_id_links_to_the_heading_that_names_it():
+    """An operator gets from an ID to its remedy by the link, or by a search in troubleshooting.md."""
+    page = (TOP / "docs/alarms.md").read_text()
+    linked = re.findall(r"^\| \[`([^`]+)`\]\(troubleshooting\.md#(\S+)\)", page, re.MULTILINE)
+    named = [
+        (alarm_id, anchor)
+        for anchor, text in sections(TOP / "docs/troubleshooting.md").items()
+        for listed in re.findall(r"^Alarms?: ([^.]+)", text, re.MULTILINE)
+        for alarm_id in re.findall(r"`([^`]+)`", listed)
+    ]
+    assert sorted(linked) == sorted(named)
+    assert dict(linked).keys() == alarms_in_code().keys()
 
 
 def test_an_id_consists_of_lower_case_words():
