@@ -22,16 +22,18 @@ class StopRefused(HbError):
     exit_code = ExitCode.REFUSED
 
 
-def check_stop(root: Root, svcnames: Sequence[str], by_daemon: bool = False, obstacles: bool = False) -> None:
+def check_stop(
+    root: Root, svcnames: Sequence[str], by_daemon: bool = False, obstacles: bool = False
+) -> list[str]:
     """Raise StopRefused if the caller's shell stands in a service's data, or, on request, for `obstacles`.
 
     A stop `by_daemon` completes without the shell. So a person at a terminal is only warned, and may cancel.
+    With `obstacles`, return the services for which another node differs in a way that may make a start fail.
     """
     adapter = NodeAdapter(root, node_name())
     found = [f"{name}: {why}" for name in svcnames if obstacles for why in adapter.stop_obstacles(name)]
-    if obstacles and svcnames:  # after `leave` a service could not come back from a failed start
-        errors = compare_nodes(root).get("errors", ())
-        found += [f"{name}: {text}" for name, _node, text in errors if name in svcnames]
+    compared = compare_nodes(root) if obstacles and svcnames else {}
+    found += [f"{name}: {text}" for name, _node, text in compared.get("errors", ()) if name in svcnames]
     point = shell_in(it for name in svcnames for it in adapter.holdings(name))
     shell = f"your shell stands in {point}, and the stop would end it"
     if point and not (by_daemon and sys.stdin.isatty()):
@@ -42,3 +44,5 @@ def check_stop(root: Root, svcnames: Sequence[str], by_daemon: bool = False, obs
         print(f"{shell}: press Ctrl-C within {SHELL_NOTICE_S:g} s, and cd / first", file=sys.stderr)
         time.sleep(SHELL_NOTICE_S)
     os.chdir("/")  # the working directory would keep a file system busy
+    differences = (each for each in compared.get("warnings", ()) if each not in compared.get("unknown", ()))
+    return [name for name, node, _text in differences if node and name in svcnames]

@@ -32,7 +32,7 @@ from opensvc_hb.cli.hbmgr.asking import (
 from opensvc_hb.cli.hbmgr.history.events import show_events
 from opensvc_hb.cli.hbmgr.keygen import make_key
 from opensvc_hb.cli.hbmgr.status.command import show_links, show_metrics, show_status
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node.paths import Root, node_name, root
 
 # Commands that would complain of each missing file on a new node; the others query the daemon first.
@@ -113,13 +113,15 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
     return code
 
 
-def _check_stop(options: argparse.Namespace, node_root: Root, names: Optional[list[str]]) -> None:
+def _check_stop(options: argparse.Namespace, node_root: Root, names: Optional[list[str]]) -> list[str]:
+    """Raise StopRefused unless these services may stop; return those whose start elsewhere is in doubt."""
     from opensvc_hb.cli.before_stop import check_stop
 
-    if not options.force:
-        results = query_daemon(node_root, {"request": "instances", "services": names}).get("instances", {})
-        svcnames = [one["service"] for one in results.values() if one["state"] in ("STARTED", "FROZEN_START")]
-        check_stop(node_root, svcnames, by_daemon=True, obstacles=options.command in ("leave", "standby"))
+    if options.force:
+        return []
+    results = query_daemon(node_root, {"request": "instances", "services": names}).get("instances", {})
+    svcnames = [one["service"] for one in results.values() if one["state"] in ("STARTED", "FROZEN_START")]
+    return check_stop(node_root, svcnames, by_daemon=True, obstacles=options.command in ("leave", "standby"))
 
 
 def _show_progress(
@@ -154,8 +156,21 @@ def _confirm_dead(options: argparse.Namespace, node_root: Root) -> ExitCode:
     return send_order(options, node_root, message)
 
 
+def _switch_first(root: Root, doubtful: Sequence[str]) -> None:
+    """Switch the services whose start elsewhere may fail: they can come back only while this daemon runs."""
+    alarms = query_daemon(root, {"request": "status"}).get("status", {}).get("alarms", ())
+    failed = [alarm["service"] for alarm in alarms if alarm.get("id") == "peer-start-failed-earlier"]
+    results = query_daemon(root, {"request": "instances", "services": [*doubtful, *failed]})
+    for name in (name for name, one in results.get("instances", {}).items() if one["state"] == "STARTED"):
+        order = {"request": "command", "verb": "switch", "services": [name], "reason": "hbmgr leave"}
+        answer = query_daemon(root, order, COMMAND_LIMIT_S)
+        if answer.get("code") == ExitCode.FAILED:
+            raise HbError(f"{answer['text']}\nThis node has not left. Repair that, or: hbmgr leave --force")
+
+
 def _leave(options: argparse.Namespace, node_root: Root) -> ExitCode:
-    _check_stop(options, node_root, None)
+    if not options.force:
+        _switch_first(node_root, _check_stop(options, node_root, None))
     _warn_of_downtime(options, node_root, None)
     with _show_progress(options, node_root, None):
         return send_order(options, node_root, {"request": "leave", "may_stay": not options.force})

@@ -41,6 +41,23 @@ def test_leaving_hands_services_over_without_waiting_for_the_timeout(lab):
     assert n1.daemon.wait(LIMIT_S) == 0
 
 
+@pytest.mark.nightly
+def test_leave_is_called_off_if_service_fails_to_start_on_differing_node(lab):
+    """n2 lacks a settings file, which is only a warning. So web is switched first, and comes back."""
+    n1 = lab.node("n1")
+    n1.run(["sh", "-c", "echo port = 80 >/srv/web.conf"]).check()
+    needs_it = "blocking_pre_start = /usr/bin/test -e /srv/web.conf\n"
+    lab.configure(KILLED_TIMEOUT_S, [ProbeService("web", app_more=needs_it)])
+    for node in (n1, lab.node("n2")):
+        node.svcmgr("-s", "web", "set", "--param", "DEFAULT.config_paths", "--value", "/srv/web.conf").check()
+    lab.start_daemons()
+    lab.hand_over("web")
+    left = n1.hbmgr("leave")
+    assert (left.status, "This node has not left" in left.err) == (1, True), left
+    lab.wait_state("n1", "web", "STARTED")
+    assert nodes_living(lab, "web") == ["n1"]
+
+
 def test_a_split_that_heals_ends_with_one_instance(lab):
     """Without any guard, and with all links of n1 cut, both run web; mended, one of the two yields.
 

@@ -17,6 +17,7 @@ from dataclasses import asdict, dataclass, field
 from functools import partial
 from typing import Any, Container, Mapping, Sequence
 
+from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.support.daemon_link import compare_nodes
 from opensvc_hb.agent.support.lock import service_lock
 from opensvc_hb.cli.hbmgr.add import data_disk, dialogue
@@ -86,6 +87,10 @@ class AddCommand:
 
     def execute(self) -> ExitCode:
         """Check all nodes, show the file and the steps that are missing, and carry them out."""
+        known = list_services(self._root)
+        for parent in (name for name in self._options.after if name.partition("@")[0] not in known):
+            hint = f"for a service of other nodes: --kw DEFAULT.parents={parent}"
+            raise SetupRefused(f"add --after {parent}: no such service here (have {' '.join(known)}); {hint}")
         data_disk.unmount_leftover(self._root)
         self._request.discover()
         if self._options.data_from not in (None, DISK, *self._clients):

@@ -132,8 +132,12 @@ def test_after_writes_the_parents_and_refuses_a_circle(cluster):
     other = cluster.roots["n2"].etc / "db.env"
     other.write_text("[DEFAULT]\nservice_type = TST\nhard_affinity = web\n")
     with pytest.raises(SetupRefused, match="is a circle"):
-        cluster.add("--script", cluster.script, "--after", "db")
+        cluster.add("--script", cluster.script, "--kw", "DEFAULT.parents=db")
     other.unlink()
+    with pytest.raises(SetupRefused, match="add --after db: no such service here"):
+        cluster.add("--script", cluster.script, "--after", "db")
+    for name in ("db", "ldap"):
+        (cluster.roots["n1"].etc / f"{name}.env").write_text("[DEFAULT]\nservice_type = TST\n")
     cluster.add("--script", cluster.script, "--after", "db", "--after", "ldap")
     assert "parents = db ldap\n" in (cluster.roots["n2"].etc / "web.env").read_text()
 
