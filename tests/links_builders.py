@@ -173,12 +173,12 @@ class MemorySlot(SlotCarrier):
         self.disk.reads += 1
         return self.disk.content
 
-    def write(self, content):
+    def write(self, slot_content):
         """The slot, unless it is lost or overwritten."""
         self.disk.reach()
-        self.disk.written.append(content)
+        self.disk.written.append(slot_content)
         if not self.disk.loses_writes:
-            self.disk.content = self.disk.overwritten_by or content
+            self.disk.content = self.disk.overwritten_by or slot_content
 
     def close(self):
         """Nothing to close."""

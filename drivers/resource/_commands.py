@@ -29,10 +29,10 @@ def start_logged(
 ) -> Callable[[], CommandResult]:
     """Log and start a command; return a function that waits for it. Pass secrets in `environment`."""
     context.info(" ".join(argv))
-    extra: dict[str, Any] = {"environment": environment} if environment else {}
+    run_kwargs: dict[str, Any] = {"environment": environment} if environment else {}
     if context.begin is None:
-        return lambda: context.run(list(argv), timeout_s, **extra)
-    return context.begin(list(argv), timeout_s, **extra)
+        return lambda: context.run(list(argv), timeout_s, **run_kwargs)
+    return context.begin(list(argv), timeout_s, **run_kwargs)
 
 
 def log_output(context: ResourceContext, result: CommandResult) -> CommandResult:
@@ -48,7 +48,7 @@ def run_ok(
     context: ResourceContext,
     argv: Sequence[str],
     timeout_s: float,
-    accepted: Sequence[int] = (0,),
+    ok_codes: Sequence[int] = (0,),
     fatal: Sequence[int] = (),
     environment: Optional[Mapping[str, str]] = None,
 ) -> CommandResult:
@@ -56,8 +56,8 @@ def run_ok(
 
     The error omits the command's arguments, because read-only users can see it.
     """
-    wait = start_logged(context, argv, timeout_s, environment)
-    return check_status(log_output(context, wait()), accepted, fatal)
+    wait_for_result = start_logged(context, argv, timeout_s, environment)
+    return check_status(log_output(context, wait_for_result()), ok_codes, fatal)
 
 
 def run_retrying(
@@ -73,22 +73,22 @@ def run_retrying(
     return result
 
 
-def wait_for_release(find: Callable[[], Held]) -> Held:
-    """Return the devices that `find` still finds after a short wait for their release."""
+def wait_for_release(find_holders: Callable[[], Held]) -> Held:
+    """Return the devices that `find_holders` still finds after a short wait for their release."""
     deadline = boottime() + RELEASE_S
-    while (held := find()) and boottime() < deadline:
+    while (holders := find_holders()) and boottime() < deadline:
         time.sleep(RELEASE_STEP_S)  # the kernel has no event for the release
-    return held
+    return holders
 
 
 def check_status(
-    result: CommandResult, accepted: Sequence[int] = (0,), fatal: Sequence[int] = ()
+    result: CommandResult, ok_codes: Sequence[int] = (0,), fatal_codes: Sequence[int] = ()
 ) -> CommandResult:
-    if result.status not in accepted:
-        reason = " ".join((result.stderr or result.stdout).split())[-REASON_CHARS_MAX:]
-        error = PersonNeededError if result.status in fatal else ActionError
-        problem = f"{result.argv[0]} failed with status {result.status}"
-        raise error(f"{problem}: {reason}" if reason else problem)
+    if result.status not in ok_codes:
+        output_tail = " ".join((result.stderr or result.stdout).split())[-REASON_CHARS_MAX:]
+        error = PersonNeededError if result.status in fatal_codes else ActionError
+        problem_text = f"{result.argv[0]} failed with status {result.status}"
+        raise error(f"{problem_text}: {output_tail}" if output_tail else problem_text)
     return result
 
 

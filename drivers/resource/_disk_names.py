@@ -16,7 +16,7 @@ from opensvc_hb.agent.resource import ResourceContext
 from opensvc_hb.linux.kernel_files import names_in, text_of
 
 FIND_TIMEOUT_S = 10.0
-LINKS = Path("/dev/disk")
+DEV_DISK = Path("/dev/disk")
 UDEV_CLAIMS = Path("/run/udev/links")
 _FOLDERS = {"UUID": "by-uuid", "LABEL": "by-label", "PARTUUID": "by-partuuid", "PARTLABEL": "by-partlabel"}
 
@@ -33,47 +33,47 @@ class DiskName(NamedTuple):
     @property
     def link(self) -> str:
         """The path of udev's link, with all but letters, digits and `#+-.:=@_` escaped."""
-        escaped = re.sub(r"[^\w#+\-.:=@]", lambda match: _escaped(match[0]), self.value)
-        return str(LINKS / _FOLDERS[self.kind] / escaped)
+        escaped_name = re.sub(r"[^\w#+\-.:=@]", lambda match: _escape_char(match[0]), self.value)
+        return str(DEV_DISK / _FOLDERS[self.kind] / escaped_name)
 
 
-def disk_name(dev: str) -> Optional[DiskName]:
+def disk_name(device_spec: str) -> Optional[DiskName]:
     """Parse a tag such as UUID=... or a link below /dev/disk; None for any other device path."""
-    kind, separator, value = dev.partition("=")
-    if separator and kind in _FOLDERS:
-        return DiskName(kind, value.strip("\"'"))
-    folder, _, last = dev.rpartition("/")
-    kinds = [kind for kind, name in _FOLDERS.items() if folder == str(LINKS / name)]
-    value = re.sub(r"(?:\\x[0-9a-f]{2})+", lambda match: _decoded(match[0]), last)
-    return DiskName(kinds[0], value) if kinds else None
+    tag_name, separator, tag_value = device_spec.partition("=")
+    if separator and tag_name in _FOLDERS:
+        return DiskName(tag_name, tag_value.strip("\"'"))
+    folder, _, link_name = device_spec.rpartition("/")
+    tag_names = [tag_name for tag_name, name in _FOLDERS.items() if folder == str(DEV_DISK / name)]
+    tag_value = re.sub(r"(?:\\x[0-9a-f]{2})+", lambda match: _unescape(match[0]), link_name)
+    return DiskName(tag_names[0], tag_value) if tag_names else None
 
 
 def disks_with(context: ResourceContext, name: DiskName, sys_path: Path) -> tuple[str, ...]:
     """Return one path for each disk with this name; if udev knows none, blkid scans all disks."""
-    paths = {number: _device_of(number, sys_path) for number in _claimants(name)}
-    paths = {number: path for number, path in paths.items() if path}
+    paths = {major_minor: _device_of(major_minor, sys_path) for major_minor in _claiming_devices(name)}
+    paths = {major_minor: path for major_minor, path in paths.items() if path}
     if not paths:
         argv = ["blkid", "-c", "/dev/null", "-o", "device", "-t", str(name)]
         devices = context.run(argv, FIND_TIMEOUT_S).stdout.splitlines()
         paths = {device_number(path) or path: path for path in devices}
     by_wwid: dict[str, str] = {}
-    for number, path in sorted(paths.items(), key=lambda each: each[1]):
-        block = sys_path / "dev/block" / number
-        if not any((block / "holders").glob("*")):
-            by_wwid.setdefault(_wwid(block) or number, path)
+    for major_minor, path in sorted(paths.items(), key=lambda entry: entry[1]):
+        sysfs_dir = sys_path / "dev/block" / major_minor
+        if not any((sysfs_dir / "holders").glob("*")):
+            by_wwid.setdefault(_wwid(sysfs_dir) or major_minor, path)
     return tuple(by_wwid.values())
 
 
-def _claimants(name: DiskName) -> set[str]:
+def _claiming_devices(name: DiskName) -> set[str]:
     """Return the numbers of the devices with this udev link; systemd 253 renamed its folder."""
     escaped = str(Path(*Path(name.link).parts[2:])).replace("\\", r"\x5c").replace("/", r"\x2f")
-    claims = [each for folder in (escaped, rf"\x2f{escaped}") for each in names_in(UDEV_CLAIMS / folder)]
-    return {each[1:] for each in claims if each[0] == "b"}
+    claims = [entry for folder in (escaped, rf"\x2f{escaped}") for entry in names_in(UDEV_CLAIMS / folder)]
+    return {entry[1:] for entry in claims if entry[0] == "b"}
 
 
-def _device_of(number: str, sys_path: Path) -> str:
+def _device_of(major_minor: str, sys_path: Path) -> str:
     """Return the usual path in /dev of the block device `major:minor`; "" if it is gone."""
-    folder = sys_path / "dev/block" / number
+    folder = sys_path / "dev/block" / major_minor
     volume = text_of(folder / "dm/name")
     if volume:
         return f"/dev/mapper/{volume}"
@@ -91,15 +91,15 @@ def device_number(path: Optional[str]) -> Optional[str]:
 
 def _wwid(folder: Path) -> str:
     folder = folder.resolve()
-    partition = text_of(folder / "partition")
-    disk = folder.parent if partition else folder
-    identity = text_of(disk / "device/wwid") or text_of(disk / "wwid")
-    return f"{identity} {partition}" if identity else ""
+    partition_number = text_of(folder / "partition")
+    disk = folder.parent if partition_number else folder
+    disk_wwid = text_of(disk / "device/wwid") or text_of(disk / "wwid")
+    return f"{disk_wwid} {partition_number}" if disk_wwid else ""
 
 
-def _escaped(character: str) -> str:
+def _escape_char(character: str) -> str:
     return "".join(f"\\x{byte:02x}" for byte in character.encode(errors="surrogateescape"))
 
 
-def _decoded(text: str) -> str:
+def _unescape(text: str) -> str:
     return bytes.fromhex(text.replace("\\x", "")).decode(errors="replace")

@@ -20,9 +20,9 @@ HUNG_STOP_S = 30.0  # how long a hung application may take to end before it is s
 _STATUSES = {ReportedState.UP: Status.UP, ReportedState.DOWN: Status.DOWN, ReportedState.UNKNOWN: Status.WARN}
 
 
-def reply_without_manager(managed: ExternallyManaged, reason: str) -> external_manager.ManagerReply:
+def reply_without_manager(managed_object: ExternallyManaged, reason: str) -> external_manager.ManagerReply:
     """Return the state if the managing daemon does not answer: down without processes, otherwise unknown."""
-    state = ReportedState.UNKNOWN if managed.processes() else ReportedState.DOWN
+    state = ReportedState.UNKNOWN if managed_object.processes() else ReportedState.DOWN
     return external_manager.ManagerReply(state, reason)
 
 
@@ -60,9 +60,9 @@ class ExternallyManagedResource(Resource):
         if reply.reason:
             self.say(reply.reason)
         may_have_leftovers = reply.state is ReportedState.DOWN and not self.managed.has_parts
-        left = self.managed.processes() if may_have_leftovers else ()
-        if left:
-            self.say(f"{external_manager.pid_list(left)} is left of it: the next start or stop ends that")
+        orphans = self.managed.processes() if may_have_leftovers else ()
+        if orphans:
+            self.say(f"{external_manager.pid_list(orphans)} is left of it: the next start or stop ends that")
         return self._apply_check(_STATUSES[reply.state])
 
     def ask_before_start(self) -> Optional[Status]:
@@ -70,27 +70,27 @@ class ExternallyManagedResource(Resource):
 
     def _apply_check(self, status: Status) -> Status:
         """Return the status; a resource that is up but fails its check counts as down."""
-        check = self.options.get("check")
-        if check is None or status is not Status.UP or self.is_elsewhere:
+        check_argv = self.options.get("check")
+        if check_argv is None or status is not Status.UP or self.is_elsewhere:
             return status
-        if not os.access(check[0], os.X_OK):
-            return self.report(Status.WARN, f"check: {check[0]} cannot be run")
+        if not os.access(check_argv[0], os.X_OK):
+            return self.report(Status.WARN, f"check: {check_argv[0]} cannot be run")
         try:
-            result = self.context.run(check, CHECK_LIMIT_S)
+            result = self.context.run(check_argv, CHECK_LIMIT_S)
         except ActionError as error:
             return self.report(Status.DOWN, f"it runs, and does not answer: {error}")
         if result.status != 0:
-            last = " ".join((result.stderr or result.stdout).split())[-160:]
-            self.say(f"it runs, and its check ends with {result.status}{f': {last}' if last else ''}")
+            last_out = " ".join((result.stderr or result.stdout).split())[-160:]
+            self.say(f"it runs, and its check ends with {result.status}{f': {last_out}' if last_out else ''}")
         return Status.UP if result.status == 0 else Status.DOWN
 
     def programs(self) -> tuple[tuple[str, str], ...]:
-        check = self.options.get("check")
-        return () if check is None else (("check", check[0]),)
+        check_argv = self.options.get("check")
+        return () if check_argv is None else (("check", check_argv[0]),)
 
     def _check_concerns(self) -> tuple[str, ...]:
-        unusable = [path for _, path in self.programs() if not os.access(path, os.X_OK)]
-        return tuple(Concern(f"{path} cannot be run", "check") for path in unusable)
+        bad_programs = [path for _, path in self.programs() if not os.access(path, os.X_OK)]
+        return tuple(Concern(f"{path} cannot be run", "check") for path in bad_programs)
 
     def start(self) -> None:
         self.activated = False
@@ -123,8 +123,8 @@ class ExternallyManagedResource(Resource):
             if is_running:
                 external_manager.stop(self.managed, deadline, self.context.warning)
             self.after_stop()
-        outcome = f"stopped in {boottime() - started_at:.1f} s" if is_running else "is already stopped"
-        self.context.info(f"{self.managed.name} {outcome}")
+        outcome_text = f"stopped in {boottime() - started_at:.1f} s" if is_running else "is already stopped"
+        self.context.info(f"{self.managed.name} {outcome_text}")
 
     def _stop_deadline(self) -> float:
         """Return the deadline of a stop, after which the program is killed."""

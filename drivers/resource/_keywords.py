@@ -15,12 +15,12 @@ word_list = functools.partial(scoped, convert=words, default=(), kind=Kind.WORDS
 argument_list = functools.partial(scoped, convert=arguments, default=(), kind=Kind.COMMAND)
 
 
-def matching(pattern: str, problem: str) -> Callable[[str], str]:
+def regex_converter(pattern: str, problem_text: str) -> Callable[[str], str]:
     """Return a converter that refuses a text with `'TEXT' PROBLEM` unless the whole text matches."""
 
     def convert(text: str) -> str:
         if not re.fullmatch(pattern, text, re.DOTALL):
-            raise ValueError(f"'{text}' {problem}")
+            raise ValueError(f"'{text}' {problem_text}")
         return text
 
     return convert
@@ -41,7 +41,7 @@ CHECK = scoped(
     convert=check_command,
     kind=Kind.COMMAND,
 )
-TIMEOUT = scoped(
+TIMEOUT_KEYWORD = scoped(
     "timeout",
     "Seconds for its start, and for its stop; then it is killed. By default the service's "
     "start_timeout and stop_timeout.",

@@ -7,22 +7,22 @@ from pathlib import Path
 
 from opensvc_hb.linux.kernel_files import names_in, text_of
 
-DELETED = " (deleted)"  # the kernel's suffix for a backing file that was unlinked
+DELETED_SUFFIX = " (deleted)"  # the kernel's suffix for a backing file that was unlinked
 
 
 def is_backed_by(block_device: Path, image: str) -> bool:
     """Tell whether a device, given by its sysfs folder, is a loop device bound to `image`."""
-    backing = text_of(block_device / "loop/backing_file")  # "" if it is not a loop device, or is unbound
-    return _is_same_file(backing, image, os.path.realpath(image))
+    backing_file = text_of(block_device / "loop/backing_file")  # "" if it is not a loop device, or is unbound
+    return _is_same_file(backing_file, image, os.path.realpath(image))
 
 
-def _is_same_file(backing: str, image: str, real_image: str) -> bool:
-    if backing in (image, real_image):
+def _is_same_file(bound_file: str, image: str, real_image: str) -> bool:
+    if bound_file in (image, real_image):
         return True
-    if not backing or backing.endswith(DELETED):
+    if not bound_file or bound_file.endswith(DELETED_SUFFIX):
         return False  # another file may have that name now
     try:
-        return os.path.samefile(backing, image)  # noqa: PTH121  # text: a node may have many loop devices
+        return os.path.samefile(bound_file, image)  # noqa: PTH121  # text: a node may have many loop devices
     except OSError:
         return False
 
@@ -31,8 +31,8 @@ def loop_devices_of(image: str, sys_path: Path) -> tuple[str, ...]:
     """Return the loop devices bound to a file, such as `/dev/loop0`, in numerical order."""
     block, real_image = f"{sys_path}/block", os.path.realpath(image)
     names = sorted((name for name in names_in(block) if name.startswith("loop")), key=lambda n: (len(n), n))
-    backing = {name: text_of(f"{block}/{name}/loop/backing_file") for name in names}
-    return tuple(f"/dev/{name}" for name in names if _is_same_file(backing[name], image, real_image))
+    backing_files = {name: text_of(f"{block}/{name}/loop/backing_file") for name in names}
+    return tuple(f"/dev/{name}" for name in names if _is_same_file(backing_files[name], image, real_image))
 
 
 def loop_number(device: str, sys_path: Path) -> str:

@@ -29,12 +29,12 @@ def locate(context: ResourceContext, path: str, proc_path: Path = Path("/proc"))
     """Resolve a path, and find the service's file systems that it lies on."""
     mounts = read_mounts(proc_path)
     mount_points = frozenset(mount.mount_point for mount in mounts)
-    resolved = real_path(path, mount_points)
-    ancestors = {resolved, "/"}
-    ancestors.update(resolved[:index] for index, letter in enumerate(resolved) if letter == "/")
-    containing = sorted(ancestors & _mount_points_of(context.service_resources, mount_points), key=len)
-    unmounted = tuple(mnt for mnt in containing if not mounts_at(mounts, mnt))
-    return PathMounts(resolved, tuple(containing), unmounted)
+    resolved_path = real_path(path, mount_points)
+    ancestors = {resolved_path, "/"}
+    ancestors.update(resolved_path[:index] for index, char in enumerate(resolved_path) if char == "/")
+    parent_mounts = sorted(ancestors & _mount_points_of(context.service_resources, mount_points), key=len)
+    unmounted = tuple(mount_point for mount_point in parent_mounts if not mounts_at(mounts, mount_point))
+    return PathMounts(resolved_path, tuple(parent_mounts), unmounted)
 
 
 def file_error(context: ResourceContext, path: str) -> str:
@@ -50,7 +50,7 @@ def _mount_points_of(
 ) -> frozenset[str]:
     """Return the service's resolved mount points; cached, because thousands of resources ask."""
     resolver = _RealPaths(mount_points)
-    return frozenset(resolver.real(mnt) for _, mnt in fs_mounts(service_resources()))
+    return frozenset(resolver.real(mount_point) for _, mount_point in fs_mounts(service_resources()))
 
 
 def other_mnts(context: ResourceContext, rid: str, mounts: Sequence[Mount]) -> dict[str, str]:
@@ -79,18 +79,18 @@ class _RealPaths:
             return real_path(path, self._mount_points)
         if folder not in self._folders:
             self._folders[folder] = real_path(folder, self._mount_points).rstrip("/")
-        real = f"{self._folders[folder]}/{name}"
-        if real in self._mount_points:
-            return real  # never access a mount point: its storage may hang
+        resolved = f"{self._folders[folder]}/{name}"
+        if resolved in self._mount_points:
+            return resolved  # never access a mount point: its storage may hang
         links = self._links_in(self._folders[folder])
-        return real if links is not None and name not in links else real_path(path, self._mount_points)
+        return resolved if links is not None and name not in links else real_path(path, self._mount_points)
 
     def _links_in(self, folder: str) -> Optional[frozenset[str]]:
         """Return the symbolic links in a folder; None if it cannot be read."""
         if folder not in self._links:
             self._links[folder] = None
             with contextlib.suppress(OSError), os.scandir(folder or "/") as entries:
-                self._links[folder] = frozenset(each.name for each in entries if each.is_symlink())
+                self._links[folder] = frozenset(entry.name for entry in entries if entry.is_symlink())
         return self._links[folder]
 
 
@@ -102,7 +102,7 @@ def unmounted_points(context: ResourceContext) -> tuple[str, ...]:
 def hidden_files_warning(mnt: str) -> str:
     """Return a warning if a mount hides files of its directory; empty folders do not count."""
     try:
-        names = [each.name for each in os.scandir(mnt) if each.name[0] != "." and not _is_empty(each)]
+        names = [entry.name for entry in os.scandir(mnt) if entry.name[0] != "." and not _is_empty(entry)]
     except OSError:
         return ""
     if not names:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from opensvc_hb.agent.resource import ActionError, Resource, Status
 
 ARRAY_TYPE = "disk.md"
-SUFFIX = "pr"  # a reservation's name is that of the resource it protects, with this suffix
+RID_SUFFIX = "pr"  # a reservation's name is that of the resource it protects, with this suffix
 
 
 def require_reservation(resource: Resource) -> None:
@@ -18,25 +18,25 @@ def require_reservation(resource: Resource) -> None:
     Disks that have appeared since the reservation was started are reserved now. A reservation without disks
     is accepted: a volume's disks are those of its volume group, which has its own reservation.
     """
-    rid = f"{resource.rid}{SUFFIX}"
-    for other in resource.context.service_resources():
-        if other.rid != rid:
+    rid = f"{resource.rid}{RID_SUFFIX}"
+    for sibling in resource.context.service_resources():
+        if sibling.rid != rid:
             continue
-        other.messages.clear()
-        status = other.status()
-        if status is not Status.UP and getattr(other, "found_none", False):
-            other.start()
-            other.messages.clear()
-            status = other.status()
-        if status is not Status.UP and (status is not Status.NA or other.messages):
-            reasons = "; ".join(other.messages)
+        sibling.messages.clear()
+        status = sibling.status()
+        if status is not Status.UP and getattr(sibling, "found_none", False):
+            sibling.start()
+            sibling.messages.clear()
+            status = sibling.status()
+        if status is not Status.UP and (status is not Status.NA or sibling.messages):
+            reason_text = "; ".join(sibling.messages)
             raise ActionError(
                 f"not started without its reservation: {rid} is {status.text}"
-                + (f" ({reasons})" if reasons else "")
+                + (f" ({reason_text})" if reason_text else "")
             )
 
 
 def disks_of_arrays(resource: Resource) -> tuple[str, ...]:
     """Return the disks of the service's RAID arrays, which may not be assembled yet."""
-    arrays = (other for other in resource.context.service_resources() if other.type_name == ARRAY_TYPE)
-    return tuple(disk for array in arrays for disk in array.reservable_disks())
+    arrays = (sibling for sibling in resource.context.service_resources() if sibling.type_name == ARRAY_TYPE)
+    return tuple(disk for md_array in arrays for disk in md_array.reservable_disks())

@@ -50,11 +50,11 @@ def checks_of(loader: Loader, svcname: str, mode: str) -> list[DiskCheck]:
     """Return the checks of a service's disks for the mode `mode`: replicas or SCSI reservations."""
     if mode in (COPY, OLD):
         return [replica_check([member.resource for member in loader.service(svcname).replicas], mode == OLD)]
-    reserving: list[Any] = [member.resource for member in loader.running(svcname).reservations]
+    reservations: list[Any] = [member.resource for member in loader.running(svcname).reservations]
     if mode != AWAY:
-        return [resource.watch(mode == "started") for resource in reserving]
-    others = [resource.watch_others() for resource in reserving]
-    return [lambda: (not any(is_taken or detail for is_taken, detail in [check() for check in others]), "")]
+        return [resource.watch(mode == "started") for resource in reservations]
+    watches = [resource.watch_others() for resource in reservations]
+    return [lambda: (not any(is_taken or detail for is_taken, detail in [check() for check in watches]), "")]
 
 
 def replica_check(disks: Sequence[Any], outdate: bool) -> DiskCheck:
@@ -67,9 +67,9 @@ def replica_check(disks: Sequence[Any], outdate: bool) -> DiskCheck:
             disk.take_up()
         started_at = boottime()
         states = [disk.look() for disk in disks]
-        behind = [disk for disk, state in zip(disks, states) if state is not None and state.is_behind]
-        if outdate and behind:
-            for disk in behind:
+        lagging_disks = [disk for disk, state in zip(disks, states) if state is not None and state.is_behind]
+        if outdate and lagging_disks:
+            for disk in lagging_disks:
                 disk.give_up()
             states = [disk.look() for disk in disks]
         if all(state is not None and state.is_connected for state in states):
@@ -122,14 +122,14 @@ class ServiceWatcher:
             self._check_started_at = time.monotonic()
             try:
                 checks = checks or self._make_checks()
-                results = [check() for check in checks]
+                check_results = [check() for check in checks]
             except HbError as error:
-                results = [(False, str(error).splitlines()[0])]
+                check_results = [(False, str(error).splitlines()[0])]
             except DRIVER_ERRORS as error:  # a driver may raise anything
-                results = [(False, f"{type(error).__name__}: {error}")]
+                check_results = [(False, f"{type(error).__name__}: {error}")]
             self._check_started_at = None
             if not self._is_stopped:
-                self._log(*max(results, key=lambda res: (res[0], bool(res[1])), default=(False, "")))
+                self._log(*max(check_results, key=lambda res: (res[0], bool(res[1])), default=(False, "")))
             time.sleep(PAUSE_S)
             self._wakeup.wait(self.every_s)
             self._wakeup.clear()
@@ -148,17 +148,17 @@ class WatcherSet:
         self._write = write
         self._watchers: dict[WatchKey, ServiceWatcher] = {}
 
-    def update(self, wanted: Mapping[str, Any]) -> None:
+    def update(self, request: Mapping[str, Any]) -> None:
         """Watch only these services from now on; a restarted service counts as a new one."""
-        every_s = float(wanted["every_s"])
-        services = [(str(name), int(epoch), str(mode)) for name, epoch, mode in wanted["services"]]
-        for key in [key for key in self._watchers if key not in services]:
-            self._watchers.pop(key).stop()
-        for key in services:
-            if key in self._watchers:
-                self._watchers[key].every_s = every_s
+        every_s = float(request["every_s"])
+        services = [(str(name), int(epoch), str(mode)) for name, epoch, mode in request["services"]]
+        for watch_key in [watch_key for watch_key in self._watchers if watch_key not in services]:
+            self._watchers.pop(watch_key).stop()
+        for watch_key in services:
+            if watch_key in self._watchers:
+                self._watchers[watch_key].every_s = every_s
             else:
-                self._watchers[key] = self._start_watcher(key, every_s)
+                self._watchers[watch_key] = self._start_watcher(watch_key, every_s)
 
     def check_now(self) -> None:
         """Check at once, because a disk has refused a write."""
@@ -169,14 +169,14 @@ class WatcherSet:
         for watcher in list(self._watchers.values()):
             watcher.report_if_hung()
 
-    def _start_watcher(self, key: WatchKey, every_s: float) -> ServiceWatcher:
-        svcname, epoch, mode = key
+    def _start_watcher(self, watch_key: WatchKey, every_s: float) -> ServiceWatcher:
+        svcname, epoch, mode = watch_key
 
-        def report(changed: bool, detail: str) -> None:
-            message = {"svcname": svcname, "epoch": epoch, "how": mode, "is_news": changed, "what": detail}
+        def on_result(is_taken: bool, detail: str) -> None:
+            message = {"svcname": svcname, "epoch": epoch, "how": mode, "is_news": is_taken, "what": detail}
             self._write(json.dumps(message) + "\n")
 
-        return ServiceWatcher(lambda: self._make_checks(svcname, mode), report, every_s)
+        return ServiceWatcher(lambda: self._make_checks(svcname, mode), on_result, every_s)
 
 
 def follow_kernel_log(on_conflict: Callable[[], None], path: str = KERNEL_LOG) -> None:
@@ -189,14 +189,14 @@ def follow_kernel_log(on_conflict: Callable[[], None], path: str = KERNEL_LOG) -
         os.lseek(log, 0, os.SEEK_END)
     while True:
         try:
-            record = os.read(log, 8192)
+            kernel_message = os.read(log, 8192)
         except BrokenPipeError:
             continue  # lines were overwritten before we read them
         except OSError:
             return
-        if not record:
+        if not kernel_message:
             return
-        if CONFLICT_MESSAGE in record.lower():
+        if CONFLICT_MESSAGE in kernel_message.lower():
             on_conflict()
 
 
@@ -208,11 +208,11 @@ def main() -> None:
     output_fd = os.dup(sys.stdout.fileno())
     os.dup2(sys.stderr.fileno(), sys.stdout.fileno())  # a site's driver may print something
 
-    def write(line: str) -> None:
+    def write_line(line: str) -> None:
         with write_lock:
             os.write(output_fd, line.encode())
 
-    watchers = WatcherSet(lambda svcname, mode: checks_of(loader.renewed(), svcname, mode), write)
+    watchers = WatcherSet(lambda svcname, mode: checks_of(loader.renewed(), svcname, mode), write_line)
     threading.Thread(target=follow_kernel_log, args=(watchers.check_now,), daemon=True).start()
     threading.Thread(target=_report_hangs_forever, args=(watchers,), daemon=True).start()
     for line in sys.stdin:
@@ -220,10 +220,10 @@ def main() -> None:
     os._exit(0)  # do not wait for threads: one may hang in the kernel
 
 
-def _report_hangs_forever(watch: WatcherSet) -> None:
+def _report_hangs_forever(watcher_set: WatcherSet) -> None:
     while True:
         time.sleep(HUNG_AFTER_S / 2)
-        watch.report_if_hung()
+        watcher_set.report_if_hung()
 
 
 if __name__ == "__main__":

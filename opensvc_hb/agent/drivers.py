@@ -50,49 +50,49 @@ def fault_text(error: BaseException) -> str:
 
     frames = [(frame.f_code.co_filename, line) for frame, line in traceback.walk_tb(error.__traceback__)]
     driver_frames = [location for location in frames if "/drivers/resource/" in location[0]]
-    text = " ".join(f"{type(error).__name__}: {error}".split())
+    error_text = " ".join(f"{type(error).__name__}: {error}".split())
     name, line = (driver_frames or frames or [("", 0)])[-1]
     if name == __file__:
         return str(error)  # raised by `call_site_code`: the text is complete
     if isinstance(error, SyntaxError) or not name:
-        return text  # a SyntaxError's text includes its location
-    return f"{text} ({name}:{line})"
+        return error_text  # a SyntaxError's text includes its location
+    return f"{error_text} ({name}:{line})"
 
 
-def call_site_code(module: str, call: Callable[[], T]) -> T:
+def call_site_code(module: str, function: Callable[[], T]) -> T:
     """Call driver code while services are loaded; a site's code is first tried in a child process.
 
     All services wait for this call, so code that hangs or kills the child (os._exit, a crashing library) is
     not run here. The trial is skipped if other threads exist, because the fork itself could hang.
     """
     if module.startswith(SITE_PACKAGE) and threading.active_count() == 1:
-        _try_in_child(call, getattr(sys.modules.get(module), "__file__", "at its import"))
-    return call()
+        _try_in_child(function, getattr(sys.modules.get(module), "__file__", "at its import"))
+    return function()
 
 
-def _try_in_child(call: Callable[[], object], file: str) -> None:
+def _try_in_child(function: Callable[[], object], file: str) -> None:
     from opensvc_hb.linux.process.terminate import ended_within
 
-    child = os.fork()
-    if not child:
-        status = 1
+    child_pid = os.fork()
+    if not child_pid:
+        exit_code = 1
         try:
             with contextlib.suppress(*DRIVER_ERRORS):  # the parent repeats the call, and reports the error
-                call()
-            status = _TRIAL_OK
+                function()
+            exit_code = _TRIAL_OK
         finally:
-            os._exit(status)
+            os._exit(exit_code)
     has_ended = False
     try:
-        has_ended = ended_within(child, SITE_LIMIT_S)
+        has_ended = ended_within(child_pid, SITE_LIMIT_S)
     finally:
-        os.kill(child, signal.SIGKILL)
-        status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+        os.kill(child_pid, signal.SIGKILL)
+        exit_code = os.waitstatus_to_exitcode(os.waitpid(child_pid, 0)[1])
     if not has_ended:
         raise TimeoutError(f"no end within {SITE_LIMIT_S:g} s ({file})")
-    if status != _TRIAL_OK:
-        cause = f"with status {status}" if status >= 0 else f"by {signal.Signals(-status).name}"
-        raise ChildProcessError(f"it ends the process that calls it, {cause} ({file})")
+    if exit_code != _TRIAL_OK:
+        exit_text = f"with status {exit_code}" if exit_code >= 0 else f"by {signal.Signals(-exit_code).name}"
+        raise ChildProcessError(f"it ends the process that calls it, {exit_text} ({file})")
 
 
 def is_builtin(resource: Resource) -> bool:
@@ -120,79 +120,79 @@ def selecting_keyword(driver: DriverChoice) -> str:
 class DriverFinder:
     """Finds and caches drivers, a site's own before ours, and imports only those that are needed."""
 
-    def __init__(self, site: Optional[Path] = None) -> None:
+    def __init__(self, site_folder: Optional[Path] = None) -> None:
         self._folders: list[tuple[str, Path]] = []
-        if site is not None:  # a site's first driver may come while the daemon runs
-            name = f"{SITE_PACKAGE}_{zlib.crc32(str(site).encode('utf-8', 'surrogateescape')):08x}"
+        if site_folder is not None:  # a site's first driver may come while the daemon runs
+            name = f"{SITE_PACKAGE}_{zlib.crc32(str(site_folder).encode('utf-8', 'surrogateescape')):08x}"
             if name not in sys.modules:
-                _register(name, site)
-            self._folders.append((name, site))
+                _register_package(name, site_folder)
+            self._folders.append((name, site_folder))
         self._folders.append((PACKAGE, BUILTIN_FOLDER))
         self._groups: dict[str, tuple[Path, ...]] = {}
         self._listing_cache: dict[Path, tuple[int, list[str]]] = {}
         self._loaded: dict[tuple[str, str, str], Optional[DriverChoice]] = {}
 
-    def choose(self, family: str, type_text: str, written: Collection[str] = ()) -> DriverChoice:
+    def choose(self, family: str, type_text: str, written_keys: Collection[str] = ()) -> DriverChoice:
         """Return the driver for a section of this family and `type` ("" if absent).
 
         `type` is optional if a driver declares no types, or a keyword such as `unit` selects the driver.
         """
-        group = group_of(family)
+        group_name = group_of(family)
         type_name = type_text.strip().lower()
-        stems = self._stems(group)
+        module_stems = self._stems(group_name)
         if not type_name:
-            named = (self.choose(family, stem) for stem in stems if stem in written)
-            found = next((driver for driver in named if selecting_keyword(driver)), None)
-            if found is not None:
-                return found
-        broken: list[NoDriver] = []
+            named_drivers = (self.choose(family, stem) for stem in module_stems if stem in written_keys)
+            selected_driver = next((driver for driver in named_drivers if selecting_keyword(driver)), None)
+            if selected_driver is not None:
+                return selected_driver
+        broken_drivers: list[NoDriver] = []
         broken_match: Optional[NoDriver] = None
-        allowed: list[str] = []
-        builtin = self._stems_of(self._groups[group][-1])  # a site's driver may hang when imported
-        for stem in sorted(stems, key=lambda name: (name != type_name, name not in builtin, name)):
+        type_names: list[str] = []
+        builtin = self._stems_of(self._groups[group_name][-1])  # a site's driver may hang when imported
+        for stem in sorted(module_stems, key=lambda name: (name != type_name, name not in builtin, name)):
             for package, _ in self._folders:
-                driver = self._load(package, group, stem)
+                driver = self._load(package, group_name, stem)
                 if isinstance(driver, NoDriver):
-                    broken.append(driver)
+                    broken_drivers.append(driver)
                     broken_match = broken_match or (driver if stem == type_name else None)
                 elif driver is not None and selecting_keyword(driver) and stem != type_name:
                     continue
                 elif driver is not None and family in driver.sections:
-                    if _serves(driver, family, type_name):
+                    if _serves_type(driver, family, type_name):
                         # A driver without `types` serves every type, except one whose own driver is broken.
                         return broken_match if broken_match is not None and not driver.types else driver
-                    allowed.extend(driver.types)
-        if broken:
-            return broken[0]
-        if not type_name and AUTO in allowed:
+                    type_names.extend(driver.types)
+        if broken_drivers:
+            return broken_drivers[0]
+        if not type_name and AUTO in type_names:
             return self.choose(family, AUTO)
-        if allowed and not type_name:
-            return NoDriver(f"type must be set (one of {', '.join(sorted(set(allowed)))})")
-        if allowed:
-            return NoDriver(f"no driver for type '{type_text}' (have {', '.join(sorted(set(allowed)))})")
+        if type_names and not type_name:
+            return NoDriver(f"type must be set (one of {', '.join(sorted(set(type_names)))})")
+        if type_names:
+            return NoDriver(f"no driver for type '{type_text}' (have {', '.join(sorted(set(type_names)))})")
         return NoDriver(f"no driver for {family}{f' type {type_text}' if type_text else ''}")
 
-    def internal(self, group: str, stem: str) -> type[Resource]:
+    def internal(self, group_name: str, stem: str) -> type[Resource]:
         """Return a built-in driver that no section selects, such as the driver of the implicit sync."""
-        driver = self._load(PACKAGE, group, stem)
+        driver = self._load(PACKAGE, group_name, stem)
         if isinstance(driver, type):
             return driver
-        raise AssertionError(f"our own driver {group}/{stem} cannot be loaded: {driver}")
+        raise AssertionError(f"our own driver {group_name}/{stem} cannot be loaded: {driver}")
 
     def all(self, groups: Optional[Collection[str]] = None, builtin_only: bool = False) -> list[DriverChoice]:
         """Return all drivers, or those of some groups; one that cannot be imported is `NoDriver`."""
-        found: list[DriverChoice] = []
+        choices: list[DriverChoice] = []
         for package, folder in self._folders[-1:] if builtin_only else self._folders:
             # without the package of the embedded agent there is no folder of ours
-            for group in sorted(p.name for p in folder.glob("resource/*") if p.is_dir()):
+            for group in sorted(path.name for path in folder.glob("resource/*") if path.is_dir()):
                 if groups is None or group in groups:
-                    found += filter(None, (self._load(package, group, stem) for stem in self._stems(group)))
-        return found
+                    choices += filter(None, (self._load(package, group, stem) for stem in self._stems(group)))
+        return choices
 
-    def _stems(self, group: str) -> list[str]:
-        if group not in self._groups:
-            self._groups[group] = tuple(folder / "resource" / group for _, folder in self._folders)
-        return sorted({stem for folder in self._groups[group] for stem in self._stems_of(folder)})
+    def _stems(self, group_name: str) -> list[str]:
+        if group_name not in self._groups:
+            self._groups[group_name] = tuple(folder / "resource" / group_name for _, folder in self._folders)
+        return sorted({stem for folder in self._groups[group_name] for stem in self._stems_of(folder)})
 
     def _stems_of(self, folder: Path) -> list[str]:
         """Return the names of the drivers in a folder, cached until the folder changes."""
@@ -200,23 +200,23 @@ class DriverFinder:
             changed_ns = folder.stat().st_mtime_ns
         except OSError:
             return []
-        cached = self._listing_cache.get(folder)
-        if cached is None or cached[0] != changed_ns:
-            stems = [p.stem for p in folder.glob("*.py") if not p.name.startswith("_")]
-            cached = self._listing_cache[folder] = (changed_ns, stems)
-        return cached[1]
+        cached_listing = self._listing_cache.get(folder)
+        if cached_listing is None or cached_listing[0] != changed_ns:
+            module_stems = [path.stem for path in folder.glob("*.py") if not path.name.startswith("_")]
+            cached_listing = self._listing_cache[folder] = (changed_ns, module_stems)
+        return cached_listing[1]
 
-    def _load(self, package: str, group: str, stem: str) -> Optional[DriverChoice]:
-        key = (package, group, stem)
-        if key not in self._loaded:
+    def _load(self, package: str, group_name: str, stem: str) -> Optional[DriverChoice]:
+        cache_key = (package, group_name, stem)
+        if cache_key not in self._loaded:
             folder = dict(self._folders)[package]
-            path = folder / "resource" / group / f"{stem}.py"
-            name = f"{package}.resource.{group}.{stem}"
-            self._loaded[key] = _import_driver(name, path) if path.exists() else None
-        return self._loaded[key]
+            path = folder / "resource" / group_name / f"{stem}.py"
+            name = f"{package}.resource.{group_name}.{stem}"
+            self._loaded[cache_key] = _import_driver(name, path) if path.exists() else None
+        return self._loaded[cache_key]
 
 
-def _serves(driver: type[Resource], family: str, type_name: str) -> bool:
+def _serves_type(driver: type[Resource], family: str, type_name: str) -> bool:
     # An old family name ([loop#1]) is itself the type of a driver that [disk#1] chooses by type.
     return not driver.types or family in _DISK_FAMILIES or type_name in driver.types
 
@@ -253,11 +253,11 @@ def _attribute_error(driver: type[Resource]) -> str:
     return ""
 
 
-def _register(name: str, folder: Path) -> None:
+def _register_package(name: str, folder: Path) -> None:
     """Register a folder in `sys.modules` as a package with this name."""
-    init = folder / "__init__.py"
-    if init.exists():
-        spec = importlib.util.spec_from_file_location(name, init, submodule_search_locations=[str(folder)])
+    init_py = folder / "__init__.py"
+    if init_py.exists():
+        spec = importlib.util.spec_from_file_location(name, init_py, submodule_search_locations=[str(folder)])
         assert spec is not None, "a file's location always gives a spec"
         assert spec.loader is not None, "a file's spec always has a loader"
         module = importlib.util.module_from_spec(spec)

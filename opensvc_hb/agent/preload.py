@@ -39,7 +39,7 @@ _IMPORTED_LATE = (
     "unicodedata",
 )
 _CODECS = ("ascii", "utf-8-sig")  # codecs are modules too, imported at first use
-_SECTION = re.compile(r"^\s*\[\s*(\w+)#", re.MULTILINE)
+_SECTION_HEADER = re.compile(r"^\s*\[\s*(\w+)#", re.MULTILINE)
 
 
 def warm_agent(root: Root, node: str) -> NodeAdapter:
@@ -66,7 +66,7 @@ def _groups_in_use(root: Root) -> set[str]:
     groups = {"sync"}  # every service has an implicit sync resource
     for svcname in list_services(root):
         with contextlib.suppress(HbError, OSError):  # reported when the service is read
-            text = text_file.read(service_file(root, svcname)).text
-            groups.update(group_of(family) for family in _SECTION.findall(text))
-            groups.update({"disk"} if "scsireserv" in text else ())
+            file_text = text_file.read(service_file(root, svcname)).text
+            groups.update(group_of(family) for family in _SECTION_HEADER.findall(file_text))
+            groups.update({"disk"} if "scsireserv" in file_text else ())
     return groups

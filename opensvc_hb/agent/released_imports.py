@@ -26,8 +26,8 @@ class ReleasedImports:
         self.table.read_string(Path(__file__).with_suffix(".ini").read_text(encoding="utf-8"))
 
     def find_spec(self, name: str, *_: object) -> Optional[ModuleSpec]:
-        package, _dot, leaf = name.rpartition(".")
-        is_old = name == KERNEL or (package in (KERNEL, LINUX) and leaf in self.table)
+        package, _dot, module_name = name.rpartition(".")
+        is_old = name == KERNEL or (package in (KERNEL, LINUX) and module_name in self.table)
         return ModuleSpec(name, self, is_package=name == KERNEL) if is_old else None  # type: ignore[arg-type]
 
     def create_module(self, _spec: ModuleSpec) -> None:
@@ -37,17 +37,17 @@ class ReleasedImports:
         """Give a module all names of today's module, and the old names as well."""
         if module.__name__ == KERNEL:
             return
-        names = dict(self.table[module.__name__.rpartition(".")[2]])
-        today = importlib.import_module(f"{LINUX}.{names.pop('module')}")
-        vars(module).update({name: value for name, value in vars(today).items() if name[:2] != "__"})
-        for old, new in sorted(names.items(), key=lambda pair: "." in pair[0]):
-            owner, _, member = old.rpartition(".")
-            place, _, name = new.rpartition(":")
-            if owner:
-                setattr(getattr(module, owner), member, _OldMember(name))
+        renames = dict(self.table[module.__name__.rpartition(".")[2]])
+        current_module = importlib.import_module(f"{LINUX}.{renames.pop('module')}")
+        vars(module).update({name: value for name, value in vars(current_module).items() if name[:2] != "__"})
+        for old_name, new_name in sorted(renames.items(), key=lambda pair: "." in pair[0]):
+            class_name, _, member = old_name.rpartition(".")
+            new_module, _, name = new_name.rpartition(":")
+            if class_name:
+                setattr(getattr(module, class_name), member, _OldMember(name))
             else:
-                source = importlib.import_module(f"{LINUX}.{place}") if place else today
-                vars(module).update(dict.fromkeys((old, name), getattr(source, name)))
+                source = importlib.import_module(f"{LINUX}.{new_module}") if new_module else current_module
+                vars(module).update(dict.fromkeys((old_name, name), getattr(source, name)))
 
 
 class _OldMember:
@@ -65,6 +65,6 @@ def install() -> None:
     if not any(isinstance(finder, ReleasedImports) for finder in sys.meta_path):
         finder = ReleasedImports()
         sys.meta_path.append(finder)
-        for leaf in finder.table.sections():
-            if finder.table[leaf]["module"] == leaf:
-                finder.exec_module(importlib.import_module(f"{LINUX}.{leaf}"))
+        for module_name in finder.table.sections():
+            if finder.table[module_name]["module"] == module_name:
+                finder.exec_module(importlib.import_module(f"{LINUX}.{module_name}"))

@@ -18,11 +18,11 @@ class TimedOutError(ActionError):
     """A tool did not end in its time and was killed."""
 
 
-def tool_environment(base: Mapping[str, str], added: Optional[Mapping[str, str]] = None) -> dict[str, str]:
+def tool_environment(base: Mapping[str, str], extra: Optional[Mapping[str, str]] = None) -> dict[str, str]:
     """Return the environment of a tool: C locale, and the system's folders in PATH."""
     path = base.get("PATH") or SYSTEM_PATH
-    missing = [folder for folder in SYSTEM_PATH.split(":") if folder not in path.split(":")]
-    return {**base, "LC_ALL": "C", "PATH": ":".join([path, *missing]), **(added or {})}
+    missing_dirs = [folder for folder in SYSTEM_PATH.split(":") if folder not in path.split(":")]
+    return {**base, "LC_ALL": "C", "PATH": ":".join([path, *missing_dirs]), **(extra or {})}
 
 
 def run(
@@ -51,11 +51,11 @@ def begin(
     except OSError as error:
         raise ActionError(f"{argv[0]}: {error.strerror}") from None
 
-    def wait() -> CommandResult:
+    def wait_for_result() -> CommandResult:
         try:
             output, errors = communicate(process, timeout_s)
         except subprocess.TimeoutExpired:
             raise TimedOutError(f"{argv[0]} did not end within {timeout_s:g} s, killed") from None
         return CommandResult(argv=tuple(argv), status=process.returncode, stdout=output, stderr=errors)
 
-    return wait
+    return wait_for_result

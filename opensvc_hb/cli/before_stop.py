@@ -31,17 +31,17 @@ def check_stop(
     With `obstacles`, return the services for which another node differs in a way that may make a start fail.
     """
     adapter = NodeAdapter(root, node_name())
-    found = [f"{name}: {why}" for name in svcnames if obstacles for why in adapter.stop_obstacles(name)]
+    problems = [f"{name}: {why}" for name in svcnames if obstacles for why in adapter.stop_obstacles(name)]
     compared = compare_nodes(root) if obstacles and svcnames else {}
-    found += [f"{name}: {text}" for name, _node, text in compared.get("errors", ()) if name in svcnames]
-    point = shell_in(it for name in svcnames for it in adapter.holdings(name))
-    shell = f"your shell stands in {point}, and the stop would end it"
-    if point and not (by_daemon and sys.stdin.isatty()):
-        found.append(f"{shell}: cd / first")
-    if found:
-        raise StopRefused(f"nothing was stopped: {'; '.join(found)}")
-    if point:
-        print(f"{shell}: press Ctrl-C within {SHELL_NOTICE_S:g} s, and cd / first", file=sys.stderr)
+    problems += [f"{name}: {text}" for name, _node, text in compared.get("errors", ()) if name in svcnames]
+    mount_point = shell_in(holding for name in svcnames for holding in adapter.holdings(name))
+    shell_warning = f"your shell stands in {mount_point}, and the stop would end it"
+    if mount_point and not (by_daemon and sys.stdin.isatty()):
+        problems.append(f"{shell_warning}: cd / first")
+    if problems:
+        raise StopRefused(f"nothing was stopped: {'; '.join(problems)}")
+    if mount_point:
+        print(f"{shell_warning}: press Ctrl-C within {SHELL_NOTICE_S:g} s, and cd / first", file=sys.stderr)
         time.sleep(SHELL_NOTICE_S)
     os.chdir("/")  # the working directory would keep a file system busy
     differences = (each for each in compared.get("warnings", ()) if each not in compared.get("unknown", ()))

@@ -31,24 +31,24 @@ def run_and_exit(
     _reset_process()
     try:
         try:
-            code = run()
+            exit_code = run()
         except HbError as error:
             print(f"{name}: {error}", file=sys.stderr)
-            code = failed if code_of is None else code_of(error)
+            exit_code = failed if code_of is None else code_of(error)
         except OSError as error:
             if error.filename is None:
                 raise
             print(f"{name}: {os_error_text(error)}", file=sys.stderr)
-            code = failed
+            exit_code = failed
         sys.stdout.flush()
     except OSError as error:
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # buffered output would fail again at exit
         if not isinstance(error, BrokenPipeError):
             print(f"{name}: {os_error_text(error)}", file=sys.stderr)
-        code = failed
+        exit_code = failed
     except KeyboardInterrupt:
-        code = failed
-    sys.exit(code)
+        exit_code = failed
+    sys.exit(exit_code)
 
 
 def _reset_process() -> None:
@@ -61,7 +61,7 @@ def _reset_process() -> None:
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
         if isinstance(stream, io.TextIOWrapper):
-            with contextlib.suppress(OSError):  # its descriptor has changed: leave the stream as it is
+            with contextlib.suppress(OSError):  # the descriptor has changed: leave the stream as it is
                 stream.reconfigure(errors="backslashreplace")
         elif stream is None:
             setattr(sys, name, Path(os.devnull).open("w"))  # noqa: SIM115  # the process's own

@@ -28,7 +28,7 @@ from opensvc_hb.parsing.text_file import MAX_BYTES, check_size, decode
 from opensvc_hb.parsing.values import parse_value, quote_for_file
 
 NO_PARAMETER = "no parameter. set --param"
-MALFORMED = "malformed parameter. format as 'section.key'"
+MALFORMED_ERROR = "malformed parameter. format as 'section.key'"
 
 
 class _RefusedError(HbError):
@@ -47,7 +47,7 @@ _PLAIN_ERRORS = (
     file_change.BadNameError,
 )
 
-TEMPLATE = "[DEFAULT]\nservice_type = {service_type}\nnodes = {nodes}\n"
+FILE_TEMPLATE = "[DEFAULT]\nservice_type = {service_type}\nnodes = {nodes}\n"
 
 
 def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], int]]:
@@ -81,7 +81,7 @@ class _Configure:
             raise _RefusedError(NO_PARAMETER)
         section, key = file_change.split_parameter(parameters[-1])
         if not section or not key:
-            raise _RefusedError(MALFORMED)
+            raise _RefusedError(MALFORMED_ERROR)
         config = self.loader.resolved(svcname)
         file = config.file
         if section not in file.sections:
@@ -102,13 +102,13 @@ class _Configure:
 
     def set(self, svcname: str) -> None:
         """Set one keyword or several, all of them or none."""
-        assignments = self._assignments()
+        assignments = self._parse_assignments()
         force = self.line.has("force")
         config = self.loader.resolved(svcname)
 
         def edit(text: str) -> str:
-            for section, key, raw in assignments:
-                value = self._as_written(config, section, key, raw)
+            for section, key, raw_value in assignments:
+                value = self._as_written(config, section, key, raw_value)
                 try:
                     text = file_text.set_value(text, section, key, value, may_add_section=force)
                 except file_text.MissingSectionError as error:
@@ -117,11 +117,11 @@ class _Configure:
 
         self._change(svcname, edit, [f"set {section}.{key} = {value}" for section, key, value in assignments])
 
-    def _change(self, svcname: str, edit: Callable[[str], str], changes: list[str]) -> None:
-        """Edit the service's file; with --dry-run, only validate the result and log the `changes`."""
+    def _change(self, svcname: str, edit: Callable[[str], str], change_texts: list[str]) -> None:
+        """Edit the service's file; with --dry-run, only validate the result and log the `change_texts`."""
         file_change.change_file(self.loader, svcname, edit, self.dry_run)
-        for change in changes if self.dry_run else ():
-            self.loader.log(svcname).info(change)
+        for change_text in change_texts if self.dry_run else ():
+            self.loader.log(svcname).info(change_text)
 
     def _as_written(self, config: ResolvedConfig, section: str, key: str, value: str) -> str:
         """Return a value with quotes if the file needs them."""
@@ -129,7 +129,7 @@ class _Configure:
         return quote_for_file(value, kind_of(keyword))
 
     def unset(self, svcname: str) -> None:
-        parameters = self._parameters()
+        parameters = self._parse_parameters()
 
         def edit(text: str) -> str:
             for section, key in parameters:
@@ -145,7 +145,7 @@ class _Configure:
         self._write_disable(svcname, "True")
 
     def _write_disable(self, svcname: str, value: str) -> None:
-        sections = self._sections(svcname) or [DEFAULT]
+        sections = self._selected_sections(svcname) or [DEFAULT]
 
         def edit(text: str) -> str:
             for section in sections:
@@ -162,8 +162,8 @@ class _Configure:
     def _all_disabled(self, svcname: str) -> bool:
         try:
             config = self.loader.resolved(svcname)
-            disable = find_keyword(self.loader.finder, config, DEFAULT, "disable")
-            return boolean(config.value(DEFAULT, disable) or "no")
+            disable_keyword = find_keyword(self.loader.finder, config, DEFAULT, "disable")
+            return boolean(config.value(DEFAULT, disable_keyword) or "no")
         except (ValueError, ConfigurationErrors):
             return False  # the file was valid a moment ago; the new error is reported elsewhere
 
@@ -172,21 +172,21 @@ class _Configure:
             self.loader.file(svcname)
             sys.stderr.write("no resource flagged for deletion\n")
             return
-        sections = self._sections(svcname)
-        changes = [f"delete {section}" for section in sections]
-        self._change(svcname, lambda text: file_text.delete_sections(text, sections), changes)
+        sections = self._selected_sections(svcname)
+        change_texts = [f"delete {section}" for section in sections]
+        self._change(svcname, lambda text: file_text.delete_sections(text, sections), change_texts)
 
     def create(self, svcname: str) -> None:
         """Make the file of a new service, and the link that makes its name a command."""
         has_keywords = self.line.has("param") or self.line.has("kw")
-        assignments = self._assignments() if has_keywords else []
+        assignments = self._parse_assignments() if has_keywords else []
         text, suffix = self._initial_text()
         try:
             for section, key, value in assignments:
                 file = parse(text, self.line.options.get("config", "the template"), KEYS)
                 config = ResolvedConfig(file, svcname, self.loader.node, self.loader.cluster_nodes)
-                new = self._as_written(config, section, key, value)
-                text = file_text.set_value(text, section, key, new, may_add_section=True)
+                new_value = self._as_written(config, section, key, value)
+                text = file_text.set_value(text, section, key, new_value, may_add_section=True)
             path = file_change.create_file(self.loader, svcname, text, suffix, self.dry_run)
         except ConfigurationErrors as error:
             raise _RefusedError(str(error)) from None
@@ -196,51 +196,51 @@ class _Configure:
 
     def _initial_text(self) -> tuple[str, str]:
         """Return the new file's text before --param applies, and its suffix."""
-        source = self.line.options.get("config")
-        if source is not None:
-            if not source.strip():
+        config_source = self.line.options.get("config")
+        if config_source is not None:
+            if not config_source.strip():
                 raise UsageError("--config: is empty")
-            path = Path(source)
-            with path.open("rb") as file:  # it may be a pipe, or /dev/stdin
-                text = decode(check_size(file.read(MAX_BYTES + 1), source), source).text
+            path = Path(config_source)
+            with path.open("rb") as file:  # the path may be a pipe, or /dev/stdin
+                text = decode(check_size(file.read(MAX_BYTES + 1), config_source), config_source).text
             return text, path.suffix if path.suffix in SUFFIXES else SUFFIXES[0]
         nodes = self.loader.cluster_nodes or (self.loader.node,)
         environment = self.loader.node_configuration.environment
-        return TEMPLATE.format(service_type=environment, nodes=" ".join(nodes)), SUFFIXES[0]
+        return FILE_TEMPLATE.format(service_type=environment, nodes=" ".join(nodes)), SUFFIXES[0]
 
-    def _assignments(self) -> list[tuple[str, str, str]]:
+    def _parse_assignments(self) -> list[tuple[str, str, str]]:
         """Return (section, key, value) for each --param and --kw."""
-        parameters = self._parameters()
-        values = list(self.line.values("value"))
-        if len(values) != len(self.line.values("param")):
+        parameters = self._parse_parameters()
+        given_values = list(self.line.values("value"))
+        if len(given_values) != len(self.line.values("param")):
             raise _RefusedError("no value. set --value, once for each --param")
-        for pair in self.line.values("kw"):
-            keyword, equals, value = pair.partition("=")
-            if not equals:
+        for kw_option in self.line.values("kw"):
+            keyword, equals_sign, value = kw_option.partition("=")
+            if not equals_sign:
                 raise _RefusedError(f"--kw {keyword}: no value. write SECTION.KEYWORD=TEXT")
-            values.append(value)
-        return [(section, key, value) for (section, key), value in zip(parameters, values)]
+            given_values.append(value)
+        return [(section, key, value) for (section, key), value in zip(parameters, given_values)]
 
-    def _parameters(self) -> list[tuple[str, str]]:
-        kw_names = [pair.partition("=")[0] for pair in self.line.values("kw")]
+    def _parse_parameters(self) -> list[tuple[str, str]]:
+        kw_names = [kw_option.partition("=")[0] for kw_option in self.line.values("kw")]
         params = [file_change.split_parameter(param) for param in (*self.line.values("param"), *kw_names)]
         if not params:
             raise _RefusedError(NO_PARAMETER)
         if not all(section and key for section, key in params):
-            raise _RefusedError(MALFORMED)
+            raise _RefusedError(MALFORMED_ERROR)
         return params
 
-    def _sections(self, svcname: str) -> list[str]:
+    def _selected_sections(self, svcname: str) -> list[str]:
         """Return the sections that --rid names; an unknown name is refused."""
         rids = self.line.items("rid")
         if self.line.has("rid") and not rids:
             raise UsageError("--rid option requires an argument")
-        existing = [section for section in self.loader.file(svcname).sections if section != DEFAULT]
-        matches = {rid: [section for section in existing if _rid_matches(rid, section)] for rid in rids}
-        unknown = [rid for rid, sections in matches.items() if not sections]
-        if unknown:
-            raise _RefusedError(f"no section and no family {', '.join(unknown)} in this file")
-        return [section for section in existing if any(section in sections for sections in matches.values())]
+        all_rids = [section for section in self.loader.file(svcname).sections if section != DEFAULT]
+        by_rid = {rid: [section for section in all_rids if _rid_matches(rid, section)] for rid in rids}
+        unknown_rids = [rid for rid, sections in by_rid.items() if not sections]
+        if unknown_rids:
+            raise _RefusedError(f"no section and no family {', '.join(unknown_rids)} in this file")
+        return [section for section in all_rids if any(section in sections for sections in by_rid.values())]
 
 
 def link_command(root: Root, svcname: str) -> None:

@@ -1,8 +1,8 @@
 """`SVC docker ARGS`: docker's own client, talking to the daemon that runs the service's containers.
 
-For one service this process becomes the client, with all arguments after `docker`. It takes no lock and needs
-no --cluster; a frozen service refuses it. A docker daemon of the service's own is started first if its data
-are mounted.
+For one service this process becomes the client, with all arguments after `run_docker`. It takes no lock and
+needs no --cluster; a frozen service refuses it. A docker daemon of the service's own is started first if its
+data are mounted.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from opensvc_hb.agent.support.tagging import tagged
 from opensvc_hb.cli.svcmgr_options import CommandLine
 from opensvc_hb.errors import ExitCode
 
-ACTION = "docker"
+DOCKER_ACTION = "docker"
 TYPE_NAME = "container.docker"
 NO_DOCKER = "this service has no docker resource"
 NOT_FOUND = 127  # the shells' exit code for a missing program
@@ -42,15 +42,15 @@ def handlers(
 ) -> Mapping[str, Callable[[str], int]]:
     """Return the function for each action, by the action's name."""
     # `exec_program`: replaces this process by a program; only a test's version returns.
-    has_several = len(line.items("service")) > 1
+    has_many_services = len(line.items("service")) > 1
 
-    def docker(svcname: str) -> int:
+    def run_docker(svcname: str) -> int:
         service = loader.service(svcname)
         log = loader.log(svcname)
         if frozen.is_frozen(loader.root, svcname):
-            log.info(frozen.REFUSAL)
+            log.info(frozen.REFUSAL_TEXT)
             return int(ExitCode.FAILED)
-        refusal = safety_net.refusal_reason(service, ACTION, line.has("cluster"))
+        refusal = safety_net.refusal_reason(service, DOCKER_ACTION, line.has("cluster"))
         resource = None if refusal else docker_resource(service)
         if resource is None:
             log.error(refusal or NO_DOCKER)
@@ -66,7 +66,7 @@ def handlers(
         sys.stdout.flush()
         sys.stderr.flush()
         try:
-            if has_several:
+            if has_many_services:
                 return _run(argv)
             exec_program(argv[0], list(argv))
         except OSError as error:
@@ -74,7 +74,7 @@ def handlers(
             return NOT_FOUND
         return int(ExitCode.DONE)
 
-    return {ACTION: docker}
+    return {DOCKER_ACTION: run_docker}
 
 
 def docker_resource(service: Service) -> Optional[DockerResource]:

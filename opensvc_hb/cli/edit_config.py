@@ -53,20 +53,20 @@ def editor_of(environment: Mapping[str, str]) -> list[str]:
 def edit(loader: Loader, svcname: str, dry_run: bool) -> int:
     """Edit the file of one service."""
     # Raises HbError: there is no such service, the file cannot be read or replaced, or no editor is named.
-    original = change.read_text(loader, svcname)
+    original_file = change.read_text(loader, svcname)
     editor = editor_of(os.environ)
     if dry_run:
-        loader.log(svcname).info(f"exec {shlex.join([*editor, str(original.path)])}, on a copy")
+        loader.log(svcname).info(f"exec {shlex.join([*editor, str(original_file.path)])}, on a copy")
         return int(ExitCode.DONE)
-    copy = _make_copy(loader, svcname, original)
+    copy_path = _make_copy(loader, svcname, original_file)
     try:
-        return _edit_until_valid(loader, svcname, original, copy, editor)
+        return _edit_until_valid(loader, svcname, original_file, copy_path, editor)
     except BaseException:
-        _abort_edit(copy, original.text)
+        _abort_edit(copy_path, original_file.text)
         raise
 
 
-def _edit_until_valid(loader: Loader, svcname: str, original: FileText, copy: Path, editor: list[str]) -> int:
+def _edit_until_valid(loader: Loader, svcname: str, old_file: FileText, copy: Path, editor: list[str]) -> int:
     while True:
         try:
             status = subprocess.call([*editor, str(copy)])
@@ -74,49 +74,49 @@ def _edit_until_valid(loader: Loader, svcname: str, original: FileText, copy: Pa
             print_error(f"{editor[0]}: {error.strerror}: set EDITOR to the editor that you want")
             status = 127
         if status != 0:
-            print_error(f"{original.path}: left as it is: the editor failed (exit status {status})")
-            return _abort_edit(copy, original.text)
+            print_error(f"{old_file.path}: left as it is: the editor failed (exit status {status})")
+            return _abort_edit(copy, old_file.text)
         try:
             text = read(copy).text
         except FileNotFoundError:
-            print_error(f"{original.path}: left as it is: the editor has removed the text")
+            print_error(f"{old_file.path}: left as it is: the editor has removed the text")
         except ConfigurationError as error:
             print_error(str(error))
         else:
             try:
-                changed = change.replace_text(loader, svcname, original, text)
+                has_changed = change.replace_text(loader, svcname, old_file, text)
             except ChangedMeanwhileError as error:
                 print_error(str(error))
-                return _abort_edit(copy, original.text)
+                return _abort_edit(copy, old_file.text)
             except RefusedTextError as error:
                 print_error(str(error))
             else:
                 copy.unlink()
-                if not changed:
-                    print_error(f"{original.path}: not changed")
+                if not has_changed:
+                    print_error(f"{old_file.path}: not changed")
                 return int(ExitCode.DONE)
         if not _wants_to_edit_again():
-            return _abort_edit(copy, original.text, keep_copy=not _has_terminal())
+            return _abort_edit(copy, old_file.text, keep_copy=not _has_terminal())
 
 
-def _make_copy(loader: Loader, svcname: str, original: FileText) -> Path:
+def _make_copy(loader: Loader, svcname: str, original_file: FileText) -> Path:
     folder = loader.root.outputs
     warning = own_folder(folder)
     if warning:
         print_error(warning)
 
-    descriptor, name = tempfile.mkstemp(prefix=f"{svcname}.", suffix=original.path.suffix, dir=folder)
-    with os.fdopen(descriptor, "wb") as file:
-        file.write(TextFile(original.text).to_bytes(original.text))
+    copy_fd, name = tempfile.mkstemp(prefix=f"{svcname}.", suffix=original_file.path.suffix, dir=folder)
+    with os.fdopen(copy_fd, "wb") as file:
+        file.write(TextFile(original_file.text).to_bytes(original_file.text))
     return Path(name)
 
 
-def _abort_edit(copy: Path, original: str, keep_copy: bool = True) -> int:
+def _abort_edit(copy_path: Path, original: str, keep_copy: bool = True) -> int:
     """Keep the edited copy and print its path; return the exit code of a failure."""
-    if keep_copy and copy.exists() and copy.read_bytes() != TextFile(original).to_bytes(original):
-        print_error(f"your text is kept in {copy}")
+    if keep_copy and copy_path.exists() and copy_path.read_bytes() != TextFile(original).to_bytes(original):
+        print_error(f"your text is kept in {copy_path}")
     else:
-        copy.unlink(missing_ok=True)
+        copy_path.unlink(missing_ok=True)
     return int(ExitCode.FAILED)
 
 

@@ -49,13 +49,13 @@ class Handover:
         service = self.loader.service(svcname, self.options.cluster, self.options.force)
         log = self.loader.log(svcname)
         if frozen.is_frozen(self.loader.root, svcname):
-            log.info(frozen.REFUSAL)
+            log.info(frozen.REFUSAL_TEXT)
             return int(ExitCode.FAILED)
-        is_driven = _is_driven(service)
-        problem = "" if self.destination is None else self._destination_error(service, is_driven)
+        hb_manages = _is_driven(service)
+        problem = "" if self.destination is None else self._destination_error(service, hb_manages)
         if not (problem or self.options.force or self.options.dry_run):
-            check_stop(self.loader.root, [svcname], by_daemon=is_driven, obstacles=not is_driven)
-        if is_driven and not problem:
+            check_stop(self.loader.root, [svcname], by_daemon=hb_manages, obstacles=not hb_manages)
+        if hb_manages and not problem:
             return self._send_order(svcname, "switch")
         problem = problem or safety_net.refusal_reason(service, "switch", self.options.cluster)
         if problem or self.destination is None:
@@ -64,8 +64,8 @@ class Handover:
         ran_here = is_started(self.loader.root, svcname)
         stop_status = run_action(self.loader, service, "stop", self.options, self.progress)
         if stop_status and ran_here:
-            is_back = not run_action(self.loader, service, "start", self.options, self.progress)
-            log.error(f"the stop failed, so it was started here again{'' if is_back else ', in vain'}")
+            has_restarted = not run_action(self.loader, service, "start", self.options, self.progress)
+            log.error(f"the stop failed, so it was started here again{'' if has_restarted else ', in vain'}")
         return stop_status or self._start_remotely(service, self.destination)
 
     def order(self, svcname: str, verb: str) -> int:
@@ -78,10 +78,10 @@ class Handover:
             return int(ExitCode.FAILED)
         return self._send_order(svcname, verb)
 
-    def _destination_error(self, service: Service, is_driven: bool) -> str:
+    def _destination_error(self, service: Service, hb_manages: bool) -> str:
         if self.destination not in (*service.nodes, *service.drpnodes):
             return f"destination node {self.destination} is not in service node list"
-        if self.destination == service.node and not is_driven:
+        if self.destination == service.node and not hb_manages:
             return f"destination node {self.destination} is this node"
         return ""
 
@@ -118,11 +118,11 @@ class Handover:
         if self.options.dry_run:
             return int(ExitCode.DONE)
         limit_s = float(service.defaults["start_timeout"]) + SSH_EXTRA_S
-        result = self.loader.run(remote.ssh_argv(node, argv), timeout_s=limit_s)
-        sys.stderr.write(result.stdout + result.stderr)
-        if result.status == 0:
+        ssh_result = self.loader.run(remote.ssh_argv(node, argv), timeout_s=limit_s)
+        sys.stderr.write(ssh_result.stdout + ssh_result.stderr)
+        if ssh_result.status == 0:
             return int(ExitCode.DONE)
-        reason = f" ({remote.reason_of(result.stderr)})" if result.status == remote.SSH_FAILED else ""
+        reason = f" ({remote.reason_of(ssh_result.stderr)})" if ssh_result.status == remote.SSH_FAILED else ""
         log.error(f"start on node {node} failed{reason}: the service is stopped here")
         return int(ExitCode.FAILED)
 

@@ -27,55 +27,55 @@ class Table:
 
     head: str  # the section's header, with the keyword that chooses its driver
     names: tuple[str, ...]  # the names that select this table: families, types, `fs.ext4`
-    text: str  # what the section is for, one sentence
+    text: str  # the section's purpose, in one sentence
     keywords: tuple[Keyword, ...]
 
 
-def all_tables(finder: DriverFinder) -> tuple[list[Table], list[str]]:
+def all_tables(driver_finder: DriverFinder) -> tuple[list[Table], list[str]]:
     """Return the keyword tables in display order, and the errors of drivers that cannot be loaded."""
     # Drivers of the same sections whose keywords differ in `type` alone share a table.
     on_disks = "Keywords of resources on disks that can be reserved."
-    subset = "Settings of the resources with subset = NAME."
-    stonith = "How to power the other node off if it is silent: docs/fencing.md."
-    tables = [
+    subset_help = "Settings of the resources with subset = NAME."
+    stonith_help = "How to power the other node off if it is silent: docs/fencing.md."
+    keyword_tables = [
         Table("[DEFAULT]", ("DEFAULT",), "Settings of the whole service.", sections.DEFAULT_KEYWORDS),
         Table("every resource", ("resource",), "Keywords of every resource.", sections.RESOURCE_KEYWORDS),
         Table("every resource on disks", ("reservation",), on_disks, sections.RESERVATION_KEYWORDS),
-        Table("[subset#TYPE:NAME]", ("subset",), subset, sections.SUBSET_KEYWORDS),
-        Table("[stonith#N]", (sections.STONITH,), stonith, sections.STONITH_KEYWORDS),
+        Table("[subset#TYPE:NAME]", ("subset",), subset_help, sections.SUBSET_KEYWORDS),
+        Table("[stonith#N]", (sections.STONITH,), stonith_help, sections.STONITH_KEYWORDS),
         Table("[check#N]", ("check",), "What every node checks: docs/placement.md.", sections.CHECK_KEYWORDS),
     ]
     problems: list[str] = []
     by_keywords: dict[tuple[Any, ...], list[type[Resource]]] = {}
-    for driver in finder.all():
+    for driver in driver_finder.all():
         if isinstance(driver, NoDriver):
             problems.append(driver.reason)
         elif driver.sections:
             signature = tuple(repr(keyword) for keyword in driver.keywords if keyword.name != "type")
             by_keywords.setdefault((driver.group, driver.sections, signature), []).append(driver)
-    tables.extend(_table(drivers) for drivers in by_keywords.values())
-    return tables, problems
+    keyword_tables.extend(_driver_table(drivers) for drivers in by_keywords.values())
+    return keyword_tables, problems
 
 
-def _table(drivers: Sequence[type[Resource]]) -> Table:
+def _driver_table(drivers: Sequence[type[Resource]]) -> Table:
     families = drivers[0].sections
-    types = [name for driver in drivers for name in driver.types]
+    type_names = [name for driver in drivers for name in driver.types]
     headers = ", ".join(f"[{family}#N]" for family in families)
-    header = f"{headers} type = {' or '.join(types)}" if types else headers
-    chooser = selecting_keyword(drivers[0])
-    header = f"{header} {chooser} = ..." if chooser else header
-    chosen_by = types or [chooser] if chooser else types
+    header = f"{headers} type = {' or '.join(type_names)}" if type_names else headers
+    type_keyword = selecting_keyword(drivers[0])
+    header = f"{header} {type_keyword} = ..." if type_keyword else header
+    chosen_by = type_names or [type_keyword] if type_keyword else type_names
     names = (*families, drivers[0].group, *(f"{family}.{name}" for family in families for name in chosen_by))
     keywords = [keyword for keyword in drivers[0].keywords if keyword.name != "type" or len(drivers) == 1]
-    sentences = [(inspect.getdoc(driver) or "").partition("\n\n")[0] for driver in drivers]
-    text = " ".join(dict.fromkeys(" ".join(sentence.split()) for sentence in sentences))
+    driver_summaries = [(inspect.getdoc(driver) or "").partition("\n\n")[0] for driver in drivers]
+    text = " ".join(dict.fromkeys(" ".join(sentence.split()) for sentence in driver_summaries))
     return Table(header, tuple(dict.fromkeys(names)), text, tuple(keywords))
 
 
-def select_tables(tables: Sequence[Table], selector: str) -> list[Table]:
-    """Return the tables that a word names: `fs`, `fs.ext4`, `DEFAULT`, `subset`; all of them for ""."""
+def select_tables(keyword_tables: Sequence[Table], selector: str) -> list[Table]:
+    """Return the tables that a word names: `fs`, `fs.ext4`, `DEFAULT`, `subset_help`; all of them for ""."""
     word = selector.partition("#")[0].lower()
-    return [table for table in tables if not word or word in [name.lower() for name in table.names]]
+    return [table for table in keyword_tables if not word or word in [name.lower() for name in table.names]]
 
 
 def default_text(keyword: Keyword) -> str:
@@ -86,9 +86,9 @@ def default_text(keyword: Keyword) -> str:
     if isinstance(value, float):
         return f"{value:g}"
     if isinstance(value, tuple) and isinstance(value[0], tuple):
-        return ", ".join(json.dumps(item) for item in value)
+        return ", ".join(json.dumps(element) for element in value)
     if isinstance(value, tuple):
-        return " ".join(str(item) for item in value)
+        return " ".join(str(element) for element in value)
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
@@ -109,20 +109,20 @@ def notes_of(keyword: Keyword) -> list[str]:
     return notes
 
 
-def keywords_text(tables: Sequence[Table], columns: int = 0) -> str:
+def keywords_text(keyword_tables: Sequence[Table], columns: int = 0) -> str:
     """Format the tables for a terminal of this width; with 0 columns, each keyword is one line."""
-    blocks = []
-    for table in tables:
+    text_blocks = []
+    for table in keyword_tables:
         lines = [table.head]
         for keyword in table.keywords:
             notes = notes_of(keyword)
             text = f"{keyword.text} ({', '.join(notes)})" if notes else keyword.text
-            lines.extend(_wrapped(keyword.name, text, columns))
-        blocks.append("\n".join(lines) + "\n")
-    return "\n".join(blocks)
+            lines.extend(_wrap_keyword(keyword.name, text, columns))
+        text_blocks.append("\n".join(lines) + "\n")
+    return "\n".join(text_blocks)
 
 
-def _wrapped(name: str, text: str, columns: int) -> list[str]:
+def _wrap_keyword(name: str, text: str, columns: int) -> list[str]:
     head = f"    {name:<{NAME_WIDTH}} "
     if not columns:
         return [f"{head}{text}"]
@@ -133,7 +133,7 @@ def _wrapped(name: str, text: str, columns: int) -> list[str]:
     return textwrap.wrap(f"{head}{text}", columns, subsequent_indent=" " * len(head), break_on_hyphens=False)
 
 
-def keywords_document(tables: Sequence[Table]) -> dict[str, Any]:
+def keywords_document(keyword_tables: Sequence[Table]) -> dict[str, Any]:
     """Return the tables as a JSON object, keyed by section header."""
     return {
         table.head: {
@@ -154,5 +154,5 @@ def keywords_document(tables: Sequence[Table]) -> dict[str, Any]:
                 for keyword in table.keywords
             ],
         }
-        for table in tables
+        for table in keyword_tables
     }

@@ -25,7 +25,7 @@ from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.node import paths
 
 # The commands, and the services that each acts on.
-DESCRIPTIONS: Mapping[str, str] = {
+COMMAND_HELP: Mapping[str, str] = {
     "allservices": "every service of this node",
     "allupservices": "every service that is up here",
     "alldownservices": "every service that is down here",
@@ -54,7 +54,7 @@ MASS_OPTIONS: tuple[OptionSpec, ...] = (
 def main(arguments: Optional[Sequence[str]] = None, command: Optional[str] = None) -> int:
     name = Path(sys.argv[0] if command is None else command).name
     argv = list(sys.argv[1:] if arguments is None else arguments)
-    if name not in DESCRIPTIONS and argv and argv[0] in DESCRIPTIONS:
+    if name not in COMMAND_HELP and argv and argv[0] in COMMAND_HELP:
         name = argv.pop(0)
     return run_command(name, "[options] command", lambda: _main(name, read_command_line(argv, MASS_OPTIONS)))
 
@@ -62,7 +62,7 @@ def main(arguments: Optional[Sequence[str]] = None, command: Optional[str] = Non
 def usage(name: str) -> str:
     return (
         f"Usage: {name} [options] command\n\n"
-        f"Does what svcmgr does with this command, on {DESCRIPTIONS[name]}, by name.\n\n"
+        f"Does what svcmgr does with this command, on {COMMAND_HELP[name]}, by name.\n\n"
         f"Options:\n{svcmgr_options.options_text(MASS_OPTIONS)}\n"
         "Commands: see svcmgr --help.\n\n"
         "Exit status: the sum of those of svcmgr over the services; 0 when there is none,\n"
@@ -71,8 +71,8 @@ def usage(name: str) -> str:
 
 
 def _main(name: str, line: CommandLine) -> int:
-    if name not in DESCRIPTIONS:
-        raise UsageError(f"called as '{name}', which is none of {', '.join(DESCRIPTIONS)}")
+    if name not in COMMAND_HELP:
+        raise UsageError(f"called as '{name}', which is none of {', '.join(COMMAND_HELP)}")
     if svcmgr_options.print_help_or_version(line, name, lambda: usage(name)):
         return int(ExitCode.DONE)
     svcmgr_options.check_common(line)
@@ -87,33 +87,33 @@ def _main(name: str, line: CommandLine) -> int:
         sys.stderr.write(f"{name}: {error}\n")
         return int(ExitCode.FAILED)
     loader = Loader(paths.root(), paths.node_name())
-    selected, status = select_services(loader, name, line.has("cluster"))
+    selected_names, status = select_services(loader, name, line.has("cluster"))
     if line.action == "shutdown" and line.has("cron"):  # a halt: the daemon stops its own services
-        selected = [svcname for svcname in selected if not loader.service(svcname).of_group("hb")]
-    if not selected and status == ExitCode.DONE and not line.has("cron"):
+        selected_names = [svcname for svcname in selected_names if not loader.service(svcname).of_group("hb")]
+    if not selected_names and status == ExitCode.DONE and not line.has("cron"):
         sys.stderr.write(f"{name}: {NO_SERVICES_TEXT[name]}\n")
     if line.has("parallel") and not line.has("format"):
-        status += _run_in_parallel(loader, line, selected)
-    elif selected:
-        status += svcmgr.act_on(loader, line, line.has("cluster"), selected)
+        status += _run_in_parallel(loader, line, selected_names)
+    elif selected_names:
+        status += svcmgr.act_on(loader, line, line.has("cluster"), selected_names)
     return min(status, svcmgr.EXIT_MAX)
 
 
 def select_services(loader: Loader, name: str, cluster: bool = False) -> tuple[list[str], int]:
     """Return the services that a mass command selects, and exit code 1 if a service failed to load."""
     # Errors in a service's file go to stderr.
-    selected: list[str] = []
+    selected_names: list[str] = []
     status = int(ExitCode.DONE)
     for svcname in list_services(loader.root):
         try:
             if _is_selected(loader, loader.service(svcname, cluster), name):
-                selected.append(svcname)
+                selected_names.append(svcname)
         except (NotManagedHereError, NotAllowedHereError):
             continue
         except HbError as error:
             sys.stderr.write(f"{error}\n")
             status = int(ExitCode.FAILED)
-    return selected, status
+    return selected_names, status
 
 
 def _is_selected(loader: Loader, service: Service, name: str) -> bool:
@@ -124,8 +124,8 @@ def _is_selected(loader: Loader, service: Service, name: str) -> bool:
     from opensvc_hb.agent.resource import Status
     from opensvc_hb.agent.status.evaluate import evaluate
 
-    expected = Status.UP if name == "allupservices" else Status.DOWN
-    return evaluate(loader, service).totals.avail is expected
+    expected_status = Status.UP if name == "allupservices" else Status.DOWN
+    return evaluate(loader, service).totals.avail is expected_status
 
 
 def is_primary(service: Service) -> bool:

@@ -24,10 +24,10 @@ class OtherAgentDrives(HbError):
 
 def require_embedded_agent(root: Root) -> None:
     """Raise OtherAgentDrives if another agent drives the services."""
-    choice = choose_agent(root)
-    if choice.driver is not Driver.EMBEDDED:
-        hint = f": use {choice.active.command}" if choice.active is not None else " (hbmgr agent)"
-        raise OtherAgentDrives(f"this command acts on no service here: {choice.reason}{hint}")
+    agent_choice = choose_agent(root)
+    if agent_choice.driver is not Driver.EMBEDDED:
+        hint = f": use {agent_choice.active.command}" if agent_choice.active is not None else " (hbmgr agent)"
+        raise OtherAgentDrives(f"this command acts on no service here: {agent_choice.reason}{hint}")
 
 
 def must_forward(root: Root, action: str, cluster: bool) -> bool:
@@ -45,6 +45,6 @@ def forward_action(root: Root, node: str, action: str, names: Sequence[str]) -> 
     from opensvc_hb.agent.adapters.node import NodeAdapter
 
     adapter = NodeAdapter(root, node)
-    stop = functools.partial(adapter.stop, at_once=bool(os.environ.get(AT_ONCE_VARIABLE)))
-    run: Callable[[str], int] = adapter.start if action == "start" else stop
-    return sum(min(run(name), int(ExitCode.FAILED)) for name in names)
+    stop_service = functools.partial(adapter.stop, at_once=bool(os.environ.get(AT_ONCE_VARIABLE)))
+    run_action: Callable[[str], int] = adapter.start if action == "start" else stop_service
+    return sum(min(run_action(name), int(ExitCode.FAILED)) for name in names)

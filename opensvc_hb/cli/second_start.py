@@ -27,17 +27,19 @@ _STANDBY_ACTIONS = ("startstandby", "boot")  # starts meant for a node that does
 class SecondStartCheck:
     """One command, and whether it may start a service."""
 
-    # `query`: sends a request to this node's daemon. `svcname`: the service's svcname or hb name. `action`:
-    # the manual action. `fallback`: called if no daemon answers; returns why the service may run elsewhere.
+    # `ask_daemon`: sends a request to this node's daemon. `svcname`: the service's svcname or hb name.
+    # `action`: the manual action. `fallback_risk`: called if no daemon answers; returns why the service may
+    # run
+    # elsewhere.
     def __init__(
-        self, query: Query, svcname: str, action: str, fallback: Callable[[], str] = lambda: ""
+        self, ask_daemon: Query, svcname: str, action: str, fallback_risk: Callable[[], str] = lambda: ""
     ) -> None:
-        self._query = query
+        self._query = ask_daemon
         self._svcname = svcname
         is_start = action.startswith("start") or action == "restart"
         self._applies = is_start and action not in _STANDBY_ACTIONS
         self._ran_here = False
-        self._fallback = fallback
+        self._fallback = fallback_risk
 
     def refusal(self) -> str:
         """Return why a start could create a second instance, with a remedy; "" if it is safe."""
@@ -85,13 +87,13 @@ def risk_without_daemon(loader: Loader, svcname: str) -> str:
 
     root = loader.root
     svc = script_line(root, svcname) or read_declaration(loader.resolved(svcname))
-    others = [] if svc is None else [node for node in svc.nodes if node != loader.node]
-    if svc is None or not others or not (root.hb / "monitor").exists() or running_programs():
+    peer_nodes = [] if svc is None else [node for node in svc.nodes if node != loader.node]
+    if svc is None or not peer_nodes or not (root.hb / "monitor").exists() or running_programs():
         return ""
-    stored = read_newest(root.var / STORE_NAME, root.run / STORE_NAME).instances.get(svc.name)
-    if stored is not None and stored.state is State.FROZEN_START and stored.lease_exempt:
+    stored_state = read_newest(root.var / STORE_NAME, root.run / STORE_NAME).instances.get(svc.name)
+    if stored_state is not None and stored_state.state is State.FROZEN_START and stored_state.lease_exempt:
         return ""
-    who = " or ".join(others)
+    who = " or ".join(peer_nodes)
     return (
         f"no daemon answers here: {who} may run it, or take it over, and it would run twice: systemctl start "
         f"opensvc-hb, then hbmgr on {svc.name}; only if nobody runs it, and no daemon there would: --force"

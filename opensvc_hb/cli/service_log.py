@@ -30,11 +30,11 @@ def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], 
 
 def print_log(loader: Loader, svcname: str, line: CommandLine) -> int:
     # Raises NoSuchServiceError: there is neither such a service nor a log of it.
-    count = line.options.get("lines")
-    if count is not None and not (count.isascii() and count.isdigit()):
-        raise UsageError(f"invalid number of lines: '{count}'")
-    newest = loader.root.log / f"{svcname}.log"
-    files = log_files(newest)
+    line_count = line.options.get("lines")
+    if line_count is not None and not (line_count.isascii() and line_count.isdigit()):
+        raise UsageError(f"invalid number of lines: '{line_count}'")
+    newest_log = loader.root.log / f"{svcname}.log"
+    files = log_files(newest_log)
     if not files:
         from opensvc_hb.agent.adapters.script_services import script_line
 
@@ -43,31 +43,31 @@ def print_log(loader: Loader, svcname: str, line: CommandLine) -> int:
         except NoSuchServiceError:
             if script_line(loader.root, svcname) is None:
                 raise
-    streams = [path.open("rb") for path in files]
-    sys.stdout.buffer.writelines(last_lines(streams, None if count is None else int(count)))
+    open_files = [path.open("rb") for path in files]
+    sys.stdout.buffer.writelines(last_lines(open_files, None if line_count is None else int(line_count)))
     sys.stdout.flush()
     if line.has("follow"):
-        is_newest = bool(files) and files[-1] == newest
-        for text in _follow(newest, streams[-1] if is_newest else None):
+        is_newest = bool(files) and files[-1] == newest_log
+        for text in _follow_log(newest_log, open_files[-1] if is_newest else None):
             sys.stdout.buffer.write(text)
             sys.stdout.flush()
-    for file in streams:
+    for file in open_files:
         file.close()
     return int(ExitCode.DONE)
 
 
-def log_files(newest: Path) -> list[Path]:
-    rotated = [newest.with_name(f"{newest.name}.{number}") for number in range(KEPT_FILES, 0, -1)]
-    return [path for path in (*rotated, newest) if path.exists()]
+def log_files(newest_log: Path) -> list[Path]:
+    rotated = [newest_log.with_name(f"{newest_log.name}.{number}") for number in range(KEPT_FILES, 0, -1)]
+    return [path for path in (*rotated, newest_log) if path.exists()]
 
 
-def last_lines(files: Iterable[BinaryIO], count: Optional[int]) -> Iterable[bytes]:
-    """Return the last `count` lines of the concatenated files; all lines if `count` is None."""
+def last_lines(files: Iterable[BinaryIO], line_count: Optional[int]) -> Iterable[bytes]:
+    """Return the last `line_count` lines of the concatenated files; all lines if `line_count` is None."""
     lines = itertools.chain.from_iterable(files)
-    return lines if count is None else deque(lines, maxlen=count)
+    return lines if line_count is None else deque(lines, maxlen=line_count)
 
 
-def _follow(path: Path, file: Optional[BinaryIO]) -> Iterator[bytes]:
+def _follow_log(path: Path, file: Optional[BinaryIO]) -> Iterator[bytes]:
     """Yield new text of the log; after a rotation, read the new file from its start."""
     while True:
         if file is not None:

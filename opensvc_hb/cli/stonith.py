@@ -18,38 +18,38 @@ from opensvc_hb.fencing.device import device_of_service
 from opensvc_hb.fencing.worker import perform
 from opensvc_hb.node.status_types import NodeStatus
 
-ACTION = "stonith"
+STONITH_ACTION = "stonith"
 
 
 def handlers(loader: Loader, line: CommandLine) -> Mapping[str, Callable[[str], int]]:
-    def stonith(svcname: str) -> int:
+    def run_stonith(svcname: str) -> int:
         service, log = loader.service(svcname), loader.log(svcname)
-        refusal = safety_net.refusal_reason(service, ACTION, line.has("cluster"))
+        refusal = safety_net.refusal_reason(service, STONITH_ACTION, line.has("cluster"))
         if refusal:
             log.error(refusal)
             return int(ExitCode.FAILED)
-        silent = silent_nodes(loader, service)
-        if not silent or not service.fences:
+        silent_peers = silent_nodes(loader, service)
+        if not silent_peers or not service.fences:
             reason = "no node of it is silent" if service.fences else "its file has no [stonith#N]"
             log.info(f"stonith bypassed: {reason}")
             return int(ExitCode.DONE)
         for arguments in service.fences:
-            device = device_of_service(silent[0], arguments, svcname)
-            log.info(f"{' and '.join(silent)} is silent: {device.agent or device.command}")
+            device = device_of_service(silent_peers[0], arguments, svcname)
+            log.info(f"{' and '.join(silent_peers)} is silent: {device.agent or device.command}")
             if line.has("dry-run"):
                 continue
-            power = perform("off", [device])
-            if not power.is_off:
-                log.error(f"{silent[0]} is not known to be off: {power.detail}")
+            power_state = perform("off", [device])
+            if not power_state.is_off:
+                log.error(f"{silent_peers[0]} is not known to be off: {power_state.detail}")
                 return int(ExitCode.FAILED)
-            log.info(power.detail)
+            log.info(power_state.detail)
         return int(ExitCode.DONE)
 
-    return {ACTION: stonith}
+    return {STONITH_ACTION: run_stonith}
 
 
 def silent_nodes(loader: Loader, service: Service) -> list[str]:
     """Return the service's nodes that the heartbeat considers dead; none if it does not answer."""
     status: NodeStatus = loader.ask_daemon({"request": "status"}).get("status", {})
-    silent = [node for node, peer in status.get("peers", {}).items() if peer["liveness"] == "unknown"]
-    return [node for node in service.nodes if node in silent]
+    silent_peers = [node for node, peer in status.get("peers", {}).items() if peer["liveness"] == "unknown"]
+    return [node for node in service.nodes if node in silent_peers]

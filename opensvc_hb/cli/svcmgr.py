@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from opensvc_hb.cli.handover import Handover
 
 EXIT_MAX = 255
-STDERR = 2
+STDERR_FD = 2
 # The action's last word may name a kind of section: `print config keywords fs`.
 KEYWORDS_ACTION = "print_config_keywords"
 # For actions that are slow to import: the module that has their `handlers`.
@@ -61,31 +61,31 @@ def main(arguments: Optional[Sequence[str]] = None, command: Optional[str] = Non
     return run_command(program, "[options] command", lambda: _main(read_command_line(argv), program, called))
 
 
-def _main(line: CommandLine, program: str, called: Optional[Invocation]) -> int:
+def _main(line: CommandLine, program: str, invocation: Optional[Invocation]) -> int:
     root = paths.root()
     if svcmgr_options.print_help_or_version(line, program, partial(svcmgr_options.usage, program)):
         return int(ExitCode.DONE)
-    if called is not None and called.action and not line.action:
-        line = line._replace(action=called.action, options={**line.options, "cluster": ""})
+    if invocation is not None and invocation.action and not line.action:
+        line = line._replace(action=invocation.action, options={**line.options, "cluster": ""})
     svcmgr_options.check_common(line)
     if line.action.startswith(KEYWORDS_ACTION):
         return _print_keywords(Loader(root, paths.node_name()), line)
     svcmgr_options.check_action(line.action)
     if line.action == sync_commands.PRINT_NODE:
         return sync_commands.print_node(Loader(root, paths.node_name()), line)
-    names = (called.svcname,) if called else line.items("service")
+    names = (invocation.svcname,) if invocation else line.items("service")
     if not names:
         if line.has("service") or line.action not in DEFAULT_TO_ALL:
             raise UsageError("no service given: use -s SVC[,SVC]")
         names = tuple(service_names.list_services(root))
-    cluster = line.has("cluster") or (called is not None and called.cluster)
+    cluster = line.has("cluster") or (invocation is not None and invocation.cluster)
     if other_agent.must_forward(root, line.action, cluster):
         return other_agent.forward_action(root, paths.node_name(), line.action, names)
-    unknown = [name for name in names if not _is_known(root, name)] if len(names) > 1 else []
-    if unknown and line.action not in (*DEFAULT_TO_ALL, *ALLOWS_UNKNOWN_SERVICES):
-        sys.stderr.write("".join(f"{name}: service does not exist\n" for name in unknown))
+    unknown_names = [name for name in names if not _is_known(root, name)] if len(names) > 1 else []
+    if unknown_names and line.action not in (*DEFAULT_TO_ALL, *ALLOWS_UNKNOWN_SERVICES):
+        sys.stderr.write("".join(f"{name}: service does not exist\n" for name in unknown_names))
         sys.stderr.write(f"{program}: nothing was done\n")
-        return min(len(unknown), EXIT_MAX)
+        return min(len(unknown_names), EXIT_MAX)
     return act_on(Loader(root, paths.node_name()), line, cluster, names)
 
 
@@ -105,55 +105,55 @@ def _is_known(root: paths.Root, svcname: str) -> bool:
 
 def act_on(loader: Loader, line: CommandLine, cluster: bool, names: Sequence[str]) -> int:
     """Run a command line on one service after another; returns the exit code."""
-    run = _Command(loader, line, cluster)
-    before = signal.getsignal(signal.SIGHUP)
+    command = _Command(loader, line, cluster)
+    old_handler = signal.getsignal(signal.SIGHUP)
     if line.action not in (*DEFAULT_TO_ALL, *HANDLER_MODULES):
         signal.signal(signal.SIGHUP, signal.SIG_IGN)  # as nohup: a lost terminal must not interrupt an action
     try:
-        status = sum(run.run_on(name) for name in names)
-        if run.documents:
+        status = sum(command.run_on(name) for name in names)
+        if command.documents:
             import json
 
-            sys.stdout.write(json.dumps(run.documents, indent=4, sort_keys=True) + "\n")
+            sys.stdout.write(json.dumps(command.documents, indent=4, sort_keys=True) + "\n")
         return min(status, EXIT_MAX)
     finally:
-        signal.signal(signal.SIGHUP, before)
+        signal.signal(signal.SIGHUP, old_handler)
 
 
 class _Command:
     """One command line, run on service after service."""
 
     def __init__(self, loader: Loader, line: CommandLine, cluster: bool) -> None:
-        self.progress: progress.TerminalProgress = progress.LinesProgress(progress.raw_writer(STDERR))
+        self.progress: progress.TerminalProgress = progress.LinesProgress(progress.raw_writer(STDERR_FD))
         if progress.is_terminal(sys.stderr, os.environ):
-            terminal = sys.stderr.fileno()
-            write, width = progress.raw_writer(terminal), progress.width_getter(terminal)
-            self.progress = progress.TerminalProgress(write, width)
+            stderr_fd = sys.stderr.fileno()
+            write_raw, width = progress.raw_writer(stderr_fd), progress.width_getter(stderr_fd)
+            self.progress = progress.TerminalProgress(write_raw, width)
             loader = loader.logging_to(self.progress.log)
         self.loader = loader
         self.line = line
         self.cluster = cluster
         self.documents: dict[str, Any] = {}  # by service; printed after the last one
         self.handlers: Mapping[str, Callable[[str], int]] = {
-            "status": lambda svcname: int(self._evaluate(svcname).totals.overall),
+            "status": lambda svcname: int(self._evaluate_status(svcname).totals.overall),
             "print_status": self._print_status,
             "json_status": self._json_status,
             "print_config": self._print_config,
-            "validate_config": self._validate,
+            "validate_config": self._validate_config,
             "freeze": self._freeze_or_thaw,
             "thaw": self._freeze_or_thaw,
-            "frozen": self._frozen,
+            "frozen": self._print_frozen,
             **sync_commands.handlers(loader, line, cluster, self.progress),
-            "switch": lambda svcname: self._handover().switch(svcname),
+            "switch": lambda svcname: self._make_handover().switch(svcname),
             "resource_monitor": self._resource_monitor,
-            "freezestop": lambda svcname: self._handover().order(svcname, "freeze-stop"),
-            "giveback": lambda svcname: self._handover().order(svcname, "giveback"),
+            "freezestop": lambda svcname: self._make_handover().order(svcname, "freeze-stop"),
+            "giveback": lambda svcname: self._make_handover().order(svcname, "giveback"),
         }
 
     def run_on(self, svcname: str) -> int:
         """Run the command on one service; return the exit code."""
         try:
-            return self._handler(self.line.action)(svcname)
+            return self._find_handler(self.line.action)(svcname)
         except (ConfigurationError, ConfigurationErrors) as error:
             sys.stderr.write(f"{error}\n")
         except HbError as error:
@@ -167,13 +167,13 @@ class _Command:
             sys.stderr.write(f"{svcname}: {self.line.action}: {os_error_text(error)}\n")
         return int(ExitCode.FAILED)
 
-    def _handler(self, action: str) -> Callable[[str], int]:
-        module = HANDLER_MODULES.get(action)
-        if module is None:
+    def _find_handler(self, action: str) -> Callable[[str], int]:
+        module_name = HANDLER_MODULES.get(action)
+        if module_name is None:
             return self.handlers.get(action, self._act)
         import importlib
 
-        handlers = importlib.import_module(f"opensvc_hb.cli.{module}").handlers
+        handlers = importlib.import_module(f"opensvc_hb.cli.{module_name}").handlers
         handler: Callable[[str], int] = handlers(self.loader, self.line)[action]
         return handler
 
@@ -187,8 +187,8 @@ class _Command:
             return int(ExitCode.FAILED)
         if line is not None:
             wait_s = self._options().wait_lock_s
-            foreign = ScriptService(self.loader.root, line, self.loader.log(svcname))
-            result = foreign.act(self.line.action, self.cluster, wait_s, self.line.has("dry-run"), may_begin)
+            scripted = ScriptService(self.loader.root, line, self.loader.log(svcname))
+            result = scripted.act(self.line.action, self.cluster, wait_s, self.line.has("dry-run"), may_begin)
             return min(result, int(ExitCode.FAILED))
         load = self.loader.running if self.line.action in ("stop", "shutdown") else self.loader.service
         service = load(svcname, self.cluster, self.line.has("force"))
@@ -197,8 +197,8 @@ class _Command:
         if self._has_conflict(service):
             return int(ExitCode.FAILED)
         action, options = self.line.action, self._options()
-        is_asked = options.by_hand and options.selects_all and not (options.force or options.dry_run)
-        if is_asked and action in ("stop", "restart", "stopfs") and service.of_group("fs"):
+        should_confirm = options.by_hand and options.selects_all and not (options.force or options.dry_run)
+        if should_confirm and action in ("stop", "restart", "stopfs") and service.of_group("fs"):
             from opensvc_hb.cli.before_stop import check_stop
 
             check_stop(self.loader.root, [svcname])
@@ -218,11 +218,11 @@ class _Command:
             return lambda: True
         from opensvc_hb.cli.second_start import SecondStartCheck, risk_without_daemon
 
-        fallback = partial(risk_without_daemon, self.loader, svcname)
-        start = SecondStartCheck(self.loader.ask_daemon, svcname, self.line.action, fallback)
+        fallback_risk = partial(risk_without_daemon, self.loader, svcname)
+        start_check = SecondStartCheck(self.loader.ask_daemon, svcname, self.line.action, fallback_risk)
 
         def may_begin() -> bool:
-            refusal = start.refusal()
+            refusal = start_check.refusal()
             if refusal:
                 self.loader.log(svcname).error(refusal)
             return not refusal
@@ -263,18 +263,18 @@ class _Command:
 
         return ResourceMonitorCommand(self.loader).run(svcname, self.line.has("dry-run"))
 
-    def _handover(self) -> Handover:
+    def _make_handover(self) -> Handover:
         from opensvc_hb.cli.handover import Handover
 
         return Handover(self.loader, self._options(), self.line.options.get("to"), self.progress)
 
-    def _evaluate(self, svcname: str) -> ServiceStatus:
+    def _evaluate_status(self, svcname: str) -> ServiceStatus:
         from opensvc_hb.agent.status.evaluate import evaluate
 
         return evaluate(self.loader, self.loader.service(svcname))
 
     def _print_status(self, svcname: str) -> int:
-        status = self._evaluate(svcname)
+        status = self._evaluate_status(svcname)
         if self.line.has("format"):
             from opensvc_hb.agent.status.document import status_document
 
@@ -295,7 +295,7 @@ class _Command:
 
         from opensvc_hb.agent.status.document import json_status_document
 
-        sys.stdout.write(json.dumps(json_status_document(self._evaluate(svcname))) + "\n")
+        sys.stdout.write(json.dumps(json_status_document(self._evaluate_status(svcname))) + "\n")
         return int(ExitCode.DONE)
 
     def _print_config(self, svcname: str) -> int:
@@ -304,7 +304,7 @@ class _Command:
         sys.stdout.write(text if text.endswith("\n") or not text else f"{text}\n")
         return int(ExitCode.DONE)
 
-    def _validate(self, svcname: str) -> int:
+    def _validate_config(self, svcname: str) -> int:
         errors, notices = self.loader.validate(svcname)
         if self.line.has("format"):
             self.documents[svcname] = {"errors": list(map(str, errors)), "notices": list(map(str, notices))}
@@ -329,7 +329,7 @@ class _Command:
             frozen.thaw(self.loader.root, svcname)
         return int(ExitCode.DONE)
 
-    def _frozen(self, svcname: str) -> int:
+    def _print_frozen(self, svcname: str) -> int:
         from opensvc_hb.agent.support import frozen
 
         service_file(self.loader.root, svcname)
@@ -345,15 +345,15 @@ def _print_keywords(loader: Loader, line: CommandLine) -> int:
 
     tables, problems = keywords_text.all_tables(loader.finder)
     section = line.action[len(KEYWORDS_ACTION) :].strip("_")
-    selected = keywords_text.select_tables(tables, section)
-    if not selected:
-        known = sorted({name for table in tables for name in table.names if "." not in name})
-        problems.append(f"no section '{section}' (have {', '.join(known)})")
+    selected_tables = keywords_text.select_tables(tables, section)
+    if not selected_tables:
+        known_sections = sorted({name for table in tables for name in table.names if "." not in name})
+        problems.append(f"no section '{section}' (have {', '.join(known_sections)})")
     if line.has("format"):
-        sys.stdout.write(json.dumps(keywords_text.keywords_document(selected), indent=4) + "\n")
+        sys.stdout.write(json.dumps(keywords_text.keywords_document(selected_tables), indent=4) + "\n")
     else:
         columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else 0
-        sys.stdout.write(keywords_text.keywords_text(selected, columns))
+        sys.stdout.write(keywords_text.keywords_text(selected_tables, columns))
     sys.stderr.write("".join(f"{problem}\n" for problem in problems))
     return int(ExitCode.FAILED if problems else ExitCode.DONE)
 

@@ -74,7 +74,7 @@ ACTION_HELP: Mapping[str, str] = {
 
 
 # Actions by their names in the later agents.
-ALIASES: Mapping[str, str] = {"sync_nodes": "syncnodes", "sync_drp": "syncdrp", "sync_all": "syncall"}
+ACTION_ALIASES: Mapping[str, str] = {"sync_nodes": "syncnodes", "sync_drp": "syncdrp", "sync_all": "syncall"}
 PASSTHROUGH_ACTION = "docker"  # all arguments after this action belong to docker's client
 
 
@@ -152,50 +152,50 @@ class CommandLine(NamedTuple):
 def split_names(text: str) -> tuple[str, ...]:
     """Split a list of names at its commas, and remove blanks around them."""
     # Raises ValueError if a name is empty.
-    items = tuple(part.strip() for part in text.split(","))
-    if "" in items:
-        raise ValueError(f"'{text}': {'a name is' if len(items) > 1 else 'is'} empty")
-    return tuple(dict.fromkeys(items))
+    name_list = tuple(name.strip() for name in text.split(","))
+    if "" in name_list:
+        raise ValueError(f"'{text}': {'a name is' if len(name_list) > 1 else 'is'} empty")
+    return tuple(dict.fromkeys(name_list))
 
 
-def read_command_line(arguments: Sequence[str], specs: Sequence[OptionSpec] = OPTIONS) -> CommandLine:
+def read_command_line(arguments: Sequence[str], option_specs: Sequence[OptionSpec] = OPTIONS) -> CommandLine:
     """Read arguments (without the command's own name)."""
     # Raises UsageError for an unknown option, or a missing or unexpected value.
-    by_spelling = {spelling: spec for spec in specs for spelling in spec.spellings}
+    by_spelling = {spelling: spec for spec in option_specs for spelling in spec.spellings}
     options: dict[str, str] = {}
-    pairs: list[tuple[str, str]] = []
-    words: list[str] = []
-    remaining = list(arguments)
-    while remaining:
-        argument = remaining.pop(0)
-        if not words and argument == PASSTHROUGH_ACTION:
-            return CommandLine(argument, options, tuple(pairs), tuple(remaining))
+    option_values: list[tuple[str, str]] = []
+    positionals: list[str] = []
+    remaining_args = list(arguments)
+    while remaining_args:
+        argument = remaining_args.pop(0)
+        if not positionals and argument == PASSTHROUGH_ACTION:
+            return CommandLine(argument, options, tuple(option_values), tuple(remaining_args))
         if not argument.startswith("-") or argument == "-":
-            words.append(argument)
+            positionals.append(argument)
             continue
-        spelling, equals, value = argument.partition("=")
+        spelling, equals_sign, value = argument.partition("=")
         spec = by_spelling.get(spelling)
         if spec is None:
             raise UsageError(f"no such option: {spelling}")
         if not spec.value:
-            if equals:
+            if equals_sign:
                 raise UsageError(f"{spelling} option does not take a value")
             options[spec.name] = ""
             continue
-        if not equals:
-            if not remaining:
+        if not equals_sign:
+            if not remaining_args:
                 raise UsageError(f"{spelling} option requires an argument")
-            value = remaining.pop(0)
+            value = remaining_args.pop(0)
         options[spec.name] = value
-        pairs.append((spec.name, value))
-    action = "_".join(words)
-    return CommandLine(ALIASES.get(action, action), options, tuple(pairs))
+        option_values.append((spec.name, value))
+    action = "_".join(positionals)
+    return CommandLine(ACTION_ALIASES.get(action, action), options, tuple(option_values))
 
 
-def run_command(name: str, synopsis: str, run: Callable[[], int]) -> int:
+def run_command(name: str, synopsis: str, run_main: Callable[[], int]) -> int:
     """Run a command line; an error becomes a line and an exit code."""
     try:
-        return run()
+        return run_main()
     except UsageError as error:
         sys.stderr.write(f"Usage: {name} {synopsis}\n\n{name}: error: {error}\n")
         return int(ExitCode.USAGE)
@@ -226,8 +226,8 @@ def check_action(action: str) -> None:
     if action not in ACTION_HELP:
         import difflib
 
-        matches = difflib.get_close_matches(action, ACTION_HELP, 1, 0.8)
-        hint = f"; did you mean: {matches[0].replace('_', ' ')}" if matches else ""
+        close_matches = difflib.get_close_matches(action, ACTION_HELP, 1, 0.8)
+        hint = f"; did you mean: {close_matches[0].replace('_', ' ')}" if close_matches else ""
         raise UsageError(f"unsupported action{hint}")
 
 
@@ -242,21 +242,21 @@ def check_common(line: CommandLine) -> None:
         line.items(name)
 
 
-def parse_seconds(text: Optional[str], default: float) -> float:
+def parse_seconds(text: Optional[str], default_s: float) -> float:
     # Raises UsageError if the text is not a number of seconds.
     if text is None:
-        return default
+        return default_s
     with contextlib.suppress(ValueError):
         if 0 <= float(text) < 1e6:
             return float(text)
     raise UsageError(f"invalid number of seconds: '{text}'")
 
 
-def options_text(specs: Sequence[OptionSpec] = OPTIONS) -> str:
+def options_text(option_specs: Sequence[OptionSpec] = OPTIONS) -> str:
     """Return the list of options for a help text."""
-    labels = [", ".join(s.spellings) + (f" {s.value}" if s.value else "") for s in specs]
-    width = max(len(label) for label in labels)
-    return "".join(f"  {label:<{width}}  {spec.text}\n" for label, spec in zip(labels, specs))
+    option_labels = [", ".join(s.spellings) + (f" {s.value}" if s.value else "") for s in option_specs]
+    width = max(len(label) for label in option_labels)
+    return "".join(f"  {label:<{width}}  {spec.text}\n" for label, spec in zip(option_labels, option_specs))
 
 
 def usage(name: str) -> str:

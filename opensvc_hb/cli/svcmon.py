@@ -90,34 +90,34 @@ class _StatusDisplay:
 
     # `requested`: the services to show, in order; () for all. `refresh`: evaluate all, and ignore the
     # daemon's cache.
-    def __init__(self, root: paths.Root, node: str, requested: tuple[str, ...], refresh: bool) -> None:
+    def __init__(self, root: paths.Root, node: str, requested_names: tuple[str, ...], refresh: bool) -> None:
         self.root = root
         self.node = node
-        self.requested = requested
+        self.requested = requested_names
         self.refresh = refresh
         self.failed = False
 
     def show(self, as_json: bool, verbose: bool) -> int:
         """Show the services; returns the exit code."""
         self.failed = False
-        existing = list_services(self.root)
-        names = list(self.requested) or existing
-        for name in [name for name in names if name not in existing]:
+        existing_names = list_services(self.root)
+        names = list(self.requested) or existing_names
+        for name in [name for name in names if name not in existing_names]:
             self._report_error(f"{name}: service does not exist")
-        names = [name for name in names if name in existing]
-        style = read_node_configuration(self.root).status_look
-        if verbose and not as_json and style != STYLE_1_8:
+        names = [name for name in names if name in existing_names]
+        status_style = read_node_configuration(self.root).status_look
+        if verbose and not as_json and status_style != STYLE_1_8:
             self._print_trees(names)
         else:
-            documents = {} if self.refresh else self._cached(names)
-            documents.update(self._evaluate([name for name in names if name not in documents]))
-            shown = {name: documents[name] for name in names if name in documents}
+            documents = {} if self.refresh else self._cached_documents(names)
+            documents.update(self._evaluate_services([name for name in names if name not in documents]))
+            shown_documents = {name: documents[name] for name in names if name in documents}
             if as_json:
                 import json
 
-                sys.stdout.write(json.dumps(shown, indent=4, sort_keys=True) + "\n")
+                sys.stdout.write(json.dumps(shown_documents, indent=4, sort_keys=True) + "\n")
             else:
-                self._print_table(shown, style, verbose)
+                self._print_table(shown_documents, status_style, verbose)
         sys.stdout.flush()
         return int(ExitCode.FAILED if self.failed else ExitCode.DONE)
 
@@ -125,7 +125,7 @@ class _StatusDisplay:
         self.failed = True
         sys.stderr.write(f"{text}\n")
 
-    def _cached(self, names: Sequence[str]) -> Documents:
+    def _cached_documents(self, names: Sequence[str]) -> Documents:
         """Return the daemon's recent cached results, updated with the current hb status."""
         answer = ask_daemon(self.root, {"request": "statuses"})
         if not answer.get("ok"):
@@ -133,31 +133,31 @@ class _StatusDisplay:
         from opensvc_hb.agent.monitoring.cached_status import is_fresh, refresh_cached
 
         max_age_s = _status_max_age_s(self.root)
-        fresh = {
+        fresh_documents = {
             name: entry["status"]
             for name, entry in answer.get("services", {}).items()
             if name in names and is_fresh(self.root, name, entry["status"], float(entry["age_s"]), max_age_s)
         }
-        if not fresh:
+        if not fresh_documents:
             return {}
-        heartbeats = InstanceCache(functools.partial(ask_daemon, self.root))
+        instance_cache = InstanceCache(functools.partial(ask_daemon, self.root))
         return {
-            name: refresh_cached(self.root, name, document, heartbeats.instance(name))
-            for name, document in fresh.items()
+            name: refresh_cached(self.root, name, document, instance_cache.instance(name))
+            for name, document in fresh_documents.items()
         }
 
-    def _evaluate(self, names: Sequence[str]) -> Documents:
+    def _evaluate_services(self, names: Sequence[str]) -> Documents:
         """Evaluate services locally in a few child processes, and print the failures."""
         if not names:
             return {}
         from opensvc_hb.agent.service.loader import Loader
         from opensvc_hb.agent.support.parallel import run_forked
 
-        heartbeats = InstanceCache(functools.partial(ask_daemon, self.root), names)
-        loader = Loader(self.root, self.node, send_request=heartbeats.request)
+        instance_cache = InstanceCache(functools.partial(ask_daemon, self.root), names)
+        loader = Loader(self.root, self.node, send_request=instance_cache.request)
         with contextlib.suppress(HbError):
             loader.service(names[0])  # imports the drivers once, before the children are forked
-        heartbeats.instance(names[0])  # queries the daemon once, for all children
+        instance_cache.instance(names[0])  # queries the daemon once, for all children
         answers = run_forked([_status_task(loader, name) for name in names], SERVICE_LIMIT_S, PARALLEL_MAX)
         documents: Documents = {}
         for name, answer in zip(names, answers):
@@ -175,20 +175,20 @@ class _StatusDisplay:
                     sys.stderr.write(f"{name}: {rid} could not be evaluated\n")
         return documents
 
-    def _print_table(self, documents: Documents, style: str, verbose: bool) -> None:
+    def _print_table(self, documents: Documents, status_style: str, verbose: bool) -> None:
         from opensvc_hb.agent.status.document import row_of_document
 
         rows = [row_of_document(name, document) for name, document in documents.items()]
-        if style == STYLE_1_8:
+        if status_style == STYLE_1_8:
             from opensvc_hb.agent.status import render_1_8
 
             app_codes = [str(document.get("service", {}).get("app", "")) for document in documents.values()]
-            table = render_1_8.render_table(rows, app_codes, verbose)
+            table_text = render_1_8.render_table(rows, app_codes, verbose)
         else:
             from opensvc_hb.agent.status import render
 
-            table = render.render_table(rows)
-        sys.stdout.write(_fit_to_terminal(table) if sys.stdout.isatty() else table)
+            table_text = render.render_table(rows)
+        sys.stdout.write(_fit_to_terminal(table_text) if sys.stdout.isatty() else table_text)
 
     def _print_trees(self, names: Sequence[str]) -> None:
         from opensvc_hb.cli import svcmgr
@@ -198,15 +198,15 @@ class _StatusDisplay:
                 self.failed = True
 
 
-def _fit_to_terminal(table: str) -> str:
+def _fit_to_terminal(table_text: str) -> str:
     """Fold a table to the terminal's width; without a terminal, return it unchanged."""
     from opensvc_hb.cli.folding import folded
 
     try:
         columns = os.get_terminal_size(sys.stdout.fileno()).columns
     except OSError:
-        return table
-    return folded(table, columns) if columns > 0 else table
+        return table_text
+    return folded(table_text, columns) if columns > 0 else table_text
 
 
 def _status_task(loader: Loader, name: str) -> Callable[[], Any]:
@@ -215,7 +215,7 @@ def _status_task(loader: Loader, name: str) -> Callable[[], Any]:
     from opensvc_hb.agent.status.evaluate import evaluate
     from opensvc_hb.agent.support.probe_threads import run_in_threads
 
-    def task() -> Any:
+    def evaluate_status() -> Any:
         began_s = time.time()  # before the file is read, so that a concurrent change outdates the document
         try:
             service = loader.service(name)
@@ -225,7 +225,7 @@ def _status_task(loader: Loader, name: str) -> Callable[[], Any]:
             return {"error": str(error)}
         return {"status": status_document(evaluate(loader, service, run_probes=run_in_threads), began_s)}
 
-    return task
+    return evaluate_status
 
 
 def _status_max_age_s(root: paths.Root) -> float:

@@ -31,9 +31,9 @@ def handlers(
         from opensvc_hb.agent.adapters.script_services import ScriptService, script_line
         from opensvc_hb.agent.sync.action import run_sync
 
-        foreign = script_line(loader.root, svcname)
-        if foreign is not None:
-            return ScriptService(loader.root, foreign, loader.log(svcname)).act(line.action, cluster)
+        script_service = script_line(loader.root, svcname)
+        if script_service is not None:
+            return ScriptService(loader.root, script_service, loader.log(svcname)).act(line.action, cluster)
         options = Options(
             cluster=cluster,
             force=line.has("force"),
@@ -76,14 +76,14 @@ def print_node(loader: Loader, line: CommandLine) -> int:
     """Print this node's facts for another node that is about to send copies."""
     from opensvc_hb.agent.support.remote import NodeFacts, facts_line
 
-    configuration = loader.node_configuration
-    environment = configuration.environment if configuration.is_environment_set else ""
+    node_config = loader.node_configuration
+    environment = node_config.environment if node_config.is_environment_set else ""
     facts = NodeFacts(loader.node, str(loader.root.top), environment)
     if line.has("format"):
         sys.stdout.write(f"{facts_line(facts)}\n")
-    elif configuration.errors:
-        sys.stderr.writelines(f"{error}\n" for error in configuration.errors)
+    elif node_config.errors:
+        sys.stderr.writelines(f"{error}\n" for error in node_config.errors)
         return int(ExitCode.FAILED)
     else:
-        sys.stdout.write(f"node {facts.node}\nroot {facts.top}\nhost mode {configuration.environment}\n")
+        sys.stdout.write(f"node {facts.node}\nroot {facts.top}\nhost mode {node_config.environment}\n")
     return int(ExitCode.DONE)

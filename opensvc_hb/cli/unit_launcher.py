@@ -36,11 +36,11 @@ def main() -> NoReturn:
     try:
         unit = Unit(unit_name(link.name), run)
         if verb == "status":
-            sys.exit(_status(unit))
+            sys.exit(_unit_status(unit))
         if verb not in ("start", "stop"):
             print_error(f"usage: {link} start|stop|status")
             sys.exit(USAGE)
-        (_start if verb == "start" else _stop)(unit, _svcname_of(link))
+        (_start if verb == "start" else _stop_unit)(unit, _svcname_of(link))
     except (HbError, OSError, ValueError) as error:
         print_error(str(error))
         sys.exit(1)
@@ -53,18 +53,18 @@ def _svcname_of(link: Path) -> str:
     return svcname or link.parent.name.rpartition(".d")[0]
 
 
-def _status(unit: Unit) -> int:
-    answer, remaining = external_manager.settled_state(unit), unit.processes()
+def _unit_status(unit: Unit) -> int:
+    answer, processes_left = external_manager.settled_state(unit), unit.processes()
     if answer.reason:
         print_error(answer.reason)
-    if answer.state is ReportedState.DOWN and remaining:
-        print_error(f"{external_manager.pid_list(remaining)} is left of it")
+    if answer.state is ReportedState.DOWN and processes_left:
+        print_error(f"{external_manager.pid_list(processes_left)} is left of it")
     was_stopped = unit.was_stopped and unit_groups.is_permitted(str(paths.root().run), unit.name)
-    manager = busy_packager() if answer.state is ReportedState.DOWN and was_stopped else ""
-    if manager:
-        print_error(f"somebody has stopped it while {manager} is at work: that is no failure")
+    packager = busy_packager() if answer.state is ReportedState.DOWN and was_stopped else ""
+    if packager:
+        print_error(f"somebody has stopped it while {packager} is at work: that is no failure")
     if answer.state is ReportedState.DOWN:
-        return UNKNOWN if remaining or manager else DOWN
+        return UNKNOWN if processes_left or packager else DOWN
     try:
         failure = _failed_container(unit)
     except HbError as error:
@@ -76,13 +76,13 @@ def _status(unit: Unit) -> int:
 
 
 def _start(unit: Unit, svcname: str) -> None:
-    properties, belongings = unit.require_loadable(), _belongings(unit)
-    belongings.prepare(svcname, properties, is_guarded=paths.root().top == Path("/"))
+    unit_properties, unit_belongings = unit.require_loadable(), _belongings(unit)
+    unit_belongings.prepare(svcname, unit_properties, is_guarded=paths.root().top == Path("/"))
     if _failed_container(unit):
         external_manager.stop(unit, boottime() + STOP_LIMIT_S, print_error)
     if unit.query().state is not ReportedState.UP:
         external_manager.start(unit, START_LIMIT_S, print_error)
-    belongings.protect(svcname)
+    unit_belongings.protect(svcname)
 
 
 def _belongings(unit: Unit) -> Belongings:
@@ -96,12 +96,12 @@ def _failed_container(unit: Unit) -> str:
     return _belongings(unit).crash_report(_svcname_of(Path.cwd() / sys.argv[0]), not unit.processes())[0]
 
 
-def _stop(unit: Unit, _svcname: str) -> None:
+def _stop_unit(unit: Unit, _svcname: str) -> None:
     unit_groups.withdraw(str(paths.root().run), unit.names)
-    at_once, belongings = bool(os.environ.get(AT_ONCE_VARIABLE)), _belongings(unit)
+    at_once, unit_belongings = bool(os.environ.get(AT_ONCE_VARIABLE)), _belongings(unit)
     deadline = boottime() + (external_manager.GRACE_S if at_once else STOP_LIMIT_S)
     was_up = unit.query().state is not ReportedState.DOWN
     external_manager.stop(unit, deadline, print_error)
-    belongings.stop(deadline, print_error)
+    unit_belongings.stop(deadline, print_error)
     if was_up or at_once:
-        belongings.check_stop(unit, at_once, tuple)
+        unit_belongings.check_stop(unit, at_once, tuple)

@@ -19,19 +19,19 @@ from opensvc_hb.errors import ExitCode
 def apply_config(turn: Turn, event: ev.ConfigurationChanged) -> None:
     """Process a valid configuration: new and removed services and links."""
     # If the links are unchanged, their history is kept: a proven silence stays proven.
-    previous, config = turn.config, event.config
-    is_relinked = event.has_new_links or config.links != previous.links
+    old_config, config = turn.config, event.config
+    links_changed = event.has_new_links or config.links != old_config.links
     if not event.is_final:
-        config = with_running_services(config, previous, turn.instances)
+        config = with_running_services(config, old_config, turn.instances)
     turn.update(config=config)
-    renewal.on_reconfigure(turn, previous)
+    renewal.on_reconfigure(turn, old_config)
     if turn.state.phase is Phase.RESTARTING:
         turn.update(last_seq=turn.next_sequence)  # the restart promise may have changed
     peers: dict[str, Peer] = {}
     for node in config.peers:
         peer = membership.new_peer(turn.state, node, turn.now)
         old_peer = turn.peers.get(node)
-        if old_peer is not None and not is_relinked:
+        if old_peer is not None and not links_changed:
             peer = old_peer
         elif old_peer is not None:
             links = {i: old_peer.links.get(i, link) for i, link in peer.links.items()}
@@ -40,20 +40,20 @@ def apply_config(turn: Turn, event: ev.ConfigurationChanged) -> None:
         peers[node] = peer
     turn.peers = peers
     # a second forced reload means that the operator has dealt with the abandoned services
-    reported = {} if event.is_final else turn.state.abandoned
-    abandoned = {n: old_state for n, old_state in reported.items() if n not in config.services}
+    old_abandoned = {} if event.is_final else turn.state.abandoned
+    abandoned_states = {n: old_state for n, old_state in old_abandoned.items() if n not in config.services}
     for name in sorted(set(turn.instances) - set(config.services)):
-        removed = turn.drop(name)
-        for waiter in removed.pending:
+        dropped = turn.drop(name)
+        for waiter in dropped.pending:
             turn.reply(waiter.command_id, ExitCode.FAILED, f"{name}: it is no longer configured")
-        text = f"no longer configured, was {removed.state.name}"
+        text = f"no longer configured, was {dropped.state.name}"
         turn.journal(name, "configuration", text, "it is unmanaged now", facts=Facts(after=REMOVED))
         turn.persist()
-        if removed.state in RUNNING:
-            abandoned[name] = removed.state
-    turn.update(abandoned=abandoned)
+        if dropped.state in RUNNING:
+            abandoned_states[name] = dropped.state
+    turn.update(abandoned=abandoned_states)
     for name, instance in turn.instances.items():
-        service = previous.services.get(name)
+        service = old_config.services.get(name)
         if instance.lease_exempt and service and not set(config.services[name].nodes) <= set(service.nodes):
             # A newly listed node has not acknowledged the maintenance yet.
             turn.put(replace(instance, lease_exempt=False, freeze_seq=turn.next_sequence))
@@ -63,9 +63,9 @@ def apply_config(turn: Turn, event: ev.ConfigurationChanged) -> None:
         turn.journal(name, "configuration", "new service")
         add_service(turn, name, turn.state.orphans.get(name), False)
         turn.persist()
-    orphans = turn.state.orphans
-    keep_orphans(turn, orphans, event.is_complete, event.is_final)
-    if turn.state.orphans != orphans:
+    orphan_records = turn.state.orphans
+    keep_orphans(turn, orphan_records, event.is_complete, event.is_final)
+    if turn.state.orphans != orphan_records:
         turn.persist()
     prune_inherited(turn)
     turn.journal("", "configuration", f"{len(config.services)} services, {len(config.links)} links")

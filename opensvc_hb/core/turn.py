@@ -14,7 +14,7 @@ from opensvc_hb.core.model.config import Config, beat_interval_for
 from opensvc_hb.core.model.duplicate_check import name_query
 from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, GuardOrder
 from opensvc_hb.core.model.instance import (
-    URGENT,
+    URGENT_PURPOSES,
     Instance,
     Purpose,
     RunningAction,
@@ -77,7 +77,7 @@ class Turn:
         self.dirty: set[str] = set()
         self.must_persist = False
         self.must_send = False
-        self._writable: Optional[dict[str, Instance]] = None
+        self._instances_copy: Optional[dict[str, Instance]] = None
         self._next_id = state.next_id
         self._view = self._view_base = state
 
@@ -100,9 +100,9 @@ class Turn:
     def current(self) -> NodeState:
         """Return the node's state, including the changes made so far in this turn."""
         # Called often, so the view is cached; a changed instance changes the same mapping.
-        view = self._view
-        is_current = self._view_base is self.state and view.instances is self.instances
-        if not is_current or view.peers is not self.peers:
+        state_view = self._view
+        is_view_current = self._view_base is self.state and state_view.instances is self.instances
+        if not is_view_current or state_view.peers is not self.peers:
             self._view_base = self.state
             self._view = replace(self.state, instances=self.instances, peers=self.peers)
         return self._view
@@ -114,7 +114,7 @@ class Turn:
         if summary is None or not is_current(summary, self.state, self.instances):
             summary = summary_of(self.current())
             self.update(summary=summary)
-        self._writable = None
+        self._instances_copy = None
         return summary
 
     # -- writing -----------------------------------------------------------------------
@@ -139,9 +139,9 @@ class Turn:
 
     def _writable_instances(self) -> dict[str, Instance]:
         """Return a writable mapping of the instances, copied from the state on first use."""
-        if self._writable is None or self.instances is not self._writable:
-            self.instances = self._writable = dict(self.instances)
-        return self._writable
+        if self._instances_copy is None or self.instances is not self._instances_copy:
+            self.instances = self._instances_copy = dict(self.instances)
+        return self._instances_copy
 
     def put_peer(self, peer: Peer) -> Peer:
         self.peers[peer.node] = peer
@@ -168,35 +168,35 @@ class Turn:
     ) -> None:
         self.effects.append(fx.Journal(service, kind, rule, text, reason, inputs, facts))
 
-    def reply(self, command_id: Optional[int], code: ExitCode, text: str) -> None:
+    def reply(self, command_id: Optional[int], exit_code: ExitCode, text: str) -> None:
         """Answer an operator's command; do nothing if `command_id` is None."""
         if command_id is not None:
-            self.effects.append(fx.Reply(command_id, code, text))
+            self.effects.append(fx.Reply(command_id, exit_code, text))
 
     def new_id(self) -> int:
         """Return an id that this daemon has not used yet."""
-        number, self._next_id = self._next_id, self._next_id + 1
-        return number
+        allocated_id, self._next_id = self._next_id, self._next_id + 1
+        return allocated_id
 
     def run(
         self,
         instance: Instance,
         verb: ActionVerb,
         purpose: Purpose,
-        then: State,
+        ok_state: State,
         limit_s: float,
         begin_by: Optional[float] = None,
-        **details: Any,  # further fields of `RunAction`
+        **action_fields: Any,  # further fields of `RunAction`
     ) -> Instance:
         """Order an action for an instance, which must not have one running."""
         assert instance.action is None, f"{instance.service} already has an action"
         name, action_id = instance.service, self.new_id()
         svcname = self.config.services[name].svcname
-        details["at_once"] = verb is ActionVerb.STOP and purpose in URGENT
+        action_fields["at_once"] = verb is ActionVerb.STOP and purpose in URGENT_PURPOSES
         # if the service is already failing, a notice would only delay the move
-        details["gives_notice"] = purpose is Purpose.SWITCHOVER and not instance.health.failed_resources
-        self.effects.append(fx.RunAction(name, svcname, action_id, verb, limit_s, begin_by, **details))
-        return self.put(replace(instance, action=RunningAction(action_id, verb, purpose, then, self.now)))
+        action_fields["gives_notice"] = purpose is Purpose.SWITCHOVER and not instance.health.failed_resources
+        self.effects.append(fx.RunAction(name, svcname, action_id, verb, limit_s, begin_by, **action_fields))
+        return self.put(replace(instance, action=RunningAction(action_id, verb, purpose, ok_state, self.now)))
 
     def cancel_probe(self, instance: Instance, stops: bool = False) -> Instance:
         """Cancel a running probe or announcement, because another action follows."""
@@ -250,7 +250,7 @@ class Turn:
                 effects.append(fx.SendNameQuery(name_query(self.config)))
                 self.update(next_beat_at=self.now + self._interval_s())
         elif self.must_send and may_send:
-            effects.append(self._send())
+            effects.append(self._send_beat())
         elif due:
             self.update(next_beat_at=self.now + self._pause_s())
         return self.state, effects
@@ -265,24 +265,24 @@ class Turn:
         """Return the seconds until the next beat, if no event causes one earlier."""
         # A node that runs nothing which needs a lease, and hears a peer, follows that peer. The C program
         # leads nobody, since it acknowledges nothing and keeps no lease.
-        is_leader = self.state.inherited or self.summary().guarded
+        has_guarded = self.state.inherited or self.summary().guarded
         hears_peer = any(p.liveness is Liveness.ALIVE and not p.is_openha for p in self.peers.values())
-        return self._interval_s() * (FOLLOWER_SHARE if hears_peer and not is_leader else 1.0)
+        return self._interval_s() * (FOLLOWER_SHARE if hears_peer and not has_guarded else 1.0)
 
     def _interval_s(self) -> float:
         """Return the beat interval, shortened if a peer's timeout requires it."""
         # If a peer's monitor file still has shorter timeouts than ours, the peer would take us for dead.
-        timeouts = (p.longest_timeout_s for p in self.peers.values() if not p.confirmed_dead)
+        timeouts = (peer.longest_timeout_s for peer in self.peers.values() if not peer.confirmed_dead)
         return min([self.config.beat_interval_s, *(beat_interval_for((t,)) for t in timeouts if t > 0)])
 
-    def _send(self) -> fx.SendNow:
-        sequence = self.next_sequence
-        sent_beats = record_sent(self.state.sent_beats, sequence, self.now, self.config.longest_timeout_s)
-        self.update(sequence=sequence, sent_beats=sent_beats, next_beat_at=self.now + self._pause_s())
+    def _send_beat(self) -> fx.SendNow:
+        beat_seq = self.next_sequence
+        sent_beats = record_sent(self.state.sent_beats, beat_seq, self.now, self.config.longest_timeout_s)
+        self.update(sequence=beat_seq, sent_beats=sent_beats, next_beat_at=self.now + self._pause_s())
         beat = make_beat(self.state)
         synced = all(peer.ack.table_digest == beat.table_digest for peer in self.peers.values() if peer.heard)
-        unheard = any(not peer.heard for peer in self.peers.values())
-        return fx.SendNow(beat, with_table=unheard or not synced)
+        has_unheard_peer = any(not peer.heard for peer in self.peers.values())
+        return fx.SendNow(beat, with_table=has_unheard_peer or not synced)
 
 
 def change_state(
@@ -290,7 +290,7 @@ def change_state(
 ) -> Instance:
     """Change an instance's state; store, journal and announce it, and answer waiting operators."""
     old_state = instance.state
-    changed = turn.put(
+    new_instance = turn.put(
         replace(
             instance,
             state=new_state,
@@ -306,11 +306,11 @@ def change_state(
             health=instance_health.in_state(instance, new_state),
         )
     )
-    text, inputs = f"{old_state.name} -> {new_state.name}", decision_inputs(turn, changed)
-    turn.journal(instance.service, kind, text, reason, rule, inputs, _facts(turn, old_state, changed))
+    text, inputs = f"{old_state.name} -> {new_state.name}", decision_inputs(turn, new_instance)
+    turn.journal(instance.service, kind, text, reason, rule, inputs, _facts(turn, old_state, new_instance))
     turn.persist()
     turn.send()
-    return _reply_to_waiters(turn, changed, reason)
+    return _reply_to_waiters(turn, new_instance, reason)
 
 
 def begin_stop(
@@ -376,14 +376,14 @@ def _reply_to_waiters(turn: Turn, instance: Instance, reason: str) -> Instance:
     """Answer the waiting operators, unless the instance is still starting or stopping."""
     if instance.state in UNDER_WAY or not instance.pending:
         return instance
-    remaining: list[Waiter] = []
+    open_waiters: list[Waiter] = []
     for waiter in instance.pending:
-        is_handed = has_released(instance) and instance.switchover.until is not None
-        if waiter.verb is Verb.SWITCH and (is_handed or instance.switchover.request is not None):
-            remaining.append(waiter)  # a switch is done when the peer runs the service
+        is_handed_over = has_released(instance) and instance.switchover.until is not None
+        if waiter.verb is Verb.SWITCH and (is_handed_over or instance.switchover.request is not None):
+            open_waiters.append(waiter)  # a switch is done when the peer runs the service
             continue
         if waiter.verb in TARGET_VERBS:
-            remaining.append(waiter)  # answered when all nodes have reached the target
+            open_waiters.append(waiter)  # answered when all nodes have reached the target
             continue
         # A force-stopped service may stay frozen because another node has its disks.
         lost_disks = waiter.verb is Verb.FORCE_STOP and instance.state is State.FROZEN_STOP
@@ -397,51 +397,51 @@ def _reply_to_waiters(turn: Turn, instance: Instance, reason: str) -> Instance:
             why_down = outage_reason(turn.current(), instance.service)
             text += f"; nobody takes it now: {why_down}" if why_down else ""
         turn.reply(waiter.command_id, code, text)
-    return turn.put(replace(instance, pending=tuple(remaining)))
+    return turn.put(replace(instance, pending=tuple(open_waiters)))
 
 
 def _restart_note(turn: Turn, instance: Instance) -> str:
     """Return a note on where a stopped service will start again, and how to prevent that."""
     name = instance.service
-    problem = obstacle(turn.config.services[name], instance) or instance.health.missing_prerequisite
-    peers = candidates(turn.current(), name)
-    others = " or ".join(item.node for item in peers if item.can_take(even_unfit=True))
-    if not others and problem:
-        return f"it starts nowhere now: here {problem}; {why_no_candidate(turn.current(), name)}"
-    if not others:
+    problem_text = obstacle(turn.config.services[name], instance) or instance.health.missing_prerequisite
+    peer_candidates = candidates(turn.current(), name)
+    other_nodes = " or ".join(peer.node for peer in peer_candidates if peer.can_take(even_unfit=True))
+    if not other_nodes and problem_text:
+        return f"it starts nowhere now: here {problem_text}; {why_no_candidate(turn.current(), name)}"
+    if not other_nodes:
         return f"it may start here again at once; to keep it off: hbmgr off {name}"
     return (
-        f"it may start again at once, here or on {others}; to keep it off: hbmgr off {name}; "
+        f"it may start again at once, here or on {other_nodes}; to keep it off: hbmgr off {name}; "
         f"to move it: hbmgr switch {name}"
     )
 
 
-def _facts(turn: Turn, before: State, instance: Instance) -> Facts:
+def _facts(turn: Turn, old_state: State, instance: Instance) -> Facts:
     """Return the journal facts of a state change; for a takeover they name the silent node."""
     new_state = instance.state
     for node in turn.config.services[instance.service].nodes if new_state is State.STARTING else ():
         peer = turn.peers.get(node)
         ran_there = peer is not None and peer.state_of(instance.service) in RUNS_OR_CHANGES
         if peer is not None and ran_there and peer.liveness is not Liveness.ALIVE:
-            return Facts(node, "", before.name, new_state.name, silent_s(peer, turn.now))
-    return Facts(before=before.name, after=new_state.name)
+            return Facts(node, "", old_state.name, new_state.name, silent_s(peer, turn.now))
+    return Facts(before=old_state.name, after=new_state.name)
 
 
 def silent_s(peer: Peer, now: float) -> Optional[float]:
     """Return the age of a peer's newest beat; None if none was ever heard."""
-    heard = [link.heard_at for link in peer.links.values() if link.heard_at is not None]
-    return round(max(0.0, now - max(heard)), 3) if heard else None
+    heard_times = [link.heard_at for link in peer.links.values() if link.heard_at is not None]
+    return round(max(0.0, now - max(heard_times)), 3) if heard_times else None
 
 
 def decision_inputs(turn: Turn, instance: Instance) -> tuple[tuple[str, str], ...]:
     """Return the inputs of a decision: epochs, peers' states, age of the last beat per link."""
     inputs = [("epoch", str(instance.epoch))]
     for peer in rivals(turn.current(), instance):
-        node, entry = peer.node, peer.table.get(instance.service)
+        node, peer_entry = peer.node, peer.table.get(instance.service)
         inputs.append((node, peer.liveness.value))
-        inputs.append((f"{node} state", entry.state.name if entry else State.UNKNOWN.name))
-        if entry:
-            inputs.append((f"{node} epoch", str(entry.epoch)))
+        inputs.append((f"{node} state", peer_entry.state.name if peer_entry else State.UNKNOWN.name))
+        if peer_entry:
+            inputs.append((f"{node} epoch", str(peer_entry.epoch)))
         inputs.extend(
             (f"last beat {link.link_id}", age_text(link.heard_at, turn.now)) for link in peer.links.values()
         )

@@ -57,24 +57,24 @@ class Comparisons:
 
     def findings(self, state: NodeState) -> dict[str, list[tuple[str, str, str]]]:
         """Return lists of a service's name, a standby node and a text. Runs in: any thread."""
-        found: dict[str, list[Any]] = {"warnings": [(name, "", text) for name, text in self._local]}
-        live = self._live_documents(state)
+        findings: dict[str, list[Any]] = {"warnings": [(name, "", text) for name, text in self._local]}
+        documents = self._live_documents(state)
         for name, service in (it for it in state.config.services.items() if it[0] in state.instances):
-            states = {node: state.peers[node].state_of(name) for node in live if node in state.peers}
+            states = {node: state.peers[node].state_of(name) for node in documents if node in state.peers}
             states[state.config.node] = state.instances[name].state
-            standbys = [node for node in service.nodes if states.get(node) not in (None, *UP)]
-            for node in standbys if UP.intersection(states.values()) else ():
-                why = "see hbmgr status" if all(live.values()) else "upgrade opensvc-hb on all nodes"
-                unknown = {"unknown": f"{node} was not compared with the running node: {why}"}
-                for kind, text in live[node].get("results", {}).get(service.svcname, unknown).items():
-                    found.setdefault(kind, []).append((service.svcname, node, text))
-        return found
+            standby_nodes = [node for node in service.nodes if states.get(node) not in (None, *UP)]
+            for node in standby_nodes if UP.intersection(states.values()) else ():
+                remedy = "see hbmgr status" if all(documents.values()) else "upgrade opensvc-hb on all nodes"
+                unknown = {"unknown": f"{node} was not compared with the running node: {remedy}"}
+                for kind, text in documents[node].get("results", {}).get(service.svcname, unknown).items():
+                    findings.setdefault(kind, []).append((service.svcname, node, text))
+        return findings
 
     def _live_documents(self, state: NodeState) -> dict[str, Any]:
         """Return the documents of this node and of the live peers; {} for a peer that has sent none."""
-        live = {node: it.incarnation for node, it in state.peers.items() if it.liveness is Liveness.ALIVE}
-        current = {node: it for node, (number, it) in self._peers.items() if live.get(node) == number}
-        return {**{node: current.get(node, {}) for node in live}, state.config.node: self._own}
+        live_ids = {node: it.incarnation for node, it in state.peers.items() if it.liveness is Liveness.ALIVE}
+        by_node = {node: it for node, (number, it) in self._peers.items() if live_ids.get(node) == number}
+        return {**{node: by_node.get(node, {}) for node in live_ids}, state.config.node: self._own}
 
     def _run(self) -> None:
         while True:
@@ -83,47 +83,47 @@ class Comparisons:
             try:
                 if self._board.state and (self._waiting or boottime() >= min(self._settled_at, self._due_at)):
                     self._settled_at = 0.0
-                    self._turn(self._board.state)
+                    self._compare_once(self._board.state)
             except Exception:  # the top of the thread
                 self._own, self._due_at = {}, boottime() + INTERVAL_MIN_S
                 logging.getLogger("daemon").exception("the nodes were not compared")
 
-    def _turn(self, state: NodeState) -> None:
+    def _compare_once(self, state: NodeState) -> None:
         waiting, request, self._peers = self._waiting[:], self._request, self.documents.received()
         loaded, key = self._board.loaded, self._board.loaded.files.keyring.sealing_key
-        served = {node: it["request"] for node, (_, it) in self._peers.items()}
+        served_by_node = {node: it["request"] for node, (_, it) in self._peers.items()}
         services = state.config.services.values()
-        shared = {it.svcname: state.instances.get(it.name) for it in services if len(it.nodes) > 1}
-        running = [name for name, instance in shared.items() if instance and instance.state in UP]
-        described = {  # a service that lacks something here has an alarm already
-            name: (owner, [] if instance.health.missing_prerequisite else rows)
-            for owner, it in self._live_documents(state).items()
+        shared_instances = {it.svcname: state.instances.get(it.name) for it in services if len(it.nodes) > 1}
+        running = [name for name, instance in shared_instances.items() if instance and instance.state in UP]
+        descriptions = {  # a service that lacks something here has an alarm already
+            name: (owner_node, [] if instance.health.missing_prerequisite else rows)
+            for owner_node, it in self._live_documents(state).items()
             for name, rows in (it.get("descriptions", {}) if it.get("key") == key.id else {}).items()
-            if (instance := shared.get(name)) and owner != state.config.node
+            if (instance := shared_instances.get(name)) and owner_node != state.config.node
         }
-        inputs = ((request, served, running, loaded), described)
+        inputs = ((request, served_by_node, running, loaded), descriptions)
         is_due = inputs[0] != self._inputs[0] or boottime() >= self._due_at
         if is_due or inputs != self._inputs:
-            tasks = {"running": running if is_due else [], "described": described}
+            tasks = {"running": running if is_due else [], "described": descriptions}
             answers: TimedQueue[Any] = TimedQueue()
-            if has_tasks := any(tasks.values()):  # they are too large for an order, so a file has them
-                held = {
+            if has_tasks := any(tasks.values()):  # tasks are too large for an order: they go in a file
+                held_by_service = {
                     name: [(it.kind.value, it.name) for it in each] for name, each in loaded.holdings.items()
                 }
                 secret = hmac.digest(key.secret, b"file digests", "sha256").hex()
-                run_file.put(self._tasks_path, json.dumps([tasks, held, secret]).encode(), 0o600)
+                run_file.put(self._tasks_path, json.dumps([tasks, held_by_service, secret]).encode(), 0o600)
                 self._run_round(answers.put)
-            done, self._inputs = (has_tasks and answers.get()) or {}, inputs
-            own = {**self._own, "request": request, "served": served, "key": key.id}
+            result, self._inputs = (has_tasks and answers.get()) or {}, inputs
+            own_document = {**self._own, "request": request, "served": served_by_node, "key": key.id}
             if is_due:
-                self._due_at = boottime() + max(INTERVAL_MIN_S, done.get("cpu_s", 0.0) / CPU_SHARE)
-                self._local, own["descriptions"] = done.get("local", []), done.get("running", {})
-            self._own = {**own, "results": done.get("described", {})}
+                self._due_at = boottime() + max(INTERVAL_MIN_S, result.get("cpu_s", 0.0) / CPU_SHARE)
+                self._local, own_document["descriptions"] = result.get("local", []), result.get("running", {})
+            self._own = {**own_document, "results": result.get("described", {})}
             if not self.documents.publish(self._own):
                 self.documents.publish({**self._own, "descriptions": {}})
         peers = [it for node, it in self._live_documents(state).items() if it and node in state.peers]
-        is_served = all(it.get("served", {}).get(state.config.node) == request for it in peers)
-        for reply in waiting if is_served else ():
+        all_answered = all(it.get("served", {}).get(state.config.node) == request for it in peers)
+        for reply in waiting if all_answered else ():
             self._waiting.remove(reply)
             rows = (it for each in (self._own, *peers) for it in each.get("descriptions", {}).items())
             ports = {name: [it[1:3] for it in each if it[0] == "drill"] for name, each in rows}

@@ -2,9 +2,9 @@
 
 A new component is created in `Components`, started in `start`, given a changed configuration in
 `_on_config_changed` if it depends on that, and shut down in `close`. Its problems are collected in
-`_problems`.
+`_collect_problems`.
 
-Runs in: main thread; `_on_config_changed` in the configuration thread, `_problems` in any thread.
+Runs in: main thread; `_on_config_changed` in the configuration thread, `_collect_problems` in any thread.
 """
 
 from __future__ import annotations
@@ -84,8 +84,8 @@ class Components:
         self._new_boot = inherited.new_boot
         self._etcd_identities = EtcdIdentities(root.var / "hb.etcd")
         self._silences = Silences(silences_path(root))
-        variables = environment_for_actions(os.environ)
-        self._disk_process = DiskProcess(variables)
+        action_env = environment_for_actions(os.environ)
+        self._disk_process = DiskProcess(action_env)
         # components that store and report events
         rights = rights_of(settings.control_group, settings.control_admin_group)
         writer = JournalWriter(root.log / JOURNAL_NAME, node, readers=rights.groups)
@@ -110,11 +110,11 @@ class Components:
         self._health = NodeHealth(check_folders, self._start_risk, inbox.put, self._check_network, shorten)
         self._down_interfaces: frozenset[str] = frozenset()
         # components that act
-        board, history = self.board, FenceLog(root.var)
+        board, fence_log = self.board, FenceLog(root.var)
         self._fences = Fences(
-            (), inbox.put, heard_at=board.heard_at, incarnation_of=board.incarnation_of, history=history
+            (), inbox.put, heard_at=board.heard_at, incarnation_of=board.incarnation_of, history=fence_log
         )
-        self._reservations = ReservationWatch(inbox.put, variables)
+        self._reservations = ReservationWatch(inbox.put, action_env)
         self.guardian = inherited.make_guardian(loaded)  # the event loop's client of the guardian
         self._links = self._make_links(loaded.config, loaded.files)
         # carries out the core's effects
@@ -128,7 +128,7 @@ class Components:
             boottime,
             self.guardian,
             self._reset_node,
-            lambda svcname, otherwise: slow_actions.kill_awaited_program(root, svcname, "stop", otherwise),
+            lambda svcname, fallback: slow_actions.kill_awaited_program(root, svcname, "stop", fallback),
             self._events.dispatch,
             self._fences.request,
         )
@@ -156,8 +156,8 @@ class Components:
         )
         self._sources = Sources(
             state=lambda: self.board.state,
-            counters=lambda: {each.link_id: each for each in self.executor.links.counters()},
-            problems=self._problems,
+            counters=lambda: {counter.link_id: counter for counter in self.executor.links.counters()},
+            problems=self._collect_problems,
             statuses=self._statuses.fresh,
             clock=boottime,
             reload=self.configuration.reload,
@@ -270,29 +270,29 @@ class Components:
         """
         network = read_network()
         down = frozenset(each.name for each in network.interfaces if not (each.is_up and each.has_carrier))
-        changed, self._down_interfaces = down ^ self._down_interfaces, down
-        changed |= {Path(f"/sys/class/net/{name}/master").resolve().name for name in changed}  # its bridge
-        for svcname, holds in self.board.loaded.holdings.items() if changed else ():
+        flapped, self._down_interfaces = down ^ self._down_interfaces, down
+        flapped |= {Path(f"/sys/class/net/{name}/master").resolve().name for name in flapped}  # its bridge
+        for svcname, holds in self.board.loaded.holdings.items() if flapped else ():
             devices = {each.name.partition(" on ")[2] for each in holds if each.kind is HoldingKind.ADDRESS}
-            if devices & changed:
+            if devices & flapped:
                 self._statuses.probe_next(svcname)
         return mac_addresses_of(network)
 
-    def _reset_node(self, why: str, crashes: bool) -> str:
+    def _reset_node(self, reason: str, should_crash: bool) -> str:
         """Reset this node as `reset` in hb.conf says, but never by the watchdog, which the guardian owns."""
         resetter = Resetter(self._root.top != Path("/"), Machine())
         resetter.configure(self.board.loaded.files.settings.reset, "")
-        return resetter.reset(why, crashes)
+        return resetter.reset(reason, should_crash)
 
     def _status(self) -> Optional[NodeStatus]:
         if self.board.state is None:
             return None
         return cast(NodeStatus, self._sources.adapt_commands(full_status(self._sources, self.board.state)))
 
-    def _problems(self) -> DaemonProblems:
-        found = self._comparisons.findings(self.board.state) if self.board.state else {}
+    def _collect_problems(self) -> DaemonProblems:
+        comparison = self._comparisons.findings(self.board.state) if self.board.state else {}
         journal = self._journal.statistics()
-        backlog = f"{journal.unwritten} entries wait for space, {journal.lost} were lost"
+        backlog_text = f"{journal.unwritten} entries wait for space, {journal.lost} were lost"
         return DaemonProblems(
             store=self._store.problem,
             memory_only=self._store.memory_only,
@@ -303,7 +303,7 @@ class Components:
             services=tuple(dict.fromkeys((*self.board.loaded.problems, *self._file_check.errors))),
             former_links=self._former,
             processes=self._health.processes,
-            journal=backlog if journal.is_in_trouble else "",
+            journal=backlog_text if journal.is_in_trouble else "",
             realtime=self.board.realtime,
             keys=self.board.loaded.files.keyring.fingerprints,
             reset=self._inherited.reset.text if self._inherited.reset is not None else "",
@@ -318,7 +318,7 @@ class Components:
             fences=self._fences.statuses,
             disks=self._reservations.problems,
             resources=self._statuses.alarms(),
-            warnings=[f"{it[0]}: {it[2]}" for it in found.get("warnings", ())],
-            differences=found.get("errors", ()),
+            warnings=[f"{finding[0]}: {finding[2]}" for finding in comparison.get("warnings", ())],
+            differences=comparison.get("errors", ()),
             conf_files=frozenset(path.stem for path in self._root.etc.glob("*.conf")),
         )

@@ -49,17 +49,17 @@ class EventLoop:
         while self.executor.exit_reason is None:
             wait_s = self.executor.timer_at - self.clock()
             if self.executor.is_busy:
-                items = self.inbox.take(min(wait_s, self.executor.quiet_left_s))
-                if not items and self.clock() < self.executor.timer_at:
+                inbox_items = self.inbox.take(min(wait_s, self.executor.quiet_left_s))
+                if not inbox_items and self.clock() < self.executor.timer_at:
                     self.executor.run_deferred()
                     continue
             else:
-                items = self.inbox.take(wait_s)
-            items = self._batch_start_results(items)
-            events = [*held_back, *(event for event in map(self._unwrap, items) if event is not None)]
-            held_back = events if items and drain_is_incomplete(self.state, events) else []
+                inbox_items = self.inbox.take(wait_s)
+            inbox_items = self._batch_start_results(inbox_items)
+            events = [*held_back, *(event for event in map(self._unwrap, inbox_items) if event is not None)]
+            held_back = events if inbox_items and drain_is_incomplete(self.state, events) else []
             if not held_back:
-                self._turn(events or [ev.Ticked()])
+                self._process_events(events or [ev.Ticked()])
         return self.executor.exit_reason
 
     def _batch_start_results(self, items: list[Item]) -> list[Item]:
@@ -69,7 +69,7 @@ class EventLoop:
         wait_s = min(BATCH_WAIT_S, self.executor.timer_at - self.clock())
         return [*items, *self.inbox.gather(wait_s, _is_start_result)]
 
-    def _turn(self, events: list[ev.Event]) -> None:
+    def _process_events(self, events: list[ev.Event]) -> None:
         first_id = self.state.next_id
         self.state, effects = steps(self.state, events, self.clock())
         self._permit = renew_permit(self._permit, self.state, first_id)
@@ -80,38 +80,38 @@ class EventLoop:
         self.publish(self.state)
         self.feed_watchdog()
 
-    def _unwrap(self, item: Item) -> Optional[ev.Event]:
-        if isinstance(item, OperatorRequest):
-            event = item.event
-            orders = (ev.CommandGiven, ev.PeerConfirmedDead, ev.StandbyGiven, ev.DaemonStopping)
-            assert isinstance(event, orders), event
+    def _unwrap(self, inbox_item: Item) -> Optional[ev.Event]:
+        if isinstance(inbox_item, OperatorRequest):
+            event = inbox_item.event
+            order_types = (ev.CommandGiven, ev.PeerConfirmedDead, ev.StandbyGiven, ev.DaemonStopping)
+            assert isinstance(event, order_types), event
             if event.command_id is not None:
-                self.executor.expect_reply(event.command_id, item.reply)
+                self.executor.expect_reply(event.command_id, inbox_item.reply)
             return event
-        if isinstance(item, Reconfigured):
-            if item.links is not None:
-                self.executor.links = item.links
-            self.executor.store.make_room(len(item.event.config.services))
-            return item.event
-        if isinstance(item, GuardianUp):
+        if isinstance(inbox_item, Reconfigured):
+            if inbox_item.links is not None:
+                self.executor.links = inbox_item.links
+            self.executor.store.make_room(len(inbox_item.event.config.services))
+            return inbox_item.event
+        if isinstance(inbox_item, GuardianUp):
             if self.guardian is not None:
-                self.guardian.on_connected(item.connection)
-            return item.event
-        if isinstance(item, StoreDue):
+                self.guardian.on_connected(inbox_item.connection)
+            return inbox_item.event
+        if isinstance(inbox_item, StoreDue):
             self.executor.store_again(make_record(self.state))
-        elif isinstance(item, JournalDue):
-            self.executor.when_journalled(item.written)
-        elif isinstance(item, GuardianUpdate):
+        elif isinstance(inbox_item, JournalDue):
+            self.executor.when_journalled(inbox_item.written)
+        elif isinstance(inbox_item, GuardianUpdate):
             if self.guardian is not None:
-                self.guardian.configure(item.config)
-        elif isinstance(item, ev.ActionFinished):
-            self.executor.action_ended(item.action_id)
-        elif isinstance(item, ev.StartWaits):
-            self.executor.action_pending(item.action_id)
-        return None if isinstance(item, (StoreDue, JournalDue, GuardianUpdate)) else item
+                self.guardian.configure(inbox_item.config)
+        elif isinstance(inbox_item, ev.ActionFinished):
+            self.executor.action_ended(inbox_item.action_id)
+        elif isinstance(inbox_item, ev.StartWaits):
+            self.executor.action_pending(inbox_item.action_id)
+        return None if isinstance(inbox_item, (StoreDue, JournalDue, GuardianUpdate)) else inbox_item
 
 
-def _is_start_result(item: Item) -> bool:
+def _is_start_result(inbox_item: Item) -> bool:
     """Tell whether an item only reports the end of a start, or a service's resources."""
-    is_finished = isinstance(item, ev.ActionFinished) and item.verb is ActionVerb.START
-    return is_finished or isinstance(item, (ev.StartWaits, ev.ResourcesReported))
+    is_start_done = isinstance(inbox_item, ev.ActionFinished) and inbox_item.verb is ActionVerb.START
+    return is_start_done or isinstance(inbox_item, (ev.StartWaits, ev.ResourcesReported))

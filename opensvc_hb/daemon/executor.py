@@ -103,10 +103,10 @@ class EffectExecutor:
     def expect_reply(self, command_id: int, reply: Callable[[fx.Reply], None]) -> None:
         self._replies[command_id] = reply
 
-    def store_again(self, stored: Stored) -> None:
+    def store_again(self, stored_state: Stored) -> None:
         """Write the current state again although it is unchanged, without waiting for the write."""
         if self._barrier.is_open:
-            self.store.write_again(stored)
+            self.store.write_again(stored_state)
 
     def action_ended(self, action_id: int) -> None:
         """If the finished action changed resources, schedule a status check of its service."""
@@ -119,61 +119,61 @@ class EffectExecutor:
         if action_id in self._running_actions:
             self.statuses.action_ended(self._running_actions[action_id])
 
-    def update_permit(self, permit: StartPermit) -> None:
+    def update_permit(self, start_permit: StartPermit) -> None:
         """Update the start permits of the starts that may still be queued in the runner."""
-        self.runner.update_permit(permit)
+        self.runner.update_permit(start_permit)
 
     def perform(self, effects: Iterable[fx.Effect]) -> None:
         """Carry out a turn's effects: first those on nodes and services, then messages for users."""
-        requested: list[fx.Effect] = list(effects)
+        effect_list: list[fx.Effect] = list(effects)
         self._poll_store()
-        if self._barrier.has_failed and not any(isinstance(e, fx.Persist) for e in requested):
-            self._persist(self._latest_stored)
-        is_backlog = bool(self._deferred) or len(requested) > SLICE
+        if self._barrier.has_failed and not any(isinstance(e, fx.Persist) for e in effect_list):
+            self._persist_state(self._latest_stored)
+        has_backlog = bool(self._deferred) or len(effect_list) > SLICE
         if not self._deferred:
             self._quiet_from = self.clock()
-        if any(map(_wants_quiet, requested)):
-            starts = sum(isinstance(effect, fx.RunAction) for effect in requested)
-            until = self._quiet_from + min(QUIET_S + starts * QUIET_PER_START_S, QUIET_MAX_S)
-            self._quiet_until = max(until, self._quiet_until)
-        urgent = [effect for effect in requested if _is_urgent(effect)]
-        if is_backlog:
-            urgent.sort(key=lambda effect: isinstance(effect, _ACTION_EFFECTS))
-        self._deferred.extend(self._defer(effect) for effect in requested if not _is_urgent(effect))
-        for effect in urgent:
-            self._perform(effect)
+        if any(map(_wants_quiet, effect_list)):
+            start_count = sum(isinstance(effect, fx.RunAction) for effect in effect_list)
+            quiet_until = self._quiet_from + min(QUIET_S + start_count * QUIET_PER_START_S, QUIET_MAX_S)
+            self._quiet_until = max(quiet_until, self._quiet_until)
+        urgent_effects = [effect for effect in effect_list if _is_urgent(effect)]
+        if has_backlog:
+            urgent_effects.sort(key=lambda effect: isinstance(effect, _ACTION_EFFECTS))
+        self._deferred.extend(self._defer_effect(effect) for effect in effect_list if not _is_urgent(effect))
+        for effect in urgent_effects:
+            self._perform_effect(effect)
         if self.quiet_left_s <= 0:
             self.run_deferred()
         if self.guardian is not None:
             self.guardian.poll()
 
-    def when_journalled(self, written: Callable[[], None]) -> None:
-        """Call `written` as soon as all journal entries so far are in the journal file."""
+    def when_journalled(self, on_written: Callable[[], None]) -> None:
+        """Call `on_written` as soon as all journal entries so far are in the journal file."""
         self._quiet_until = 0.0
-        self._deferred.append(partial(self.journal.when_written, written))
+        self._deferred.append(partial(self.journal.when_written, on_written))
 
     def run_deferred(self) -> None:
         """Carry out some of the waiting effects."""
         for _ in range(min(SLICE, len(self._deferred))):
             self._deferred.popleft()()
 
-    def _defer(self, effect: fx.Effect) -> Callable[[], None]:
+    def _defer_effect(self, effect: fx.Effect) -> Callable[[], None]:
         if isinstance(effect, fx.Journal):
             return partial(self._write_journal, self.journal.stamp(effect))
-        return partial(self._perform, effect)
+        return partial(self._perform_effect, effect)
 
-    def _perform(self, effect: fx.Effect) -> None:
+    def _perform_effect(self, effect: fx.Effect) -> None:
         if isinstance(effect, fx.RunAction) and self._barrier.refuses(effect):
             self._refuse_unstored(effect)
         elif not self._barrier.defers(effect):
-            self._execute(effect)
+            self._execute_effect(effect)
 
-    def _execute(self, effect: fx.Effect) -> None:
+    def _execute_effect(self, effect: fx.Effect) -> None:
         if isinstance(effect, fx.Persist):
-            self._persist(effect.stored)
+            self._persist_state(effect.stored)
         elif isinstance(effect, fx.SendNow):
-            if (allowed := self._barrier.beat_to_send(effect)) is not None:
-                self.links.send(allowed.beat, allowed.with_table)
+            if (allowed_beat := self._barrier.beat_to_send(effect)) is not None:
+                self.links.send(allowed_beat.beat, allowed_beat.with_table)
         elif isinstance(effect, fx.SendNameQuery):
             self.links.send_name_query(effect.beat)
         elif isinstance(effect, fx.DrainLinks):
@@ -185,14 +185,14 @@ class EffectExecutor:
         elif isinstance(effect, fx.PrefetchServices):
             self.runner.prefetch(effect.svcnames)
         elif isinstance(effect, fx.CancelAction):
-            blocked = self._barrier.cancel(effect.action_id)
-            if blocked is None:
+            blocked_action = self._barrier.cancel(effect.action_id)
+            if blocked_action is None:
                 self.runner.cancel(effect)
             else:
-                self._reject(blocked, ActionResult.NOT_RUN, "not begun: it was cancelled")
+                self._reject_action(blocked_action, ActionResult.NOT_RUN, "not begun: it was cancelled")
         elif isinstance(effect, fx.KillProgram):
-            cancel = fx.CancelAction(effect.service, effect.action_id)
-            self.kill_program(effect.svcname, lambda: self.runner.cancel(cancel))
+            cancel_effect = fx.CancelAction(effect.service, effect.action_id)
+            self.kill_program(effect.svcname, lambda: self.runner.cancel(cancel_effect))
         elif isinstance(effect, fx.Journal):
             self._write_journal(self.journal.stamp(effect))
         elif isinstance(effect, fx.ArmGuardian):
@@ -217,39 +217,39 @@ class EffectExecutor:
             if self.guardian is not None:
                 self.guardian.settle()
             if effect.reply is not None:
-                self._execute(effect.reply)
+                self._execute_effect(effect.reply)
             self.exit_reason = effect.reason
 
-    def _persist(self, stored: Stored) -> None:
-        self._latest_stored = stored
-        self.store.write(self._barrier.next_record(), stored)
+    def _persist_state(self, stored_state: Stored) -> None:
+        self._latest_stored = stored_state
+        self.store.write(self._barrier.next_record(), stored_state)
         self._poll_store()
 
     def _poll_store(self) -> None:
         """If a write of the store has finished, carry out the effects that waited for it."""
-        ready, refused = self._barrier.advance(*self.store.answer())
-        for action in refused:
+        ready_effects, refused_actions = self._barrier.advance(*self.store.answer())
+        for action in refused_actions:
             self._refuse_unstored(action)
-        for effect in ready:
-            self._execute(effect)
+        for effect in ready_effects:
+            self._execute_effect(effect)
 
     def _refuse_unstored(self, action: fx.RunAction) -> None:
-        detail = f"not started, its state cannot be stored: {self.store.problem}"
-        self._reject(action, ActionResult.UNSTORED, detail)
+        detail_text = f"not started, its state cannot be stored: {self.store.problem}"
+        self._reject_action(action, ActionResult.UNSTORED, detail_text)
 
     def _run_action(self, action: fx.RunAction) -> None:
         is_start = action.verb is ActionVerb.START
         if is_start and self.guardian and (refusal := self.guardian.start_refusal(action.service)):
-            self._reject(action, ActionResult.NOT_RUN, f"not begun: {refusal}")
+            self._reject_action(action, ActionResult.NOT_RUN, f"not begun: {refusal}")
             return
         self.runner.run(action)  # first, because a woken statuses thread competes for the interpreter
         if action.verb in CHANGING:
             self._running_actions[action.action_id] = action.svcname
             self.statuses.action_began(action.svcname)
 
-    def _reject(self, action: fx.RunAction, outcome: ActionResult, detail: str) -> None:
-        result = (outcome, Avail.UNKNOWN, 1, detail)
-        self.inbox.put(ActionFinished(action.service, action.action_id, action.verb, *result))
+    def _reject_action(self, action: fx.RunAction, outcome: ActionResult, detail_text: str) -> None:
+        result_fields = (outcome, Avail.UNKNOWN, 1, detail_text)
+        self.inbox.put(ActionFinished(action.service, action.action_id, action.verb, *result_fields))
 
     def _write_journal(self, record: JournalRecord) -> None:
         self.journal.put(record)

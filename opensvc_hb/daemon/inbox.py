@@ -87,11 +87,11 @@ class Inbox:
         return self._take_all()
 
     def _take_all(self) -> list[Item]:
-        items: list[Item] = []
+        inbox_items: list[Item] = []
         self._wakeup.wait(0.0)  # clear the wakeup for the items that are taken now
         while self._items:
-            items.append(self._items.popleft())
-        return sorted(items, key=lambda item: not _is_from_link(item))
+            inbox_items.append(self._items.popleft())
+        return sorted(inbox_items, key=lambda inbox_item: not _is_from_link(inbox_item))
 
 
 def _is_from_link(item: Item) -> bool:

@@ -54,7 +54,7 @@ def run(root: Root, node: str, thread_grant: realtime.Grant) -> None:
     # runs, or the configuration is wrong.
     logging_setup.set_up_logging(journald=Journald())
     notifier = Notifier.from_environment()
-    lock = daemon_lock.take_lock(root.lock, root.top)
+    singleton_lock = daemon_lock.take_lock(root.lock, root.top)
     root = separate_from_agent(root)
     files = read_cluster_files(root, node, may_be_late=lambda _link: True)
     for note in files.notes:
@@ -66,7 +66,7 @@ def run(root: Root, node: str, thread_grant: realtime.Grant) -> None:
     try:
         _run_daemon(root, node, files, notifier, thread_grant)
     finally:
-        lock.release()
+        singleton_lock.release()
 
 
 def _run_daemon(
@@ -74,36 +74,36 @@ def _run_daemon(
 ) -> None:
     """Create the daemon's components, run the event loop, then shut the components down."""
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    grants = (realtime.lock_memory(), thread_grant)  # must precede all threads: see `lock_memory`
+    realtime_grants = (realtime.lock_memory(), thread_grant)  # must precede all threads: see `lock_memory`
     inbox = Inbox()
     agent = NodeAgent(root, inbox.put)
     actions_max = agent.actions_max(files.settings.max_parallel)
     runner = Runner(inbox, logging.getLogger("runner"), os.environ, max_parallel=actions_max)
     runner.start()
-    loaded = _first_configuration(root, node, files, runner)
-    inherited = inherit(root, loaded, inbox)
-    for event in inherited.first_events(loaded):
+    loaded_config = _first_configuration(root, node, files, runner)
+    inherited_state = inherit(root, loaded_config, inbox)
+    for event in inherited_state.first_events(loaded_config):
         inbox.put(event)
-    parts = Components(root, runner, agent, inbox, loaded, inherited)
+    daemon = Components(root, runner, agent, inbox, loaded_config, inherited_state)
     systemd = SystemdStatus(notifier)
-    _install_signals(inbox, parts.configuration, systemd)
-    parts.start()
-    parts.board.realtime = become_realtime(grants)
+    _install_signals(inbox, daemon.configuration, systemd)
+    daemon.start()
+    daemon.board.realtime = become_realtime(realtime_grants)
     gc.freeze()
 
     def publish(state: NodeState) -> None:
-        parts.publish(state)
+        daemon.publish(state)
         systemd.report(state)
 
-    state = new_node(loaded.config)
-    reason = EventLoop(state, inbox, parts.executor, boottime, publish, systemd.feed, parts.guardian).run()
+    state = new_node(loaded_config.config)
+    reason = EventLoop(state, inbox, daemon.executor, boottime, publish, systemd.feed, daemon.guardian).run()
     realtime.drop_priority()  # the shutdown must not delay other programs
     log.info("the daemon ends: %s", reason)
     notifier.stopping(reason)
-    parts.close()
+    daemon.close()
 
 
-def _install_signals(inbox: Inbox, configuration: Configuration, systemd: SystemdStatus) -> None:
+def _install_signals(inbox: Inbox, configuration: Configuration, systemd_status: SystemdStatus) -> None:
     """Let signals end the daemon, reload the files, and change the log level; no handler waits."""
 
     def request_stop() -> None:
@@ -115,11 +115,11 @@ def _install_signals(inbox: Inbox, configuration: Configuration, systemd: System
         threading.Thread(target=request_stop, name="stop", daemon=True).start()
 
     def on_reload(_number: int, _frame: object) -> None:
-        if not systemd.is_ready:  # `ready` would tell systemd too early that the start is complete
+        if not systemd_status.is_ready:  # `ready` would tell systemd too early that the start is complete
             configuration.reload()
             return
-        systemd.notifier.reloading()
-        configuration.reload(lambda _loaded: systemd.notifier.ready())
+        systemd_status.notifier.reloading()
+        configuration.reload(lambda _loaded: systemd_status.notifier.ready())
 
     signal.signal(signal.SIGTERM, on_stop)
     signal.signal(signal.SIGINT, on_stop)
@@ -130,10 +130,10 @@ def _install_signals(inbox: Inbox, configuration: Configuration, systemd: System
 
 def _first_configuration(root: Root, node: str, files: ClusterFiles, runner: Runner) -> Loaded:
     """Ask the agent which services there are, and join them with the cluster's files."""
-    listing = directory_state(root)
-    records = read_newest(root.var / STORE_NAME, root.run / STORE_NAME).instances
-    run_history.record_runs(root, {name for name, record in records.items() if has_run(record)})
-    loaded = replace(combine(root, node, files, declare_now(runner, at_once=True)), listing=listing)
+    dir_listing = directory_state(root)
+    stored_instances = read_newest(root.var / STORE_NAME, root.run / STORE_NAME).instances
+    run_history.record_runs(root, {name for name, record in stored_instances.items() if has_run(record)})
+    loaded = replace(combine(root, node, files, declare_now(runner, at_once=True)), listing=dir_listing)
     if errors := protocol_errors(root, files, loaded.config):
         runner.close()
         raise ConfigurationErrors(errors)

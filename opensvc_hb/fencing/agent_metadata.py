@@ -27,7 +27,7 @@ DESCRIBE_LIMIT_S = 20.0
 OFFLINE_TEST_LIMIT_S = 5.0
 AGENT_DIRS = ("/usr/sbin", "/sbin", "/usr/local/sbin", "/usr/bin")
 RESERVED = frozenset({"action", "help", "version", "debug", "debug_file", "verbose", "verbose_level"})
-INSTALL = "apt install fence-agents (dnf install fence-agents-all)"
+INSTALL_HINT = "apt install fence-agents (dnf install fence-agents-all)"
 _NEEDED_ACTIONS = frozenset({"off", "status"})
 # The options that limit each step of a power-off; the last entry is for the status query that follows.
 _TIMEOUT_OPTIONS = ("delay", "login_timeout", "shell_timeout", "power_timeout", "power_wait", "shell_timeout")
@@ -76,13 +76,13 @@ def agent_path(agent: str, folders: Sequence[str] = AGENT_DIRS) -> str:
         import difflib  # imported late: only needed for errors
 
         close = difflib.get_close_matches(agent, installed_agents(folders), 1, 0.7)
-        remedy = f"did you mean {close[0]}? All: hbmgr fence list" if close else INSTALL
-        raise AgentError(f"{agent} is not installed: {remedy}")
+        remedy_text = f"did you mean {close[0]}? All: hbmgr fence list" if close else INSTALL_HINT
+        raise AgentError(f"{agent} is not installed: {remedy_text}")
     return path
 
 
-def describe(agent: str, runner: Callable[..., Result] = run) -> Description:
-    result = runner([agent_path(agent)], "action=metadata\n", DESCRIBE_LIMIT_S)
+def describe(agent: str, run_agent: Callable[..., Result] = run) -> Description:
+    result = run_agent([agent_path(agent)], "action=metadata\n", DESCRIBE_LIMIT_S)
     if result.status != 0:
         raise AgentError(f"{agent} does not describe itself: {result.why}")
     return parse_metadata(agent, result.output)
@@ -96,11 +96,11 @@ def parse_metadata(agent: str, text: str) -> Description:
         raise AgentError("python3-lxml is not installed, by which fence agents are understood") from None
     parser = etree.XMLParser(resolve_entities=False, no_network=True)
     try:
-        root = etree.fromstring(text.encode(), parser)
+        xml_root = etree.fromstring(text.encode(), parser)
     except etree.XMLSyntaxError as error:
         raise AgentError(f"{agent} describes itself in words that are not understood: {error}") from None
     parameters: dict[str, Parameter] = {}
-    for element in root.iter("parameter"):
+    for element in xml_root.iter("parameter"):
         content = element.find("content")
         attributes = {} if content is None else content.attrib
         choices = () if content is None else tuple(str(o.get("value")) for o in content.iter("option"))
@@ -114,9 +114,9 @@ def parse_metadata(agent: str, text: str) -> Description:
             str(element.get("obsoletes", "")),
             element.get("deprecated") == "1",
         )
-    actions = tuple(str(element.get("name")) for element in root.iter("action"))
-    leaves_running = any(element.get("automatic") == "1" for element in root.iter("action"))
-    return Description(agent, str(root.get("shortdesc", "")), parameters, actions, leaves_running)
+    actions = tuple(str(element.get("name")) for element in xml_root.iter("action"))
+    leaves_running = any(element.get("automatic") == "1" for element in xml_root.iter("action"))
+    return Description(agent, str(xml_root.get("shortdesc", "")), parameters, actions, leaves_running)
 
 
 def option_errors(device: Device, description: Description) -> list[str]:
@@ -130,14 +130,14 @@ def option_errors(device: Device, description: Description) -> list[str]:
         elif name not in parameters:
             import difflib  # imported late: only needed for errors
 
-            close = difflib.get_close_matches(name, sorted(set(parameters) - RESERVED), 1)
-            hint = f"did you mean {close[0]}?" if close else f"see hbmgr fence describe {device.agent}"
+            similar = difflib.get_close_matches(name, sorted(set(parameters) - RESERVED), 1)
+            hint = f"did you mean {similar[0]}?" if similar else f"see hbmgr fence describe {device.agent}"
             found.append(f"{name}: {device.agent} has no such option: {hint}")
     for parameter in parameters.values():
         if parameter.is_required and not parameter.is_old and parameter.name not in RESERVED:
-            newer = [p.name for p in parameters.values() if p.replaces == parameter.name]
-            names = {parameter.name, parameter.replaces, *newer}
-            if not names & set(given) and not parameter.default:
+            newer_names = [param.name for param in parameters.values() if param.replaces == parameter.name]
+            aliases = {parameter.name, parameter.replaces, *newer_names}
+            if not aliases & set(given) and not parameter.default:
                 found.append(f"{parameter.name} is missing: {parameter.text}")
     if description.leaves_running:
         found.append(
@@ -152,14 +152,14 @@ def option_errors(device: Device, description: Description) -> list[str]:
     return [device.error_line(error) for error in found if error]
 
 
-def off_limit_s(device: Device, runner: Callable[..., Result] = run) -> float:
+def off_limit_s(device: Device, run_agent: Callable[..., Result] = run) -> float:
     """Return how long a power-off may take: the sum of the agent's timeouts, default or configured."""
     try:
-        parameters = describe(device.agent, runner).parameters
+        parameters = describe(device.agent, run_agent).parameters
     except AgentError:
         return 0.0
-    values = {**{name: parameter.default for name, parameter in parameters.items()}, **dict(device.options)}
-    return sum(float(values.get(step, "")) for step in _TIMEOUT_OPTIONS if values.get(step, "").isdigit())
+    options = {**{name: parameter.default for name, parameter in parameters.items()}, **dict(device.options)}
+    return sum(float(options.get(step, "")) for step in _TIMEOUT_OPTIONS if options.get(step, "").isdigit())
 
 
 def agent_errors(device: Device, description: Description, runner: Callable[..., Result] = run) -> list[str]:
@@ -169,20 +169,20 @@ def agent_errors(device: Device, description: Description, runner: Callable[...,
     result = runner([agent_path(device.agent)], device.agent_input(_VALIDATE), DESCRIBE_LIMIT_S)
     if result.status == 0:
         return []
-    lines = re.findall(r"\bFailed: (.+)", result.errors) or [result.why]
+    error_lines = re.findall(r"\bFailed: (.+)", result.errors) or [result.why]
     hint = f"see hbmgr fence describe {device.agent}"
-    return [device.error_line(f"{device.mask(line.strip(), script_output)}: {hint}") for line in lines]
+    return [device.error_line(f"{device.mask(line.strip(), script_output)}: {hint}") for line in error_lines]
 
 
-def off_errors(device: Device, runner: Callable[..., Result] = run) -> list[str]:
+def off_errors(device: Device, run_agent: Callable[..., Result] = run) -> list[str]:
     """Report an agent that takes an unreachable node for "off"; the test runs it without a network."""
     argv, stdin = [agent_path(device.agent)], device.agent_input("status")
-    if runner(["unshare", "--net", *argv], stdin, OFFLINE_TEST_LIMIT_S).status != IS_OFF:
+    if run_agent(["unshare", "--net", *argv], stdin, OFFLINE_TEST_LIMIT_S).status != IS_OFF:
         return []
-    if runner(argv, stdin, device.within_s).status != IS_ON:
+    if run_agent(argv, stdin, device.within_s).status != IS_ON:
         return []  # the node may really be off, with a hypervisor that needs no network
-    problem = f"{device.agent} says off of a node that is on where it reaches nothing, as a ping does"
-    return [device.error_line(f"{problem}: name what switches its power off")]
+    problem_text = f"{device.agent} says off of a node that is on where it reaches nothing, as a ping does"
+    return [device.error_line(f"{problem_text}: name what switches its power off")]
 
 
 def _value_error(parameter: Parameter, value: str) -> str:
@@ -200,25 +200,25 @@ def _value_error(parameter: Parameter, value: str) -> str:
 def _file_error(name: str, value: str) -> str:
     """Return why a script or key file of an agent is unusable, because agents fail without saying why."""
     if name.endswith("_script"):
-        path, mode, hint = value.split(maxsplit=1)[0], os.X_OK, ": chmod 700"
+        path, access_mode, hint = value.split(maxsplit=1)[0], os.X_OK, ": chmod 700"
     elif name == "identity_file":
-        path, mode, hint = value, os.R_OK, ""
+        path, access_mode, hint = value, os.R_OK, ""
     else:
         return ""
     if not os.access(path, os.F_OK):
         return f"{name}: {path} does not exist"
-    operation = "executed" if mode == os.X_OK else "read"
-    return "" if os.access(path, mode) else f"{name}: {path} cannot be {operation}{hint}"
+    operation = "executed" if access_mode == os.X_OK else "read"
+    return "" if os.access(path, access_mode) else f"{name}: {path} cannot be {operation}{hint}"
 
 
 def config_errors(device: Device) -> list[str]:
     if device.wrong:
         return [device.refusal]
     if device.command:
-        problem = tie_breaker_refusal(device.command)
-        if not problem and shutil.which(device.command, path=SYSTEM_PATH) is None:
-            problem = f"{device.command} cannot be run"
-        return [device.error_line(problem, "command")] if problem else []
+        problem_text = tie_breaker_refusal(device.command)
+        if not problem_text and shutil.which(device.command, path=SYSTEM_PATH) is None:
+            problem_text = f"{device.command} cannot be run"
+        return [device.error_line(problem_text, "command")] if problem_text else []
     try:
         description = describe(device.agent)
         return option_errors(device, description) or agent_errors(device, description) or off_errors(device)

@@ -114,15 +114,15 @@ def is_device_section(section: str) -> bool:
     return section.partition("#")[0].lower() == SECTION_PREFIX
 
 
-def read_device(file: Configuration, section: str) -> tuple[Optional[Device], list[ConfigurationError]]:
+def read_device(conf_file: Configuration, section: str) -> tuple[Optional[Device], list[ConfigurationError]]:
     errors: list[ConfigurationError] = []
-    entries: dict[str, Entry] = {entry.key: entry for entry in file.entries(section)}
-    line = file.section_lines.get(section, 0)
+    entries: dict[str, Entry] = {entry.key: entry for entry in conf_file.entries(section)}
+    line = conf_file.section_lines.get(section, 0)
 
-    def add_error(keyword: str, problem: str) -> None:
+    def add_error(keyword: str, problem_text: str) -> None:
         entry = entries.get(keyword)
         position = line if entry is None else entry.line
-        errors.append(ConfigurationError(str(file.path), position, f"{section}.{keyword}", problem))
+        errors.append(ConfigurationError(str(conf_file.path), position, f"{section}.{keyword}", problem_text))
 
     conf = dict.fromkeys(_OWN_KEYS, "")
     command: list[str] = []
@@ -140,14 +140,14 @@ def read_device(file: Configuration, section: str) -> tuple[Optional[Device], li
     if errors:
         return None, errors
     if not section.partition("#")[2]:
-        errors.append(ConfigurationError(str(file.path), line, section, f"call it [{SECTION_PREFIX}#1]"))
+        errors.append(ConfigurationError(str(conf_file.path), line, section, f"call it [{SECTION_PREFIX}#1]"))
     if not conf["node"]:
         add_error("node", "is missing: the node that this powers off")
     if bool(conf["agent"]) == bool(conf["command"]):
         add_error("agent", "one of agent (such as fence_ipmilan: see hbmgr fence list) and command is needed")
     if conf["agent"] and not FENCE_AGENT_NAME.fullmatch(conf["agent"]):
-        problem = f"'{conf['agent']}' is no fence agent: see hbmgr fence list"
-        add_error("agent", tie_breaker_refusal(conf["agent"]) or problem)
+        problem_text = f"'{conf['agent']}' is no fence agent: see hbmgr fence list"
+        add_error("agent", tie_breaker_refusal(conf["agent"]) or problem_text)
     if conf["command"] and not conf["command"].startswith("/"):
         add_error("command", f"'{conf['command']}' is no absolute path")
     if tie_breaker_refusal(conf["command"]):
@@ -170,41 +170,41 @@ def read_device(file: Configuration, section: str) -> tuple[Optional[Device], li
         add_error(options[0][0], "a command has no options: they belong behind an agent")
     if errors:
         return None, errors
-    node, position = conf["node"].lower(), (str(file.path), line, section)
-    words, wrong = (*command[1:], node), unsafe_agent_reason(conf["agent"], dict(options))
-    return Device(node, conf["agent"], conf["command"], options, level, within_s, *position, words, wrong), []
+    node, position = conf["node"].lower(), (str(conf_file.path), line, section)
+    args, danger = (*command[1:], node), unsafe_agent_reason(conf["agent"], dict(options))
+    return Device(node, conf["agent"], conf["command"], options, level, within_s, *position, args, danger), []
 
 
-def _value(option: str, raw: str) -> str:
+def _value(option: str, raw_value: str) -> str:
     """Return a value as the agent gets it: quotes and comments are stripped, except from passwords."""
-    return parse_value(raw, Kind.TEXT if _SECRET.search(option) else Kind.WORD).text
+    return parse_value(raw_value, Kind.TEXT if _SECRET.search(option) else Kind.WORD).text
 
 
 def device_of_service(node: str, argv: Sequence[str], svcname: str, level: int = 1) -> Device:
     """Return the device that a [stonith#N] of a service's file describes for a node."""
-    common = (level, DEFAULT_WITHIN_S, svcname, 0, f"[stonith] of {svcname}")
+    common_fields = (level, DEFAULT_WITHIN_S, svcname, 0, f"[stonith] of {svcname}")
     agent_call = parse_fence_agent(argv)
     if agent_call is not None:
-        wrong = unsafe_agent_reason(agent_call.agent, dict(agent_call.options))
-        return Device(node, agent_call.agent, "", agent_call.options, *common, wrong=wrong)
-    return Device(node, "", argv[0], (), *common, words=tuple(argv[1:]))
+        unsafe_reason = unsafe_agent_reason(agent_call.agent, dict(agent_call.options))
+        return Device(node, agent_call.agent, "", agent_call.options, *common_fields, wrong=unsafe_reason)
+    return Device(node, "", argv[0], (), *common_fields, words=tuple(argv[1:]))
 
 
 def reject_shared_devices(devices: Sequence[Device]) -> tuple[Device, ...]:
     """Mark a device as wrong if it is configured for several nodes: a node would power itself off."""
-    nodes: dict[tuple[str, tuple[tuple[str, str], ...]], dict[str, str]] = {}
+    nodes_by_device: dict[tuple[str, tuple[tuple[str, str], ...]], dict[str, str]] = {}
     for device in devices:
         if device.agent:
-            nodes.setdefault(identity(device), {}).setdefault(device.node, device.section)
-    found = []
+            nodes_by_device.setdefault(identity(device), {}).setdefault(device.node, device.section)
+    errors = []
     for device in devices:
-        others = {n: s for n, s in nodes.get(identity(device), {}).items() if n != device.node}
-        if others and not device.wrong:
-            node, section = next(iter(others.items()))
+        other_users = {n: s for n, s in nodes_by_device.get(identity(device), {}).items() if n != device.node}
+        if other_users and not device.wrong:
+            node, section = next(iter(other_users.items()))
             text = f"this is the device of {node}, too ({section}): {device.node} has another plug or address"
             device = replace(device, wrong=text)  # noqa: PLW2901
-        found.append(device)
-    return tuple(found)
+        errors.append(device)
+    return tuple(errors)
 
 
 def can_report_power(devices: Sequence[Device]) -> bool:

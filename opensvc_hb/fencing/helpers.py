@@ -10,10 +10,10 @@ from __future__ import annotations
 import os
 from typing import Mapping
 
-_YES = frozenset({"1", "true", "yes", "on"})
+_TRUE_WORDS = frozenset({"1", "true", "yes", "on"})
 
 # The package of each helper program, by the parameter that has the program's path.
-_PACKAGES = {
+_HELPER_PACKAGES = {
     "ipmitool_path": "ipmitool",
     "amttool_path": "amtterm",
     "powerman_path": "powerman",
@@ -27,12 +27,12 @@ _PACKAGES = {
 def missing_helpers(values: Mapping[str, str]) -> list[str]:
     """Return one line with a remedy for each missing package whose programs the agent would call."""
     # `values`: each parameter's configured value, or else its default.
-    enabled = {name for name in ("ssh", "secure", "use_sudo") if values.get(name, "").lower() in _YES}
+    enabled = {name for name in ("ssh", "secure", "use_sudo") if values.get(name, "").lower() in _TRUE_WORDS}
     uses_ssh = "ssh" in enabled or "secure" in enabled
-    is_called = {"ssh_path": uses_ssh, "telnet_path": not uses_ssh, "sudo_path": "use_sudo" in enabled}
-    missing: dict[str, str] = {}
-    for parameter, package in _PACKAGES.items():
+    is_helper_used = {"ssh_path": uses_ssh, "telnet_path": not uses_ssh, "sudo_path": "use_sudo" in enabled}
+    missing_programs: dict[str, str] = {}
+    for parameter, package in _HELPER_PACKAGES.items():
         path = values.get(parameter, "")
-        if path.startswith("/") and is_called.get(parameter, True) and not os.access(path, os.X_OK):
-            missing.setdefault(package, f"it needs {path}: apt install {package}")
-    return list(missing.values())
+        if path.startswith("/") and is_helper_used.get(parameter, True) and not os.access(path, os.X_OK):
+            missing_programs.setdefault(package, f"it needs {path}: apt install {package}")
+    return list(missing_programs.values())

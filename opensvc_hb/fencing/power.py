@@ -23,13 +23,13 @@ from typing import Callable, Mapping, Sequence
 from opensvc_hb.errors import HbError
 from opensvc_hb.fencing.agent_metadata import agent_path
 from opensvc_hb.fencing.device import DEFAULT_WITHIN_S, Device
-from opensvc_hb.fencing.run_agent import CANCELLED, IS_OFF, IS_ON, NO_OUTPUT, Result, run, script_output
+from opensvc_hb.fencing.run_agent import CANCELLED_TEXT, IS_OFF, IS_ON, NO_OUTPUT, Result, run, script_output
 
 POLL_PAUSE_S = 0.5  # the pause between two status queries
 # A status query gets these seconds, but at most this share of the device's time. The rest is for the `off`
 # order, in which an agent may wait until the node is off.
 STATUS_LIMIT_S, STATUS_SHARE = 5.0, 0.25
-_DENIED = "Unable to get "  # how `fence_redfish` begins its only message about a refused password
+_DENIED_PREFIX = "Unable to get "  # how `fence_redfish` begins its only message about a refused password
 
 
 @dataclass(frozen=True)
@@ -88,16 +88,16 @@ class Switch:
 
     def off(self) -> PowerState:
         """Power the node off, trying level after level until one level proves that the node is off."""
-        power = self._try_levels(self._power_off_by)
-        if not power.is_off and not power.is_on:
+        power_state = self._try_levels(self._power_off_by)
+        if not power_state.is_off and not power_state.is_on:
             still_on = self._reporting_on([device for devices in self._levels.values() for device in devices])
             if still_on:
-                why = power.detail.removeprefix(f"{still_on}: ")
-                detail = f"{still_on} says that it is on ({why})"
-                power = replace(power, detail=detail, is_known=True, is_on=True)
-        if power.is_off or not self._is_cancelled():
-            return power
-        return PowerState(False, CANCELLED, taken_by=" and ".join(self._ordered))
+                reason = power_state.detail.removeprefix(f"{still_on}: ")
+                detail = f"{still_on} says that it is on ({reason})"
+                power_state = replace(power_state, detail=detail, is_known=True, is_on=True)
+        if power_state.is_off or not self._is_cancelled():
+            return power_state
+        return PowerState(False, CANCELLED_TEXT, taken_by=" and ".join(self._ordered))
 
     def is_off(self) -> PowerState:
         """Ask whether the node is off; a device that reports "off" also gets a harmless `off` command."""
@@ -115,37 +115,37 @@ class Switch:
     def _try_levels(self, use_device: Callable[[Device], PowerState]) -> PowerState:
         failures: list[PowerState] = []
         unproven: list[Device] = []
-        is_able = False
+        has_able_level = False
         for devices in self._levels.values():
-            answers = [use_device(device) for device in devices]
-            detail = " and ".join(answer.detail for answer in answers)
-            is_able = is_able or all(answer.is_known for answer in answers)
-            if not all(answer.is_off for answer in answers):
-                failures.extend(answer for answer in answers if not answer.is_off)
-                unproven.extend(device for device, answer in zip(devices, answers) if not answer.is_off)
+            power_states = [use_device(device) for device in devices]
+            detail = " and ".join(state.detail for state in power_states)
+            has_able_level = has_able_level or all(state.is_known for state in power_states)
+            if not all(state.is_off for state in power_states):
+                failures.extend(state for state in power_states if not state.is_off)
+                unproven.extend(device for device, state in zip(devices, power_states) if not state.is_off)
                 continue
             still_on = self._reporting_on(unproven)
             if not still_on:
                 return PowerState(True, detail, is_able=True, says=self._reports_off, took_s=self._took_s)
             failures.append(PowerState(False, f"{detail}, but {still_on} does not: see hb.conf", is_on=True))
-        is_known = all(answer.is_known for answer in failures)
-        is_on = any(answer.is_on for answer in failures)
-        detail = "; ".join(answer.detail for answer in failures)
-        return PowerState(False, detail, is_known, is_on, "", is_able, self._reports_off, self._took_s)
+        is_known = all(state.is_known for state in failures)
+        is_on = any(state.is_on for state in failures)
+        detail = "; ".join(state.detail for state in failures)
+        return PowerState(False, detail, is_known, is_on, "", has_able_level, self._reports_off, self._took_s)
 
     def _reporting_on(self, devices: Sequence[Device]) -> str:
-        names = []
+        device_names = []
         for device in devices:
             if not device.agent or device.wrong:
                 continue
             if self._run_agent(device, "status", self._clock() + _status_limit_s(device)).status == IS_ON:
                 self._reports_off[device.name] = False
-                names.append(device.name)
-        return " and ".join(names)
+                device_names.append(device.name)
+        return " and ".join(device_names)
 
     def _power_off_by(self, device: Device) -> PowerState:
         if self._is_cancelled():
-            return PowerState(False, CANCELLED)
+            return PowerState(False, CANCELLED_TEXT)
         if device.wrong:
             return PowerState(False, device.refusal, is_known=False)
         self._ordered.append(device.name)
@@ -160,14 +160,14 @@ class Switch:
         probe = self._run_agent(device, "status", deadline)
         while probe.status != IS_OFF and self._clock() + POLL_PAUSE_S < deadline and not self._is_cancelled():
             self._sleep(POLL_PAUSE_S)
-            retry = self._run_agent(device, "status", deadline)
+            retry_result = self._run_agent(device, "status", deadline)
             # The last query may have had too little time for an answer.
-            probe = probe if retry.status is None and probe.status == IS_ON else retry
+            probe = probe if retry_result.status is None and probe.status == IS_ON else retry_result
         if probe.status == IS_OFF:
             return self._state_from(device, True, probe)
         if probe.status == IS_ON:
-            why = f"{device.name} says that it is on, {device.within_s:g} s after the order"
-            return PowerState(False, why, is_on=True)
+            reason = f"{device.name} says that it is on, {device.within_s:g} s after the order"
+            return PowerState(False, reason, is_on=True)
         return self._state_from(device, False, probe)
 
     def _confirm_off_by(self, device: Device) -> PowerState:
@@ -204,8 +204,8 @@ class Switch:
             self._reports_off[device.name] = True
             return PowerState(True, f"{device.name} says that it is off")
         # Mask passwords before the text is truncated: half a password is a secret too.
-        output, errors = (device.mask(text, script_output) for text in (result.output, result.errors))
-        why = replace(result, output=output, errors=errors).why
-        if device.agent and (why.endswith(NO_OUTPUT) or _DENIED in why):
-            why += ": see whether its user and password are right"
-        return PowerState(False, f"{device.name}: {why}", is_known=False)
+        output, error_text = (device.mask(text, script_output) for text in (result.output, result.errors))
+        reason = replace(result, output=output, errors=error_text).why
+        if device.agent and (reason.endswith(NO_OUTPUT) or _DENIED_PREFIX in reason):
+            reason += ": see whether its user and password are right"
+        return PowerState(False, f"{device.name}: {reason}", is_known=False)

@@ -19,7 +19,7 @@ from opensvc_hb.linux.process.table import SYSTEM_PATH
 
 IS_ON, IS_OFF = 0, 2  # exit statuses of an agent's action `status`
 NO_OUTPUT = "it said nothing"
-CANCELLED = "called off"
+CANCELLED_TEXT = "called off"
 SCRIPT_LIMIT_S = 5.0
 SHOWN_CHARS_MAX = 300  # the longest line of an agent's output that is shown
 # Only this much of a line is searched for a cause: the search would take long in an endless line.
@@ -102,15 +102,15 @@ def run(
 ) -> Result:
     """Run a program; after `limit_s` seconds, kill it and all processes that it has started."""
     if token is not None and token.is_cancelled:
-        return Result(None, run_error=CANCELLED)
-    variables = {"PATH": SYSTEM_PATH, "LC_ALL": "C.UTF-8", **(environment or {})}
+        return Result(None, run_error=CANCELLED_TEXT)
+    env_vars = {"PATH": SYSTEM_PATH, "LC_ALL": "C.UTF-8", **(environment or {})}
     try:
         process = subprocess.Popen(
             list(argv),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
-            env=variables,
+            env=env_vars,
             cwd="/",
             start_new_session=True,
         )
@@ -119,10 +119,10 @@ def run(
     if token is not None:
         token.attach(process)
     try:
-        output, errors = communicate(process, limit_s, stdin)
+        stdout_text, stderr_text = communicate(process, limit_s, stdin)
     except subprocess.TimeoutExpired:
         return Result(None, run_error=f"{argv[0]} did not answer within {limit_s:.0f} s")
-    return Result(process.returncode, output, errors)
+    return Result(process.returncode, stdout_text, stderr_text)
 
 
 def script_output(command: str) -> str:

@@ -35,13 +35,13 @@ def is_still_heard(
     heard_at: Callable[[], Optional[float]], wait: Callable[[float], object] = time.sleep
 ) -> bool:
     """Tell whether a node that was just reported as off still sends heartbeats; may wait briefly."""
-    now, last = boottime(), heard_at()
-    if last is None or now - last > HEARD_WITHIN_S:
+    now, last_heard_at = boottime(), heard_at()
+    if last_heard_at is None or now - last_heard_at > HEARD_WITHIN_S:
         return False
     wait(HEARD_WITHIN_S)
-    last = heard_at()
+    last_heard_at = heard_at()
     # A beat that a node wrote to a disk just before it went off is read a moment later.
-    return last is not None and last > now + HEARD_WITHIN_S / 3
+    return last_heard_at is not None and last_heard_at > now + HEARD_WITHIN_S / 3
 
 
 class DeviceWarning(NamedTuple):
@@ -61,7 +61,7 @@ class FenceLog:
 
     def __init__(self, folder: Optional[Path] = None) -> None:
         self._folder = folder
-        self._unwritten: dict[str, str] = {}  # facts that could not be written to the disk
+        self._unwritten_facts: dict[str, str] = {}  # facts that could not be written to the disk
 
     def took_s(self, device: Device) -> Optional[float]:
         with contextlib.suppress(ValueError):
@@ -78,27 +78,27 @@ class FenceLog:
         """Return the devices, marking as `wrong` those that reported a running node as off."""
         return tuple(replace(device, wrong=device.wrong or self.fault(device)) for device in devices)
 
-    def record_success(self, devices: Sequence[Device], power: PowerState, took_s: float) -> None:
+    def record_success(self, devices: Sequence[Device], power_state: PowerState, took_s: float) -> None:
         """Record that the devices have powered a running node off."""
         for device in devices:
-            if power.says.get(device.name):
+            if power_state.says.get(device.name):
                 self._write(device, "took", f"{took_s:.1f}")
                 self._write(device, "failed", "")
 
-    def record_failure(self, devices: Sequence[Device], power: PowerState) -> None:
+    def record_failure(self, devices: Sequence[Device], power_state: PowerState) -> None:
         """Record that these devices claimed a power-off, but the node kept running."""
         for device in devices:
-            if power.says.get(device.name):
+            if power_state.says.get(device.name):
                 text = f"called {device.node} off, which went on: try it with --off (docs/fencing.md)"
                 self._write(device, "failed", text)
                 self._write(device, "took", "")
 
     def record(self, devices: Sequence[Device], power: PowerState, is_heard: Callable[[], bool]) -> None:
         """Flag devices that report a node as off while it is heard; clear the flag if they report on."""
-        is_alive = any(power.says.values()) and is_heard()
+        is_node_alive = any(power.says.values()) and is_heard()
         for device in devices:
             is_off = power.says.get(device.name)
-            if is_off and is_alive:
+            if is_off and is_node_alive:
                 text = f"calls {device.node} off, which is heard: another one's plug, address or name?"
                 self._write(device, "lie", text)
             elif is_off is False:
@@ -110,31 +110,31 @@ class FenceLog:
         may_race = not config.lease_links and config.policies.takeover is TakeoverPolicy.AUTOMATIC
         min_s = math.ceil((took_s or 0.0) + max(2.0, DEAF_SHARE * config.longest_timeout_s))
         if may_race and delay_s <= (took_s or 0.0):
-            took = "" if took_s is None else f"it took {took_s:g} s to switch {device.node} off, and "
-            enough = "more than it takes" if took_s is None else f"fence_delay = {min_s}"
-            text = f"{took}fence_delay is {delay_s:g}: two nodes that live would switch each other off"
-            return DeviceWarning(f"{text}: set {enough} in hb.conf of both nodes", is_bad=True)
+            took_text = "" if took_s is None else f"it took {took_s:g} s to switch {device.node} off, and "
+            delay_advice = "more than it takes" if took_s is None else f"fence_delay = {min_s}"
+            text = f"{took_text}fence_delay is {delay_s:g}: two nodes that live would switch each other off"
+            return DeviceWarning(f"{text}: set {delay_advice} in hb.conf of both nodes", is_bad=True)
         if took_s is not None and may_race and delay_s < took_s + DEAF_SHARE * config.longest_timeout_s:
             text = f"fence_delay is {delay_s:g}: if one node stops hearing the other first, both may go off"
             return DeviceWarning(f"{text}: set fence_delay = {min_s} in hb.conf of both nodes", is_bad=False)
         if took_s is not None:
             return DeviceWarning("", is_bad=False)
-        enough = f", nor whether fence_delay = {delay_s:g} is enough" if may_race else ""
-        text = f"nobody knows whether it is {device.node} that it powers off{enough}"
+        delay_advice = f", nor whether fence_delay = {delay_s:g} is enough" if may_race else ""
+        text = f"nobody knows whether it is {device.node} that it powers off{delay_advice}"
         return DeviceWarning(f"never tried with --off: {text} (docs/fencing.md)", is_bad=False)
 
-    def _read(self, device: Device, fact: str) -> str:
-        name = _file_name(device, fact)
-        if name not in self._unwritten and self._folder is not None:
+    def _read(self, device: Device, fact_name: str) -> str:
+        name = _file_name(device, fact_name)
+        if name not in self._unwritten_facts and self._folder is not None:
             with contextlib.suppress(OSError):
                 return (self._folder / name).read_text(encoding="utf-8", errors="replace").strip()
-        return self._unwritten.get(name, "")
+        return self._unwritten_facts.get(name, "")
 
-    def _write(self, device: Device, fact: str, text: str) -> None:
-        if text == self._read(device, fact):
+    def _write(self, device: Device, fact_name: str, text: str) -> None:
+        if text == self._read(device, fact_name):
             return
-        name = _file_name(device, fact)
-        self._unwritten[name] = text
+        name = _file_name(device, fact_name)
+        self._unwritten_facts[name] = text
         if self._folder is None:
             return
         try:
@@ -143,12 +143,12 @@ class FenceLog:
                 replace_file(self._folder / name, f"{text}\n".encode())
             else:
                 (self._folder / name).unlink(missing_ok=True)
-            del self._unwritten[name]
+            del self._unwritten_facts[name]
         except (OSError, WriteError) as error:
             log.warning("what %s did is kept by this process alone: %s", device.name, error)
 
 
-def _file_name(device: Device, fact: str) -> str:
+def _file_name(device: Device, fact_name: str) -> str:
     """Return a file name that depends on the device's options, but not on its passwords."""
     identity_json = json.dumps([device.node, device.command, device.words, *identity(device)])
-    return f"hb.fence-{hashlib.blake2b(identity_json.encode(), digest_size=8).hexdigest()}.{fact}"
+    return f"hb.fence-{hashlib.blake2b(identity_json.encode(), digest_size=8).hexdigest()}.{fact_name}"

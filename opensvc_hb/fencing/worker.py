@@ -47,11 +47,11 @@ def perform(operation: str, devices: Sequence[Device], token: Optional[CancelTok
 
 
 def main() -> None:
-    token = CancelToken(kill)
-    signal.signal(signal.SIGTERM, lambda _number, _frame: token.cancel())
+    cancel_token = CancelToken(kill)
+    signal.signal(signal.SIGTERM, lambda _number, _frame: cancel_token.cancel())
     drop_priority()
     order = json.loads(sys.stdin.read())
-    power = perform(order["do"], [read_record(Device, record) for record in order["devices"]], token)
+    power = perform(order["do"], [read_record(Device, record) for record in order["devices"]], cancel_token)
     sys.stdout.write(json.dumps(asdict(power)))
 
 

@@ -27,19 +27,19 @@ class Found(NamedTuple):
     restarts: bool  # the container has a restart policy, so a kill does not end it
 
 
-def _find_containers(declared: Holding) -> Sequence[Found]:
+def _find_containers(holding: Holding) -> Sequence[Found]:
     import subprocess  # only the child needs these
 
     from opensvc_hb.linux.containers.declared import Containers
     from opensvc_hb.linux.process.bounded_io import CommandResult
 
-    def run(argv: Sequence[str], limit_s: float) -> CommandResult:
-        result = subprocess.run(argv, capture_output=True, text=True, timeout=limit_s, check=False)
-        return CommandResult(tuple(argv), result.returncode, result.stdout, result.stderr)
+    def run_command(argv: Sequence[str], limit_s: float) -> CommandResult:
+        run_result = subprocess.run(argv, capture_output=True, text=True, timeout=limit_s, check=False)
+        return CommandResult(tuple(argv), run_result.returncode, run_result.stdout, run_result.stderr)
 
     os.environ["PATH"] = SYSTEM_PATH
-    found = Containers([declared], run).existing()
-    return [Found(c.id, c.engine == "docker" and c.restart_policy != "no") for c in found]
+    containers = Containers([holding], run_command).existing()
+    return [Found(ctr.id, ctr.engine == "docker" and ctr.restart_policy != "no") for ctr in containers]
 
 
 @dataclass(eq=False)
@@ -56,41 +56,41 @@ class ContainerQuery:
         self._began_at = 0.0
         self._pid = 0
 
-    def begin(self, declared: Sequence[Holding]) -> None:
+    def begin(self, holdings: Sequence[Holding]) -> None:
         """Begin a query, unless one is running or has just begun."""
-        if not declared or self._pid or self.clock() < self._began_at + PAUSE_S:
+        if not holdings or self._pid or self.clock() < self._began_at + PAUSE_S:
             return
         self._began_at, buf = self.clock(), bytearray()
         with contextlib.suppress(OSError):  # without an answer nothing counts as gone
-            reader, writer = os.pipe2(os.O_CLOEXEC)
+            read_fd, write_fd = os.pipe2(os.O_CLOEXEC)
             try:
-                self._pid = fork(lambda: self._write_answer(declared, writer))
+                self._pid = fork(lambda: self._write_answer(holdings, write_fd))
             finally:
-                os.close(writer)
+                os.close(write_fd)
                 if not self._pid:
-                    os.close(reader)
-            self.selector.register(reader, selectors.EVENT_READ, lambda: self._read(reader, buf, declared))
+                    os.close(read_fd)
+            self.selector.register(read_fd, selectors.EVENT_READ, lambda: self._read(read_fd, buf, holdings))
 
-    def _write_answer(self, declared: Sequence[Holding], writer: int) -> None:
-        os.dup2(writer, 1)
+    def _write_answer(self, holdings: Sequence[Holding], write_fd: int) -> None:
+        os.dup2(write_fd, 1)
         close_all()
         realtime.drop_priority()
-        found: list[Optional[Sequence[Found]]] = [None] * len(declared)
-        for index, holding in enumerate(declared):
+        containers: list[Optional[Sequence[Found]]] = [None] * len(holdings)
+        for index, holding in enumerate(holdings):
             with contextlib.suppress(Exception):  # the top of the child: that container stays unknown
-                found[index] = self.find(holding)
+                containers[index] = self.find(holding)
         with open(1, "w", encoding="ascii", closefd=False) as output:
-            json.dump(found, output)
+            json.dump(containers, output)
 
-    def _read(self, reader: int, buffer: bytearray, declared: Sequence[Holding]) -> None:
-        data = os.read(reader, 65536)
-        buffer += data
-        if not data:
-            self.selector.unregister(reader)
-            os.close(reader)
+    def _read(self, read_fd: int, buffer: bytearray, holdings: Sequence[Holding]) -> None:
+        chunk = os.read(read_fd, 65536)
+        buffer += chunk
+        if not chunk:
+            self.selector.unregister(read_fd)
+            os.close(read_fd)
             os.waitpid(self._pid, 0)  # does not block: the pipe closes only when the child exits
             self._pid = 0
             with contextlib.suppress(ValueError):  # the child was killed
-                found = zip(declared, json.loads(buffer))
-                self.answer = {key: [Found(*row) for row in rows] for key, rows in found if rows is not None}
+                pairs = zip(holdings, json.loads(buffer))
+                self.answer = {key: [Found(*row) for row in rows] for key, rows in pairs if rows is not None}
                 self.queried_at = self._began_at

@@ -15,7 +15,7 @@ import opensvc_hb
 def installation() -> str:
     """Return the version, and values that change when the package is installed again."""
     try:
-        stat = Path(opensvc_hb.__file__).stat()
+        package_stat = Path(opensvc_hb.__file__).stat()
     except OSError:  # the files are being replaced at this moment
         return opensvc_hb.__version__
-    return f"{opensvc_hb.__version__} {stat.st_ino:x}.{stat.st_ctime_ns:x}"
+    return f"{opensvc_hb.__version__} {package_stat.st_ino:x}.{package_stat.st_ctime_ns:x}"

@@ -24,7 +24,7 @@ class Log:
         self._path = path
         self._clock = clock
         self._lines: deque[tuple[float, str]] = deque()
-        self._lost = 0
+        self._lost_count = 0
         self._write_at = 0.0
         self._pidfd = -1
         self._pid = 0
@@ -36,7 +36,7 @@ class Log:
         self._write_at = min(self._write_at, write_at) if self._lines else write_at
         if len(self._lines) >= _LINES_MAX:
             self._lines.popleft()
-            self._lost += 1
+            self._lost_count += 1
         self._lines.append((now, text))
 
     def next_at(self) -> Optional[float]:
@@ -61,11 +61,11 @@ class Log:
 
     def _start_writer(self) -> None:
         lines, self._lines = list(self._lines), deque()
-        lost, self._lost = self._lost, 0
+        lost_count, self._lost_count = self._lost_count, 0
         try:
-            self._pid = fork(lambda: self._write(lines, lost))
+            self._pid = fork(lambda: self._write(lines, lost_count))
         except OSError:
-            self._lost = lost + len(lines)  # the fork failed: the next flush says how many
+            self._lost_count = lost_count + len(lines)  # the fork failed: the next flush says how many
             return
         try:
             self._pidfd = os.pidfd_open(self._pid)
@@ -85,19 +85,19 @@ class Log:
             os.close(self._pidfd)
         self._pidfd = -1
 
-    def _write(self, lines: list[tuple[float, str]], lost: int) -> None:
+    def _write(self, lines: list[tuple[float, str]], lost_count: int) -> None:
         """In the child: write the lines, with local times."""
         close_all()
         realtime.drop_priority()
         offset_s = time.clock_gettime(time.CLOCK_REALTIME) - self._clock()
-        times = [time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at + offset_s)) for at, _ in lines]
-        texts = [f"{stamp} {text}\n" for stamp, (_, text) in zip(times, lines)]
-        if lost:
-            texts.append(f"({lost} lines before were lost: the log could not be written)\n")
-        flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
-        file = os.open(self._path, flags, 0o640)
+        timestamps = [time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(at + offset_s)) for at, _ in lines]
+        log_lines = [f"{timestamp} {text}\n" for timestamp, (_, text) in zip(timestamps, lines)]
+        if lost_count:
+            log_lines.append(f"({lost_count} lines before were lost: the log could not be written)\n")
+        open_flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
+        file = os.open(self._path, open_flags, 0o640)
         if os.fstat(file).st_size > LOG_BYTES_MAX:
             os.rename(self._path, f"{self._path}.1")  # noqa: PTH104  # text, here as everywhere
-            file = os.open(self._path, flags, 0o640)
-        os.write(file, "".join(texts).encode("utf-8", "backslashreplace"))
+            file = os.open(self._path, open_flags, 0o640)
+        os.write(file, "".join(log_lines).encode("utf-8", "backslashreplace"))
         os.fdatasync(file)  # a reset may follow, and these lines say why

@@ -88,7 +88,7 @@ class GuardianLoop:
         self._conf: Optional[wire.Know] = None
         self._daemon: Optional[DaemonConnection] = None
         self._idle_awaited = False
-        self._unreported: deque[wire.Acted] = deque(maxlen=UNREPORTED_MAX)
+        self._unsent_reports: deque[wire.Acted] = deque(maxlen=UNREPORTED_MAX)
         self._stopped_cleanly: set[str] = set()
         # Services of the first order, until its renewal: a new daemon guards all stored services before
         # probing.
@@ -107,13 +107,13 @@ class GuardianLoop:
                 began_at = self._clock()
                 if self._should_exit():
                     return
-                self._turn(began_at)
+                self._run_once(began_at)
             except Exception as error:  # the top of the process: no error may cost a deadline
                 self._log.write(f"a turn of the guardian failed: {_format_error(error)}")
                 self._log.flush()
                 self._selector.select(_KILL_AGAIN_S)
 
-    def _turn(self, began_at: float) -> None:
+    def _run_once(self, began_at: float) -> None:
         self._server.read_all()
         wake_at = self._act(self._clock())
         if self._idle_awaited and not self._is_stopping and self._daemon is not None:
@@ -124,7 +124,7 @@ class GuardianLoop:
         if order is not None and order.services and began_at >= order.at(STOP_SHARE):
             poll_s = min(schedule.POLL_MAX_S, order.timeout_s / schedule.POLLS_PER_TIMEOUT)
             self._sleep(min(self._clock() - began_at, poll_s))
-        wake_times = [at for at in (wake_at, self._log.next_at()) if at is not None]
+        wake_times = [wake_time for wake_time in (wake_at, self._log.next_at()) if wake_time is not None]
         wait_s = max(0.0, min(wake_times) - self._clock()) if wake_times else None
         for key, _mask in self._selector.select(wait_s):
             key.data()
@@ -138,7 +138,7 @@ class GuardianLoop:
         if order is not None and order.services:
             if now < order.at(STOP_SHARE):
                 return False
-            if len(proven_stopped(self._memory, self._observe(order, now))) < len(order.services):
+            if len(proven_stopped(self._memory, self._observe_services(order, now))) < len(order.services):
                 return False
             self._report_gone([pair for pair in order.services if pair[0] in self._remaining])
         self._resetter.guard(None, now)
@@ -167,29 +167,29 @@ class GuardianLoop:
                 if now < order.at(KILL_SHARE):  # later the kill itself finds them, and comes first
                     self._scanner.record_new(svcnames)
             if now >= order.at(STOP_SHARE):
-                ended = (name for name, svc in self._inherited.items() if self._was_proven_stopped(svc))
-                self._stopped_cleanly.update(ended)
+                ended_names = (name for name, svc in self._inherited.items() if self._was_proven_stopped(svc))
+                self._stopped_cleanly.update(ended_names)
                 self._inherited = {}
-            observed = self._observe(order, now) if now >= order.at(STOP_SHARE) else {}
-            gone = proven_stopped(self._memory, observed)
-            self._memory, actions, next_at = schedule.next_actions(self._memory, observed, now)
+            observations = self._observe_services(order, now) if now >= order.at(STOP_SHARE) else {}
+            stopped_names = proven_stopped(self._memory, observations)
+            self._memory, actions, next_at = schedule.next_actions(self._memory, observations, now)
             self._begin_actions(order, actions, now)
-            self._notice.update(order, self._still_active, len(gone) == len(order.services), now)
+            self._notice.update(order, self._still_active, len(stopped_names) == len(order.services), now)
             for action in actions:
                 if isinstance(action, schedule.ResetNode):
-                    self._reset(action, order, now)
-            self._hung_reset.schedule(schedule.hung_reset_at(self._memory, gone, now))
-            remaining = [pair for pair in order.services if pair[0] not in gone]
-            self._report_gone([pair for pair in order.services if pair[0] in self._remaining & gone])
-            self._remaining = frozenset(service for service, _ in remaining)
-            levels = [self._memory.levels.get(service, Level.NOTHING) for service, _ in remaining]
+                    self._reset_node(action, order, now)
+            self._hung_reset.schedule(schedule.hung_reset_at(self._memory, stopped_names, now))
+            still_running = [pair for pair in order.services if pair[0] not in stopped_names]
+            self._report_gone([pair for pair in order.services if pair[0] in self._remaining & stopped_names])
+            self._remaining = frozenset(service for service, _ in still_running)
+            levels = [self._memory.levels.get(service, Level.NOTHING) for service, _ in still_running]
             if next_at is not None and not self._killing and all(level is Level.RESET for level in levels):
-                self._keep_stopping(remaining, now)
+                self._keep_stopping(still_running, now)
                 next_at = now + _REMAINS_POLL_S
             due_times.append(next_at)
-            dead_at = order.at(1.0) if remaining else None
+            dead_at = order.at(1.0) if still_running else None
         if self._killing:
-            self._kill(now)
+            self._kill_services(now)
             due_times.append(now + _KILL_AGAIN_S if self._killing else None)
         if self._conf is not None:
             self._stops.advance(self._conf)
@@ -208,21 +208,21 @@ class GuardianLoop:
 
     def _report_gone(self, services: Sequence[tuple[str, str]]) -> None:
         """Report services that ended without a successful stop, since the daemon distrusts a failed stop."""
-        for service, svcname in services:  # its checks may read stale files, or be missing
+        for service, svcname in services:  # status checks may read stale files, or be missing
             self._record_stopped(svcname, service in self._stopped_cleanly)
         names = tuple(service for service, _ in services if service not in self._stopped_cleanly)
         if names:
             self._report(names, f"the guardian finds nothing left of {describe(names)}")
 
     def _begin_actions(self, order: GuardOrder, actions: Sequence[object], now: float) -> None:
-        stops = [action for action in actions if isinstance(action, schedule.StopInstance)]
+        stop_actions = [action for action in actions if isinstance(action, schedule.StopInstance)]
         kills = {action.service: action for action in actions if isinstance(action, schedule.KillInstance)}
         age_s = now - order.at(0.0)
-        if stops:
-            services = tuple(action.service for action in stops)
+        if stop_actions:
+            services = tuple(action.service for action in stop_actions)
             text = f"not renewed for {age_s:.1f} s of {order.timeout_s:g} s: the guardian stops "
             self._report(services, f"{text}{describe(services)}", alarm=True)
-            for action in stops:
+            for action in stop_actions:
                 self._stops.add(action.service, action.svcname, _STOP_AGAIN_S)
         if kills:
             text = f"not ended {age_s:.1f} s of {order.timeout_s:g} s after the last renewal: the guardian "
@@ -231,11 +231,11 @@ class GuardianLoop:
             self._killing.update(kills)
             self._kill_done_by = now + (schedule.RESET_SHARE - KILL_SHARE) * order.timeout_s / 3
 
-    def _kill(self, now: float) -> None:
+    def _kill_services(self, now: float) -> None:
         """Kill the services' processes until none is left, then stop their other resources."""
-        found = self._scanner.kill(frozenset(action.svcname for action in self._killing.values()))
+        survivors = self._scanner.kill(frozenset(action.svcname for action in self._killing.values()))
         for service, action in list(self._killing.items()):
-            left = found.get(action.svcname, ())
+            left = survivors.get(action.svcname, ())
             if left and now < self._kill_done_by:
                 continue
             if left:
@@ -244,13 +244,13 @@ class GuardianLoop:
             if action.then_stops:
                 self._stops.add(service, action.svcname, _STOP_AGAIN_S)
 
-    def _keep_stopping(self, remaining: Sequence[tuple[str, str]], now: float) -> None:
+    def _keep_stopping(self, still_running: Sequence[tuple[str, str]], now: float) -> None:
         """Keep stopping services after a reset has failed to happen."""
-        self._scanner.kill(frozenset(svcname for _, svcname in remaining), with_stops=False)
+        self._scanner.kill(frozenset(svcname for _, svcname in still_running), with_stops=False)
         if now < self._stop_again_at or self._stops.busy:
             return
         self._stop_again_at = now + _STOP_AGAIN_S
-        for service, svcname in remaining:
+        for service, svcname in still_running:
             self._stops.add(service, svcname, _STOP_AGAIN_S)
 
     def _on_stop_finished(self, end: StopResult) -> None:
@@ -265,23 +265,23 @@ class GuardianLoop:
         text = f"the guardian's stop action of {end.service} {how} after {end.took_s:.1f} s{output}"
         self._report((end.service,), text, alarm=True)
 
-    def _reset(self, action: schedule.ResetNode, order: GuardOrder, now: float) -> None:
-        previous = self._still_active  # the next scan omits services that are being killed
-        gone = proven_stopped(self._memory, self._observe(order, now))
-        held = {
-            service: self._still_active.get(service) or previous.get(service, ())
+    def _reset_node(self, action: schedule.ResetNode, order: GuardOrder, now: float) -> None:
+        previous_active = self._still_active  # the next scan omits services that are being killed
+        stopped_names = proven_stopped(self._memory, self._observe_services(order, now))
+        active_holdings = {
+            service: self._still_active.get(service) or previous_active.get(service, ())
             for service in action.services
-            if service not in gone
+            if service not in stopped_names
         }
-        if not held:
+        if not active_holdings:
             return  # everything has stopped since the last scan
-        reason_text = reset_reason(order, held, now)
-        outcome = self._resetter.reset(f"{reason_text}: reset")
-        self._report(action.services, f"{reason_text}: {outcome}", alarm=True)
+        reason_text = reset_reason(order, active_holdings, now)
+        reset_outcome = self._resetter.reset(f"{reason_text}: reset")
+        self._report(action.services, f"{reason_text}: {reset_outcome}", alarm=True)
 
     # -- what is left ---------------------------------------------------------------------------------
 
-    def _observe(self, order: GuardOrder, now: float) -> dict[str, schedule.Observation]:
+    def _observe_services(self, order: GuardOrder, now: float) -> dict[str, schedule.Observation]:
         to_scan = {
             service: svcname
             for service, svcname in order.services
@@ -292,18 +292,18 @@ class GuardianLoop:
                 or self._stops.is_stopping(service)
             )
         }
-        remains = self._scanner.scan(frozenset(to_scan.values()), order.at(KILL_SHARE)) if to_scan else {}
-        seen: dict[str, schedule.Observation] = {}
+        remains_of = self._scanner.scan(frozenset(to_scan.values()), order.at(KILL_SHARE)) if to_scan else {}
+        observations: dict[str, schedule.Observation] = {}
         self._still_active = {}
         for service, svcname in to_scan.items():
-            scan, was_stopped = remains[svcname], service in self._stopped_cleanly
+            scan, was_stopped = remains_of[svcname], service in self._stopped_cleanly
             busy = scan.has_stop_action or self._stops.is_stopping(service)
             is_active, is_visible = bool(scan.active), not scan.unknown
-            seen[service] = schedule.Observation(scan.alive, is_active, busy, was_stopped, is_visible)
-            unseen = () if was_stopped or now < order.at(schedule.ABORT_SHARE) else scan.unknown
-            if scan.active or unseen:
-                self._still_active[service] = (*scan.active, *unseen)
-        return seen
+            observations[service] = schedule.Observation(scan.alive, is_active, busy, was_stopped, is_visible)
+            unverified = () if was_stopped or now < order.at(schedule.ABORT_SHARE) else scan.unknown
+            if scan.active or unverified:
+                self._still_active[service] = (*scan.active, *unverified)
+        return observations
 
     # -- requests of the daemon -----------------------------------------------------------------------
 
@@ -319,31 +319,31 @@ class GuardianLoop:
     def _handle_request(self, connection: DaemonConnection, request: wire.Request) -> wire.Answer:
         """Process a request; an invalid one raises WireError, and changes nothing."""
         if isinstance(request, wire.Hello):
-            return self._greet(connection)
+            return self._greet_daemon(connection)
         if connection is not self._daemon:
             raise wire.WireError("no hello yet", request.number)
-        self._unreported.clear()  # only now: a daemon that hung and was killed has not read the reports
+        self._unsent_reports.clear()  # only now: a daemon that hung and was killed has not read the reports
         if isinstance(request, wire.Know):
-            self._configure(request)
+            self._apply_config(request)
         elif isinstance(request, wire.Ordered):
             self._apply_order(request.order)
         else:
-            self._apply_order(self._renewal(request))
+            self._apply_order(self._renewed_order(request))
         return wire.Done(request.number)
 
-    def _greet(self, connection: DaemonConnection) -> wire.Greeting:
+    def _greet_daemon(self, connection: DaemonConnection) -> wire.Greeting:
         """Accept a daemon's hello and disconnect the previous daemon; only the newest is obeyed."""
-        previous, self._daemon = self._daemon, connection
+        old_connection, self._daemon = self._daemon, connection
         self._await_daemon_until = 0.0
-        if previous is not None and previous is not connection:
-            self._server.close(previous)
+        if old_connection is not None and old_connection is not connection:
+            self._server.close(old_connection)
         self._processes.spare(connection.pid)
         self._log.write(f"the daemon, process {connection.pid}, is connected")
         self._idle_awaited = self._is_stopping
-        unreported = tuple(self._unreported)
-        return wire.Greeting(os.getpid(), self._release, self._memory.order, unreported, self._idle_awaited)
+        unsent = tuple(self._unsent_reports)
+        return wire.Greeting(os.getpid(), self._release, self._memory.order, unsent, self._idle_awaited)
 
-    def _configure(self, config: wire.Know) -> None:
+    def _apply_config(self, config: wire.Know) -> None:
         if config.reset not in {kind.value for kind in ResetKind}:
             raise wire.WireError(f"reset: '{config.reset}' is no way to reset a node", config.number)
         if not config.stop:
@@ -351,7 +351,7 @@ class GuardianLoop:
         self._conf = config
         self._resetter.configure(ResetKind(config.reset), config.watchdog)
 
-    def _renewal(self, request: wire.Renewed) -> GuardOrder:
+    def _renewed_order(self, request: wire.Renewed) -> GuardOrder:
         order = self._memory.order
         if order is None:
             raise wire.WireError("there is no order to renew", request.number)
@@ -363,19 +363,19 @@ class GuardianLoop:
         is_renewed = old is not None and old.services is order.services and order.until > old.until
         if is_renewed and not (was_stopping or self._stopped_cleanly or self._inherited or self._is_stopping):
             return  # the common case: each heartbeat of a node that runs a service
-        unchanged = {name for name, _ in order.services} if old is not None else set()
+        unchanged_names = {name for name, _ in order.services} if old is not None else set()
         if old is None or order.until > old.until:
             if was_stopping:
                 self._log.write("the daemon has renewed its order: nothing more is ended")
             self._notice.cancel("the daemon has renewed its order")
-            unchanged = set()
+            unchanged_names = set()
         if not order.services:
             self._notice.cancel("the daemon has ended it")
-        self._stopped_cleanly &= unchanged
-        self._inherited = dict(order.services) if old is None else self._inherited if unchanged else {}
-        for name in [name for name in self._killing if name not in unchanged]:
+        self._stopped_cleanly &= unchanged_names
+        self._inherited = dict(order.services) if old is None else self._inherited if unchanged_names else {}
+        for name in [name for name in self._killing if name not in unchanged_names]:
             del self._killing[name]
-        self._stops.drop_waiting(unchanged)
+        self._stops.drop_waiting(unchanged_names)
         if old is not None and not self._idle_awaited:  # a new daemon has not stopped anything yet
             self._stops.cancel(_stopped_by_daemon(old, order))
         if old is None or old.services != order.services:
@@ -387,10 +387,10 @@ class GuardianLoop:
 
     def _report(self, services: tuple[str, ...], text: str, alarm: bool = False) -> None:
         self._log.write(text)
-        acted = wire.Acted(services, text, alarm)
-        self._unreported.append(acted)
+        action_report = wire.Acted(services, text, alarm)
+        self._unsent_reports.append(action_report)
         if self._daemon is not None:
-            self._server.answer(self._daemon, acted)
+            self._server.answer(self._daemon, action_report)
 
     def _on_closed(self, connection: DaemonConnection) -> None:
         if connection is self._daemon:
@@ -400,19 +400,19 @@ class GuardianLoop:
 
 def _format_error(error: BaseException) -> str:
     """Format an exception and its traceback without reading source files from disk."""
-    frames = []
+    frame_texts = []
     trace = error.__traceback__
     while trace is not None:
         code = trace.tb_frame.f_code
-        frames.append(f"{code.co_filename.rpartition('/')[2]}:{trace.tb_lineno} {code.co_name}")
+        frame_texts.append(f"{code.co_filename.rpartition('/')[2]}:{trace.tb_lineno} {code.co_name}")
         trace = trace.tb_next
-    return f"{type(error).__name__}: {error} at {' < '.join(reversed(frames))}"
+    return f"{type(error).__name__}: {error} at {' < '.join(reversed(frame_texts))}"
 
 
-def _stopped_by_daemon(previous: GuardOrder, order: GuardOrder) -> frozenset[str]:
+def _stopped_by_daemon(old_order: GuardOrder, order: GuardOrder) -> frozenset[str]:
     """Return the services that the daemon has stopped itself, judging by its new order."""
-    named = {name for name, _ in order.services}
-    ended = {name for name, _ in previous.services if name not in named}
-    if order.until > previous.until:
-        ended |= set(previous.ending) - set(order.ending)
-    return frozenset(ended)
+    ordered_names = {name for name, _ in order.services}
+    ended_names = {name for name, _ in old_order.services if name not in ordered_names}
+    if order.until > old_order.until:
+        ended_names |= set(old_order.ending) - set(order.ending)
+    return frozenset(ended_names)

@@ -45,27 +45,27 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
     The arguments are the root directory, the descriptor of a pipe that receives `READY` or an error text, and
     `supervisor.ARGV_TAG`.
     """
-    root_path, descriptor, _known_by = sys.argv[1:] if arguments is None else arguments
-    root, ready_fd = Root(Path(root_path)), int(descriptor)
+    root_path, ready_fd_arg, _known_by = sys.argv[1:] if arguments is None else arguments
+    root, ready_fd = Root(Path(root_path)), int(ready_fd_arg)
     if os.fork():
         return 0  # the daemon reaps this parent, so the guardian is not its child
     try:
-        lock = take_lock(root)
-        listener = listen(root) if lock is not None else None
+        lock_fds = take_lock(root)
+        listener = listen(root) if lock_fds is not None else None
     except OSError as error:
         os.write(ready_fd, f"{error.filename or root.guardian_socket}: {error.strerror}".encode())
         return 1
     if listener is None:
         os.write(ready_fd, f"another guardian, process {lock_holder(root)}, runs already".encode())
         return 1
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGPIPE):
-        signal.signal(number, signal.SIG_IGN)
+    for signum in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGPIPE):
+        signal.signal(signum, signal.SIG_IGN)
     selector = selectors.DefaultSelector()
     log = Log(selector, str(root.log / "guardian.log"), boottime)
     loop = GuardianLoop(listener, selector, _build_parts(root, log, selector), boottime)
     detach()
-    granted = realtime.become_realtime(PRIORITY)
-    log.write(f"the guardian of {root.top} begins, process {os.getpid()}, release {__version__}; {granted}")
+    rt_grants = realtime.become_realtime(PRIORITY)
+    log.write(f"the guardian of {root.top} begins, process {os.getpid()}, release {__version__}; {rt_grants}")
     os.write(ready_fd, READY)
     os.close(ready_fd)
     loop.run()
@@ -80,13 +80,13 @@ def _build_parts(root: Root, log: Log, selector: selectors.BaseSelector) -> Guar
     under_root = root.top != Path("/")
     has_scopes = not under_root and Path("/run/systemd/system").is_dir()
 
-    runtime = str(root.run)
+    run_dir = str(root.run)
     processes = ServiceProcesses(
-        str(root.top), str(root.locks), has_scopes, runtime=runtime, earlier_locks=str(root.legacy_locks)
+        str(root.top), str(root.locks), has_scopes, runtime=run_dir, earlier_locks=str(root.legacy_locks)
     )
     return GuardianParts(
         processes=processes,
-        holdings=NodeHoldings(runtime=runtime),
+        holdings=NodeHoldings(runtime=run_dir),
         resetter=Resetter(under_root, Machine()),
         log=log,
         make_stops=lambda on_finished: Stops(root.top, selector, on_finished, boottime),
@@ -98,13 +98,13 @@ def _build_parts(root: Root, log: Log, selector: selectors.BaseSelector) -> Guar
 
 
 def take_lock(root: Root) -> Optional[int]:
-    lock = lock_singleton(root.guardian_lock)
-    if lock is None:
+    lock_fds = lock_singleton(root.guardian_lock)
+    if lock_fds is None:
         return None
-    descriptor = lock[0]
-    os.ftruncate(descriptor, 0)
-    os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
-    return descriptor
+    lock_fd = lock_fds[0]
+    os.ftruncate(lock_fd, 0)
+    os.pwrite(lock_fd, f"{os.getpid()}\n".encode(), 0)
+    return lock_fd
 
 
 def lock_holder(root: Root) -> int:
@@ -128,10 +128,10 @@ def listen(root: Root) -> socket.socket:
 def detach() -> None:
     """Detach from the daemon: change to /, and redirect the standard streams to /dev/null."""
     os.chdir("/")
-    null = os.open(os.devnull, os.O_RDWR)
-    for descriptor in (0, 1, 2):
-        os.dup2(null, descriptor)
-    os.close(null)
+    devnull_fd = os.open(os.devnull, os.O_RDWR)
+    for stdio_fd in (0, 1, 2):
+        os.dup2(devnull_fd, stdio_fd)
+    os.close(devnull_fd)
 
 
 if __name__ == "__main__":

@@ -37,8 +37,8 @@ ROUNDS_MAX = 4  # searches for newly forked processes before the kill
 _ROOT_PREFIX = f"{ownership.ROOT_TAG}=".encode()
 _USER_SLICE = "/user.slice/"  # any user can create groups there, with any name
 # How an engine's control groups name a container, with any cgroup manager.
-_CONTAINER = re.compile(r"[0-9a-f]{64}")
-_SCOPE = re.compile(r"/opensvc-(.+)-\d+\.scope(?:/|$)", re.MULTILINE)
+_CONTAINER_ID = re.compile(r"[0-9a-f]{64}")
+_SCOPE_PATTERN = re.compile(r"/opensvc-(.+)-\d+\.scope(?:/|$)", re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -74,75 +74,75 @@ class ServiceProcesses:
 
     def __post_init__(self) -> None:
         self._locks = [folder.rstrip("/") for folder in (self.lock_directory, self.earlier_locks) if folder]
-        self._spared: Optional[Process] = None
+        self._spared_daemon: Optional[Process] = None
         self._tags = TagReader(self.runtime)
-        self._declared: Mapping[str, Sequence[Holding]] = {}
+        self._holdings_by_name: Mapping[str, Sequence[Holding]] = {}
         self._container_ids: Mapping[Holding, Sequence[str]] = {}
 
-    def track(self, declared: Mapping[str, Sequence[Holding]], ids: Mapping[Holding, Sequence[str]]) -> None:
+    def track(self, holdings: Mapping[str, Sequence[Holding]], ids: Mapping[Holding, Sequence[str]]) -> None:
         """Take what each service declares, and the ids of the declared containers."""
-        self._declared, self._container_ids = declared, ids
+        self._holdings_by_name, self._container_ids = holdings, ids
 
     def spare(self, pid: int) -> None:
         """Protect the daemon, which has this pid, and its own helper processes from being killed."""
-        self._spared = read_pid(pid)
+        self._spared_daemon = read_pid(pid)
 
     def find(self, svcnames: frozenset[str]) -> Members:
         processes = {pid: p for pid, p in self.list_all().items() if p.alive}
-        spared = {1, os.getpid()}
-        daemon = self._spared
-        current = processes.get(daemon.pid) if daemon is not None else None
-        if daemon is not None and current is not None and current.started_ticks == daemon.started_ticks:
-            spared.add(daemon.pid)
-        found: dict[int, ServiceProcess] = {}
-        holders = self._lock_holders(processes)
-        declared = [(item, name) for name in svcnames for item in self._declared.get(name, ())]
-        units = {item.name: name for item, name in declared if item.kind in UNIT_HOLDINGS}
-        containers = {cid: name for item, name in declared for cid in self._container_ids.get(item, ())}
+        spared_pids = {1, os.getpid()}
+        daemon = self._spared_daemon
+        daemon_now = processes.get(daemon.pid) if daemon is not None else None
+        if daemon is not None and daemon_now is not None and daemon_now.started_ticks == daemon.started_ticks:
+            spared_pids.add(daemon.pid)
+        owned_by_pid: dict[int, ServiceProcess] = {}
+        lock_holders = self._lock_holders(processes)
+        holdings = [(holding, name) for name in svcnames for holding in self._holdings_by_name.get(name, ())]
+        units = {holding.name: name for holding, name in holdings if holding.kind in UNIT_HOLDINGS}
+        containers = {cid: name for holding, name in holdings for cid in self._container_ids.get(holding, ())}
         containers.update(self._noted_containers(svcnames))
-        helpers = node_helpers(processes)
+        helper_pids = node_helpers(processes)
         self._tags.reload()
-        for pid in processes.keys() - spared:
-            owner = None if pid in helpers else self._owner_by_tag(processes[pid], holders.get(pid))
+        for pid in processes.keys() - spared_pids:
+            owner = None if pid in helper_pids else self._owner_by_tag(processes[pid], lock_holders.get(pid))
             if owner is None and (self.has_scopes or containers or units):
-                owner = self._owner_by_cgroup(pid, svcnames, containers, units, pid not in helpers)
+                owner = self._owner_by_cgroup(pid, svcnames, containers, units, pid not in helper_pids)
             if owner is not None:
-                found[pid] = ServiceProcess(processes[pid], *owner)
-        for item, name in declared:
-            for process in machine_processes(item.name) if item.kind is HoldingKind.MACHINE else ():
-                found.setdefault(process.pid, ServiceProcess(process, name, False, None))
-        _add_descendants(found, processes, spared | helpers)
-        return _by_service(member for member in found.values() if member.svcname in svcnames)
+                owned_by_pid[pid] = ServiceProcess(processes[pid], *owner)
+        for holding, name in holdings:
+            for process in machine_processes(holding.name) if holding.kind is HoldingKind.MACHINE else ():
+                owned_by_pid.setdefault(process.pid, ServiceProcess(process, name, False, None))
+        _add_descendants(owned_by_pid, processes, spared_pids | helper_pids)
+        return _by_service(member for member in owned_by_pid.values() if member.svcname in svcnames)
 
     def kill(self, svcnames: frozenset[str], with_stops: bool = True) -> Members:
         """Kill all processes of these services; those of stop actions only if `with_stops` is set."""
-        units = units_of(holding for name in svcnames for holding in self._declared.get(name, ()))
+        units = units_of(holding for name in svcnames for holding in self._holdings_by_name.get(name, ()))
         withdraw(self.runtime, units)
-        stopped: dict[tuple[int, int], ServiceProcess] = {}
+        paused_by_id: dict[tuple[int, int], ServiceProcess] = {}
         for _ in range(ROUNDS_MAX):
             members = self.find(svcnames)
-            targets = (m for group in members.values() for m in group if with_stops or not m.is_stop)
-            new = [member for member in targets if _identity(member) not in stopped]
-            for member in new:
-                stopped[_identity(member)] = member
+            target_members = (m for group in members.values() for m in group if with_stops or not m.is_stop)
+            new_members = [member for member in target_members if _process_key(member) not in paused_by_id]
+            for member in new_members:
+                paused_by_id[_process_key(member)] = member
                 self.send(member.process, signal.SIGSTOP)
-            if not new:
+            if not new_members:
                 break
-        for member in stopped.values():
+        for member in paused_by_id.values():
             self.send(member.process, signal.SIGKILL)
         withdraw(self.runtime, units)  # a status may have permitted a unit whose processes still lived
-        return _by_service(stopped.values())
+        return _by_service(paused_by_id.values())
 
     # -- tags -------------------------------------------------------------------------------------
 
-    def _owner_by_tag(self, process: Process, lock: Optional[str]) -> Optional[_Ownership]:
+    def _owner_by_tag(self, process: Process, lock_owner: Optional[str]) -> Optional[_Ownership]:
         """Return a process's service and resource, and whether it belongs to a stop action."""
         lines = bytes_of(f"/proc/{process.pid}/environ").split(b"\0")
-        tag = self._tags.from_environment(process.pid, lines, self.top)
-        if tag is not None:
-            return tag.svcname, tag.by_stop, tag.rid
-        if lock is not None:
-            return lock, process.name.startswith(f"{ownership.STOP_ACTION}:"), None
+        process_tag = self._tags.from_environment(process.pid, lines, self.top)
+        if process_tag is not None:
+            return process_tag.svcname, process_tag.by_stop, process_tag.rid
+        if lock_owner is not None:
+            return lock_owner, process.name.startswith(f"{ownership.STOP_ACTION}:"), None
         is_foreign_root = any(line.startswith(_ROOT_PREFIX) for line in lines)
         lasting_tag = None if is_foreign_root else self._tags.from_timer_slack(process.pid)
         return None if lasting_tag is None else (lasting_tag.svcname, lasting_tag.by_stop, lasting_tag.rid)
@@ -156,13 +156,13 @@ class ServiceProcesses:
         with_scopes: bool,
     ) -> Optional[_Ownership]:
         """Return a process's service by its control group."""
-        group = bytes_of(f"/proc/{pid}/cgroup").decode(errors="replace")
-        owner = next((found for line in group.splitlines() if (found := owner_of(line, units))), "")
-        if not owner and _USER_SLICE not in group:
-            scope = _SCOPE.search(group) if self.has_scopes and with_scopes else None
+        cgroup_text = bytes_of(f"/proc/{pid}/cgroup").decode(errors="replace")
+        owner = next((svcname for line in cgroup_text.splitlines() if (svcname := owner_of(line, units))), "")
+        if not owner and _USER_SLICE not in cgroup_text:
+            scope = _SCOPE_PATTERN.search(cgroup_text) if self.has_scopes and with_scopes else None
             if scope is not None:
                 return next((name for name in svcnames if scope_part(name) == scope.group(1)), "?"), False, ""
-            owner = service_of_group(group, containers)
+            owner = service_of_group(cgroup_text, containers)
         return (owner, False, None) if owner else None
 
     def _noted_containers(self, svcnames: frozenset[str]) -> Iterator[tuple[str, str]]:
@@ -170,9 +170,9 @@ class ServiceProcesses:
         # Release 0.2.0 also noted containers by guessing: with a rid as content, or for a whole script.
         for name in svcnames if self.runtime else ():
             folder = ownership.container_notes(self.runtime, name)
-            for note in () if WHOLE_SCRIPT in self._declared.get(name, ()) else names_in(folder):
-                if b"#" not in bytes_of(folder / note):
-                    yield note, name
+            for note_name in () if WHOLE_SCRIPT in self._holdings_by_name.get(name, ()) else names_in(folder):
+                if b"#" not in bytes_of(folder / note_name):
+                    yield note_name, name
 
     def _lock_holders(self, processes: Processes) -> dict[int, str]:
         """Map pids to the services whose lock they hold, taken by them or by a possibly dead ancestor."""
@@ -181,16 +181,16 @@ class ServiceProcesses:
         return {pid: svcname for pid in pids if (svcname := self._locked_service(pid))}
 
     def _locked_service(self, pid: int) -> str:
-        for _link, target in open_files(pid):
-            folder, _, file = target.rpartition("/")
+        for _link, link_target in open_files(pid):
+            folder, _, file = link_target.rpartition("/")
             if folder in self._locks:
                 return file[1 : -len(".begun")] if file.startswith(".") and file.endswith(".begun") else file
         return ""
 
 
-def service_of_group(group: str, containers: Mapping[str, str]) -> str:
+def service_of_group(cgroup_path: str, containers: Mapping[str, str]) -> str:
     """Return the service of the container to which a process's control group belongs."""
-    return next((containers[found] for found in _CONTAINER.findall(group) if found in containers), "")
+    return next((containers[cid] for cid in _CONTAINER_ID.findall(cgroup_path) if cid in containers), "")
 
 
 def flock_holders(text: str) -> frozenset[int]:
@@ -199,25 +199,25 @@ def flock_holders(text: str) -> frozenset[int]:
     return frozenset(int(row[4]) for row in rows if len(row) > 4 and row[1] == "FLOCK" and row[4].isdigit())
 
 
-def _add_descendants(found: dict[int, ServiceProcess], processes: Processes, spared: set[int]) -> None:
-    children: dict[int, list[Process]] = {}
+def _add_descendants(owned_by_pid: dict[int, ServiceProcess], processes: Processes, spared: set[int]) -> None:
+    children_by_pid: dict[int, list[Process]] = {}
     for process in processes.values():
-        children.setdefault(process.parent, []).append(process)
-    pending = list(found.values())
-    while pending:
-        parent = pending.pop()
-        for child in children.get(parent.process.pid, ()):
-            if child.pid not in found and child.pid not in spared:
-                found[child.pid] = member = replace(parent, process=child)
-                pending.append(member)
+        children_by_pid.setdefault(process.parent, []).append(process)
+    to_visit = list(owned_by_pid.values())
+    while to_visit:
+        parent = to_visit.pop()
+        for child in children_by_pid.get(parent.process.pid, ()):
+            if child.pid not in owned_by_pid and child.pid not in spared:
+                owned_by_pid[child.pid] = member = replace(parent, process=child)
+                to_visit.append(member)
 
 
 def _by_service(members: Iterable[ServiceProcess]) -> Members:
-    groups: dict[str, list[ServiceProcess]] = {}
+    by_service: dict[str, list[ServiceProcess]] = {}
     for member in members:
-        groups.setdefault(member.svcname, []).append(member)
-    return {svcname: tuple(group) for svcname, group in groups.items()}
+        by_service.setdefault(member.svcname, []).append(member)
+    return {svcname: tuple(group) for svcname, group in by_service.items()}
 
 
-def _identity(member: ServiceProcess) -> tuple[int, int]:
+def _process_key(member: ServiceProcess) -> tuple[int, int]:
     return member.process.pid, member.process.started_ticks

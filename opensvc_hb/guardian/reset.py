@@ -134,18 +134,18 @@ class Resetter:
             outcomes.append(self._reset_by_sysrq(why, b"c" if crashes else b"b"))
         return "; ".join(outcomes) or f"the node is not reset: the watchdog {self._watchdog.path} is not open"
 
-    def reset_now(self, why: str) -> None:
+    def reset_now(self, reason: str) -> None:
         """Reset the node without the watchdog, which acts by itself if the guardian does not feed it."""
         if self.refusal():
             return
         if self._kind is ResetKind.PROCESS1:
             self._reset_by_process_1()
         elif self._kind is not ResetKind.WATCHDOG:
-            self._reset_by_sysrq(why, b"b")
+            self._reset_by_sysrq(reason, b"b")
 
-    def _reset_by_sysrq(self, why: str, command: bytes) -> str:
+    def _reset_by_sysrq(self, reason: str, command: bytes) -> str:
         with contextlib.suppress(OSError):  # a failed log line must not prevent the reset
-            self._machine.write("/dev/kmsg", f"<2>opensvc-hb: {why}\n".encode())
+            self._machine.write("/dev/kmsg", f"<2>opensvc-hb: {reason}\n".encode())
         try:
             self._machine.write("/proc/sysrq-trigger", command)
         except OSError as error:

@@ -32,14 +32,14 @@ class HungGuardianReset:
         self._pid = 0
         self._reset_at: Optional[float] = None
 
-    def schedule(self, at: Optional[float]) -> None:
-        """Schedule a reset of the node at time `at`, replacing any earlier schedule; None cancels it."""
-        if at == self._reset_at:
+    def schedule(self, reset_at: Optional[float]) -> None:
+        """Schedule a reset of the node at `reset_at`, replacing any earlier schedule; None cancels it."""
+        if reset_at == self._reset_at:
             return
         self._kill_child()
-        self._reset_at = at
-        if at is not None and not self._resetter.refusal():
-            guardian_pid, due_at = os.getpid(), max(at, self._clock() + FIRST_CHECK_LIMIT_S)
+        self._reset_at = reset_at
+        if reset_at is not None and not self._resetter.refusal():
+            guardian_pid, due_at = os.getpid(), max(reset_at, self._clock() + FIRST_CHECK_LIMIT_S)
             self._pid = fork(lambda: self._wait(due_at, guardian_pid))
 
     def _kill_child(self) -> None:
@@ -48,11 +48,11 @@ class HungGuardianReset:
             os.waitpid(self._pid, 0)
             self._pid = 0
 
-    def _wait(self, at: float, guardian_pid: int) -> None:
+    def _wait(self, reset_at: float, guardian_pid: int) -> None:
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)  # the next guardian forks its own
         close_all()
         while os.getppid() == guardian_pid:
-            left_s = at - self._clock()
+            left_s = reset_at - self._clock()
             if left_s <= 0.0:
                 self._resetter.reset_now("the guardian hangs, and something may be held here: reset")
                 return

@@ -22,7 +22,7 @@ CONNECTIONS_MAX = 8
 # Much shorter than `guardian/supervisor.ANSWER_WITHIN_S`, after which an unanswered daemon kills us.
 ACCEPT_PAUSE_S = 0.1
 _UNSENT_BYTES_MAX = 1 << 20
-_CREDENTIALS = struct.Struct("3i")
+_UCRED_STRUCT = struct.Struct("3i")
 
 
 class DaemonConnection(Channel):
@@ -47,7 +47,7 @@ class GuardianServer:
         self._connections: list[DaemonConnection] = []
         self.next_at: Optional[float] = None  # when `resume_accepting` is due; None while we accept
         self.listener.setblocking(False)
-        self.selector.register(self.listener, selectors.EVENT_READ, self._accept)
+        self.selector.register(self.listener, selectors.EVENT_READ, self._accept_daemon)
 
     @property
     def has_connections(self) -> bool:
@@ -56,7 +56,7 @@ class GuardianServer:
     def resume_accepting(self, now: float) -> None:
         if self.next_at is not None and now >= self.next_at:
             self.next_at = now + ACCEPT_PAUSE_S  # in case `register` fails too
-            self.selector.register(self.listener, selectors.EVENT_READ, self._accept)
+            self.selector.register(self.listener, selectors.EVENT_READ, self._accept_daemon)
             self.next_at = None
 
     def read_all(self) -> None:
@@ -66,7 +66,7 @@ class GuardianServer:
     def answer(self, connection: DaemonConnection, answer: Answer) -> None:
         """Send an answer; the part that the socket does not accept at once is sent later."""
         connection.send_lines(encode(answer))
-        self._flush(connection)
+        self._flush_answers(connection)
 
     def close(self, connection: DaemonConnection) -> None:
         if connection not in self._connections:
@@ -76,7 +76,7 @@ class GuardianServer:
         connection.close()
         self.on_closed(connection)
 
-    def _accept(self) -> None:
+    def _accept_daemon(self) -> None:
         try:
             sock, _ = self.listener.accept()
         except (BlockingIOError, ConnectionError):
@@ -86,8 +86,8 @@ class GuardianServer:
             self.selector.unregister(self.listener)
             self.next_at = self.clock() + ACCEPT_PAUSE_S
             return
-        credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-        pid, user, _group = _CREDENTIALS.unpack(credentials)
+        credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED_STRUCT.size)
+        pid, user, _group = _UCRED_STRUCT.unpack(credentials)
         if user not in (0, os.geteuid()) or len(self._connections) >= CONNECTIONS_MAX:
             sock.close()
             return
@@ -109,7 +109,7 @@ class GuardianServer:
             elif not lines and connection.unread_bytes == unread_bytes:
                 return
 
-    def _flush(self, connection: DaemonConnection) -> None:
+    def _flush_answers(self, connection: DaemonConnection) -> None:
         if connection not in self._connections:
             return
         connection.flush()  # a broken connection stays open here: its last orders may still be unread
@@ -122,4 +122,4 @@ class GuardianServer:
 
     def _on_ready(self, connection: DaemonConnection) -> None:
         self._read(connection)
-        self._flush(connection)
+        self._flush_answers(connection)

@@ -52,40 +52,40 @@ class RemainsScanner:
 
         With `query_engines`, the engines are asked again for the containers.
         """
-        shared = {
+        shared_held = {
             holding
             for name, items in declared.items()
-            if name not in svcnames and any(each.kind is HoldingKind.PULLED_UNIT for each in items)
+            if name not in svcnames and any(entry.kind is HoldingKind.PULLED_UNIT for entry in items)
             for holding in (items if self.is_started(name) else ())
             if holding.kind in (HoldingKind.PULLED_UNIT, *CONTAINER_KINDS)
         }
         self._declared = {
-            name: tuple(holding for holding in declared.get(name) or _UNKNOWN if holding not in shared)
+            name: tuple(holding for holding in declared.get(name) or _UNKNOWN if holding not in shared_held)
             for name in svcnames
         }
         wanted = [item for items in self._declared.values() for item in items if item.kind in CONTAINER_KINDS]
         self.containers.begin(wanted if query_engines else ())
-        ids = {holding: [each.id for each in found] for holding, found in self.containers.answer.items()}
+        ids = {holding: [entry.id for entry in found] for holding, found in self.containers.answer.items()}
         self.processes.track(self._declared, ids)
 
     def record_new(self, svcnames: frozenset[str]) -> None:
         """For services that are not known yet, find out which resources have processes."""
-        new = svcnames - self._started_rids.keys()
-        if new:
-            self._started_rids.update(dict.fromkeys(new, frozenset()))
-            self._record_rids(self.processes.find(new))
+        new_svcnames = svcnames - self._started_rids.keys()
+        if new_svcnames:
+            self._started_rids.update(dict.fromkeys(new_svcnames, frozenset()))
+            self._record_rids(self.processes.find(new_svcnames))
 
     def kill(self, svcnames: frozenset[str], with_stops: bool = True) -> Members:
         """Kill the processes of these services, and return them."""
-        found = self.processes.kill(svcnames, with_stops)
-        self._record_rids(found)
-        for svcname, members in found.items():
+        members_by_name = self.processes.kill(svcnames, with_stops)
+        self._record_rids(members_by_name)
+        for svcname, members in members_by_name.items():
             if not all(member.is_stop for member in members):
                 self._killed_at[svcname] = self.clock()
-        return found
+        return members_by_name
 
-    def _record_rids(self, found: Members) -> None:
-        for svcname, members in found.items():
+    def _record_rids(self, members_by_name: Members) -> None:
+        for svcname, members in members_by_name.items():
             rids = {member.rid for member in members if not member.is_stop and member.rid is not None}
             self._started_rids[svcname] = self._started_rids.get(svcname, frozenset()) | rids
 
@@ -95,22 +95,22 @@ class RemainsScanner:
 
     def scan(self, svcnames: frozenset[str], since: float) -> dict[str, Remains]:
         """Return what is left of these services; an engine's answer from before `since` does not count."""
-        found = self.processes.find(svcnames)
-        dangerous = (item for name in svcnames for item in self._holdings_of(name) if item.kind.endangers)
-        held = frozenset(self.holdings.still_held(dict.fromkeys(dangerous)))
-        remains = {}
+        members_by_name = self.processes.find(svcnames)
+        risky_items = (item for name in svcnames for item in self._holdings_of(name) if item.kind.endangers)
+        still_held = frozenset(self.holdings.still_held(dict.fromkeys(risky_items)))
+        remains_by_name = {}
         for name in svcnames:
-            members = found.get(name, ())
+            members = members_by_name.get(name, ())
             living = [member for member in members if not member.is_stop]
-            active = (*(holding for holding in self._holdings_of(name) if holding in held), *living)
+            active = (*(holding for holding in self._holdings_of(name) if holding in still_held), *living)
             unverifiable = tuple(self._unverifiable(name, max(since, self._killed_at.get(name, since))))
-            remains[name] = Remains(active, unverifiable, bool(living), len(living) < len(members))
-        return remains
+            remains_by_name[name] = Remains(active, unverifiable, bool(living), len(living) < len(members))
+        return remains_by_name
 
     def _holdings_of(self, svcname: str) -> tuple[Holding, ...]:
         return self._declared.get(svcname, _UNKNOWN)
 
-    def _unverifiable(self, svcname: str, since: float) -> Iterator[str]:
+    def _unverifiable(self, svcname: str, since_s: float) -> Iterator[str]:
         rids = self._started_rids.get(svcname, frozenset())
         for holding in self._holdings_of(svcname):
             if holding.kind is HoldingKind.UNSEEN:
@@ -120,7 +120,7 @@ class RemainsScanner:
                     yield f"perhaps what others began for {holding.name or 'its script'}"
             elif holding.kind in CONTAINER_KINDS:
                 found = self.containers.answer.get(holding)
-                if found is None or self.containers.queried_at < since:  # a new container may exist since
+                if found is None or self.containers.queried_at < since_s:  # a new container may exist since
                     yield f"perhaps {holding}, whose engine has not answered"
-                elif any(each.restarts for each in found):
+                elif any(container.restarts for container in found):
                     yield f"{holding}, which its engine restarts"

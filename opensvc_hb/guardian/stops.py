@@ -65,113 +65,113 @@ class Stops:
 
     def __post_init__(self) -> None:
         self._queue: deque[_Stop] = deque()
-        self._running: dict[int, _Stop] = {}
-        self._killed: list[int] = []
+        self._running_stops: dict[int, _Stop] = {}
+        self._killed_pids: list[int] = []
 
     @property
     def busy(self) -> bool:
-        return bool(self._queue or self._running)
+        return bool(self._queue or self._running_stops)
 
     def is_stopping(self, service: str) -> bool:
-        return any(stop.service == service for stop in (*self._queue, *self._running.values()))
+        return any(stop_job.service == service for stop_job in (*self._queue, *self._running_stops.values()))
 
     def next_at(self) -> Optional[float]:
         """Return when the first running stop action times out; None if none is running."""
-        return min((stop.kill_at for stop in self._running.values()), default=None)
+        return min((stop_job.kill_at for stop_job in self._running_stops.values()), default=None)
 
     def add(self, service: str, svcname: str, limit_s: float) -> None:
         self._queue.append(_Stop(service, svcname, limit_s))
 
-    def drop_waiting(self, keep: AbstractSet[str] = frozenset()) -> None:
+    def drop_waiting(self, kept_services: AbstractSet[str] = frozenset()) -> None:
         if self._queue:
-            self._queue = deque(stop for stop in self._queue if stop.service in keep)
+            self._queue = deque(stop_job for stop_job in self._queue if stop_job.service in kept_services)
 
     def cancel(self, services: AbstractSet[str]) -> None:
         """Cancel stop actions of services that the daemon has stopped itself."""
-        for stop in self._running.values():
-            if stop.service in services and not stop.is_cancelled:
-                stop.is_cancelled = True
-                _kill(stop.pid)
+        for stop_job in self._running_stops.values():
+            if stop_job.service in services and not stop_job.is_cancelled:
+                stop_job.is_cancelled = True
+                _kill_process(stop_job.pid)
 
     def advance(self, config: Know) -> None:
         """Kill stop actions that have timed out, and start queued ones up to `STOPS_MAX`."""
         now = self.clock()
         # Reap killed children whose exit nobody awaits. A child that hangs in the kernel is polled again
         # later.
-        self._killed = [pid for pid in self._killed if not os.waitpid(pid, os.WNOHANG)[0]]
-        for stop in self._running.values():
-            if now >= stop.kill_at:
-                stop.kill_at = now + 1.0  # kill again then: a process in the kernel dies late
-                _kill(stop.pid)
-        while self._queue and len(self._running) < STOPS_MAX:
+        self._killed_pids = [pid for pid in self._killed_pids if not os.waitpid(pid, os.WNOHANG)[0]]
+        for stop_job in self._running_stops.values():
+            if now >= stop_job.kill_at:
+                stop_job.kill_at = now + 1.0  # kill again then: a process in the kernel dies late
+                _kill_process(stop_job.pid)
+        while self._queue and len(self._running_stops) < STOPS_MAX:
             self._begin(self._queue.popleft(), config)
 
-    def _begin(self, stop: _Stop, config: Know) -> None:
-        argv = [stop.svcname if argument == SERVICE_PLACEHOLDER else argument for argument in config.stop]
-        environment = {**config.environment, **action_tags(self.top, stop.svcname, STOP_ACTION)}
+    def _begin(self, job: _Stop, config: Know) -> None:
+        argv = [job.svcname if argument == SERVICE_PLACEHOLDER else argument for argument in config.stop]
+        environment = {**config.environment, **action_tags(self.top, job.svcname, STOP_ACTION)}
         child_output = -1
         try:
-            stop.output, child_output = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
+            job.output, child_output = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
             os.set_blocking(child_output, True)
-            stop.pid = fork(lambda: _execute(argv, config.directory, environment, child_output))
-            stop.pidfd = os.pidfd_open(stop.pid)
-            self.selector.register(stop.pidfd, selectors.EVENT_READ, lambda: self._on_exit(stop))
-            self.selector.register(stop.output, selectors.EVENT_READ, lambda: self._on_output(stop))
+            job.pid = fork(lambda: _exec_stop(argv, config.directory, environment, child_output))
+            job.pidfd = os.pidfd_open(job.pid)
+            self.selector.register(job.pidfd, selectors.EVENT_READ, lambda: self._on_exit(job))
+            self.selector.register(job.output, selectors.EVENT_READ, lambda: self._on_output(job))
         except OSError as error:
-            self._clean_up(stop)
-            self.on_finished(StopResult(stop.service, stop.svcname, 1, 0.0, f"no process: {error.strerror}"))
+            self._clean_up(job)
+            self.on_finished(StopResult(job.service, job.svcname, 1, 0.0, f"no process: {error.strerror}"))
             return
         finally:
             if child_output >= 0:
                 os.close(child_output)
-        stop.began_at = self.clock()
-        stop.kill_at = stop.began_at + stop.limit_s
-        self._running[stop.pid] = stop
+        job.began_at = self.clock()
+        job.kill_at = job.began_at + job.limit_s
+        self._running_stops[job.pid] = job
 
-    def _clean_up(self, stop: _Stop) -> None:
+    def _clean_up(self, stop_job: _Stop) -> None:
         """Clean up after a stop action that could not be started."""
-        for descriptor in (stop.pidfd, stop.output):
-            if descriptor >= 0:
+        for stop_fd in (stop_job.pidfd, stop_job.output):
+            if stop_fd >= 0:
                 with contextlib.suppress(KeyError):
-                    self.selector.unregister(descriptor)
-                os.close(descriptor)
-        if stop.pid:
-            _kill(stop.pid)
-            self._killed.append(stop.pid)
+                    self.selector.unregister(stop_fd)
+                os.close(stop_fd)
+        if stop_job.pid:
+            _kill_process(stop_job.pid)
+            self._killed_pids.append(stop_job.pid)
 
-    def _on_output(self, stop: _Stop) -> None:
+    def _on_output(self, stop_job: _Stop) -> None:
         """Read the available output of a stop action; close the pipe at end of file."""
-        while stop.output >= 0:
+        while stop_job.output >= 0:
             try:
-                data = os.read(stop.output, _READ_BYTES)
+                chunk = os.read(stop_job.output, _READ_BYTES)
             except BlockingIOError:
                 return
-            stop.output_tail = (stop.output_tail + data)[-OUTPUT_BYTES_MAX:]
-            if not data:
-                self._close_output(stop)
+            stop_job.output_tail = (stop_job.output_tail + chunk)[-OUTPUT_BYTES_MAX:]
+            if not chunk:
+                self._close_output(stop_job)
 
-    def _close_output(self, stop: _Stop) -> None:
-        self.selector.unregister(stop.output)
-        os.close(stop.output)
-        stop.output = -1
+    def _close_output(self, stop_job: _Stop) -> None:
+        self.selector.unregister(stop_job.output)
+        os.close(stop_job.output)
+        stop_job.output = -1
 
-    def _on_exit(self, stop: _Stop) -> None:
-        _, wait_status = os.waitpid(stop.pid, 0)
-        self._on_output(stop)
-        if stop.output >= 0:
-            self._close_output(stop)  # a leftover process may keep the pipe open for ever
-        self.selector.unregister(stop.pidfd)
-        os.close(stop.pidfd)
-        del self._running[stop.pid]
-        if stop.is_cancelled:
+    def _on_exit(self, job: _Stop) -> None:
+        _, wait_status = os.waitpid(job.pid, 0)
+        self._on_output(job)
+        if job.output >= 0:
+            self._close_output(job)  # a leftover process may keep the pipe open for ever
+        self.selector.unregister(job.pidfd)
+        os.close(job.pidfd)
+        del self._running_stops[job.pid]
+        if job.is_cancelled:
             return
         status = os.waitstatus_to_exitcode(wait_status)
-        lines = stop.output_tail.decode("utf-8", "replace").split("\n")
+        lines = job.output_tail.decode("utf-8", "replace").split("\n")
         tail = next((line.strip() for line in reversed(lines) if line.strip()), "")
-        self.on_finished(StopResult(stop.service, stop.svcname, status, self.clock() - stop.began_at, tail))
+        self.on_finished(StopResult(job.service, job.svcname, status, self.clock() - job.began_at, tail))
 
 
-def _kill(pid: int) -> None:
+def _kill_process(pid: int) -> None:
     """Kill a child that is not reaped yet, and its process group if it has created one."""
     with contextlib.suppress(OSError):
         os.killpg(pid, signal.SIGKILL)
@@ -191,11 +191,11 @@ def fork(child: Callable[[], None]) -> int:
     return pid
 
 
-def _execute(argv: Sequence[str], directory: str, environment: dict[str, str], output: int) -> None:
+def _exec_stop(argv: Sequence[str], directory: str, environment: dict[str, str], output: int) -> None:
     os.setsid()
     realtime.drop_priority()
-    for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGPIPE):
-        signal.signal(number, signal.SIG_DFL)
+    for signum in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGPIPE):
+        signal.signal(signum, signal.SIG_DFL)
     os.dup2(output, 1)
     os.dup2(output, 2)
     close_all()
@@ -210,7 +210,7 @@ def _execute(argv: Sequence[str], directory: str, environment: dict[str, str], o
 def close_all() -> None:
     """Close all descriptors above 2, so that a hung child cannot keep the guardian's lock and socket."""
     try:
-        end = max(int(name) for name in os.listdir("/proc/self/fd")) + 1  # noqa: PTH208  # names only
+        fd_limit = max(int(name) for name in os.listdir("/proc/self/fd")) + 1  # noqa: PTH208  # names only
     except OSError:  # no descriptor is free for the listing, so all up to the limit are open
-        end = os.sysconf("SC_OPEN_MAX")  # only then: the limit may be a billion, closed one by one
-    os.closerange(3, end)
+        fd_limit = os.sysconf("SC_OPEN_MAX")  # only then: the limit may be a billion, closed one by one
+    os.closerange(3, fd_limit)

@@ -50,10 +50,10 @@ EXIT_WITHIN_S = 1.0
 CONNECT_WITHIN_S = 5.0
 # A stop action that takes longer is not waited for: the peers should hear that this node lives.
 IDLE_WITHIN_S = 15.0
-ATTEMPTS = 4
+CONNECT_ATTEMPTS = 4
 _PAUSE_FIRST_S = 0.1
 _PAUSE_LONGEST_S = 5.0
-_CREDENTIALS = struct.Struct("3i")
+_UCRED_STRUCT = struct.Struct("3i")
 
 
 class EventSink(Protocol):
@@ -92,15 +92,15 @@ class GuardianSupervisor:
         self._generation = 0
         self._buffer = bytearray()
         self._closing = threading.Event()
-        self._initial: Union[FoundGuardian, str] = ""
+        self._first_guardian: Union[FoundGuardian, str] = ""
         self._why_lost = ""
         self._pause_s = _PAUSE_FIRST_S
         self._socket: Optional[socket.socket] = None
         self._thread = threading.Thread(target=self._run, name=THREAD_NAME, daemon=True)
         self.confirmations: TimedQueue[Confirmation] = TimedQueue()
 
-    def start(self, found: Union[FoundGuardian, str]) -> None:
-        self._initial = found
+    def start(self, found_guardian: Union[FoundGuardian, str]) -> None:
+        self._first_guardian = found_guardian
         self._thread.start()
 
     def respawn(self, connection: GuardianConnection) -> None:
@@ -111,28 +111,28 @@ class GuardianSupervisor:
     def close(self) -> None:
         """Disconnect; the guardian stays as long as it guards something."""
         self._closing.set()
-        reading = self._socket
-        if reading is not None:
+        open_socket = self._socket
+        if open_socket is not None:
             with contextlib.suppress(OSError):
-                reading.shutdown(socket.SHUT_RDWR)
+                open_socket.shutdown(socket.SHUT_RDWR)
         if self._thread.is_alive():
             self._thread.join(EXIT_WITHIN_S)
 
     # -- the thread -------------------------------------------------------------------------------------
 
     def _run(self) -> None:
-        found = self._initial
+        found_guardian = self._first_guardian
         while not self._closing.is_set():
             try:
-                found = self._turn(found)
+                found_guardian = self._run_once(found_guardian)
             except Exception as error:  # the top of the thread: nobody else looks for a guardian
                 log.exception("the guardian thread failed; it looks for a guardian again")
-                found = f"{type(error).__name__}: {error}"
+                found_guardian = f"{type(error).__name__}: {error}"
                 self._closing.wait(_PAUSE_FIRST_S)  # a failure that repeats at once must not spin
-        if isinstance(found, FoundGuardian):
-            found.connection.sock.close()
+        if isinstance(found_guardian, FoundGuardian):
+            found_guardian.connection.sock.close()
 
-    def _turn(self, found: Union[FoundGuardian, str]) -> Union[FoundGuardian, str]:
+    def _run_once(self, found: Union[FoundGuardian, str]) -> Union[FoundGuardian, str]:
         """Listen to the guardian until it is gone, or pause if there is none; then connect again."""
         if isinstance(found, FoundGuardian):
             if self._why_lost:
@@ -182,14 +182,14 @@ class GuardianSupervisor:
         sock.settimeout(timeout_s)
         while b"\n" not in self._buffer:
             try:
-                data = sock.recv(65536)
+                chunk = sock.recv(65536)
             except OSError:
-                data = b""
-            if not data or len(self._buffer) > wire.LINE_BYTES_MAX:
+                chunk = b""
+            if not chunk or len(self._buffer) > wire.LINE_BYTES_MAX:
                 return None
-            self._buffer += data
-        line, _, rest = bytes(self._buffer).partition(b"\n")
-        self._buffer[:] = rest
+            self._buffer += chunk
+        line, _, unread = bytes(self._buffer).partition(b"\n")
+        self._buffer[:] = unread
         return line
 
     # -- finding and starting ---------------------------------------------------------------------------
@@ -200,45 +200,45 @@ class GuardianSupervisor:
         A new guardian gets `config` at once, so that it can stop its services even if this daemon dies now.
         """
         deadline = boottime() + CONNECT_WITHIN_S
-        inherited: Optional[GuardOrder] = None
-        reports: tuple[wire.Acted, ...] = ()
+        inherited_order: Optional[GuardOrder] = None
+        action_reports: tuple[wire.Acted, ...] = ()
         problem = ""
-        for attempt in range(ATTEMPTS):
+        for attempt in range(CONNECT_ATTEMPTS):
             found = self._connect()
-            if isinstance(found, FoundGuardian) and found.order is None and inherited is not None:
-                found = self._hand_over(found, inherited, config)
+            if isinstance(found, FoundGuardian) and found.order is None and inherited_order is not None:
+                found = self._hand_over(found, inherited_order, config)
             if isinstance(found, FoundGuardian):
-                return replace(found, reports=(*reports, *found.reports))
+                return replace(found, reports=(*action_reports, *found.reports))
             if isinstance(found, _Outdated):
                 log.info("the guardian, process %d, is of an earlier installation: it is replaced", found.pid)
-                inherited, reports = found.order, found.reports
+                inherited_order, action_reports = found.order, found.reports
             if isinstance(found, _Unanswered) and not found.was_tried:
                 return found.problem  # our own failure: the guardian may be healthy, so do not kill it
             problem = problem or found.problem
-            if attempt == ATTEMPTS - 1 or (attempt and boottime() >= deadline):
+            if attempt == CONNECT_ATTEMPTS - 1 or (attempt and boottime() >= deadline):
                 break
             # A guardian with the lock but no socket cannot be queried; it may just be starting.
             pid = found.pid or (self._lock_holder() if attempt > 1 else 0)
             if pid:
-                self._kill(pid)
-            problem = self._spawn()
+                self._kill_guardian(pid)
+            problem = self._spawn_guardian()
         return problem
 
-    def await_idle(self, found: FoundGuardian, within_s: float = IDLE_WITHIN_S) -> FoundGuardian:
+    def await_idle(self, found_guardian: FoundGuardian, within_s: float = IDLE_WITHIN_S) -> FoundGuardian:
         """Wait until the guardian has finished stopping services; call this before probing them."""
         deadline = boottime() + within_s
-        reports = list(found.reports)
-        while found.is_stopping:
-            line = self._read_line(found.connection.sock, max(0.001, deadline - boottime()))
+        action_reports = list(found_guardian.reports)
+        while found_guardian.is_stopping:
+            line = self._read_line(found_guardian.connection.sock, max(0.001, deadline - boottime()))
             try:
                 answer = wire.Rested() if line is None else wire.read_answer(line)
             except wire.WireError:
                 break  # the thread that listens next reports and handles that
             if isinstance(answer, wire.Acted):
-                reports.append(answer)
-            found = replace(found, is_stopping=not isinstance(answer, wire.Rested))
-        found.connection.sock.settimeout(None)
-        return replace(found, reports=tuple(reports), is_stopping=False)
+                action_reports.append(answer)
+            found_guardian = replace(found_guardian, is_stopping=not isinstance(answer, wire.Rested))
+        found_guardian.connection.sock.settimeout(None)
+        return replace(found_guardian, reports=tuple(action_reports), is_stopping=False)
 
     def _connect(self) -> Union[FoundGuardian, _Unanswered, _Outdated]:
         self._buffer.clear()
@@ -250,8 +250,8 @@ class GuardianSupervisor:
         pid = 0
         try:
             with_address(str(self.root.guardian_socket), sock.connect)
-            credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-            pid = _CREDENTIALS.unpack(credentials)[0]
+            credentials = sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED_STRUCT.size)
+            pid = _UCRED_STRUCT.unpack(credentials)[0]
             sock.sendall(wire.encode(wire.Hello()))
             line = self._read_line(sock, ANSWER_WITHIN_S)
             answer = None if line is None else wire.read_answer(line)
@@ -287,27 +287,27 @@ class GuardianSupervisor:
         sock.close()
         return _Unanswered(found.connection.pid, "a new guardian did not take the order of the one before it")
 
-    def _spawn(self) -> str:
+    def _spawn_guardian(self) -> str:
         try:
-            read_fd, pipe = os.pipe()
+            read_fd, pipe_fd = os.pipe()
         except OSError as error:
             return f"cannot start the guardian: {error}"
         try:
             # -S -E: ignore site packages and PYTHON* variables, so the process is small and the same
             # everywhere.
-            arguments = [sys.executable, "-S", "-E", "-m", MODULE, str(self.root.top), str(pipe), ARGV_TAG]
-            starter = start_program(arguments, [pipe], self.environment)
+            arguments = [sys.executable, "-S", "-E", "-m", MODULE, str(self.root.top), str(pipe_fd), ARGV_TAG]
+            starter_process = start_program(arguments, [pipe_fd], self.environment)
         except OSError as error:
             os.close(read_fd)
             return f"cannot start the guardian: {error}"
         finally:
-            os.close(pipe)
+            os.close(pipe_fd)
         try:
             reply = os.read(read_fd, 4096) if poll_one(read_fd, select.POLLIN, START_WITHIN_S) else b""
-            starter.wait(EXIT_WITHIN_S)
+            starter_process.wait(EXIT_WITHIN_S)
         except subprocess.TimeoutExpired:
-            starter.kill()
-            starter.wait()
+            starter_process.kill()
+            starter_process.wait()
         finally:
             os.close(read_fd)
         if reply != READY:
@@ -322,7 +322,7 @@ class GuardianSupervisor:
         except (OSError, ValueError):
             return 0
 
-    def _kill(self, pid: int) -> None:
+    def _kill_guardian(self, pid: int) -> None:
         """End a guardian that does not answer, and wait until its lock is free."""
         try:
             pidfd = os.pidfd_open(pid)

@@ -30,12 +30,12 @@ from opensvc_hb.linux.kernel_files import text_of
 
 # A device timeout above this share of T protects nothing: a lease that is renewed late would miss its feed.
 PROTECTS_SHARE = 0.5
-_FEEDS_PER_TIMEOUT = 20  # so that it fires between 0.95 T and T
+_FEEDS_PER_TIMEOUT = 20  # so that the watchdog fires between 95% and 100% of its timeout
 _FEEDS_PER_DEVICE_TIME = 4
 _TIMEOUT_MAX_S = 60
 _SET_TIMEOUT = 0xC0045706
 _GET_TIMEOUT = 0x80045707
-_DISARM = b"V"
+_MAGIC_CLOSE = b"V"
 _LEGACY_NUMBER = (10, 130)  # /dev/watchdog, another name of the first device
 MONITOR_FILE = "/etc/opensvc/hb/monitor"
 _NOWAYOUT_TEXT = (
@@ -64,25 +64,25 @@ def device_number(path: str) -> Optional[tuple[int, int]]:
 def read_facts(
     path: str, sys: str = "/sys", number_of: Callable[[str], Optional[tuple[int, int]]] = device_number
 ) -> Facts:
-    number = number_of(path)
-    if number is None:
+    device_id = number_of(path)
+    if device_id is None:
         return Facts(exists=False)
-    major, minor = number
-    folder = "class/watchdog/watchdog0" if number == _LEGACY_NUMBER else f"dev/char/{major}:{minor}"
+    major, minor = device_id
+    folder = "class/watchdog/watchdog0" if device_id == _LEGACY_NUMBER else f"dev/char/{major}:{minor}"
 
     def read(name: str) -> str:
         return text_of(Path(sys) / folder / name).strip()  # "" on an old kernel, or one without these files
 
-    minimum = read("min_timeout")
-    return Facts(True, read("nowayout") == "1", int(minimum) if minimum.isdigit() else 0, read("identity"))
+    min_text = read("min_timeout")
+    return Facts(True, read("nowayout") == "1", int(min_text) if min_text.isdigit() else 0, read("identity"))
 
 
-def _set_timeout(descriptor: int, timeout_s: int) -> None:
-    fcntl.ioctl(descriptor, _SET_TIMEOUT, struct.pack("i", timeout_s))
+def _set_timeout(watchdog_fd: int, timeout_s: int) -> None:
+    fcntl.ioctl(watchdog_fd, _SET_TIMEOUT, struct.pack("i", timeout_s))
 
 
-def _get_timeout(descriptor: int) -> int:
-    answer = fcntl.ioctl(descriptor, _GET_TIMEOUT, struct.pack("i", 0))
+def _get_timeout(watchdog_fd: int) -> int:
+    answer = fcntl.ioctl(watchdog_fd, _GET_TIMEOUT, struct.pack("i", 0))
     return int(struct.unpack("i", answer)[0])
 
 
@@ -169,7 +169,7 @@ class Watchdog:
             return
         self.feed_at = now + self._period_s
         would_fire_late = dead_at is not None and now + self._device_timeout_s > dead_at
-        if would_fire_late and _protects(self._device_timeout_s, self._timeout_s):
+        if would_fire_late and _is_short_enough(self._device_timeout_s, self._timeout_s):
             return
         with contextlib.suppress(OSError):  # if the write fails, the device resets the node, as it should
             self._device.write(self._descriptor, b"\0")
@@ -178,14 +178,14 @@ class Watchdog:
         self.feed_at = None
 
     def close(self) -> None:
-        descriptor, self._descriptor = self._descriptor, None
+        watchdog_fd, self._descriptor = self._descriptor, None
         self.feed_at = None
-        if descriptor is None:
+        if watchdog_fd is None:
             return
         with contextlib.suppress(OSError):  # a device that cannot be disarmed resets the node
-            self._device.write(descriptor, _DISARM)
+            self._device.write(watchdog_fd, _MAGIC_CLOSE)
         with contextlib.suppress(OSError):
-            self._device.close(descriptor)
+            self._device.close(watchdog_fd)
 
 
 def watchdog_notes(path: str, timeout_s: float, facts: Facts) -> tuple[str, ...]:
@@ -207,15 +207,15 @@ def watchdog_notes(path: str, timeout_s: float, facts: Facts) -> tuple[str, ...]
 def resets_in_time(path: str, timeout_s: float, facts: Facts) -> bool:
     """Tell whether the device resets a node that hangs before the other node takes over."""
     is_usable = bool(path) and facts.exists and not facts.nowayout
-    return is_usable and _protects(max(1, facts.min_timeout_s), timeout_s)
+    return is_usable and _is_short_enough(max(1, facts.min_timeout_s), timeout_s)
 
 
-def _protects(device_s: float, timeout_s: float) -> bool:
+def _is_short_enough(device_s: float, timeout_s: float) -> bool:
     return device_s <= PROTECTS_SHARE * timeout_s
 
 
 def _protection_message(path: str, device_s: int, timeout_s: float) -> Message:
-    if _protects(device_s, timeout_s):
+    if _is_short_enough(device_s, timeout_s):
         effect = f"a node that hangs is reset before the other takes over ({timeout_s:g} s)"
         return Message(f"the watchdog {path} waits {device_s} s: {effect}", alarm=False)
     needed_s = math.ceil(device_s / PROTECTS_SHARE)

@@ -115,42 +115,42 @@ class WireError(ValueError):
         super().__init__(reason)
 
 
-_REQUESTS = {cls.__name__.lower(): cls for cls in (Hello, Know, Ordered, Renewed)}
-_ANSWERS = {cls.__name__.lower(): cls for cls in (Greeting, Rested, Done, Refusal, Acted)}
+_REQUEST_CLASSES = {cls.__name__.lower(): cls for cls in (Hello, Know, Ordered, Renewed)}
+_ANSWER_CLASSES = {cls.__name__.lower(): cls for cls in (Greeting, Rested, Done, Refusal, Acted)}
 
 
 def encode(message: Union[Request, Answer]) -> bytes:
-    values = dict(vars(message))
+    message_fields = dict(vars(message))
     if isinstance(message, Ordered):
-        values.update(vars(values.pop("order")))
-    fields = {"v": VERSION, "say": type(message).__name__.lower(), **values}
-    return json.dumps(fields, separators=(",", ":"), default=to_json_value).encode() + b"\n"
+        message_fields.update(vars(message_fields.pop("order")))
+    json_object = {"v": VERSION, "say": type(message).__name__.lower(), **message_fields}
+    return json.dumps(json_object, separators=(",", ":"), default=to_json_value).encode() + b"\n"
 
 
 def read_request(line: bytes) -> Request:
-    request: Request = _decode(line, _REQUESTS)
+    request: Request = _decode_message(line, _REQUEST_CLASSES)
     return request
 
 
 def read_answer(line: bytes) -> Answer:
-    answer: Answer = _decode(line, _ANSWERS)
+    answer: Answer = _decode_message(line, _ANSWER_CLASSES)
     return answer
 
 
-def _decode(line: bytes, classes: Mapping[str, Any]) -> Any:
+def _decode_message(line: bytes, class_by_name: Mapping[str, Any]) -> Any:
     try:
         values = json.loads(line)
     except (ValueError, RecursionError):
         raise WireError("not a line of JSON") from None
     if not isinstance(values, dict):
         raise WireError("not a JSON object")
-    number = values.get("number")
-    number = number if type(number) is int else 0
+    line_number = values.get("number")
+    line_number = line_number if type(line_number) is int else 0
     if values.get("v") != VERSION:
-        raise WireError(f"version {values.get('v')!r}, this is version {VERSION}", number)
-    cls = classes.get(str(values.get("say")))
+        raise WireError(f"version {values.get('v')!r}, this is version {VERSION}", line_number)
+    cls = class_by_name.get(str(values.get("say")))
     if cls is None:
-        raise WireError(f"unknown word {values.get('say')!r}", number)
+        raise WireError(f"unknown word {values.get('say')!r}", line_number)
     try:
         if cls is Ordered:
             values["order"] = {"services": None, **values}  # missing services do not mean "none"
@@ -159,7 +159,7 @@ def _decode(line: bytes, classes: Mapping[str, Any]) -> Any:
         message = read_record(cls, values)
         _validate_order(getattr(message, "order", None))
     except ValueError as error:
-        raise WireError(str(error), number) from None
+        raise WireError(str(error), line_number) from None
     return message
 
 

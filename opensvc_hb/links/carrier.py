@@ -105,7 +105,7 @@ class Carrier(LinkEnd):
     def fileno(self) -> Optional[int]:
         """Return the descriptor that becomes readable, None when the carrier is closed."""
 
-    def set_filter(self, kinds: Optional[ForeignKind]) -> int:
+    def set_filter(self, dropped_kinds: Optional[ForeignKind]) -> int:
         """Drop junk and these kinds of datagrams from now on, if the carrier can do so at no cost."""
         # None removes the filter. Returns how many datagrams were dropped since the previous call.
         return 0
@@ -143,7 +143,7 @@ class SlotCarrier(LinkEnd):
         """Read the whole slot from the disk, bypassing all caches; raises OSError."""
 
     @abstractmethod
-    def write(self, content: bytes) -> None:
+    def write(self, slot_content: bytes) -> None:
         """Write the slot, and return only when other nodes can read the new content; raises OSError."""
 
     def check_writable(self) -> None:

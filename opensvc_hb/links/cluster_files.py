@@ -46,12 +46,12 @@ NODES_MAX = 64  # a beat has one bit for each node, in a 64-bit number
 
 _MAC_BYTES = 6  # for each network link, see `Beat.macs`
 
-_COLUMNS = {
+_COLUMNS_BY_TYPE = {
     **dict.fromkeys((LinkType.NET, LinkType.UNICAST), "node type interface address port timeout"),
     **dict.fromkeys((LinkType.DIO, LinkType.DISK), "node type device offset timeout"),
     LinkType.ETCD: "node type url key timeout",
 }
-_TYPES = ", ".join(kind.value for kind in LinkType)
+_LINK_TYPE_NAMES = ", ".join(kind.value for kind in LinkType)
 _NODE_NAME = re.compile(r"[a-z0-9]([a-z0-9._-]*[a-z0-9])?")
 _NUMBER = re.compile(r"[0-9]+(\.[0-9]+)?")
 _DECIMAL = re.compile(r"[0-9]{1,18}")
@@ -70,8 +70,8 @@ class _Line:
     columns: tuple[str, ...]
     errors: list[ConfigurationError]  # of the whole file
 
-    def error(self, column: str, problem: str) -> None:
-        message = f"{problem}{non_ascii_hint(' '.join(self.columns))}"
+    def error(self, column: str, problem_text: str) -> None:
+        message = f"{problem_text}{non_ascii_hint(' '.join(self.columns))}"
         self.errors.append(ConfigurationError(self.path, self.number, column, message))
 
 
@@ -79,7 +79,7 @@ def read_nodes(path: Path) -> tuple[str, ...]:
     """Return the node names of the file, lower case, in file order."""
     # Raises ConfigurationErrors: the file is missing, empty, or has wrong lines.
     errors: list[ConfigurationError] = []
-    seen: dict[str, int] = {}
+    line_by_node: dict[str, int] = {}
     for line in _read_lines(path, errors):
         name = line.columns[0].lower()
         if len(line.columns) > 1:
@@ -87,25 +87,25 @@ def read_nodes(path: Path) -> tuple[str, ...]:
         elif not _NODE_NAME.fullmatch(name) or len(name) > NODE_NAME_MAX_BYTES:
             allowed = f"letters, digits, '.', '-' and '_', at most {NODE_NAME_MAX_BYTES}"
             line.error("node", f"{line.columns[0]!r} is not a node name: {allowed}, as `uname -n` prints it")
-        elif name in seen:
-            line.error("node", f"{name} is already on line {seen[name]}")
+        elif name in line_by_node:
+            line.error("node", f"{name} is already on line {line_by_node[name]}")
         else:
-            seen[name] = line.number
-    if len(seen) > NODES_MAX:
-        problem = f"names {len(seen)} nodes, {NODES_MAX} are allowed"
-        errors.append(ConfigurationError(str(path), 0, "", problem))
-    if not seen and not errors:
+            line_by_node[name] = line.number
+    if len(line_by_node) > NODES_MAX:
+        problem_text = f"names {len(line_by_node)} nodes, {NODES_MAX} are allowed"
+        errors.append(ConfigurationError(str(path), 0, "", problem_text))
+    if not line_by_node and not errors:
         errors.append(ConfigurationError(str(path), 0, "", "names no node: one node name per line is needed"))
     if errors:
         raise ConfigurationErrors(errors)
-    return tuple(seen)
+    return tuple(line_by_node)
 
 
 def read_monitor(path: Path, nodes: Sequence[str]) -> tuple[Link, ...]:
     # Raises ConfigurationErrors: the file is missing, or has invalid or conflicting lines.
     errors: list[ConfigurationError] = []
-    parsed = (_parse_link(line, nodes) for line in _read_lines(path, errors))
-    links = [link for link in parsed if link is not None]
+    parsed_links = (_parse_link(line, nodes) for line in _read_lines(path, errors))
+    links = [link for link in parsed_links if link is not None]
     # If a node's only line is invalid, that error is enough: do not also report a node without links.
     if not errors:
         errors.extend(_nodes_without_links(str(path), links, nodes))
@@ -125,22 +125,22 @@ def shared_digest(nodes: Sequence[str], links: Sequence[Link], services: Mapping
     # digests of the services' files (`Service.file`) then show whether two nodes agree.
     lines = [f"node {name}" for name in sorted(nodes)]
     lines += sorted(f"link {link.node} {link.id} {link.timeout_s!r}" for link in links)
-    lines += [f"lease {name} {first}" for name in sorted(nodes) if (first := _unsorted_slot(name, links))]
+    lines += [f"lease {name} {slot}" for name in sorted(nodes) if (slot := _unsorted_slot(name, links))]
     if len(nodes) <= 2:
-        shared = [services[name] for name in sorted(services) if len(services[name].nodes) > 1]
-        lines += [f"service {service.name} {' '.join(service.nodes)}" for service in shared]
+        shared_services = [services[name] for name in sorted(services) if len(services[name].nodes) > 1]
+        lines += [f"service {service.name} {' '.join(service.nodes)}" for service in shared_services]
     return hashlib.blake2b("\n".join(lines).encode(), digest_size=DIGEST_BYTES).digest()
 
 
 def _unsorted_slot(node: str, links: Sequence[Link]) -> str:
     """Return the id of a node's first slot in the file; "" if it is also its lowest slot id."""
-    slots = [link.id for link in links if link.node == node and link.type.is_slot]
-    return slots[0] if slots and slots[0] != min(slots) else ""
+    slot_ids = [link.id for link in links if link.node == node and link.type.is_slot]
+    return slot_ids[0] if slot_ids and slot_ids[0] != min(slot_ids) else ""
 
 
-def slots_overlap(first: Link, second: Link) -> bool:
+def slots_overlap(link_a: Link, link_b: Link) -> bool:
     """Tell whether two disk links of one device would write the same blocks, in any format."""
-    return abs(int(first.address) - int(second.address)) < SLOT_BLOCKS
+    return abs(int(link_a.address) - int(link_b.address)) < SLOT_BLOCKS
 
 
 def _read_lines(path: Path, errors: list[ConfigurationError]) -> Iterator[_Line]:
@@ -148,17 +148,17 @@ def _read_lines(path: Path, errors: list[ConfigurationError]) -> Iterator[_Line]
     try:
         text = read(path).text
     except FileNotFoundError:
-        content = "a node name per line" if path.name == "nodes" else "a link per line"
-        problem = f"does not exist: it holds {content}, the same on every node"
-        raise ConfigurationErrors([ConfigurationError(str(path), 0, "", problem)]) from None
+        format_hint = "a node name per line" if path.name == "nodes" else "a link per line"
+        problem_text = f"does not exist: it holds {format_hint}, the same on every node"
+        raise ConfigurationErrors([ConfigurationError(str(path), 0, "", problem_text)]) from None
     except ConfigurationError as error:
         raise ConfigurationErrors([error]) from None
-    for number, columns in split_columns(text):
+    for line_number, columns in split_columns(text):
         reason = character_error(" ".join(columns))
         if reason:
-            errors.append(ConfigurationError(str(path), number, "", reason))
+            errors.append(ConfigurationError(str(path), line_number, "", reason))
         else:
-            yield _Line(str(path), number, columns, errors)
+            yield _Line(str(path), line_number, columns, errors)
 
 
 def _parse_link(line: _Line, nodes: Sequence[str]) -> Optional[Link]:
@@ -168,39 +168,39 @@ def _parse_link(line: _Line, nodes: Sequence[str]) -> Optional[Link]:
     if node not in nodes:
         line.error("node", f"{line.columns[0]!r} is not in the nodes file (it has {', '.join(nodes)})")
     if len(line.columns) == 1:
-        line.error("type", f"is missing: {_TYPES} are allowed")
+        line.error("type", f"is missing: {_LINK_TYPE_NAMES} are allowed")
         return None
     try:
         kind = LinkType(line.columns[1].lower())
     except ValueError:
-        unknown_text = f"{line.columns[1]!r} is unknown: {_TYPES} are allowed"
+        unknown_text = f"{line.columns[1]!r} is unknown: {_LINK_TYPE_NAMES} are allowed"
         line.error("type", tie_breaker_refusal(line.columns[1]) or unknown_text)
         return None
-    names = _COLUMNS[kind].split()
+    names = _COLUMNS_BY_TYPE[kind].split()
     if len(line.columns) != len(names):
         article = "an" if kind is LinkType.ETCD else "a"
         text = f"{len(line.columns)} columns, {article} {kind.value} link has {len(names)}: {' '.join(names)}"
         line.error("columns", text)
         return None
-    fields = dict(zip(names, line.columns))
-    timeout_s = _parse_timeout(line, fields["timeout"])
+    by_column = dict(zip(names, line.columns))
+    timeout_s = _parse_timeout(line, by_column["timeout"])
     port = 0
     if kind.is_disk:
-        device = fields["device"]
+        device = by_column["device"]
         if not device.startswith("/"):
             line.error("device", f"{device!r} is not an absolute path")
-        address = _parse_offset(line, fields["offset"])
+        address = _parse_offset(line, by_column["offset"])
     elif kind is LinkType.ETCD:
-        device, address = _parse_urls(line, fields["url"]), fields["key"]
+        device, address = _parse_urls(line, by_column["url"]), by_column["key"]
         if not _ETCD_KEY.fullmatch(address):
             text = f"{address!r} is not a key: letters, digits, '/', '.', '-' and '_' are allowed"
             line.error("key", text)
     else:
-        device = fields["interface"]
+        device = by_column["interface"]
         if len(device.encode()) > 15 or "/" in device:
             line.error("interface", f"{device!r} is not an interface name: at most 15 bytes, no '/'")
-        address = _parse_address(line, kind, fields["address"])
-        port = _parse_port(line, fields["port"])
+        address = _parse_address(line, kind, by_column["address"])
+        port = _parse_port(line, by_column["port"])
     if len(line.errors) > errors_before:
         return None
     return Link(node, kind, device, address, port, timeout_s, line.number)
@@ -225,32 +225,32 @@ def _parse_urls(line: _Line, urls_text: str) -> str:
 def _parse_timeout(line: _Line, timeout_text: str) -> float:
     timeout_s = float(timeout_text) if _NUMBER.fullmatch(timeout_text) else -1.0
     if not TIMEOUT_MIN_S <= timeout_s <= TIMEOUT_MAX_S:
-        allowed = f"{TIMEOUT_MIN_S:g} to {TIMEOUT_MAX_S:g} seconds"
-        line.error("timeout", f"{timeout_text!r} is not allowed: {allowed} are")
+        allowed_text = f"{TIMEOUT_MIN_S:g} to {TIMEOUT_MAX_S:g} seconds"
+        line.error("timeout", f"{timeout_text!r} is not allowed: {allowed_text} are")
     return timeout_s
 
 
 def _parse_offset(line: _Line, offset_text: str) -> str:
     """Return the offset in blocks without leading zeros, because it is part of the link's id."""
     # Eighteen digits may still pass the largest file offset the kernel knows.
-    blocks = int(offset_text) if _DECIMAL.fullmatch(offset_text) else -1
-    if not 0 <= blocks <= (1 << 63) // BLOCK_BYTES - SLOT_BLOCKS:
-        allowed = f"a whole number of {BLOCK_BYTES}-byte blocks"
-        line.error("offset", f"{offset_text!r} is not an offset: {allowed} is allowed")
-    return str(blocks)
+    block_offset = int(offset_text) if _DECIMAL.fullmatch(offset_text) else -1
+    if not 0 <= block_offset <= (1 << 63) // BLOCK_BYTES - SLOT_BLOCKS:
+        allowed_text = f"a whole number of {BLOCK_BYTES}-byte blocks"
+        line.error("offset", f"{offset_text!r} is not an offset: {allowed_text} is allowed")
+    return str(block_offset)
 
 
-def _parse_address(line: _Line, kind: LinkType, address_text: str) -> str:
+def _parse_address(line: _Line, link_type: LinkType, address_text: str) -> str:
     """Return the address normalized, because it is part of the link's id."""
     try:
         address = ipaddress.ip_address(address_text)
     except ValueError:
         line.error("address", f"{address_text!r} is not an IP address")
         return ""
-    if kind is LinkType.NET and not address.is_multicast:
+    if link_type is LinkType.NET and not address.is_multicast:
         line.error("address", f"{address_text} is not a multicast group: 224.0.0.0/4 or ff00::/8 is allowed")
     is_broadcast = address == ipaddress.ip_address("255.255.255.255")
-    if kind is LinkType.UNICAST and (address.is_multicast or address.is_unspecified or is_broadcast):
+    if link_type is LinkType.UNICAST and (address.is_multicast or address.is_unspecified or is_broadcast):
         line.error("address", f"{address_text} is not a node's address: the receiver's is needed")
     return str(address)
 
@@ -260,13 +260,13 @@ def _parse_port(line: _Line, port_text: str) -> int:
     port = 0
     with contextlib.suppress(OSError, ValueError):
         if _PORT_NUMBER.fullmatch(port_text):
-            base = 16 if port_text.lower().startswith("0x") else 8 if port_text.startswith("0") else 10
-            port = int(port_text, base)
+            radix = 16 if port_text.lower().startswith("0x") else 8 if port_text.startswith("0") else 10
+            port = int(port_text, radix)
         else:
             port = socket.getservbyname(port_text, "udp")
     if not 1 <= port <= 65535:
-        allowed = "1 to 65535, or the name of a udp service in /etc/services"
-        line.error("port", f"{port_text!r} is not a port: {allowed}")
+        allowed_text = "1 to 65535, or the name of a udp service in /etc/services"
+        line.error("port", f"{port_text!r} is not a port: {allowed_text}")
     return port
 
 
@@ -289,52 +289,52 @@ def _ack_room_errors(path: str, links: Sequence[Link], nodes: Sequence[str]) -> 
     from opensvc_hb.links.wire.head import ack_size
 
     digest = bytes(DIGEST_BYTES)
-    sizes: dict[str, int] = {}
-    rooms: dict[str, int] = {}
+    ack_sizes: dict[str, int] = {}
+    ack_rooms: dict[str, int] = {}
     for node in nodes:
-        lines = [link for link in links if link.node == node]
-        sizes[node] = ack_size(Ack(node, 0, 0, digest, (LinkAck(0, 0),) * len(lines)))
-        limit_bytes = DATA_BYTES if all(link.type.is_slot for link in lines) else DATAGRAM_MAX_BYTES
-        macs = bytes(min(_MAC_BYTES * len(lines), 255))
+        node_links = [link for link in links if link.node == node]
+        ack_sizes[node] = ack_size(Ack(node, 0, 0, digest, (LinkAck(0, 0),) * len(node_links)))
+        limit_bytes = DATA_BYTES if all(link.type.is_slot for link in node_links) else DATAGRAM_MAX_BYTES
+        macs = bytes(min(_MAC_BYTES * len(node_links), 255))
         beat = Beat(node, 0, 0, digest, None, config_digest=digest, macs=macs)
-        rooms[node] = ack_room_bytes(beat, limit_bytes)
+        ack_rooms[node] = ack_room_bytes(beat, limit_bytes)
 
     def fits(subset: Sequence[str]) -> bool:
-        total = sum(sizes[node] for node in subset) + 3 * max(sizes[node] for node in subset)
-        return all(total - sizes[node] <= 3 * rooms[node] for node in subset)
+        total_bytes = sum(ack_sizes[node] for node in subset) + 3 * max(ack_sizes[node] for node in subset)
+        return all(total_bytes - ack_sizes[node] <= 3 * ack_rooms[node] for node in subset)
 
     if fits(nodes):
         return []
     count = next(count for count in range(1, len(nodes) + 1) if not fits(nodes[:count]))
     line = next(link.line for link in links if link.node == nodes[count - 1])
     text = f"{nodes[count - 1]} is one node too many: with such names and so many lines beats have room for "
-    remedy = "shorten the names, or give each node fewer lines"
-    return [ConfigurationError(path, line, "node", f"{text}{count - 1} nodes: {remedy}")]
+    remedy_text = "shorten the names, or give each node fewer lines"
+    return [ConfigurationError(path, line, "node", f"{text}{count - 1} nodes: {remedy_text}")]
 
 
 def _clash_errors(path: str, links: Sequence[Link]) -> list[ConfigurationError]:
     """Return an error for each line that uses the slot, key or port of an earlier line."""
     errors = []
-    ports: dict[tuple[str, str, int], Link] = {}
-    slots: dict[tuple[str, int], Link] = {}
-    keys: dict[str, Link] = {}
+    link_by_port: dict[tuple[str, str, int], Link] = {}
+    link_by_slot: dict[tuple[str, int], Link] = {}
+    link_by_key: dict[str, Link] = {}
     for link in links:
         if link.type.is_disk:
             bucket = int(link.address) // SLOT_BLOCKS
             # two slots that overlap begin in the same bucket of one slot's length, or in adjacent ones
-            nearby = [slots.get((link.device, bucket + step)) for step in (-1, 0, 1)]
+            nearby = [link_by_slot.get((link.device, bucket + step)) for step in (-1, 0, 1)]
             clashes = [earlier for earlier in nearby if earlier is not None and slots_overlap(link, earlier)]
             if clashes:
                 errors.append(overlap_error(path, link, min(clashes, key=lambda earlier: earlier.line)))
-            slots.setdefault((link.device, bucket), link)
+            link_by_slot.setdefault((link.device, bucket), link)
             continue
         if link.type is LinkType.ETCD:
-            first_user = keys.setdefault(link.address, link)
+            first_user = link_by_key.setdefault(link.address, link)
             if first_user is not link:
                 problem = f"{link.address} is already that of line {first_user.line}: each line needs its own"
                 errors.append(ConfigurationError(path, link.line, "key", problem))
             continue
-        first_user = ports.setdefault((link.device, link.address, link.port), link)
+        first_user = link_by_port.setdefault((link.device, link.address, link.port), link)
         if first_user is not link:
             problem = (
                 f"interface {link.device}, address {link.address} and port {link.port} "
@@ -344,10 +344,10 @@ def _clash_errors(path: str, links: Sequence[Link]) -> list[ConfigurationError]:
     return errors
 
 
-def overlap_error(path: str, link: Link, earlier: Link, blocks: int = SLOT_BLOCKS) -> ConfigurationError:
+def overlap_error(path: str, link: Link, earlier_link: Link, blocks: int = SLOT_BLOCKS) -> ConfigurationError:
     """Return the error of a slot that overlaps the slot of an earlier line."""
     # `blocks`: the size of the lower of the two slots.
-    same = f" ({earlier.device} is the same device)" if link.device != earlier.device else ""
-    problem = f"{link.address} overlaps the slot of line {earlier.line} at {earlier.address}{same}"
+    same = f" ({earlier_link.device} is the same device)" if link.device != earlier_link.device else ""
+    problem = f"{link.address} overlaps the slot of line {earlier_link.line} at {earlier_link.address}{same}"
     reason = f"a slot takes {blocks} blocks of {BLOCK_BYTES} bytes, so offsets are at least {blocks} apart"
     return ConfigurationError(path, link.line, "offset", f"{problem}: {reason}")

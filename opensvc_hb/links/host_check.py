@@ -79,8 +79,8 @@ def check_machine(
 ) -> tuple[tuple[ConfigurationError, ...], tuple[str, ...]]:
     """Check the links against this machine; return errors and notes (`FILE:LINE: column: text`)."""
     # `may_be_late`: tells whether the device or interface of a link may be missing now.
-    blocks = {link: slot_blocks(link, protocol, links) for link in links if link.type.is_disk}
-    check = _MachineCheck(node, path, this_machine() if machine is None else machine, blocks, may_be_late)
+    slot_sizes = {link: slot_blocks(link, protocol, links) for link in links if link.type.is_disk}
+    check = _MachineCheck(node, path, this_machine() if machine is None else machine, slot_sizes, may_be_late)
     for link in links:
         if link.type.is_disk:
             check.check_disk(link)
@@ -91,7 +91,7 @@ def check_machine(
 
 def objection(link: Link, links: Sequence[Link], node: str, protocol: Protocol) -> str:
     """Return why a link's disk must not be written; "" if it may be, or if the disk is missing."""
-    disks = [other for other in links if other.type.is_disk]
+    disks = [other_link for other_link in links if other_link.type.is_disk]
     machine = MachineFacts({}, device_facts)
     errors, _ = check_machine(disks, node, machine=machine, protocol=protocol, may_be_late=lambda _link: True)
     return next((error.what for error in errors if error.line == link.line), "")
@@ -104,7 +104,7 @@ class _MachineCheck:
     node: str
     path: str
     machine: MachineFacts
-    blocks: Mapping[Link, int]
+    slot_blocks: Mapping[Link, int]
     may_be_late: Callable[[Link], bool]
 
     def __post_init__(self) -> None:
@@ -115,26 +115,26 @@ class _MachineCheck:
 
     def targets_other_node(self, link: Link, links: Sequence[Link]) -> bool:
         """Tell whether a unicast line goes to a third node, while its sender has another one to this node."""
-        own = {address for addresses in self.machine.interfaces.values() for address in addresses}
-        if link.type is not LinkType.UNICAST or link.address in own or len({k.node for k in links}) < 3:
+        own_ips = {address for addresses in self.machine.interfaces.values() for address in addresses}
+        if link.type is not LinkType.UNICAST or link.address in own_ips or len({k.node for k in links}) < 3:
             return False
-        return any(other.node == link.node and other.address in own for other in links)
+        return any(other_link.node == link.node and other_link.address in own_ips for other_link in links)
 
     def check_network(self, link: Link) -> None:
         """Check the link's interface, if this node's end of the link uses it."""
         # Source: OpenHA's unicast sender leaves the interface to routing; ours does too.
-        sends = link.node == self.node
-        if sends and link.type is LinkType.UNICAST:
+        is_own_link = link.node == self.node
+        if is_own_link and link.type is LinkType.UNICAST:
             return
         interfaces = self.machine.interfaces
         if link.device not in interfaces:
             names = ", ".join(sorted(interfaces))
             self._missing(link, "interface", f"{link.device!r} does not exist on {self.node} (have {names})")
             return
-        version = ipaddress.ip_address(link.address).version
-        addresses = [a for a in interfaces[link.device] if ipaddress.ip_address(a).version == version]
+        ip_version = ipaddress.ip_address(link.address).version
+        addresses = [a for a in interfaces[link.device] if ipaddress.ip_address(a).version == ip_version]
         if not addresses:
-            self._missing(link, "interface", f"{link.device} has no IPv{version} address on {self.node}")
+            self._missing(link, "interface", f"{link.device} has no IPv{ip_version} address on {self.node}")
         elif link.type is LinkType.UNICAST and not _has_address(link, addresses):
             text = f"{link.address} is not an address of {link.device} here (it has {', '.join(addresses)})"
             self._note(link, "address", f"{text}: {self.node} will not hear {link.node} on this link")
@@ -142,56 +142,56 @@ class _MachineCheck:
     def check_disk(self, link: Link) -> None:
         facts = self.machine.device(link.device)
         if isinstance(facts, str):
-            report = self._error if facts == NOT_A_DEVICE else self._missing
-            report(link, "device", f"{link.device} {facts}")
+            report_problem = self._add_error if facts == NOT_A_DEVICE else self._missing
+            report_problem(link, "device", f"{link.device} {facts}")
             return
         if facts.is_image:
             self._note(link, "device", f"{link.device} is an image file")
         if facts.in_use_by:
             text = f"{link.device} is {facts.in_use_by}: a link needs a device of its own"
-            self._error(link, "device", text)
+            self._add_error(link, "device", text)
         if facts.stable_name:
             text = f"{link.device} may be another disk after a boot, {facts.stable_name} is always this one"
             self._note(link, "device", text)
-        slot_bytes = self.blocks[link] * BLOCK_BYTES
+        slot_bytes = self.slot_blocks[link] * BLOCK_BYTES
         end_bytes = int(link.address) * BLOCK_BYTES + slot_bytes
         if facts.size_bytes == 0:
             # A disk that lost its array must not keep a node with live networks out of the cluster.
             self._note(link, "device", f"{link.device} has no blocks now: the link is DOWN until it has")
         elif end_bytes > facts.size_bytes:
-            last = (facts.size_bytes - slot_bytes) // BLOCK_BYTES
-            room = f"offsets 0 to {last} fit" if last >= 0 else "not even one slot fits"
-            self._error(link, "offset", f"{link.address} lies behind the end of {link.device}: {room}")
+            last_offset = (facts.size_bytes - slot_bytes) // BLOCK_BYTES
+            room = f"offsets 0 to {last_offset} fit" if last_offset >= 0 else "not even one slot fits"
+            self._add_error(link, "offset", f"{link.address} lies behind the end of {link.device}: {room}")
         if self._check_overlap(link, facts):
             self._check_sectors(link, facts)
         self._slots.append((link, facts))
 
-    def _check_sectors(self, link: Link, facts: DeviceFacts) -> None:
+    def _check_sectors(self, link: Link, disk_facts: DeviceFacts) -> None:
         """Refuse a slot that shares a sector with an earlier slot, and suggest a free offset."""
-        start = int(link.address)
-        slot = Extent(start, start + self.blocks[link])
-        placed = self._placed.setdefault(facts.identity, [])
-        text = conflict_text(slot, placed, facts.sector_bytes)
+        start_block = int(link.address)
+        slot = Extent(start_block, start_block + self.slot_blocks[link])
+        placed_slots = self._placed.setdefault(disk_facts.identity, [])
+        text = conflict_text(slot, placed_slots, disk_facts.sector_bytes)
         if text:
-            self._error(link, "offset", text)
-            start = next_free_offset(slot, placed, facts.sector_bytes)
+            self._add_error(link, "offset", text)
+            start_block = next_free_offset(slot, placed_slots, disk_facts.sector_bytes)
         # record the suggested offset, so that the advice for the next line allows for it
-        placed.append(Extent(start, start + self.blocks[link]))
+        placed_slots.append(Extent(start_block, start_block + self.slot_blocks[link]))
 
-    def _check_overlap(self, link: Link, facts: DeviceFacts) -> bool:
+    def _check_overlap(self, link: Link, disk_facts: DeviceFacts) -> bool:
         """Compare the slot with earlier slots on the same device, under any of the device's names."""
         # Returns True if the slot overlaps no other.
-        overlaps = False
+        has_overlap = False
         for earlier, earlier_facts in self._slots:
-            if earlier_facts.identity != facts.identity:
+            if earlier_facts.identity != disk_facts.identity:
                 continue
-            first, second = sorted((link, earlier), key=lambda item: int(item.address))
-            if int(second.address) - int(first.address) < self.blocks[first]:
-                overlaps = True
+            lower_link, upper_link = sorted((link, earlier), key=lambda item: int(item.address))
+            if int(upper_link.address) - int(lower_link.address) < self.slot_blocks[lower_link]:
+                has_overlap = True
                 # If both lines use the same name, `read_monitor` has reported the overlap already.
                 if link.device != earlier.device:
-                    self.errors.append(overlap_error(self.path, link, earlier, self.blocks[first]))
-            elif LinkType.DISK in (link.type, earlier.type) and self._share_page(first, second):
+                    self.errors.append(overlap_error(self.path, link, earlier, self.slot_blocks[lower_link]))
+            elif LinkType.DISK in (link.type, earlier.type) and self._share_page(lower_link, upper_link):
                 self._note(
                     link,
                     "offset",
@@ -199,50 +199,50 @@ class _MachineCheck:
                     "writes of one may undo the other's for a moment: dio has no such trouble, nor have "
                     f"offsets that are multiples of {2 * PAGE_BYTES // BLOCK_BYTES}",
                 )
-        return not overlaps
+        return not has_overlap
 
-    def _share_page(self, first: Link, second: Link) -> bool:
+    def _share_page(self, lower_link: Link, upper_link: Link) -> bool:
         """Tell whether two slots that do not overlap touch one page."""
-        last_block = int(first.address) + self.blocks[first] - 1
-        return last_block * BLOCK_BYTES // PAGE_BYTES == int(second.address) * BLOCK_BYTES // PAGE_BYTES
+        last_block = int(lower_link.address) + self.slot_blocks[lower_link] - 1
+        return last_block * BLOCK_BYTES // PAGE_BYTES == int(upper_link.address) * BLOCK_BYTES // PAGE_BYTES
 
-    def _error(self, link: Link, column: str, problem: str) -> None:
-        self.errors.append(ConfigurationError(self.path, link.line, column, problem))
+    def _add_error(self, link: Link, column: str, problem_text: str) -> None:
+        self.errors.append(ConfigurationError(self.path, link.line, column, problem_text))
 
-    def _missing(self, link: Link, column: str, problem: str) -> None:
+    def _missing(self, link: Link, column: str, problem_text: str) -> None:
         """Report a missing device or interface: as a note if it may appear later, else as an error."""
         if self.may_be_late(link):
-            self._note(link, column, f"{problem}: the link is DOWN until that is fixed")
+            self._note(link, column, f"{problem_text}: the link is DOWN until that is fixed")
         else:
-            self._error(link, column, problem)
+            self._add_error(link, column, problem_text)
 
-    def _note(self, link: Link, column: str, problem: str) -> None:
-        self.notes.append(f"{self.path}:{link.line}: {column}: {problem}")
+    def _note(self, link: Link, column: str, problem_text: str) -> None:
+        self.notes.append(f"{self.path}:{link.line}: {column}: {problem_text}")
 
 
 def device_facts(path: str) -> Union[DeviceFacts, str]:
     """Return the facts of a block device or image file, or why it is unusable (`does not exist`)."""
     # The device is not opened if sysfs has the answer: opening a hung device may block.
     try:
-        status = os.stat(path)  # noqa: PTH116  # a path as the monitor file has it
-        if stat.S_ISREG(status.st_mode):
-            identity = f"file {status.st_dev}:{status.st_ino}"
-            return DeviceFacts(identity, True, status.st_size, BLOCK_BYTES)
-        if not stat.S_ISBLK(status.st_mode):
+        file_stat = os.stat(path)  # noqa: PTH116  # a path as the monitor file has it
+        if stat.S_ISREG(file_stat.st_mode):
+            identity = f"file {file_stat.st_dev}:{file_stat.st_ino}"
+            return DeviceFacts(identity, True, file_stat.st_size, BLOCK_BYTES)
+        if not stat.S_ISBLK(file_stat.st_mode):
             return NOT_A_DEVICE
-        number = f"{os.major(status.st_rdev)}:{os.minor(status.st_rdev)}"
+        number = f"{os.major(file_stat.st_rdev)}:{os.minor(file_stat.st_rdev)}"
         size_bytes, sector_bytes = _sysfs_sizes(number) or _ioctl_sizes(path)
     except FileNotFoundError:
         return "does not exist"
     except OSError as error:
         return f"cannot be opened: {os.strerror(error.errno or errno.EIO)}"
-    stable = stable_name(path, status.st_rdev)
-    return DeviceFacts(f"block {number}", False, size_bytes, sector_bytes, _in_use_by(number), stable)
+    stable_path = stable_name(path, file_stat.st_rdev)
+    return DeviceFacts(f"block {number}", False, size_bytes, sector_bytes, _in_use_by(number), stable_path)
 
 
-def _sysfs_sizes(number: str) -> Optional[tuple[int, int]]:
+def _sysfs_sizes(major_minor: str) -> Optional[tuple[int, int]]:
     """Return a device's size and sector size in bytes; None without sysfs, as in a container."""
-    folder = Path(f"/sys/dev/block/{number}")
+    folder = Path(f"/sys/dev/block/{major_minor}")
     disk = folder / ".." if (folder / "partition").exists() else folder
     try:
         blocks, sector_bytes = (folder / "size").read_text(), (disk / "queue/logical_block_size").read_text()
@@ -252,12 +252,12 @@ def _sysfs_sizes(number: str) -> Optional[tuple[int, int]]:
 
 
 def _ioctl_sizes(path: str) -> tuple[int, int]:
-    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+    device_fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
-        (sector_bytes,) = struct.unpack("i", fcntl.ioctl(descriptor, _BLKSSZGET, bytes(4)))
-        return os.lseek(descriptor, 0, os.SEEK_END), sector_bytes
+        (sector_bytes,) = struct.unpack("i", fcntl.ioctl(device_fd, _BLKSSZGET, bytes(4)))
+        return os.lseek(device_fd, 0, os.SEEK_END), sector_bytes
     finally:
-        os.close(descriptor)
+        os.close(device_fd)
 
 
 def stable_name(path: str, number: int, folders: Sequence[Path] = STABLE_DIRS) -> str:
@@ -265,23 +265,23 @@ def stable_name(path: str, number: int, folders: Sequence[Path] = STABLE_DIRS) -
     # `path`: the device's present name; "" is returned if that name is stable already.
     if not _UNSTABLE_NAME.match(path):
         return ""
-    for folder in folders:
-        names = folder.iterdir() if folder.is_dir() else ()
-        for name in sorted(names, key=lambda entry: (not entry.name.startswith("wwn-"), entry.name)):
+    for link_dir in folders:
+        symlinks = link_dir.iterdir() if link_dir.is_dir() else ()
+        for name in sorted(symlinks, key=lambda entry: (not entry.name.startswith("wwn-"), entry.name)):
             with contextlib.suppress(OSError):
                 if name.stat().st_rdev == number:
                     return str(name)
     return ""
 
 
-def _in_use_by(number: str) -> str:
+def _in_use_by(major_minor: str) -> str:
     """Return what uses a block device: a mount, or a device built on it; "" if nothing does."""
     for line in Path("/proc/self/mountinfo").read_text(encoding="utf-8", errors="replace").splitlines():
         columns = line.split()
-        if len(columns) > 4 and columns[2] == number:
+        if len(columns) > 4 and columns[2] == major_minor:
             return f"mounted on {columns[4]}"
     # Without sysfs (a bare container) nothing more can be known.
-    holders = sorted(names_in(f"/sys/dev/block/{number}/holders"))
+    holders = sorted(names_in(f"/sys/dev/block/{major_minor}/holders"))
     return f"part of {', '.join(holders)}" if holders else ""
 
 

@@ -49,12 +49,12 @@ def etcd_carriers(
     distrust_s = 0.0 if config is None else config.longest_timeout_s
     links = () if config is None else config.links
 
-    def make(link: Link, cluster_tag: bytes, shape: CarrierFormat = NATIVE_FORMAT) -> SlotCarrier:
+    def make(link: Link, cluster_tag: bytes, wire_format: CarrierFormat = NATIVE_FORMAT) -> SlotCarrier:
         from opensvc_hb.links.etcd.carrier import EtcdCarrier
 
         identity = None if identities is None else identities.for_link(link)
         peer_keys = [each.address for each in links if each.device == link.device and each.node != link.node]
-        return EtcdCarrier(link, cluster_tag, shape, access, identity, distrust_s, peer_keys)
+        return EtcdCarrier(link, cluster_tag, wire_format, access, identity, distrust_s, peer_keys)
 
     return {LinkType.ETCD: make}
 
@@ -118,8 +118,8 @@ class Links:
         self._threads = [self._make_thread(link, self._context) for link in config.links]
         self._listeners = [thread for thread in self._threads if isinstance(thread, Listener)]
         for link in former:
-            mute = self._context._replace(put=lambda _event: None, decoders={link.node: TableDecoder()})
-            self._threads.append(self._make_thread(link, mute))
+            muted_ctx = self._context._replace(put=lambda _event: None, decoders={link.node: TableDecoder()})
+            self._threads.append(self._make_thread(link, muted_ctx))
         self._senders = [thread for thread in self._threads if isinstance(thread, Sender)]
         for sender in self._senders:
             if sender.link.type.is_disk:
@@ -127,13 +127,13 @@ class Links:
         self._connect_slot_listeners()
 
     def _make_thread(self, link: Link, context: LinkContext) -> Union[Sender, Listener]:
-        make = make_sender if link.node == context.node else make_listener
-        return make(link, self._make_carrier(link), context)
+        make_thread = make_sender if link.node == context.node else make_listener
+        return make_thread(link, self._make_carrier(link), context)
 
     def _make_carrier(self, link: Link) -> Union[Carrier, SlotCarrier]:
         context = self._context
-        shape = carrier_format(link, context.protocol, context.links)
-        return self._carriers[link.type](link, context.keyring.cluster_tag, shape)
+        wire_format = carrier_format(link, context.protocol, context.links)
+        return self._carriers[link.type](link, context.keyring.cluster_tag, wire_format)
 
     def start(self) -> None:
         if self._uses_openha:
@@ -145,13 +145,13 @@ class Links:
         """Let heartbeats on a network tell the same node's slot listeners when to expect a write."""
         slot_listeners = [listener for listener in self._listeners if isinstance(listener, SlotListener)]
         for listener in self._listeners:
-            slots = [other for other in slot_listeners if other.link.node == listener.link.node]
-            if isinstance(listener, DatagramListener) and slots:
-                listener.on_beat = partial(_expect_write, slots)
+            same_node = [other for other in slot_listeners if other.link.node == listener.link.node]
+            if isinstance(listener, DatagramListener) and same_node:
+                listener.on_beat = partial(_expect_write, same_node)
 
-    def order_services(self, names: Iterable[str]) -> None:
+    def order_services(self, service_names: Iterable[str]) -> None:
         """Set the order in which this node's services are listed in OpenHA packets."""
-        self._services = tuple(names)
+        self._services = tuple(service_names)
 
     def send(self, beat: Beat, with_table: bool) -> None:
         """Queue a heartbeat on each of our links; it replaces a heartbeat that is not sent yet."""
@@ -180,11 +180,11 @@ class Links:
             listener.stop()
         self._own_listeners = []
 
-    def drain(self, token: int) -> tuple[str, ...]:
+    def drain(self, drain_token: int) -> tuple[str, ...]:
         """Ask every listener for `LinkDrained(token)`; return the ids of the links asked."""
         # A link that hangs does not answer, so the caller needs a time limit.
         for listener in sorted(self._listeners, key=lambda thread: not isinstance(thread, SlotListener)):
-            listener.drain(token)  # slot listeners first: a read of the disk takes the longest
+            listener.drain(drain_token)  # slot listeners first: a read of the disk takes the longest
         return tuple(listener.link.id for listener in self._listeners)
 
     def counters(self) -> tuple[LinkCounters, ...]:
@@ -211,6 +211,6 @@ class Links:
         return tuple(thread.link.id for thread in self._threads if not thread.join(deadline - boottime()))
 
 
-def _expect_write(slots: Iterable[SlotListener], beat: Beat) -> None:
-    for slot in slots:
-        slot.expect(beat)
+def _expect_write(slot_listeners: Iterable[SlotListener], beat: Beat) -> None:
+    for listener in slot_listeners:
+        listener.expect(beat)

@@ -25,89 +25,89 @@ def to_json_value(record: Any) -> Any:
     return dict(record) if isinstance(record, abc.Mapping) else vars(record)
 
 
-def read_record(cls: Callable[..., Record], value: Any) -> Record:
+def read_record(cls: Callable[..., Record], json_value: Any) -> Record:
     """Build a record of type `cls` from decoded JSON; raises ValueError with a one-line message."""
-    record: Record = _reader(cls)(value)
+    record: Record = _reader_for(cls)(json_value)
     return record
 
 
 @cache
-def _reader(kind: Any) -> Callable[[Any], Any]:
-    origin, parts = get_origin(kind), get_args(kind)
+def _reader_for(kind: Any) -> Callable[[Any], Any]:
+    generic_origin, type_args = get_origin(kind), get_args(kind)
     if kind is Any:
-        return lambda value: value
-    if origin is Union:  # Optional
-        read = _reader(parts[0])
-        return lambda value: None if value is None else read(value)
-    if origin is tuple:
-        return _tuple_reader(parts)
-    if origin is abc.Mapping:
-        read = _reader(parts[1])
-        text = _reader(str)
+        return lambda json_value: json_value
+    if generic_origin is Union:  # Optional
+        read = _reader_for(type_args[0])
+        return lambda json_value: None if json_value is None else read(json_value)
+    if generic_origin is tuple:
+        return _tuple_reader(type_args)
+    if generic_origin is abc.Mapping:
+        read = _reader_for(type_args[1])
+        text = _reader_for(str)
         return lambda value: {text(name): read(item) for name, item in _as(dict, value, "an object").items()}
     if issubclass(kind, enum.Enum):
-        return lambda value: _member(kind, value)
+        return lambda json_value: _enum_member(kind, json_value)
     if issubclass(kind, tuple):
         read = _tuple_reader(tuple(get_type_hints(kind).values()))
-        return lambda value: kind(*read(value))
-    return _record_reader(kind) if is_dataclass(kind) else lambda value: _scalar(kind, value)
+        return lambda json_value: kind(*read(json_value))
+    return _record_reader(kind) if is_dataclass(kind) else lambda json_value: _read_scalar(kind, json_value)
 
 
-def _tuple_reader(parts: tuple[Any, ...]) -> Callable[[Any], Any]:
-    if parts[-1] is Ellipsis:
-        read = _reader(parts[0])
-        return lambda value: tuple(read(item) for item in _as(list, value, "a list"))
-    readers = [_reader(part) for part in parts]
+def _tuple_reader(type_args: tuple[Any, ...]) -> Callable[[Any], Any]:
+    if type_args[-1] is Ellipsis:
+        read_item = _reader_for(type_args[0])
+        return lambda json_value: tuple(read_item(item) for item in _as(list, json_value, "a list"))
+    item_readers = [_reader_for(type_arg) for type_arg in type_args]
 
-    def read_all(value: Any) -> Any:
-        if len(_as(list, value, "a list")) != len(readers):
-            raise ValueError(f"not a list of {len(readers)}")
-        return tuple(read(item) for read, item in zip(readers, value))
+    def read_all(json_value: Any) -> Any:
+        if len(_as(list, json_value, "a list")) != len(item_readers):
+            raise ValueError(f"not a list of {len(item_readers)}")
+        return tuple(read_item(item) for read_item, item in zip(item_readers, json_value))
 
     return read_all
 
 
 def _record_reader(cls: Any) -> Callable[[Any], Any]:
-    types = get_type_hints(cls)
-    readers = {field.name: _reader(types[field.name]) for field in fields(cls)}
-    required = {it.name for it in fields(cls) if it.default is MISSING and it.default_factory is MISSING}
+    field_types = get_type_hints(cls)
+    field_readers = {field.name: _reader_for(field_types[field.name]) for field in fields(cls)}
+    must_have = {it.name for it in fields(cls) if it.default is MISSING and it.default_factory is MISSING}
 
-    def read(value: Any) -> Any:
-        data: Mapping[str, Any] = _as(dict, value, "an object")
-        values: dict[str, Any] = {}
-        for name, read_field in readers.items():
-            if name in data or name in required:
+    def read_object(json_value: Any) -> Any:
+        json_object: Mapping[str, Any] = _as(dict, json_value, "an object")
+        field_values: dict[str, Any] = {}
+        for name, read_field in field_readers.items():
+            if name in json_object or name in must_have:
                 try:
-                    values[name] = read_field(data.get(name))
+                    field_values[name] = read_field(json_object.get(name))
                 except ValueError as error:
                     raise ValueError(f"{name}: {error}") from None
-        return cls(**values)
+        return cls(**field_values)
 
-    return read
+    return read_object
 
 
-def _as(kind: type, value: Any, description: str) -> Any:
-    if not isinstance(value, kind):
+def _as(field_type: type, json_value: Any, description: str) -> Any:
+    if not isinstance(json_value, field_type):
         raise ValueError(f"not {description}")  # noqa: TRY004  # of a line, not of a caller
-    return value
+    return json_value
 
 
-def _member(kind: Any, value: Any) -> Any:
-    if not isinstance(value, str) or value not in kind.__members__:
-        raise ValueError(f"{value!r} is none of {', '.join(kind.__members__)}")
-    return kind[value]
+def _enum_member(field_type: Any, json_value: Any) -> Any:
+    if not isinstance(json_value, str) or json_value not in field_type.__members__:
+        raise ValueError(f"{json_value!r} is none of {', '.join(field_type.__members__)}")
+    return field_type[json_value]
 
 
-def _scalar(kind: Any, value: Any) -> Any:
+def _read_scalar(field_type: Any, json_value: Any) -> Any:
     """Validate a number, string or boolean; infinite numbers and strings with a zero byte are refused."""
-    accepted = (int, float) if kind is float else kind
-    is_valid = isinstance(value, accepted) and isinstance(value, bool) == (kind is bool)
-    if is_valid and kind is float:
+    accepted_types = (int, float) if field_type is float else field_type
+    is_valid = isinstance(json_value, accepted_types) and isinstance(json_value, bool) == (field_type is bool)
+    if is_valid and field_type is float:
         try:
-            value = float(value)
+            json_value = float(json_value)
         except OverflowError:
-            value = math.inf
-        is_valid = math.isfinite(value)
-    if not is_valid or (kind is str and "\0" in value):
-        raise ValueError(f"not {_TYPE_NAMES[kind]}")
-    return value
+            json_value = math.inf
+        is_valid = math.isfinite(json_value)
+    if not is_valid or (field_type is str and "\0" in json_value):
+        raise ValueError(f"not {_TYPE_NAMES[field_type]}")
+    return json_value

@@ -28,13 +28,13 @@ def text_of(path: Union[str, Path]) -> str:
     return os.fsdecode(bytes_of(path)).rstrip("\n")
 
 
-def write_to(path: Union[str, Path], content: bytes) -> None:
+def write_to(path: Union[str, Path], new_bytes: bytes) -> None:
     """Write to a file of the kernel, which is never created; raises OSError."""
-    descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
+    file_fd = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
     try:
-        os.write(descriptor, content)
+        os.write(file_fd, new_bytes)
     finally:
-        os.close(descriptor)
+        os.close(file_fd)
 
 
 def all_pids() -> list[int]:
@@ -44,12 +44,12 @@ def all_pids() -> list[int]:
 def open_files(pid: int) -> Iterator[tuple[str, str]]:
     """Yield the link in /proc and the target of each file that a process has open."""
     for name in names_in(f"/proc/{pid}/fd"):
-        link = f"/proc/{pid}/fd/{name}"
+        fd_link = f"/proc/{pid}/fd/{name}"
         with contextlib.suppress(OSError):  # the descriptor was closed since
-            yield link, os.readlink(link)  # noqa: PTH115  # text
+            yield fd_link, os.readlink(fd_link)  # noqa: PTH115  # text
 
 
 def command_line(pid: int) -> list[str]:
     """Return a process's command line, which may contain passwords; empty if it has ended."""
     args = bytes_of(f"/proc/{pid}/cmdline").decode(errors="replace").split("\0")
-    return [word for word in args if word]
+    return [arg for arg in args if arg]

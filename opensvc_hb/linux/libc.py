@@ -10,7 +10,7 @@ from typing import Any
 @functools.cache
 def libc() -> Any:
     """Return the library; `ctypes.get_errno` tells why a call has failed."""
-    import ctypes  # most commands never need it
+    import ctypes  # imported late: most commands never need ctypes
 
     return ctypes.CDLL(None, use_errno=True)
 

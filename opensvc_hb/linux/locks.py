@@ -21,9 +21,9 @@ OWNER_ONLY = 0o600
 
 def open_lock(path: Union[str, Path], mode: int = os.O_RDWR) -> int:
     """Open or create a lock file, and restrict it to its owner."""
-    descriptor = os.open(path, mode | os.O_CREAT | os.O_CLOEXEC, OWNER_ONLY)
-    restrict_to_owner(descriptor)
-    return descriptor
+    lock_fd = os.open(path, mode | os.O_CREAT | os.O_CLOEXEC, OWNER_ONLY)
+    restrict_to_owner(lock_fd)
+    return lock_fd
 
 
 def open_lock_in_new_folder(path: Union[str, Path], mode: int = os.O_RDWR) -> int:
@@ -38,33 +38,33 @@ def open_lock_in_new_folder(path: Union[str, Path], mode: int = os.O_RDWR) -> in
 def open_existing(path: Union[str, Path]) -> Optional[int]:
     """Open a lock file read-only, which works on a read-only disk; None if it does not exist."""
     try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        lock_fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
         return None
-    restrict_to_owner(descriptor)
-    return descriptor
+    restrict_to_owner(lock_fd)
+    return lock_fd
 
 
-def restrict_to_owner(descriptor: int) -> None:
+def restrict_to_owner(lock_fd: int) -> None:
     """Make a file unreadable for everybody but its owner."""
-    if stat.S_IMODE(os.fstat(descriptor).st_mode) != OWNER_ONLY:
+    if stat.S_IMODE(os.fstat(lock_fd).st_mode) != OWNER_ONLY:
         with contextlib.suppress(OSError):  # another user's file, or a read-only disk
-            os.fchmod(descriptor, OWNER_ONLY)
+            os.fchmod(lock_fd, OWNER_ONLY)
 
 
 def restrict_folder(folder: Path) -> None:
     """Make the locks of a folder unreadable for everybody but their owner."""
     with contextlib.suppress(OSError):
         for path in folder.iterdir():
-            descriptor = open_existing(path)
-            if descriptor is not None:
-                os.close(descriptor)
+            lock_fd = open_existing(path)
+            if lock_fd is not None:
+                os.close(lock_fd)
 
 
-def try_lock(descriptor: int, kind: int = fcntl.LOCK_EX) -> bool:
+def try_lock(lock_fd: int, kind: int = fcntl.LOCK_EX) -> bool:
     """Try to take a lock without waiting; tell whether that succeeded."""
     try:
-        fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
+        fcntl.flock(lock_fd, kind | fcntl.LOCK_NB)
     except BlockingIOError:
         return False
     return True
@@ -75,34 +75,34 @@ def lock_singleton(path: Path, take: Callable[[int], bool] = try_lock) -> Option
 
     A hidden file next to `path` decides, because no other user can hold its lock.
     """
-    hidden = open_lock(path.with_name(f".{path.name}"))
-    visible = None
+    hidden_fd = open_lock(path.with_name(f".{path.name}"))
+    visible_fd = None
     try:
-        visible = _lock_visible(path, take) if try_lock(hidden) else None
+        visible_fd = _lock_visible(path, take) if try_lock(hidden_fd) else None
     finally:
-        if visible is None:
-            os.close(hidden)
-    return None if visible is None else (visible, hidden)
+        if visible_fd is None:
+            os.close(hidden_fd)
+    return None if visible_fd is None else (visible_fd, hidden_fd)
 
 
-def _lock_visible(path: Path, take: Callable[[int], bool]) -> Optional[int]:
+def _lock_visible(path: Path, take_lock: Callable[[int], bool]) -> Optional[int]:
     """Take the visible lock; if only another user holds it, replace the file and try again."""
     for is_new in (False, True):
-        with contextlib.ExitStack() as cleanup:
-            descriptor = open_lock(path)
-            cleanup.callback(os.close, descriptor)
-            if take(descriptor):
-                cleanup.pop_all()
-                return descriptor
-            if is_new or is_held_by_ours(descriptor):
+        with contextlib.ExitStack() as exit_stack:
+            lock_fd = open_lock(path)
+            exit_stack.callback(os.close, lock_fd)
+            if take_lock(lock_fd):
+                exit_stack.pop_all()
+                return lock_fd
+            if is_new or is_held_by_ours(lock_fd):
                 return None
         path.unlink()
     return None
 
 
-def is_held_by_ours(descriptor: int) -> bool:
+def is_held_by_ours(lock_fd: int) -> bool:
     """Tell whether a process of this user holds a file's lock; other users' locks are not waited for."""
-    target = os.fstat(descriptor)
+    target = os.fstat(lock_fd)
     # proc(5): fdinfo has a line for each lock that was taken through this descriptor
     fdinfos = (f"/proc/{pid}/fdinfo/{fd}" for pid in _own_processes() for fd in _descriptors_of(pid, target))
     return any("\nlock:" in text_of(path) for path in fdinfos)
@@ -112,11 +112,11 @@ def has_open(pid: int, path: Path) -> bool:
     return any(_descriptors_of(pid, path.stat()))
 
 
-def _descriptors_of(pid: int, target: os.stat_result) -> Iterator[str]:
+def _descriptors_of(pid: int, lock_stat: os.stat_result) -> Iterator[str]:
     """Yield the descriptors by which a process has a file open; none if it has ended, or is not ours."""
     for name in names_in(f"/proc/{pid}/fd"):
         with contextlib.suppress(OSError):
-            if os.path.samestat(os.stat(f"/proc/{pid}/fd/{name}"), target):  # noqa: PTH116
+            if os.path.samestat(os.stat(f"/proc/{pid}/fd/{name}"), lock_stat):  # noqa: PTH116
                 yield name
 
 

@@ -14,35 +14,35 @@ _NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
 
 def put(path: str, content: bytes, mode: int = 0o644) -> None:
     """Write or replace a file whole; after an OSError no partial file is left."""
-    temporary = f"{path}.new"
+    temp_path = f"{path}.new"
     try:
-        add(temporary, content, mode)
+        add(temp_path, content, mode)
     except FileExistsError:  # left by a process that was killed
-        remove(temporary)
-        add(temporary, content, mode)
+        remove(temp_path)
+        add(temp_path, content, mode)
     try:
         remove(path)  # a rename over an existing file would wait for the disk
-        os.rename(temporary, path)  # noqa: PTH104  # text
+        os.rename(temp_path, path)  # noqa: PTH104  # text
     except OSError:
-        remove(temporary)
+        remove(temp_path)
         raise
 
 
 def add(path: str, content: bytes, mode: int = 0o644) -> None:
     """Create a file; raises FileExistsError if it exists. If the write fails, the file is removed."""
     try:
-        descriptor = os.open(path, _NEW_FILE, mode)
+        file_fd = os.open(path, _NEW_FILE, mode)
     except FileNotFoundError:
         Path(path).parent.mkdir(parents=True, exist_ok=True)
-        descriptor = os.open(path, _NEW_FILE, mode)
+        file_fd = os.open(path, _NEW_FILE, mode)
     try:
         while content:  # after a short write on a full disk, the next write raises the error
-            content = content[os.write(descriptor, content) :]
+            content = content[os.write(file_fd, content) :]
     except OSError:
         remove(path)
         raise
     finally:
-        os.close(descriptor)
+        os.close(file_fd)
 
 
 def remove(path: str) -> None:

@@ -25,9 +25,9 @@ class LookupTimedOutError(Exception):
 class _Lookup(threading.Thread):
     """One lookup, and the thread that runs it."""
 
-    def __init__(self, resolve: Callable[[], Any]) -> None:
+    def __init__(self, do_lookup: Callable[[], Any]) -> None:
         super().__init__(name="names", daemon=True)
-        self._resolve = resolve
+        self._resolve = do_lookup
         self._result: Any = LookupTimedOutError()
         self.start()
 
@@ -44,9 +44,9 @@ class _Lookup(threading.Thread):
         return self._result
 
 
-_lock = threading.Lock()
-_pending: dict[tuple[str, object], _Lookup] = {}
-_finished: dict[tuple[str, object], _Lookup] = {}
+_lookups_lock = threading.Lock()
+_pending_lookups: dict[tuple[str, object], _Lookup] = {}
+_finished_lookups: dict[tuple[str, object], _Lookup] = {}
 
 
 def gid_of(name: str) -> int:
@@ -59,23 +59,23 @@ def uid_of(name: str) -> int:
     return int(_look_up("user", name, lambda: pwd.getpwnam(name).pw_uid))
 
 
-def user_name(number: int) -> str:
+def user_name(uid: int) -> str:
     """Return a user's name, or `uid N` if the lookup fails."""
     try:
-        return str(_look_up("uid", number, lambda: pwd.getpwuid(number).pw_name))
+        return str(_look_up("uid", uid, lambda: pwd.getpwuid(uid).pw_name))
     except (KeyError, LookupTimedOutError):
-        return f"uid {number}"
+        return f"uid {uid}"
 
 
-def _look_up(kind: str, subject: object, resolve: Callable[[], Any]) -> Any:
-    key = (kind, subject)
-    with _lock:
-        others_hang = any(lookup.is_alive() for lookup in _pending.values())
-        lookup = _pending.get(key) or _Lookup(resolve)
-        _pending[key] = lookup
+def _look_up(database: str, name_or_id: object, do_lookup: Callable[[], Any]) -> Any:
+    lookup_key = (database, name_or_id)
+    with _lookups_lock:
+        others_hang = any(lookup.is_alive() for lookup in _pending_lookups.values())
+        lookup = _pending_lookups.get(lookup_key) or _Lookup(do_lookup)
+        _pending_lookups[lookup_key] = lookup
     lookup.join(SHORT_WAIT_S if others_hang else WAIT_S)
-    with _lock:
+    with _lookups_lock:
         if not lookup.is_alive():
-            _finished[key] = lookup
-            _pending.pop(key, None)
-        return _finished.get(key, lookup).result()
+            _finished_lookups[lookup_key] = lookup
+            _pending_lookups.pop(lookup_key, None)
+        return _finished_lookups.get(lookup_key, lookup).result()

@@ -18,11 +18,11 @@ from typing import Generic, Optional, TypeVar, Union
 Item = TypeVar("Item")
 
 
-def poll_one(file: Union[int, socket.socket], events: int, timeout_s: Optional[float]) -> int:
+def poll_one(file: Union[int, socket.socket], event_mask: int, timeout_s: Optional[float]) -> int:
     """Wait for these events of poll(2), an error or a hang-up; return the events, or 0 after `timeout_s`."""
-    poll = select.poll()
-    poll.register(file, events)
-    return sum(found for _, found in poll.poll(None if timeout_s is None else timeout_s * 1000))
+    poller = select.poll()
+    poller.register(file, event_mask)
+    return sum(revents for _, revents in poller.poll(None if timeout_s is None else timeout_s * 1000))
 
 
 class Wakeup:

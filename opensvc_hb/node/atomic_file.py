@@ -26,11 +26,11 @@ class WriteError(HbError):
 
 def sync_directory(directory: Path) -> None:
     """Fsync a directory, so that its entries survive a power cut; raises OSError."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    directory_fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        os.fsync(descriptor)
+        os.fsync(directory_fd)
     finally:
-        os.close(descriptor)
+        os.close(directory_fd)
 
 
 def replace_file(path: Path, data: bytes, mode: int = 0o600, owner: Optional[tuple[int, int]] = None) -> None:
@@ -45,21 +45,21 @@ def replace_file(path: Path, data: bytes, mode: int = 0o600, owner: Optional[tup
     import tempfile  # imported late, so that read-only commands start fast
 
     try:
-        descriptor, name = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
+        temp_fd, name = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
     except OSError as error:
         raise WriteError(path, error) from error
-    temporary = Path(name)
+    temp_path = Path(name)
     try:
-        with os.fdopen(descriptor, "wb") as file:
+        with os.fdopen(temp_fd, "wb") as file:
             if owner is not None:
-                os.fchown(descriptor, *owner)
-            os.fchmod(descriptor, mode)
+                os.fchown(temp_fd, *owner)
+            os.fchmod(temp_fd, mode)
             file.write(data)
             file.flush()
-            os.fsync(descriptor)
-        temporary.replace(path)
+            os.fsync(temp_fd)
+        temp_path.replace(path)
         sync_directory(path.parent)
     except OSError as error:
         raise WriteError(path, error) from error
     finally:
-        temporary.unlink(missing_ok=True)
+        temp_path.unlink(missing_ok=True)

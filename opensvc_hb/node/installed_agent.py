@@ -32,7 +32,7 @@ AUTO_S = 5.0  # agent 2.1 sets its flag this soon after our hook's; a later flag
 # In `var/lib`: the installed agent that drove the services last. Its removal does not permit another
 # agent to act on services that it may have left running.
 LAST_AGENT_FILE = "hb.agent"
-_VERSION = re.compile(r"^version\s*=\s*[\"']([\w.+~-]+)", re.MULTILINE)
+_VERSION_LINE = re.compile(r"^version\s*=\s*[\"']([\w.+~-]+)", re.MULTILINE)
 
 
 class Family(enum.Enum):
@@ -59,12 +59,12 @@ class InstalledAgent(NamedTuple):
 
     family: Family
     name: str  # for people: `OpenSVC agent 1.8`
-    tree: Path  # its installation directory
+    tree: Path  # the agent's installation directory
     # the directories of its services' files, and of its own state
     etc: Path
     var: Path
     library: Path  # the directory of its modules, where it looks for drivers
-    command: Path  # its command for services
+    command: Path  # the agent's command for services
 
     @property
     def actions_max(self) -> int:
@@ -133,41 +133,41 @@ def object_path(svcname: str, kind: str = "svc") -> str:
     return f"{namespace}/{kind}/{name}" if namespace else name if kind == "svc" else f"{kind}/{name}"
 
 
-def find_agent(top: Path) -> Optional[InstalledAgent]:
+def find_agent(root_dir: Path) -> Optional[InstalledAgent]:
     """Return the agent that is installed below a root directory, None for none."""
     for folder in AGENT_DIRS:
-        tree = top / folder
-        detected = _family_of(tree)
-        if detected is None:
+        install_dir = root_dir / folder
+        detected_agent = _family_of(install_dir)
+        if detected_agent is None:
             continue
-        family, library, version = detected
+        family, lib_dir, version = detected_agent
         is_shared = folder == AGENT_DIRS[0]
         name = "om" if family is Family.V2 else "svcmgr"
-        in_tree = tree / "bin" / name
+        in_tree = install_dir / "bin" / name
         return InstalledAgent(
             family,
             f"OpenSVC agent {version}",
-            tree,
-            top / "etc/opensvc" if is_shared else tree / "etc",
-            top / "var/lib/opensvc" if is_shared else tree / "var",
-            library,
-            in_tree if in_tree.exists() else top / "usr/bin" / name,
+            install_dir,
+            root_dir / "etc/opensvc" if is_shared else install_dir / "etc",
+            root_dir / "var/lib/opensvc" if is_shared else install_dir / "var",
+            lib_dir,
+            in_tree if in_tree.exists() else root_dir / "usr/bin" / name,
         )
-    return _find_agent_3(top)
+    return _find_agent_3(root_dir)
 
 
-def _family_of(tree: Path) -> Optional[tuple[Family, Path, str]]:
-    """Return the family, library directory and version of the agent installed in `tree`; else None."""
-    library, package = tree / "lib", tree / "opensvc"
+def _family_of(install_dir: Path) -> Optional[tuple[Family, Path, str]]:
+    """Return the family, library directory and version of the agent installed in `install_dir`; else None."""
+    lib_dir, package = install_dir / "lib", install_dir / "opensvc"
     if (package / "core/objects/svc.py").exists():
         version = _version_in(package / "utilities/version/version.py") or "2.1"
         is_supported = version.partition("-")[0] == "2.1"
         return (Family.V2 if is_supported else Family.OTHER), package, version
-    if (library / "osvcd.py").exists():
-        return Family.OTHER, library, _version_in(library / "version.py") or "1.9 or 2.0"
-    if (library / "resHb.py").exists():
-        guess = "1.8" if (library / "svcmgr.py").exists() else "1.5 to 1.7"
-        return Family.V1, library, _version_in(library / "version.py") or guess
+    if (lib_dir / "osvcd.py").exists():
+        return Family.OTHER, lib_dir, _version_in(lib_dir / "version.py") or "1.9 or 2.0"
+    if (lib_dir / "resHb.py").exists():
+        version_guess = "1.8" if (lib_dir / "svcmgr.py").exists() else "1.5 to 1.7"
+        return Family.V1, lib_dir, _version_in(lib_dir / "version.py") or version_guess
     return None
 
 
@@ -182,10 +182,10 @@ def _find_agent_3(top: Path) -> Optional[InstalledAgent]:
 
 def _version_in(path: Path) -> str:
     try:
-        match = _VERSION.search(path.read_text(encoding="utf-8", errors="replace"))
+        version_match = _VERSION_LINE.search(path.read_text(encoding="utf-8", errors="replace"))
     except OSError:
         return ""
-    return match.group(1) if match else ""
+    return version_match.group(1) if version_match else ""
 
 
 def choose_agent(root: Root) -> AgentChoice:
@@ -209,10 +209,10 @@ def choose_agent(root: Root) -> AgentChoice:
     return AgentChoice(Driver.INSTALLED, agent, f"{agent.name} is installed in {agent.tree}")
 
 
-def record_choice(root: Root, choice: AgentChoice) -> None:
+def record_choice(root: Root, agent_choice: AgentChoice) -> None:
     """Record which installed agent drives the services, to detect its removal; raises WriteError."""
-    name = choice.active.name if choice.active is not None else ""
-    if name != last_driver(root) and not choice.is_gone:
+    name = agent_choice.active.name if agent_choice.active is not None else ""
+    if name != last_driver(root) and not agent_choice.is_gone:
         replace_file(root.var / LAST_AGENT_FILE, f"{name}\n".encode(), 0o644)
 
 

@@ -20,7 +20,7 @@ from typing import BinaryIO, Callable, Iterable, Union
 from opensvc_hb.node.atomic_file import WriteError, replace_file
 from opensvc_hb.node.paths import Root
 
-MODE = 0o640
+LOG_MODE = 0o640
 _OTHERS_BITS = 0o007
 FREE_BYTES_MIN = 65536  # with less free space, a program's output is discarded
 OUTPUT_BYTES_MAX, KEPT_BYTES = 5 << 20, 1 << 20  # the limit of a program's output, and its end that is kept
@@ -39,13 +39,13 @@ def open_output(path: Union[str, Path], flags: int) -> int:
         with contextlib.suppress(FileNotFoundError):
             if os.lstat(path).st_uid not in (0, os.geteuid()):
                 Path(path).unlink()
-    descriptor = os.open(path, flags | os.O_CREAT | os.O_CLOEXEC, MODE)
-    mode = os.fstat(descriptor).st_mode
+    log_fd = os.open(path, flags | os.O_CREAT | os.O_CLOEXEC, LOG_MODE)
+    mode = os.fstat(log_fd).st_mode
     if stat.S_ISREG(mode) and mode & _OTHERS_BITS:
         with contextlib.suppress(OSError):  # only the file's owner may change its mode
-            os.fchmod(descriptor, stat.S_IMODE(mode) & MODE)
+            os.fchmod(log_fd, stat.S_IMODE(mode) & LOG_MODE)
         restrict_files(Path(path).parent.glob(f"{Path(path).name}.*"))
-    return descriptor
+    return log_fd
 
 
 def open_program_output(path: Path, flags: int, say: Callable[[str], None], whose: str) -> tuple[int, Path]:
@@ -56,8 +56,8 @@ def open_program_output(path: Path, flags: int, say: Callable[[str], None], whos
         message = own_folder(folder)
         if message:
             say(message)
-        space = os.statvfs(folder)
-        if space.f_bfree * space.f_frsize >= FREE_BYTES_MIN:
+        fs_stat = os.statvfs(folder)
+        if fs_stat.f_bfree * fs_stat.f_frsize >= FREE_BYTES_MIN:
             if flags & os.O_EXCL:  # an earlier program may still write to the file that is there
                 path.unlink(missing_ok=True)
             return open_output(path, flags), path
@@ -74,7 +74,7 @@ def restrict_files(paths: Iterable[Path]) -> None:
         try:
             info = path.lstat()
             if stat.S_ISREG(info.st_mode) and info.st_mode & _OTHERS_BITS and info.st_uid == os.geteuid():
-                path.chmod(stat.S_IMODE(info.st_mode) & MODE)
+                path.chmod(stat.S_IMODE(info.st_mode) & LOG_MODE)
         except OSError:
             continue  # the file is gone, or the disk is read-only
 
@@ -99,17 +99,17 @@ def shorten_outputs(root: Root) -> None:
                 with os.fdopen(os.open(path, os.O_RDWR | os.O_NOFOLLOW), "r+b") as output:
                     end = end_of_file(output, KEPT_BYTES)
                     output.truncate(0)  # before the copy is written, because the disk may be full
-                replace_file(Path(f"{path}.old"), end, MODE)
+                replace_file(Path(f"{path}.old"), end, LOG_MODE)
 
 
 def _is_private_folder(path: Path) -> bool:
     """Tell whether `path` is a real directory, ours or root's, that only its owner can write to."""
     try:
-        info = os.lstat(path)
+        file_stat = os.lstat(path)
     except OSError:
         return False
-    is_ours = stat.S_ISDIR(info.st_mode) and info.st_uid in (0, os.geteuid())
-    return is_ours and not info.st_mode & (stat.S_IWOTH | stat.S_IWGRP)
+    is_ours = stat.S_ISDIR(file_stat.st_mode) and file_stat.st_uid in (0, os.geteuid())
+    return is_ours and not file_stat.st_mode & (stat.S_IWOTH | stat.S_IWGRP)
 
 
 def own_folder(path: Path) -> str:
@@ -126,17 +126,17 @@ def own_folder(path: Path) -> str:
             path.parent.mkdir(parents=True, exist_ok=True)
             continue
         except FileExistsError:
-            owner = path.lstat().st_uid
-        if owner in (0, os.geteuid()):
-            info = path.stat()  # root may have put a link to a larger disk there
-            if not stat.S_ISDIR(info.st_mode):
+            owner_uid = path.lstat().st_uid
+        if owner_uid in (0, os.geteuid()):
+            file_stat = path.stat()  # root may have put a link to a larger disk there
+            if not stat.S_ISDIR(file_stat.st_mode):
                 raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
-            if not info.st_mode & (stat.S_IWOTH | (stat.S_IWGRP if info.st_gid else 0)):
+            if not file_stat.st_mode & (stat.S_IWOTH | (stat.S_IWGRP if file_stat.st_gid else 0)):
                 return message
         import tempfile
 
         # Nobody else can enter a mkdtemp folder; the moved directory is kept there for inspection.
-        moved = Path(tempfile.mkdtemp(prefix=f"{path.name}.moved-", dir=path.parent), path.name)
-        path.replace(moved)
-        message = f"{path} was not root's alone (uid {owner} made it): moved to {moved}"
+        moved_path = Path(tempfile.mkdtemp(prefix=f"{path.name}.moved-", dir=path.parent), path.name)
+        path.replace(moved_path)
+        message = f"{path} was not root's alone (uid {owner_uid} made it): moved to {moved_path}"
     raise NotOursError(f"{path}: somebody else makes it again and again: see who owns it")

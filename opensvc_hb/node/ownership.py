@@ -14,8 +14,8 @@ import enum
 from pathlib import Path
 from typing import Iterable, Mapping, NamedTuple
 
-SERVICE_TAG = "OPENSVC_HB_SERVICE"  # its value is the service's name
-ROOT_TAG = "OPENSVC_HB_ROOT"  # its value is the root directory of the node
+SERVICE_TAG = "OPENSVC_HB_SERVICE"  # environment variable that holds the service's name
+ROOT_TAG = "OPENSVC_HB_ROOT"  # environment variable that holds the node's root directory
 # `start` or `stop`. The processes of a stop action are no part of the instance.
 ACTION_TAG = "OPENSVC_HB_ACTION"
 STOP_ACTION = "stop"
@@ -59,8 +59,8 @@ class HoldingKind(enum.Enum):
         """Tell whether the kernel lists such an object, and it forbids a start on another node."""
         # A loop device alone writes nothing: its file system does. The other kinds are found by their
         # processes.
-        others = (HoldingKind.GROUP, *CONTAINER_KINDS, HoldingKind.MACHINE, HoldingKind.LAUNCHER)
-        return self not in (HoldingKind.LOOP_FILE, HoldingKind.UNSEEN, *others)
+        other_kinds = (HoldingKind.GROUP, *CONTAINER_KINDS, HoldingKind.MACHINE, HoldingKind.LAUNCHER)
+        return self not in (HoldingKind.LOOP_FILE, HoldingKind.UNSEEN, *other_kinds)
 
 
 CONTAINER_KINDS = (HoldingKind.CONTAINER, HoldingKind.PROJECT)
@@ -95,9 +95,9 @@ def comparable_names(holdings: Iterable[Holding]) -> list[str]:
     return sorted({str(holding) for holding in holdings if holding.kind is not HoldingKind.ADDRESS})
 
 
-def action_tags(top: Path, svcname: str, verb: str) -> dict[str, str]:
+def action_tags(root_dir: Path, svcname: str, verb: str) -> dict[str, str]:
     """Return the environment variables that tag the processes of an action."""
-    return {SERVICE_TAG: svcname, ROOT_TAG: str(top), ACTION_TAG: verb}
+    return {SERVICE_TAG: svcname, ROOT_TAG: str(root_dir), ACTION_TAG: verb}
 
 
 def container_notes(runtime: str, svcname: str) -> Path:
@@ -110,7 +110,7 @@ def container_notes(runtime: str, svcname: str) -> Path:
 
 def scope_part(svcname: str) -> str:
     """Return a service's name as it appears in its systemd scopes: `opensvc-NAME-PID.scope`."""
-    return "".join(c if c.isalnum() or c in ".-_" else "_" for c in svcname)
+    return "".join(char if char.isalnum() or char in ".-_" else "_" for char in svcname)
 
 
 def without_tags(environment: Mapping[str, str]) -> dict[str, str]:

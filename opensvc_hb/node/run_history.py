@@ -44,10 +44,10 @@ class RunRecord(NamedTuple):
 def read(root: Root) -> dict[str, RunRecord]:
     """Return the services that have run, by hb name; empty if the record cannot be read."""
     try:
-        data = json.loads((root.var / FILE_NAME).read_bytes())
+        history_json = json.loads((root.var / FILE_NAME).read_bytes())
         return {
             str(name): RunRecord(str(svcname), str(digest), str(suffix), int(generation))
-            for name, (svcname, digest, suffix, generation) in data.items()
+            for name, (svcname, digest, suffix, generation) in history_json.items()
         }
     except (OSError, ValueError, TypeError, AttributeError):
         return {}
@@ -55,14 +55,14 @@ def read(root: Root) -> dict[str, RunRecord]:
 
 def record_standalone(root: Root, svcname: str, digest: str) -> None:
     """Record a service that was started by hand or at boot, outside the heartbeat."""
-    known = read(root)
-    _write(root, known, {**known, f"{STANDALONE}{svcname}": RunRecord(svcname, digest)})
+    old_runs = read(root)
+    _write(root, old_runs, {**old_runs, f"{STANDALONE}{svcname}": RunRecord(svcname, digest)})
 
 
-def record_runs(root: Root, names: AbstractSet[str]) -> None:
+def record_runs(root: Root, hb_names: AbstractSet[str]) -> None:
     """Record that the services with these hb names have run; existing entries stay."""
-    known = read(root)
-    _write(root, known, {**dict.fromkeys(names, RunRecord()), **known})
+    old_runs = read(root)
+    _write(root, old_runs, {**dict.fromkeys(hb_names, RunRecord()), **old_runs})
 
 
 def update(
@@ -72,18 +72,18 @@ def update(
     # `free`: the services that may be started from their files, by hb name. `held`: the others, whose
     # files are invalid, or claim what another service has.
     known = read(root)
-    newest = max((run.generation for run in known.values()), default=1)
+    newest_gen = max((run.generation for run in known.values()), default=1)
     blocked_at = [known[name].generation for name in held if name in known]
     new = {name: run for name, run in known.items() if name in free or name in held or name[:1] == STANDALONE}
     for name, run in free.items():
         # the claims of an invalid file are unknown, so a service that ranked below it stays below it
-        if has_run(name) and not (blocked_at and name in known and known[name].generation < newest):
+        if has_run(name) and not (blocked_at and name in known and known[name].generation < newest_gen):
             suffix = run.suffix or known.get(name, run).suffix
-            new[name] = run._replace(suffix=suffix, generation=newest + (newest in blocked_at))
+            new[name] = run._replace(suffix=suffix, generation=newest_gen + (newest_gen in blocked_at))
     _write(root, known, new)
 
 
-def _write(root: Root, known: Mapping[str, RunRecord], updated: Mapping[str, RunRecord]) -> None:
-    if updated != known:
+def _write(root: Root, old_runs: Mapping[str, RunRecord], new_runs: Mapping[str, RunRecord]) -> None:
+    if new_runs != old_runs:
         with contextlib.suppress(WriteError):
-            replace_file(root.var / FILE_NAME, json.dumps(updated).encode())
+            replace_file(root.var / FILE_NAME, json.dumps(new_runs).encode())

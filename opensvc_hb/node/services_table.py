@@ -29,7 +29,7 @@ from opensvc_hb.errors import ConfigurationError, ConfigurationErrors
 from opensvc_hb.node.paths import Root, join_cached
 from opensvc_hb.parsing.text_file import character_error, read, split_columns
 
-COLUMNS = ("service", "script", "primary", "secondary", "check_script")
+COLUMN_NAMES = ("service", "script", "primary", "secondary", "check_script")
 SERVICE_NAME_MAX_BYTES = 63
 NODE_NAME_MAX_BYTES = 127
 CLUSTER_SUFFIX, STONITH_SUFFIX = ".cluster", ".stonith"
@@ -93,24 +93,24 @@ def read_checked(path: Path) -> ServicesFile:
     """Return the services of the valid lines, and the errors of the others."""
     errors: list[ConfigurationError] = []
     by_name: dict[str, ServiceLine] = {}
-    invalid: set[str] = set()
+    invalid_names: set[str] = set()
     try:
-        text = read(path).text
+        file_text = read(path).text
     except FileNotFoundError:
         return NO_SERVICES
     except ConfigurationError as error:
         return ServicesFile((), (error,), None)
-    for number, columns in split_columns(text):
-        line = _parse(str(path), number, columns, errors)
+    for line_number, columns in split_columns(file_text):
+        line = _parse_line(str(path), line_number, columns, errors)
         if line is None:
-            invalid.add(columns[0])
+            invalid_names.add(columns[0])
             continue
         if line.name in by_name:
-            problem = f"{line.name} is already on line {by_name[line.name].line}: remove one of them"
-            errors.append(ConfigurationError(str(path), number, "service", problem))
+            problem_text = f"{line.name} is already on line {by_name[line.name].line}: remove one of them"
+            errors.append(ConfigurationError(str(path), line_number, "service", problem_text))
         else:
             by_name[line.name] = line
-    return ServicesFile(tuple(by_name.values()), tuple(errors), frozenset(invalid))
+    return ServicesFile(tuple(by_name.values()), tuple(errors), frozenset(invalid_names))
 
 
 class _LineIndex(NamedTuple):
@@ -129,15 +129,15 @@ def find_service(path: Path, name: str) -> Optional[ServiceLine]:
 def find_agent_service(path: Path, svcname: str, get_hb_name: Callable[[], str]) -> Optional[ServiceLine]:
     """Return the line for a service of the agent; None if there is none, or no line has a check script."""
     # `get_hb_name`: returns the service's name in the heartbeat; called only if a line may use that name.
-    lines = _line_index(path)
-    if not lines.has_checks:
+    line_index = _line_index(path)
+    if not line_index.has_checks:
         return None
-    linked = lines.by_link.get(svcname)
-    if linked is not None and linked_service(linked.script) is not None:
-        return linked
+    linked_line = line_index.by_link.get(svcname)
+    if linked_line is not None and linked_service(linked_line.script) is not None:
+        return linked_line
 
     def unlinked(name: str) -> Optional[ServiceLine]:
-        line = lines.by_name.get(name)
+        line = line_index.by_name.get(name)
         return line if line is not None and linked_service(line.script) is None else None
 
     return unlinked(svcname) or unlinked(get_hb_name())
@@ -149,10 +149,10 @@ def _line_index(path: Path) -> _LineIndex:
         info = os.stat(path)  # noqa: PTH116  # some of every start
     except OSError:
         return _LineIndex({}, {}, has_checks=False)
-    stamp = info.st_dev, info.st_ino, info.st_size, info.st_mtime_ns, info.st_ctime_ns
+    file_stamp = info.st_dev, info.st_ino, info.st_size, info.st_mtime_ns, info.st_ctime_ns
     # A file that changed a moment ago may change again and keep the same timestamps.
     is_settled = time.time_ns() - info.st_ctime_ns >= _SETTLED_NS
-    return _cached_index(path, stamp) if is_settled else _read_index(path)
+    return _cached_index(path, file_stamp) if is_settled else _read_index(path)
 
 
 @functools.lru_cache(maxsize=1)
@@ -164,15 +164,15 @@ def _read_index(path: Path) -> _LineIndex:
     by_name: dict[str, ServiceLine] = {}
     by_link: dict[str, ServiceLine] = {}
     try:
-        text = read(path).text
+        file_text = read(path).text
     except (FileNotFoundError, ConfigurationError):
-        text = ""
-    for number, columns in split_columns(text):
-        line = _parse(str(path), number, columns, [])
+        file_text = ""
+    for line_number, columns in split_columns(file_text):
+        line = _parse_line(str(path), line_number, columns, [])
         if line is not None:
             by_name.setdefault(line.name, line)
-            stem, suffix, rest = Path(line.script).name.rpartition(CLUSTER_SUFFIX)
-            if suffix and not rest:
+            stem, suffix, after_suffix = Path(line.script).name.rpartition(CLUSTER_SUFFIX)
+            if suffix and not after_suffix:
                 by_link.setdefault(stem, line)
     has_checks = any(line.check_script not in NO_OP_CHECKS for line in by_name.values())
     return _LineIndex(by_name, by_link, has_checks)
@@ -181,20 +181,20 @@ def _read_index(path: Path) -> _LineIndex:
 def name_problem(name: str) -> str:
     """Return why a service name is invalid; "" if it is valid."""
     # The name becomes part of file names (log, lock, state), so it must be valid as one.
-    if not name or not name.isprintable() or any(c.isspace() for c in name):
+    if not name or not name.isprintable() or any(char.isspace() for char in name):
         return f"{name!r} is not a service name: printable characters without blanks are allowed"
     if set("/,") & set(name) or name.startswith((".", "#", "-")):
         return f"{name!r} is not a service name: no '/' or ',' in it, and no '.', '-' or '#' at its beginning"
-    length = len(name.encode("utf-8", "surrogatepass"))
-    if length > SERVICE_NAME_MAX_BYTES:
-        return f"{name!r} has {length} bytes: at most {SERVICE_NAME_MAX_BYTES} are allowed"
+    name_bytes = len(name.encode("utf-8", "surrogatepass"))
+    if name_bytes > SERVICE_NAME_MAX_BYTES:
+        return f"{name!r} has {name_bytes} bytes: at most {SERVICE_NAME_MAX_BYTES} are allowed"
     return ""
 
 
 def may_list(path: Path, svcname: str) -> bool:
     """Tell whether the `services` file gives a service to the heartbeat; True if a line is invalid."""
-    lines, errors, _ = read_checked(path)
-    return bool(errors) or any(svcname in (line.name, linked_service(line.script)) for line in lines)
+    table_lines, errors, _ = read_checked(path)
+    return bool(errors) or any(svcname in (line.name, linked_service(line.script)) for line in table_lines)
 
 
 def linked_service(script: str) -> Optional[str]:
@@ -216,45 +216,45 @@ def _link_name(script: str, suffix: str) -> Optional[str]:
         return None
     for _ in range(_LINKS_MAX):
         try:
-            target = path.readlink()
+            link_target = path.readlink()
         except OSError:
             return None  # the end of the links, and it is not svcmgr
-        if target.name in (SVCMGR, f"{SVCMGR}.py"):
+        if link_target.name in (SVCMGR, f"{SVCMGR}.py"):
             return svcname
-        path = path.parent / target
+        path = path.parent / link_target
     return None
 
 
-def _parse(
-    path: str, number: int, columns: tuple[str, ...], errors: list[ConfigurationError]
+def _parse_line(
+    path: str, line_number: int, columns: tuple[str, ...], errors: list[ConfigurationError]
 ) -> Optional[ServiceLine]:
     """Parse one line; if it is invalid, append its errors to `errors` and return None."""
     errors_before = len(errors)
 
-    def add_error(where: str, message: str) -> None:
-        errors.append(ConfigurationError(path, number, where, message))
+    def add_error(column_name: str, message: str) -> None:
+        errors.append(ConfigurationError(path, line_number, column_name, message))
 
     reason = character_error(" ".join(columns))
     if reason:
         add_error("", reason)
         return None
-    if len(columns) != len(COLUMNS):
-        count = f"{len(columns)} column{'s' * (len(columns) != 1)}"
-        add_error("columns", f"{count}, a service has {len(COLUMNS)}: {' '.join(COLUMNS)}")
+    if len(columns) != len(COLUMN_NAMES):
+        count_text = f"{len(columns)} column{'s' * (len(columns) != 1)}"
+        add_error("columns", f"{count_text}, a service has {len(COLUMN_NAMES)}: {' '.join(COLUMN_NAMES)}")
         return None
     name, script, primary, secondary, check_script = columns
     primary, secondary = primary.lower(), secondary.lower()
-    problem = name_problem(name)
-    if problem:
-        add_error("service", problem)
-    for where, text in (("script", script), ("check_script", check_script)):
+    problem_text = name_problem(name)
+    if problem_text:
+        add_error("service", problem_text)
+    for column_name, text in (("script", script), ("check_script", check_script)):
         if not text.startswith("/"):
-            add_error(where, f"{text!r} is not an absolute path: it is executed as it stands here")
-    for where, node in (("primary", primary), ("secondary", secondary)):
+            add_error(column_name, f"{text!r} is not an absolute path: it is executed as it stands here")
+    for column_name, node in (("primary", primary), ("secondary", secondary)):
         if not _NODE_NAME.fullmatch(node) or len(node) > NODE_NAME_MAX_BYTES:
-            add_error(where, f"{node!r} is not a node name, as `uname -n` prints it")
+            add_error(column_name, f"{node!r} is not a node name, as `uname -n` prints it")
     if primary == secondary:
         add_error("secondary", f"{secondary} is the primary, too: the two must differ")
     if len(errors) > errors_before:
         return None
-    return ServiceLine(name, script, primary, secondary, check_script, number)
+    return ServiceLine(name, script, primary, secondary, check_script, line_number)

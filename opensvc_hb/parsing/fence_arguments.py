@@ -10,7 +10,7 @@ import re
 from typing import Mapping, NamedTuple, Optional, Sequence
 
 FENCE_AGENT_NAME = re.compile(r"fence_[a-z0-9_]+")
-_PREFIX = "agent:"
+_AGENT_PREFIX = "agent:"
 
 
 class FenceAgentSpec(NamedTuple):
@@ -21,12 +21,12 @@ class FenceAgentSpec(NamedTuple):
 
 
 def fence_agent_args(agent: str, options: Mapping[str, str]) -> tuple[str, ...]:
-    return (f"{_PREFIX}{agent}", *(f"{name}={value}" for name, value in options.items()))
+    return (f"{_AGENT_PREFIX}{agent}", *(f"{name}={value}" for name, value in options.items()))
 
 
 def parse_fence_agent(args: Sequence[str]) -> Optional[FenceAgentSpec]:
     """Return the fence agent and options in `args`; None if they are a plain command."""
-    if not args[0].startswith(_PREFIX):
+    if not args[0].startswith(_AGENT_PREFIX):
         return None
     options = (arg.partition("=") for arg in args[1:])
-    return FenceAgentSpec(args[0][len(_PREFIX) :], tuple((name, value) for name, _, value in options))
+    return FenceAgentSpec(args[0][len(_AGENT_PREFIX) :], tuple((name, value) for name, _, value in options))

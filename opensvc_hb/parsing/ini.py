@@ -30,16 +30,16 @@ from opensvc_hb.parsing.printable import printable
 
 DEFAULT = "DEFAULT"  # the section whose keys every other section inherits
 
-_SEPARATOR = re.compile("[=:]")  # between a key and its value
+_KEY_SEPARATOR = re.compile("[=:]")  # between a key and its value
 # A section header that cannot be a value, unlike `["monday"]`.
-_HEADER = re.compile(r"\[\s*[A-Za-z_]+(#[^\]\s\"',]+)?\s*\]\s*([#;].*)?\Z")
+_SECTION_HEADER = re.compile(r"\[\s*[A-Za-z_]+(#[^\]\s\"',]+)?\s*\]\s*([#;].*)?\Z")
 _ASSIGNMENT = re.compile(
     r"(?P<name>[A-Za-z_][A-Za-z0-9_]*)(@[^\s=:]+)?(?P<before>\s*)(?P<sign>[=:])(?P<after>\s*)"
 )
 # A value with one of these endings continues on the next line, whatever that line looks like.
 _CONTINUATION_ENDS = (",", "\\")
 LINES_MAX = 20_000  # a longer file takes a minute to read, and is no configuration
-_COMMENT = re.compile(r"\s[#;]")
+_INLINE_COMMENT = re.compile(r"\s[#;]")
 
 
 class Keywords(NamedTuple):
@@ -126,13 +126,13 @@ class Configuration:
         sections: Mapping[str, Mapping[str, Entry]],  # entries by section and key
         section_lines: Mapping[str, int],  # 1-based line of each section's first header
         notices: tuple[Notice, ...] = (),  # warnings about repeated keys and sections
-        repeated: tuple[Repeat, ...] = (),  # the repeated keys
+        repeated_keys: tuple[Repeat, ...] = (),  # the repeated keys
     ) -> None:
         self.path = path
         self.sections = sections
         self.section_lines = section_lines
         self.notices = notices
-        self.repeated = repeated
+        self.repeated = repeated_keys
 
     @functools.cached_property
     def keywords(self) -> frozenset[str]:
@@ -142,15 +142,15 @@ class Configuration:
     @property
     def contradictions(self) -> tuple[Notice, ...]:
         """Return notices of keys that are repeated with different values."""
-        lines = {repeat.line for repeat in self.repeated if repeat.differs}
-        return tuple(notice for notice in self.notices if notice.line in lines)
+        line_numbers = {repeated_key.line for repeated_key in self.repeated if repeated_key.differs}
+        return tuple(notice for notice in self.notices if notice.line in line_numbers)
 
     @functools.cached_property
     def repeated_in(self) -> Mapping[str, Sequence[Repeat]]:
         """Return the repeated keys, by section."""
         by_section: dict[str, list[Repeat]] = {}
-        for repeat in self.repeated:
-            by_section.setdefault(repeat.section, []).append(repeat)
+        for repeated_key in self.repeated:
+            by_section.setdefault(repeated_key.section, []).append(repeated_key)
         return by_section
 
     @functools.cached_property
@@ -172,8 +172,8 @@ class Configuration:
             return None
         keys = [f"{keyword}@{scope}" for scope in scopes] if keyword in self.scoped else []
         for key in (*keys, keyword):
-            for source in (section,) if section.startswith("check#") else (section, DEFAULT):
-                entry = self.own(source, key)
+            for section_name in (section,) if section.startswith("check#") else (section, DEFAULT):
+                entry = self.own(section_name, key)
                 if entry is not None:
                     return entry
         return None
@@ -188,13 +188,13 @@ class Configuration:
         return iter(self.sections.get(section, {}).values())
 
 
-def parse(text: str, path: str, known: Keywords = NO_KEYWORDS) -> Configuration:
+def parse(text: str, path: str, known_keys: Keywords = NO_KEYWORDS) -> Configuration:
     # Raises ConfigurationErrors with every line that is neither section, key, continuation nor comment, or
     # that has invalid characters.
     if text.count("\n") > LINES_MAX:
-        problem = f"has more than {LINES_MAX} lines: this is another file"
-        raise ConfigurationErrors([ConfigurationError(path, LINES_MAX, "", problem)])
-    configuration, errors = _Parser(path, known).parse(text)
+        problem_text = f"has more than {LINES_MAX} lines: this is another file"
+        raise ConfigurationErrors([ConfigurationError(path, LINES_MAX, "", problem_text)])
+    configuration, errors = _Parser(path, known_keys).parse(text)
     if errors:
         raise ConfigurationErrors(errors)
     return configuration
@@ -203,12 +203,12 @@ def parse(text: str, path: str, known: Keywords = NO_KEYWORDS) -> Configuration:
 def read_tolerant(path: Path) -> tuple[Configuration, tuple[ConfigurationError, ...]]:
     """Return the valid part of a file and its errors; for files that other programs also write."""
     try:
-        text = text_file.read(path).text
+        file_text = text_file.read(path).text
     except FileNotFoundError:
-        text = ""
+        file_text = ""
     except ConfigurationError as error:
         return Configuration(str(path), {}, {}), (error,)
-    return _Parser(str(path), NO_KEYWORDS).parse(text)
+    return _Parser(str(path), NO_KEYWORDS).parse(file_text)
 
 
 def read(path: Path, display_name: str = "", known: Keywords = NO_KEYWORDS) -> Configuration:
@@ -216,91 +216,91 @@ def read(path: Path, display_name: str = "", known: Keywords = NO_KEYWORDS) -> C
     # Raises ConfigurationErrors if the file cannot be read, or is invalid.
     name = display_name or str(path)
     try:
-        text = text_file.read(path, name).text
+        file_text = text_file.read(path, name).text
     except FileNotFoundError as error:
-        problem = f"cannot be read: {error.strerror}"
-        raise ConfigurationErrors([ConfigurationError(name, 0, "", problem)]) from None
+        problem_text = f"cannot be read: {error.strerror}"
+        raise ConfigurationErrors([ConfigurationError(name, 0, "", problem_text)]) from None
     except ConfigurationError as error:
         raise ConfigurationErrors([error]) from None
-    return parse(text, name, known)
+    return parse(file_text, name, known)
 
 
-def section_name(written: str) -> str:
+def section_name(header_text: str) -> str:
     """Return a section's name in its standard spelling: `fs#1`, `DEFAULT`."""
-    family, sign, name = written.strip().partition("#")
-    return DEFAULT if not sign and family.upper() == DEFAULT else f"{family.lower()}{sign}{name}"
+    family, hash_sign, name = header_text.strip().partition("#")
+    return DEFAULT if not hash_sign and family.upper() == DEFAULT else f"{family.lower()}{hash_sign}{name}"
 
 
-def classify_lines(text: str, known: Keywords = NO_KEYWORDS) -> Iterator[Line]:
+def classify_lines(text: str, known_keys: Keywords = NO_KEYWORDS) -> Iterator[Line]:
     """Split a text into lines, and classify each line."""
-    section = key = last = ""
+    section = key = last_value = ""
     key_indent = 0
-    for number, raw in enumerate(text.split("\n"), start=1):
-        content = raw.strip()
-        if not content or content[0] in "#;":
-            yield Line(number, LineKind.BLANK, section)
+    for line_number, raw_line in enumerate(text.split("\n"), start=1):
+        line_text = raw_line.strip()
+        if not line_text or line_text[0] in "#;":
+            yield Line(line_number, LineKind.BLANK, section)
             continue
         indent = 0
-        if raw[0].isspace():
-            indentation = raw[: len(raw) - len(raw.lstrip())]
+        if raw_line[0].isspace():
+            indentation = raw_line[: len(raw_line) - len(raw_line.lstrip())]
             indent = len(indentation.expandtabs())
-        if indent and key and not _starts_item(content, indent, key_indent, key, last, known):
-            last = content
-            yield Line(number, LineKind.CONTINUATION, section, key, content)
-        elif content[0] == "[":
-            name, closed, rest = content[1:].partition("]")
-            rest = rest.strip()
+        if indent and key and not _starts_item(line_text, indent, key_indent, key, last_value, known_keys):
+            last_value = line_text
+            yield Line(line_number, LineKind.CONTINUATION, section, key, line_text)
+        elif line_text[0] == "[":
+            name, bracket, after_header = line_text[1:].partition("]")
+            after_header = after_header.strip()
             key = ""
-            if not closed or not name.strip() or (rest and rest[0] not in "#;"):
-                why = f"'{_shortened(content)}' is not a section header: write [name]"
-                yield Line(number, LineKind.INVALID, section, text=why)
+            if not bracket or not name.strip() or (after_header and after_header[0] not in "#;"):
+                why = f"'{_shortened(line_text)}' is not a section header: write [name]"
+                yield Line(line_number, LineKind.INVALID, section, text=why)
                 continue
             section = section_name(name)
-            yield Line(number, LineKind.HEADER, section)
+            yield Line(line_number, LineKind.HEADER, section)
         else:
-            name, value = _split_assignment(content)
+            name, value = _split_assignment(line_text)
             if not name or not section:
                 why = "stands before any [section]" if name else "is neither a [section] nor keyword = value"
                 key = "" if not name else key
-                yield Line(number, LineKind.INVALID, section, text=f"'{_shortened(content)}' {why}")
+                yield Line(line_number, LineKind.INVALID, section, text=f"'{_shortened(line_text)}' {why}")
                 continue
             is_indented = bool(key) and indent > key_indent
-            key, last, key_indent = name, value, indent
-            yield Line(number, LineKind.KEY, section, key, value, is_indented)
+            key, last_value, key_indent = name, value, indent
+            yield Line(line_number, LineKind.KEY, section, key, value, is_indented)
 
 
-def _starts_item(content: str, indent: int, key_indent: int, key: str, last: str, known: Keywords) -> bool:
+def _starts_item(line_text: str, indent: int, key_indent: int, key: str, last: str, known: Keywords) -> bool:
     """Tell whether an indented line is a header or a key, rather than a continuation of the value."""
-    if content[0] == "[":
-        return bool(_HEADER.match(content))
-    match = _ASSIGNMENT.match(content)
-    if match is None or last.endswith(_CONTINUATION_ENDS):
+    if line_text[0] == "[":
+        return bool(_SECTION_HEADER.match(line_text))
+    key_match = _ASSIGNMENT.match(line_text)
+    if key_match is None or last.endswith(_CONTINUATION_ENDS):
         return False
     if indent <= key_indent:
         return True  # not indented beyond the key above: all keys of this file are indented
-    if match["sign"] != "=":
+    if key_match["sign"] != "=":
         return False
-    is_spaced = bool(match["before"] and match["after"])
-    return match["name"].lower() in known.keywords or (is_spaced and key not in known.prose)
+    is_spaced = bool(key_match["before"] and key_match["after"])
+    return key_match["name"].lower() in known.keywords or (is_spaced and key not in known.prose)
 
 
-def _split_assignment(content: str) -> tuple[str, str]:
+def _split_assignment(line_text: str) -> tuple[str, str]:
     """Return the key and the value of a line; the key is "" if the line has none."""
-    separator = _SEPARATOR.search(content)
+    separator = _KEY_SEPARATOR.search(line_text)
     index = 0 if separator is None else separator.start()
-    return content[:index].strip().lower(), content[index + 1 :].strip()
+    return line_text[:index].strip().lower(), line_text[index + 1 :].strip()
 
 
-def _shortened(content: str) -> str:
-    return content if len(content) <= 80 else f"{content[:77]}..."
+def _shortened(line_text: str) -> str:
+    return line_text if len(line_text) <= 80 else f"{line_text[:77]}..."
 
 
 class _Parser:
     """Assembles lines into sections and values, and collects the errors."""
 
-    def __init__(self, path: str, known: Keywords) -> None:
+    def __init__(self, path: str, known_keys: Keywords) -> None:
         self.path = path
-        self.known = known
+        self.known = known_keys
         self.sections: dict[str, dict[str, Entry]] = {}
         self.section_lines: dict[str, int] = {}
         self.notices: list[Notice] = []
@@ -314,15 +314,15 @@ class _Parser:
     def parse(self, text: str) -> tuple[Configuration, tuple[ConfigurationError, ...]]:
         for line in classify_lines(text, self.known):
             self._add_line(line)
-        for (section, key), parts in self.parts.items():
-            self.sections[section][key] = self.sections[section][key]._replace(value="\n".join(parts))
-        notices, repeated, errors = tuple(self.notices), tuple(self.repeated), tuple(self.errors)
-        return Configuration(self.path, self.sections, self.section_lines, notices, repeated), errors
+        for (section, key), value_lines in self.parts.items():
+            self.sections[section][key] = self.sections[section][key]._replace(value="\n".join(value_lines))
+        notices, repeated_keys, errors = tuple(self.notices), tuple(self.repeated), tuple(self.errors)
+        return Configuration(self.path, self.sections, self.section_lines, notices, repeated_keys), errors
 
     def _add_line(self, line: Line) -> None:
         if line.kind is LineKind.INVALID:
-            problem = text_file.character_error(line.text, ("Cf", "Zs")) or line.text
-            self.errors.append(ConfigurationError(self.path, line.number, "", problem))
+            problem_text = text_file.character_error(line.text, ("Cf", "Zs")) or line.text
+            self.errors.append(ConfigurationError(self.path, line.number, "", problem_text))
         elif line.kind is LineKind.HEADER:
             self._open_section(line)
         elif line.kind is LineKind.KEY:
@@ -335,34 +335,34 @@ class _Parser:
             parts.append(self._valid_text(line))
 
     def _open_section(self, line: Line) -> None:
-        reason = text_file.character_error(line.section)
-        if reason:
-            self.errors.append(ConfigurationError(self.path, line.number, "", f"this [section] {reason}"))
+        error_text = text_file.character_error(line.section)
+        if error_text:
+            self.errors.append(ConfigurationError(self.path, line.number, "", f"this [section] {error_text}"))
         if line.section in self.sections:
-            first = self.section_lines[line.section]
-            problem = f"stands twice (also on line {first}): both count, as one section"
-            self.notices.append(Notice(self.path, line.number, f"[{line.section}]", problem))
+            first_line = self.section_lines[line.section]
+            problem_text = f"stands twice (also on line {first_line}): both count, as one section"
+            self.notices.append(Notice(self.path, line.number, f"[{line.section}]", problem_text))
         self.header_line = line.number
         self.sections.setdefault(line.section, {})
         self.section_lines.setdefault(line.section, line.number)
 
     def _add_key(self, line: Line) -> None:
         entries = self.sections[line.section]
-        where = f"{line.section}.{line.key}"
+        key_name = f"{line.section}.{line.key}"
         if line.key in entries:
-            problem = f"stands twice (also on line {entries[line.key].line}): this one, the last, holds"
-            self.notices.append(Notice(self.path, line.number, where, problem))
-            first = entries[line.key]
-            differs, is_apart = first.value != line.text, first.line < self.header_line
-            self.repeated.append(Repeat(line.section, line.key, line.number, first.line, differs, is_apart))
+            problem_text = f"stands twice (also on line {entries[line.key].line}): this one, the last, holds"
+            self.notices.append(Notice(self.path, line.number, key_name, problem_text))
+            earlier = entries[line.key]
+            differs, is_apart = earlier.value != line.text, earlier.line < self.header_line
+            self.repeated.append(Repeat(line.section, line.key, line.number, earlier.line, differs, is_apart))
             del entries[line.key]
             self.parts.pop((line.section, line.key), None)
         elif line.is_indented:
-            problem = f"is indented: read as a keyword, not as more of {self.previous_key}"
-            self.notices.append(Notice(self.path, line.number, where, problem))
-        reason = text_file.character_error(line.key)
-        if reason:
-            self.errors.append(ConfigurationError(self.path, line.number, "", f"this keyword {reason}"))
+            problem_text = f"is indented: read as a keyword, not as more of {self.previous_key}"
+            self.notices.append(Notice(self.path, line.number, key_name, problem_text))
+        error_text = text_file.character_error(line.key)
+        if error_text:
+            self.errors.append(ConfigurationError(self.path, line.number, "", f"this keyword {error_text}"))
         entries[line.key] = Entry(line.section, line.key, self._valid_text(line), line.number)
         self.previous_key = line.key
 
@@ -370,13 +370,13 @@ class _Parser:
         """Return a line's value; invalid characters drop a trailing comment, or else are an error."""
         if line.key in self.known.prose:
             line = line._replace(text=text_file.decode_legacy_text(line.text))
-        allowed = ("Zs", "Cf") if line.key in self.known.prose else ("Zs",)
-        reason = text_file.character_error(line.text, allowed)
-        if not reason:
+        allowed_categories = ("Zs", "Cf") if line.key in self.known.prose else ("Zs",)
+        error_text = text_file.character_error(line.text, allowed_categories)
+        if not error_text:
             return line.text
-        comment = _COMMENT.search(line.text)
-        if comment and not text_file.character_error(line.text[: comment.start()], allowed):
+        comment = _INLINE_COMMENT.search(line.text)
+        if comment and not text_file.character_error(line.text[: comment.start()], allowed_categories):
             return line.text[: comment.start()]
-        where = printable(f"{line.section}.{line.key}")
-        self.errors.append(ConfigurationError(self.path, line.number, where, reason))
+        key_name = printable(f"{line.section}.{line.key}")
+        self.errors.append(ConfigurationError(self.path, line.number, key_name, error_text))
         return ""

@@ -13,7 +13,7 @@ from typing import Any, Sequence
 
 SHORT_CHARS = 300  # the default length limit of a quoted value or a reason
 _FILE_PREFIX = re.compile(r"(?P<file>/\S+?):\d+: ")
-_HARMFUL = re.compile(
+_HARMFUL_CHARS = re.compile(
     "[\\x00-\\x08\\x0b-\\x1f\\x7f-\\x9f\\u061c\\u200b\\u200e\\u200f\\u2028\\u2029\\u202a-\\u202e\\u2060-\\u2069\\ufeff"
     "\\ud800-\\udfff]"
 )
@@ -21,22 +21,22 @@ _HARMFUL = re.compile(
 
 def sanitize(text: str) -> str:
     """Return a text with its control characters replaced by escape sequences."""
-    return _HARMFUL.sub(lambda match: match[0].encode("unicode_escape").decode("ascii"), text)
+    return _HARMFUL_CHARS.sub(lambda match: match[0].encode("unicode_escape").decode("ascii"), text)
 
 
-def printable(text: str, longest: int = SHORT_CHARS) -> str:
-    """Return a text as one printable line of at most `longest` characters."""
+def printable(text: str, max_chars: int = SHORT_CHARS) -> str:
+    """Return a text as one printable line of at most `max_chars` characters."""
     line = sanitize(" ".join(text.split("\n"))).replace("\t", " ")
-    return line if len(line) <= longest else f"{line[: longest - 3]}..."
+    return line if len(line) <= max_chars else f"{line[: max_chars - 3]}..."
 
 
-def without_middle(text: str, longest: int) -> str:
-    """Return a text, with its middle cut out if it has more than `longest` characters."""
-    excess = len(text) - longest
-    if excess <= 0:
+def without_middle(text: str, max_chars: int) -> str:
+    """Return a text, with its middle cut out if it has more than `max_chars` characters."""
+    excess_chars = len(text) - max_chars
+    if excess_chars <= 0:
         return text
-    half = longest // 2
-    return f"{text[:half]}\n({excess} letters are left out here)\n{text[half - longest :]}"
+    half = max_chars // 2
+    return f"{text[:half]}\n({excess_chars} letters are left out here)\n{text[half - max_chars :]}"
 
 
 def escape_document(document: Any) -> Any:
@@ -52,17 +52,17 @@ def escape_document(document: Any) -> Any:
 
 def limit_per_file(lines: Sequence[str], limit: int = 1) -> list[str]:
     """Return at most `limit` error lines per file, with a count of the lines left out."""
-    last: dict[str, int] = {}
-    count: dict[str, int] = {}
-    kept: list[str] = []
+    last_index: dict[str, int] = {}
+    count_by_file: dict[str, int] = {}
+    kept_lines: list[str] = []
     for line in lines:
-        match = _FILE_PREFIX.match(line)
-        name = match["file"] if match is not None else line
-        count[name] = count.get(name, 0) + 1
-        if count[name] <= limit:
-            last[name] = len(kept)
-            kept.append(line)
-    for name, index in last.items():
-        if count[name] > limit:
-            kept[index] += f" (and {count[name] - limit} more in this file)"
-    return kept
+        file_match = _FILE_PREFIX.match(line)
+        name = file_match["file"] if file_match is not None else line
+        count_by_file[name] = count_by_file.get(name, 0) + 1
+        if count_by_file[name] <= limit:
+            last_index[name] = len(kept_lines)
+            kept_lines.append(line)
+    for name, index in last_index.items():
+        if count_by_file[name] > limit:
+            kept_lines[index] += f" (and {count_by_file[name] - limit} more in this file)"
+    return kept_lines

@@ -36,7 +36,7 @@ _INVISIBLE_CATEGORIES = frozenset({"Cc", "Cf", "Zl", "Zp", "Zs"})
 # Characters that Unicode classes as letters or symbols, but that are displayed as blanks.
 _BLANK_LETTERS = frozenset("\u115f\u1160\u2800\u3164\uffa0")
 _ASCII_NAMES = {0: "NUL", 8: "backspace", 27: "escape", 127: "delete"}
-_PLAIN = re.compile(r"[\t\n -~]*\Z")
+_PLAIN_ASCII = re.compile(r"[\t\n -~]*\Z")
 _LONE_RETURN = re.compile("\r(?!\n)")
 _NOT_UTF_8 = re.compile("[\udc80-\udcff]+")
 
@@ -59,33 +59,33 @@ class TextFile(NamedTuple):
         return self.bom + text.encode(self.encoding, errors)
 
 
-def decode(content: bytes, path: str) -> TextFile:
+def decode(file_bytes: bytes, path: str) -> TextFile:
     # Raises ConfigurationError if the content is not text.
-    encoding, bom = _encoding_of(content)
-    body = content[len(bom) :]
+    encoding, bom = _encoding_of(file_bytes)
+    after_bom = file_bytes[len(bom) :]
     try:
-        text = body.decode(encoding, "surrogateescape" if encoding == "utf-8" else "strict")
+        decoded_text = after_bom.decode(encoding, "surrogateescape" if encoding == "utf-8" else "strict")
     except UnicodeDecodeError:
         problem = f"looks like {encoding[:6].upper()} and is damaged: save it as UTF-8"
         raise ConfigurationError(path, 0, "", problem) from None
-    while text.startswith(_BOM):  # repeated in files that were joined, or saved twice
-        text, bom = text[1:], bom + _BOM.encode(encoding)
-    if "\0" in text:
+    while decoded_text.startswith(_BOM):  # repeated in files that were joined, or saved twice
+        decoded_text, bom = decoded_text[1:], bom + _BOM.encode(encoding)
+    if "\0" in decoded_text:
         problem = "holds zero bytes: it is no text, or was damaged when the node lost power; copy it again"
-        raise ConfigurationError(path, text.count("\n", 0, text.index("\0")) + 1, "", problem)
-    has_returns = "\r" in text and "\n" not in text
-    return TextFile(_LONE_RETURN.sub("\n", text).rstrip(_DOS_END), encoding, bom, has_returns)
+        raise ConfigurationError(path, decoded_text.count("\n", 0, decoded_text.index("\0")) + 1, "", problem)
+    has_returns = "\r" in decoded_text and "\n" not in decoded_text
+    return TextFile(_LONE_RETURN.sub("\n", decoded_text).rstrip(_DOS_END), encoding, bom, has_returns)
 
 
-def _encoding_of(content: bytes) -> tuple[str, bytes]:
+def _encoding_of(file_bytes: bytes) -> tuple[str, bytes]:
     for bom, encoding in _BOMS:
-        if content.startswith(bom):
+        if file_bytes.startswith(bom):
             return encoding, bom
     # UTF-16 without a BOM: every other byte of its ASCII letters is zero
-    head = content[:200]
-    if len(head) >= 4 and not any(head[1::2]) and all(head[0::2]):
+    first_bytes = file_bytes[:200]
+    if len(first_bytes) >= 4 and not any(first_bytes[1::2]) and all(first_bytes[0::2]):
         return "utf-16-le", b""
-    if len(head) >= 4 and not any(head[0::2]) and all(head[1::2]):
+    if len(first_bytes) >= 4 and not any(first_bytes[0::2]) and all(first_bytes[1::2]):
         return "utf-16-be", b""
     return "utf-8", b""
 
@@ -96,33 +96,33 @@ def read_bytes(path: Union[str, Path], display_name: str = "") -> bytes:
     # ConfigurationError if it is unreadable, not a regular file, or too long.
     name = display_name or str(path)
     try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        file_fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
-            if not stat.S_ISREG(os.fstat(descriptor).st_mode):
+            if not stat.S_ISREG(os.fstat(file_fd).st_mode):
                 raise ConfigurationError(name, 0, "", "is not a regular file")
-            return check_size(_read_chunks(descriptor), name)
+            return check_size(_read_chunks(file_fd), name)
         finally:
-            os.close(descriptor)
+            os.close(file_fd)
     except FileNotFoundError:
         raise
     except OSError as error:
         raise ConfigurationError(name, 0, "", f"cannot be read: {error.strerror}") from error
 
 
-def _read_chunks(descriptor: int) -> bytes:
+def _read_chunks(file_fd: int) -> bytes:
     """Read a file in chunks; one buffer of the maximum size would be ten times slower for short files."""
-    content = part = os.read(descriptor, _PART_BYTES)
-    while part and len(content) <= MAX_BYTES:
-        part = os.read(descriptor, _PART_BYTES)
-        content += part
-    return content
+    file_bytes = chunk = os.read(file_fd, _PART_BYTES)
+    while chunk and len(file_bytes) <= MAX_BYTES:
+        chunk = os.read(file_fd, _PART_BYTES)
+        file_bytes += chunk
+    return file_bytes
 
 
-def check_size(content: bytes, path: str) -> bytes:
+def check_size(file_bytes: bytes, path: str) -> bytes:
     # Raises ConfigurationError if the content is longer than any file of ours.
-    if len(content) > MAX_BYTES:
+    if len(file_bytes) > MAX_BYTES:
         raise ConfigurationError(path, 0, "", f"is longer than {MAX_BYTES >> 20} MiB: this is another file")
-    return content
+    return file_bytes
 
 
 def read(path: Path, display_name: str = "") -> TextFile:
@@ -133,23 +133,23 @@ def read(path: Path, display_name: str = "") -> TextFile:
 def character_error(text: str, allowed: tuple[str, ...] = ()) -> str:
     """Return an error message if a text has invisible characters or is not UTF-8; otherwise ""."""
     # `allowed`: the Unicode categories to accept: `Zs` for blanks other than the space, `Cf` for joiners.
-    if _PLAIN.match(text):
+    if _PLAIN_ASCII.match(text):
         return ""
     import unicodedata
 
-    for letter in text:
-        code = ord(letter)
-        if 0xD800 <= code < 0xE000:
+    for char in text:
+        code_point = ord(char)
+        if 0xD800 <= code_point < 0xE000:
             return (
                 "is not UTF-8 text: save the file as UTF-8, "
                 "or convert it: iconv -f ISO-8859-1 -t UTF-8 FILE > NEW"
             )
-        category = unicodedata.category(letter)
-        if letter in "\t\n " or category in allowed:
+        category = unicodedata.category(char)
+        if char in "\t\n " or category in allowed:
             continue
-        if category in _INVISIBLE_CATEGORIES or letter in _BLANK_LETTERS:
-            name = unicodedata.name(letter, _ASCII_NAMES.get(code, "control character")).lower()
-            return f"holds an invisible character, U+{code:04X} ({name}): type this again"
+        if category in _INVISIBLE_CATEGORIES or char in _BLANK_LETTERS:
+            name = unicodedata.name(char, _ASCII_NAMES.get(code_point, "control character")).lower()
+            return f"holds an invisible character, U+{code_point:04X} ({name}): type this again"
     return ""
 
 
@@ -173,37 +173,37 @@ def lookalike(text: str) -> str:
     import unicodedata
 
     for word in re.findall(r"[^\W\d_]+", text):
-        has_latin = any(letter.isascii() for letter in word)
-        for letter in word:
-            name = unicodedata.name(letter, "")
+        has_latin = any(char.isascii() for char in word)
+        for char in word:
+            name = unicodedata.name(char, "")
             if name.startswith("FULLWIDTH ") or (has_latin and name.startswith(("CYRILLIC ", "GREEK "))):
-                return f"U+{ord(letter):04X} ({name.lower()})"
+                return f"U+{ord(char):04X} ({name.lower()})"
     return ""
 
 
 def non_ascii_hint(text: str) -> str:
     """Return a suffix for an error message that names the first non-ASCII character; "" for none."""
-    letter = next((letter for letter in text if not letter.isascii()), "")
-    if not letter:
+    char = next((char for char in text if not char.isascii()), "")
+    if not char:
         return ""
     import unicodedata
 
-    return f": U+{ord(letter):04X} ({unicodedata.name(letter, 'no letter').lower()}) is in it"
+    return f": U+{ord(char):04X} ({unicodedata.name(char, 'no letter').lower()}) is in it"
 
 
 def split_columns(text: str) -> list[tuple[int, tuple[str, ...]]]:
     """Return the line number and the columns of each line that is not blank or a comment."""
     # Columns are separated by blanks; quotes around a column, and a comma after it, are dropped. A column
     # that begins with `#` or `;` opens a comment.
-    lines: list[tuple[int, tuple[str, ...]]] = []
-    for number, line in enumerate(text.split("\n"), start=1):
+    table_rows: list[tuple[int, tuple[str, ...]]] = []
+    for line_number, line in enumerate(text.split("\n"), start=1):
         columns = line.split()
         if not columns:
             continue
-        end = next((index for index, column in enumerate(columns) if column[0] in "#;"), len(columns))
-        if end:
-            lines.append((number, tuple(map(_strip_column, columns[:end]))))
-    return lines
+        comment_at = next((index for index, column in enumerate(columns) if column[0] in "#;"), len(columns))
+        if comment_at:
+            table_rows.append((line_number, tuple(map(_strip_column, columns[:comment_at]))))
+    return table_rows
 
 
 def _strip_column(column: str) -> str:

@@ -28,7 +28,7 @@ _UNSAFE_OPTIONS = {
     "missing_as_off": "a machine that its hypervisor does not know, since it was moved, would count as off",
     "network_fencing": "a machine without its network would count as off, and write to its disks",
 }
-_YES = frozenset({"1", "true", "yes", "on"})
+_TRUE_WORDS = frozenset({"1", "true", "yes", "on"})
 
 
 def unsafe_agent_reason(agent: str, options: Mapping[str, str]) -> str:
@@ -36,7 +36,7 @@ def unsafe_agent_reason(agent: str, options: Mapping[str, str]) -> str:
     if agent in _UNSAFE_AGENTS:
         return f"{agent} {_UNSAFE_AGENTS[agent]}"
     for name, value in options.items():
-        if value.lower() in _YES and name.replace("-", "_") in _UNSAFE_OPTIONS:
+        if value.lower() in _TRUE_WORDS and name.replace("-", "_") in _UNSAFE_OPTIONS:
             return f"{name}: {_UNSAFE_OPTIONS[name.replace('-', '_')]}: leave it out"
     return ""
 

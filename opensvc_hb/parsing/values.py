@@ -42,7 +42,7 @@ _LIST_KINDS = (Kind.NODES, Kind.WORDS, Kind.PATHS)
 # Opening quotes, each with its closing quote; word processors insert the curved ones.
 _QUOTES: dict[str, str] = {'"': '"', "'": "'", "\u201c": "\u201d", "\u201e": "\u201c", "\u2018": "\u2019"}
 _ANY_QUOTE = "\"'\u201c\u201d\u201e\u2018\u2019"
-_COMMENT = re.compile(r"(?:\A|\s)[#;]")
+_COMMENT_START = re.compile(r"(?:\A|\s)[#;]")
 _CUT_BY_THE_AGENTS = re.compile(r"\s;")
 SIMPLE = re.compile(r"[\w./:=@%+-]*\Z", re.ASCII)  # one word without special characters, as most values are
 _SEPARATORS = {
@@ -53,7 +53,7 @@ _SEPARATORS = {
 }
 _BRACKETS = {"[": "]", "(": ")"}  # the brackets that other languages put around a list
 # A device given by its label or UUID, as in blkid and fstab.
-_TAGGED = re.compile(r"(LABEL|UUID|PARTLABEL|PARTUUID)\s*=\s*(.*)", re.IGNORECASE)
+_TAGGED_DEVICE = re.compile(r"(LABEL|UUID|PARTLABEL|PARTUUID)\s*=\s*(.*)", re.IGNORECASE)
 # Placeholders of a shell, a template or a manual, which mean nothing in these files.
 _TEMPLATE = re.compile(r"\$[A-Za-z_{(]\w*|%\(\w*\)?|<[A-Za-z_]\w*>|[{}]")
 _THOUSANDS = re.compile(r"[1-9][0-9]{0,2}(\.000)+")
@@ -63,7 +63,7 @@ _REFERENCE_HINT = "write {svcname}, {nodename}, or {env.WORD} for a word of your
 _CACHE_SIZE = 512
 NAME_BYTES = 255
 PATH_BYTES = 4096  # the kernel's limit: path_resolution(7)
-_OCTAL = re.compile(r"\\0(?:40|11)")
+_OCTAL_BLANK = re.compile(r"\\0(?:40|11)")
 # Eleven days. The kernel waits for 24 at the most, and a larger value is meant as "no limit".
 LONGEST_S = 1e6
 _UNITS_S = {"s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
@@ -80,32 +80,32 @@ class Parsed(NamedTuple):
 
 
 @functools.lru_cache(_CACHE_SIZE)
-def parse_value(written: str, kind: Optional[Kind]) -> Parsed:
+def parse_value(raw_text: str, kind: Optional[Kind]) -> Parsed:
     """Interpret quotes, comments and list separators in a value; with `kind` None, keep it as written."""
-    if kind is None or SIMPLE.match(written):
-        return Parsed(written)
-    kind = _call_kind(written) if kind is Kind.CALL else kind
+    if kind is None or SIMPLE.match(raw_text):
+        return Parsed(raw_text)
+    kind = _call_kind(raw_text) if kind is Kind.CALL else kind
     if kind in _COMMENTLESS_KINDS:
-        inside = _inside_quotes(written)
-        if inside is not None:
-            return Parsed(inside)
-        if kind is Kind.COMMAND and not _quotes_are_closed(written):
-            return Parsed(written, "a quote is not closed: the words are taken as they stand")
-        if _CUT_BY_THE_AGENTS.search(written):
-            return Parsed(written, "the agent of 2014 ends this value before ' ;', here all of it counts")
-        return Parsed(written)
+        unquoted_text = _inside_quotes(raw_text)
+        if unquoted_text is not None:
+            return Parsed(unquoted_text)
+        if kind is Kind.COMMAND and not _quotes_are_closed(raw_text):
+            return Parsed(raw_text, "a quote is not closed: the words are taken as they stand")
+        if _CUT_BY_THE_AGENTS.search(raw_text):
+            return Parsed(raw_text, "the agent of 2014 ends this value before ' ;', here all of it counts")
+        return Parsed(raw_text)
     notice = ""
-    parts: list[str] = []
+    value_lines: list[str] = []
     is_quoted = False
-    for line in written.split("\n"):
-        part = _without_comment(line)
-        comment_text = line[len(part) :].strip()
+    for line in raw_text.split("\n"):
+        line_text = _without_comment(line)
+        comment_text = line[len(line_text) :].strip()
         if _may_be_value(comment_text, kind):
             notice = f"'{comment_text}' is taken for a comment: {_COMMENT_HINTS[kind in _LIST_KINDS]}"
-        inside = _inside_quotes(part)
-        is_quoted = inside is not None
-        parts.append(part if inside is None else inside)
-    text = "\n".join(part for part in parts if part)
+        unquoted_text = _inside_quotes(line_text)
+        is_quoted = unquoted_text is not None
+        value_lines.append(line_text if unquoted_text is None else unquoted_text)
+    text = "\n".join(line_text for line_text in value_lines if line_text)
     if kind in _LIST_KINDS:
         if text and _BRACKETS.get(text[0]) == text[-1]:
             text = text[1:-1].strip()
@@ -116,14 +116,14 @@ def parse_value(written: str, kind: Optional[Kind]) -> Parsed:
         return Parsed(re.sub(r"\s*,\s*", ",", text).replace("\n", " "), notice)
     if kind in _PATH_KINDS and not is_quoted:
         text = text.replace("\\ ", " ")  # an escaped blank, as in a shell
-        tagged = _TAGGED.fullmatch(text)
-        if tagged is not None:
-            text = f"{tagged[1]}={_unquoted(tagged[2])}"
+        tag_match = _TAGGED_DEVICE.fullmatch(text)
+        if tag_match is not None:
+            text = f"{tag_match[1]}={_unquoted(tag_match[2])}"
         elif " " in text:
             notice = notice or f"all of '{text}' is the path: put it in quotes if that is meant"
-    confusable = lookalike(text)
-    if confusable:
-        notice = notice or f"{confusable} is in '{text}', and looks like another letter: type this again"
+    lookalike_hint = lookalike(text)
+    if lookalike_hint:
+        notice = notice or f"{lookalike_hint} is in '{text}', and looks like another letter: type this again"
     return Parsed(text, notice, is_quoted)
 
 
@@ -134,11 +134,11 @@ _COMMENT_HINTS = (
 )
 
 
-def _may_be_value(comment_text: str, kind: Optional[Kind]) -> bool:
+def _may_be_value(comment_text: str, value_kind: Optional[Kind]) -> bool:
     """Tell whether a comment may have been intended as a part of the value."""
-    if kind in _LIST_KINDS and comment_text.startswith(";"):
+    if value_kind in _LIST_KINDS and comment_text.startswith(";"):
         return True
-    return comment_text[1:2].strip(" #;") != "" and kind in (*_PATH_KINDS, Kind.PATHS)
+    return comment_text[1:2].strip(" #;") != "" and value_kind in (*_PATH_KINDS, Kind.PATHS)
 
 
 @functools.lru_cache(_CACHE_SIZE)
@@ -154,19 +154,19 @@ def value_error(text: str, kind: Optional[Kind], is_quoted: bool = False) -> str
         words = (word for word in text.split(" ") if word)
         return next((reason for reason in (_word_error(word, kind) for word in words) if reason), "")
     if "\n" in text:
-        first, _, second = text.partition("\n")
-        return f"'{first}' goes on in the next line with '{second}': is that line indented by mistake?"
-    reason = character_error(text)
-    if reason or kind in (Kind.OPTIONS, Kind.ITEMS):
-        return reason
+        first_line, _, second = text.partition("\n")
+        return f"'{first_line}' goes on in the next line with '{second}': is that line indented by mistake?"
+    error_text = character_error(text)
+    if error_text or kind in (Kind.OPTIONS, Kind.ITEMS):
+        return error_text
     return _word_error(text, kind) or ("" if is_quoted else _path_error(text, kind))
 
 
 def _word_error(text: str, kind: Optional[Kind]) -> str:
     if text and (text[0] in _ANY_QUOTE or text[-1] in _ANY_QUOTE):
         if kind in _LIST_KINDS:
-            problem = "a quote is missing, or a blank stands between quotes"
-            return f"'{text}': {problem}: no word of a list has one"
+            problem_text = "a quote is missing, or a blank stands between quotes"
+            return f"'{text}': {problem_text}: no word of a list has one"
         return f"'{text}': a quote is missing at one end, or one too many"
     if kind in (*_PATH_KINDS, Kind.PATHS) and _is_too_long(text):
         return f"'{text}' is longer than a path can be"
@@ -179,33 +179,33 @@ def _word_error(text: str, kind: Optional[Kind]) -> str:
 def _is_too_long(path: str) -> bool:
     if len(path) <= NAME_BYTES // 4:
         return False
-    longest = max(len(name.encode("utf-8", "replace")) for name in path.split("/"))
-    return longest > NAME_BYTES or len(path.encode("utf-8", "replace")) >= PATH_BYTES
+    longest_name = max(len(name.encode("utf-8", "replace")) for name in path.split("/"))
+    return longest_name > NAME_BYTES or len(path.encode("utf-8", "replace")) >= PATH_BYTES
 
 
-def _path_error(text: str, kind: Optional[Kind]) -> str:
+def _path_error(text: str, value_kind: Optional[Kind]) -> str:
     """Return why an unquoted path is invalid; "" if it is valid."""
-    if kind not in _PATH_KINDS:
+    if value_kind not in _PATH_KINDS:
         return ""
     if _SECOND_PATH.search(text):
         return f"'{text}' is more than one path: one is allowed, in quotes if it has such a name"
     if text.endswith((",", ";")):
         return f"'{text}' ends with {text[-1]}: remove that, or put the path in quotes if it has such a name"
-    if _OCTAL.search(text):
+    if _OCTAL_BLANK.search(text):
         return f"'{text}' is written as in fstab: put the path in quotes, with the blank itself"
     if "*" in text:
         return f"'{text}': * stands for nothing here: write the whole path, in quotes if it has such a name"
     return ""
 
 
-def one_word(written: str) -> str:
+def one_word(raw_text: str) -> str:
     """Return a value as a single word, without quotes or comment."""
     # Raises ValueError if the value is invalid.
-    text = parse_value(written, Kind.WORD).text
-    reason = value_error(text, Kind.WORD)
-    if reason:
-        raise ValueError(reason)
-    return text
+    value_text = parse_value(raw_text, Kind.WORD).text
+    error_text = value_error(value_text, Kind.WORD)
+    if error_text:
+        raise ValueError(error_text)
+    return value_text
 
 
 def parse_number(text: str, unit: str) -> float:
@@ -224,29 +224,29 @@ def parse_number(text: str, unit: str) -> float:
 
 def _unit_hint(text: str, unit: str) -> str:
     """Return a hint with the plain number to write instead of `10s` or `1m`; "" for other texts."""
-    match = _WITH_UNIT.fullmatch(text.strip().lower())
+    unit_match = _WITH_UNIT.fullmatch(text.strip().lower())
     unit_s = _UNITS_S.get(unit[:1])
-    if match is None or unit_s is None:
+    if unit_match is None or unit_s is None:
         return ""
-    return f": write {float(match[1]) * _UNITS_S[match[2]] / unit_s:g}"
+    return f": write {float(unit_match[1]) * _UNITS_S[unit_match[2]] / unit_s:g}"
 
 
 def seconds(text: str) -> float:
     """Parse a time limit: a positive number of seconds, capped at `LONGEST_S`."""
     # Raises ValueError if the text is not a positive number.
-    value = parse_number(text, "seconds")
-    if not value > 0:
+    duration_s = parse_number(text, "seconds")
+    if not duration_s > 0:
         raise ValueError(f"'{text}' is not a positive number of seconds")
-    return min(value, LONGEST_S)
+    return min(duration_s, LONGEST_S)
 
 
-def quote_for_file(text: str, kind: Optional[Kind]) -> str:
+def quote_for_file(text: str, value_kind: Optional[Kind]) -> str:
     """Return a value that a command sets as it must be written to the file; a trailing comment stays.
 
     The value is quoted if a part such as `#1` would otherwise be mistaken for a comment.
     """
-    kind = _call_kind(text) if kind is Kind.CALL else kind
-    if kind is None or kind in (*_COMMENTLESS_KINDS, *_LIST_KINDS) or "\n" in text or '"' in text:
+    value_kind = _call_kind(text) if value_kind is Kind.CALL else value_kind
+    if value_kind is None or value_kind in (*_COMMENTLESS_KINDS, *_LIST_KINDS) or "\n" in text or '"' in text:
         return text
     comment_text = text[len(_without_comment(text)) :].strip()
     return f'"{text}"' if comment_text[1:2].strip(" #;") else text
@@ -254,12 +254,12 @@ def quote_for_file(text: str, kind: Optional[Kind]) -> str:
 
 def _without_comment(line: str) -> str:
     """Return a line without its comment; `#` or `;` between quotes does not begin a comment."""
-    offset, single, double = 0, 0, 0
-    for comment in _COMMENT.finditer(line):
-        single += line.count("'", offset, comment.start())
-        double += line.count('"', offset, comment.start())
+    offset, single_quotes, double_quotes = 0, 0, 0
+    for comment in _COMMENT_START.finditer(line):
+        single_quotes += line.count("'", offset, comment.start())
+        double_quotes += line.count('"', offset, comment.start())
         offset = comment.start()
-        if single % 2 == double % 2 == 0:
+        if single_quotes % 2 == double_quotes % 2 == 0:
             return line[:offset].rstrip()
     return line
 
@@ -284,12 +284,12 @@ def _quotes_are_closed(command: str) -> bool:
 
 def _inside_quotes(text: str) -> Optional[str]:
     """Return the text inside the quotes if the whole text is quoted; otherwise None."""
-    closing = _QUOTES.get(text[:1])
-    if closing is None or len(text) < 2 or text.find(closing, 1) != len(text) - 1:
+    closing_quote = _QUOTES.get(text[:1])
+    if closing_quote is None or len(text) < 2 or text.find(closing_quote, 1) != len(text) - 1:
         return None
     return text[1:-1]
 
 
 def _unquoted(word: str) -> str:
-    inside = _inside_quotes(word)
-    return word if inside is None else inside
+    unquoted_text = _inside_quotes(word)
+    return word if unquoted_text is None else unquoted_text

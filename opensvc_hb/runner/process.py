@@ -44,7 +44,7 @@ class RunnerLoop:
         self._selector = selectors.DefaultSelector()
         self._event_mask = 0
         self._dispatcher = Dispatcher(channel, self._selector, adapter, settings, max_parallel, boottime)
-        self._draining = False
+        self._is_draining = False
 
     def run(self) -> None:
         # A new worker inherits the mask, so a SIGTERM waits until the worker has reset its signal handlers.
@@ -52,10 +52,10 @@ class RunnerLoop:
         self._channel.send(Ready())
         while True:
             self._channel.flush()
-            if self._draining and not self._channel.is_open():
+            if self._is_draining and not self._channel.is_open():
                 self._dispatcher.abandon()
             is_flushed = self._channel.broken or not self._channel.queued_bytes
-            if self._draining and self._dispatcher.is_idle and is_flushed:
+            if self._is_draining and self._dispatcher.is_idle and is_flushed:
                 self._dispatcher.close()
                 return
             self._watch_channel()
@@ -64,7 +64,7 @@ class RunnerLoop:
             self._dispatcher.turn()
 
     def _watch_channel(self) -> None:
-        events = 0 if self._draining else selectors.EVENT_READ
+        events = 0 if self._is_draining else selectors.EVENT_READ
         if self._channel.queued_bytes and not self._channel.broken:
             events |= selectors.EVENT_WRITE
         if events == self._event_mask:
@@ -88,13 +88,13 @@ class RunnerLoop:
             elif isinstance(message, Ping):
                 self._channel.send(Pong(message.number))
         if self._channel.at_end:
-            self._draining = True
+            self._is_draining = True
             self._dispatcher.drain()
 
 
-def load_adapter(spec: str) -> AgentAdapter:
-    module, _, factory = spec.partition(":")
-    make_adapter = getattr(importlib.import_module(module), factory)
+def load_adapter(adapter_spec: str) -> AgentAdapter:
+    module_name, _, factory_name = adapter_spec.partition(":")
+    make_adapter = getattr(importlib.import_module(module_name), factory_name)
     adapter: AgentAdapter = make_adapter(paths.root().pinned(), paths.node_name())
     return adapter
 
@@ -106,8 +106,8 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
     max_parallel = options.get("--max")
     # Only the end of the socket stops the runner: a terminal's ^C, or a SIGTERM to the whole control group,
     # must not end running actions.
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)
+    for signum in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(signum, signal.SIG_IGN)
     with socket.socket(fileno=int(options["--fd"])) as sock:
         sock.set_inheritable(False)
         channel = Channel(sock)
@@ -119,12 +119,12 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
             channel.send(Unable(f"cannot load the agent: {type(error).__name__}: {error}".splitlines()[0]))
             channel.flush()
             return 1
-        soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+        soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+        resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
         os.chdir("/")
-        null = os.open(os.devnull, os.O_RDONLY)
-        os.dup2(null, 0)
-        os.close(null)
+        devnull_fd = os.open(os.devnull, os.O_RDONLY)
+        os.dup2(devnull_fd, 0)
+        os.close(devnull_fd)
         rebind_streams()
         make_first_thread()
         gc.collect()
@@ -133,9 +133,9 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
         gc.set_threshold(_COLLECT_AFTER)
         root = paths.root()
         log_fd, permit_fd = int(options["--book"]), int(options["--leave"])
-        for descriptor in (log_fd, permit_fd):
-            os.set_inheritable(descriptor, False)
-        settings = settings_of_this_process((root.locks, root.legacy_locks), soft, log_fd, permit_fd)
+        for inherited_fd in (log_fd, permit_fd):
+            os.set_inheritable(inherited_fd, False)
+        settings = settings_of_this_process((root.locks, root.legacy_locks), soft_limit, log_fd, permit_fd)
         RunnerLoop(channel, adapter, settings, None if max_parallel is None else int(max_parallel)).run()
     return 0
 

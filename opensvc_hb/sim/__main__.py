@@ -24,21 +24,21 @@ def main() -> int:
     parser.add_argument("--nodes", type=int, default=0, help="of each cluster; else two in most, by the seed")
     options = parser.parse_args()
     profiles = list(Profile)
-    count = -(-options.steps // (options.run_steps * len(profiles)))
-    seeds = list(range(options.seed, options.seed + count))
+    seed_count = -(-options.steps // (options.run_steps * len(profiles)))
+    seeds = list(range(options.seed, options.seed + seed_count))
     print(f"seeds {seeds[0]} to {seeds[-1]}, {len(profiles)} profiles, {options.run_steps} steps each")
     began_at = time.monotonic()
     tallies: dict[Profile, Tally] = {profile: Tally() for profile in profiles}
-    failed: list[str] = []
+    failed_runs: list[str] = []
     for result in campaign(profiles, seeds, options.run_steps, options.processes, options.nodes):
         tallies[result.profile].add(result.tally)
         if result.failure is not None:
             text = str(result.failure.violation)
-            failed.append(f"FAILED: {_rerun_command(result)}: {text.splitlines()[0]}")
+            failed_runs.append(f"FAILED: {_rerun_command(result)}: {text.splitlines()[0]}")
             print(f"\nFAILED: {_rerun_command(result)}\n{text}", flush=True)
     _print_table(tallies, time.monotonic() - began_at)
-    print("\n".join(failed) or f"every invariant held after every step: seeds {seeds[0]} to {seeds[-1]}")
-    return 1 if failed else 0
+    print("\n".join(failed_runs) or f"every invariant held after every step: seeds {seeds[0]} to {seeds[-1]}")
+    return 1 if failed_runs else 0
 
 
 def _rerun_command(result: Run) -> str:
@@ -52,17 +52,17 @@ def _print_table(tallies: dict[Profile, Tally], took_s: float) -> None:
         f"{'profile':<10}{'clusters':>9}{'steps':>10}{'simulated s':>13}{'takeovers':>11}{'claims':>8}"
         f"{'lease ends':>12}{'guardian':>10}{'resets':>8}"
     )
-    total = Tally()
+    total_tally = Tally()
     for profile, tally in tallies.items():
-        total.add(tally)
-        print(_row(profile.value, tally))
-    print(_row("all", total))
-    healing_share = total.healing_steps / max(1, total.steps)
-    print(f"{total.steps / took_s:.0f} steps a second, {took_s:.0f} s")
+        total_tally.add(tally)
+        print(_table_row(profile.value, tally))
+    print(_table_row("all", total_tally))
+    healing_share = total_tally.healing_steps / max(1, total_tally.steps)
+    print(f"{total_tally.steps / took_s:.0f} steps a second, {took_s:.0f} s")
     print(f"{healing_share:.0%} of the steps came when the faults were over")
 
 
-def _row(name: str, t: Tally) -> str:
+def _table_row(name: str, t: Tally) -> str:
     return (
         f"{name:<10}{t.trials:>9}{t.steps:>10}{t.simulated_s:>13.0f}{t.takeovers:>11}{t.claims:>8}"
         f"{t.lease_ends:>12}{t.guardian_deeds:>10}{t.resets:>8}"

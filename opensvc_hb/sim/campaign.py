@@ -30,14 +30,14 @@ class Run:
     rules: frozenset[str] = frozenset()  # ids of the rows that were journaled
 
 
-def run(profile: Profile, seed: int, steps: int, only: Sequence[str] = (), nodes: int = 2) -> Run:
-    """Run trials of a profile from one seed until `steps` steps are done or a trial fails."""
+def run(profile: Profile, seed: int, step_count: int, only: Sequence[str] = (), nodes: int = 2) -> Run:
+    """Run trials of a profile from one seed until `step_count` steps are done or a trial fails."""
     # `only`: names of scenarios; empty for all of the profile's.
     tally = Tally()
     trace = hashlib.blake2b(digest_size=8)
     number = 0
     rules: set[str] = set()
-    while tally.steps < steps:
+    while tally.steps < step_count:
         outcome = run_trial(profile, seed, number, only, nodes)
         tally.add(outcome.tally)
         trace.update(outcome.trace.encode())
@@ -54,18 +54,18 @@ def node_count_for(seed: int) -> int:
 
 
 def _run_task(task: tuple[Profile, int, int, int]) -> Run:
-    profile, seed, steps, nodes = task
-    return run(profile, seed, steps, nodes=nodes)
+    profile, seed, step_count, node_count = task
+    return run(profile, seed, step_count, nodes=node_count)
 
 
 def campaign(
-    profiles: Sequence[Profile], seeds: Sequence[int], steps: int, processes: int, nodes: int = 0
+    profiles: Sequence[Profile], seeds: Sequence[int], step_count: int, process_count: int, nodes: int = 0
 ) -> Iterator[Run]:
-    """Do a run of `steps` steps for every profile and seed; yield the results as they finish."""
+    """Do a run of `step_count` steps for every profile and seed; yield the results as they finish."""
     # `nodes`: the size of each cluster; 0 to choose it by the seed.
-    tasks = [(p, seed, steps, nodes or node_count_for(seed)) for seed in seeds for p in profiles]
-    if processes <= 1:
+    tasks = [(p, seed, step_count, nodes or node_count_for(seed)) for seed in seeds for p in profiles]
+    if process_count <= 1:
         yield from map(_run_task, tasks)
         return
-    with multiprocessing.get_context("spawn").Pool(processes) as pool:
+    with multiprocessing.get_context("spawn").Pool(process_count) as pool:
         yield from pool.imap_unordered(_run_task, tasks)

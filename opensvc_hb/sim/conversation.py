@@ -12,7 +12,7 @@ import textwrap
 from opensvc_hb.sim.trial import TrialResult
 
 SEPARATOR = "----"
-WIDTH = 98
+LINE_WIDTH = 98
 
 
 def conversation(outcome: TrialResult, name: str) -> str:
@@ -20,13 +20,13 @@ def conversation(outcome: TrialResult, name: str) -> str:
     violation = outcome.violation
     assert violation is not None, "a failure is what is worth keeping"
     text = f"Found by the simulator ({name}): {violation.invariant}: {violation.sentence}."
-    lines = [f"# {line}" for line in textwrap.wrap(text, WIDTH)]
+    lines = [f"# {line}" for line in textwrap.wrap(text, LINE_WIDTH)]
     lines += ["", outcome.spec.line()]
-    at = 0.0
-    for step in (*outcome.schedule, *outcome.liveness_script):
-        if step.at > at:
-            at = step.at
-            lines.append(f"at {at!r}")
-        lines.append(step.line)
+    last_at = 0.0
+    for script_line in (*outcome.schedule, *outcome.liveness_script):
+        if script_line.at > last_at:
+            last_at = script_line.at
+            lines.append(f"at {last_at!r}")
+        lines.append(script_line.line)
     lines += [f"at {violation.at!r}", SEPARATOR]
     return "\n".join([*lines, *violation.lines]) + "\n"

@@ -47,23 +47,23 @@ class Shrinker:
         return True
 
     def _drop_lines(self) -> None:
-        size = max(1, len(self._best.schedule) // 2)
+        piece_size = max(1, len(self._best.schedule) // 2)
         while self.attempts < self._attempts_max:
-            if not self._drop_pieces(size):
-                if size == 1:
+            if not self._drop_pieces(piece_size):
+                if piece_size == 1:
                     return
-                size //= 2
+                piece_size //= 2
 
-    def _drop_pieces(self, size: int) -> bool:
-        """Drop each run of `size` lines that the failure does not need, last first; tell whether any was."""
-        dropped = False
+    def _drop_pieces(self, piece_size: int) -> bool:
+        """Drop each run of `piece_size` lines that the failure does not need; tell whether any was."""
+        has_dropped = False
         start = len(self._best.schedule)
         while start > 0:
-            start = max(0, start - size)
+            start = max(0, start - piece_size)
             schedule = list(self._best.schedule)
-            if self._still_fails(self._best.spec, schedule[:start] + schedule[start + size :]):
-                dropped = True
-        return dropped
+            if self._still_fails(self._best.spec, schedule[:start] + schedule[start + piece_size :]):
+                has_dropped = True
+        return has_dropped
 
     def _simplify_spec(self) -> None:
         self._try_spec(_fewer_services(self._best.spec))
@@ -77,15 +77,15 @@ class Shrinker:
 
 
 def _fewer_services(spec: Spec) -> Spec:
-    names = spec.services.split(",")
-    return replace(spec, services=names[0], later=0) if len(names) > 1 else spec
+    service_specs = spec.services.split(",")
+    return replace(spec, services=service_specs[0], later=0) if len(service_specs) > 1 else spec
 
 
 def _fewer_links(spec: Spec) -> Spec:
-    first: dict[str, str] = {}
-    for item in spec.links.split(","):
-        first.setdefault(item.partition(":")[0], item)
-    return replace(spec, links=",".join(first.values()))
+    first_by_kind: dict[str, str] = {}
+    for link_spec in spec.links.split(","):
+        first_by_kind.setdefault(link_spec.partition(":")[0], link_spec)
+    return replace(spec, links=",".join(first_by_kind.values()))
 
 
 # The fields of a spec that the shrinker tries to set back to their defaults, in this order.

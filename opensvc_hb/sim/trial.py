@@ -44,9 +44,9 @@ class Tally:
     restarts: int = 0  # restarts of monitored resources
     moves: int = 0  # moves of services by the resource monitor
 
-    def add(self, other: Tally) -> None:
+    def add(self, other_tally: Tally) -> None:
         for name in self.__dataclass_fields__:
-            setattr(self, name, getattr(self, name) + getattr(other, name))
+            setattr(self, name, getattr(self, name) + getattr(other_tally, name))
 
 
 @dataclass(frozen=True)
@@ -64,19 +64,19 @@ class TrialResult:
 
 
 def draw_trial(
-    profile: Profile, seed: int, number: int, only: Sequence[str] = (), nodes: int = 2
+    profile: Profile, seed: int, number: int, only_scenarios: Sequence[str] = (), nodes: int = 2
 ) -> tuple[Spec, list[ScriptLine]]:
-    """Return the cluster and the schedule of a trial; `only` limits it to some scenarios."""
+    """Return the cluster and the schedule of a trial; `only_scenarios` limits it to some scenarios."""
     random = Random(f"{profile.value} {seed} {number}")  # noqa: S311  # repeatable is what it must be
     spec = draw_spec(profile, random, nodes)
-    schedule = draw_script(profile, spec, random, only)
+    schedule = draw_script(profile, spec, random, only_scenarios)
     return replace(spec, gone=draw_gone(spec, random)), schedule
 
 
 def run_trial(
-    profile: Profile, seed: int, number: int, only: Sequence[str] = (), nodes: int = 2
+    profile: Profile, seed: int, number: int, only_scenarios: Sequence[str] = (), nodes: int = 2
 ) -> TrialResult:
-    spec, schedule = draw_trial(profile, seed, number, only, nodes)
+    spec, schedule = draw_trial(profile, seed, number, only_scenarios, nodes)
     return perform(spec, schedule)
 
 
@@ -96,12 +96,12 @@ def perform(spec: Spec, schedule: Sequence[ScriptLine], with_liveness: bool = Tr
         violation = Violation(CORE_RAISED, f"{type(error).__name__}: {error}", world.now, log_lines(world))
     for line in world.log:
         world.trace.update(f"{line.at:.6f} {line.node} {line.text}".encode())
-    trace, tally = world.trace.hexdigest(), _tally(world, checker, trial.steps_at_calm)
+    trace, tally = world.trace.hexdigest(), _make_tally(world, checker, trial.steps_at_calm)
     liveness = (checker.in_liveness_phase, tuple(trial.liveness_script))
     return TrialResult(spec, tuple(schedule), violation, trace, tally, dict(checker.rules), *liveness)
 
 
-def _tally(world: World, checker: Checker, steps_at_calm: Optional[int]) -> Tally:
+def _make_tally(world: World, checker: Checker, steps_at_calm: Optional[int]) -> Tally:
     return Tally(
         trials=1,
         steps=world.steps_count,
@@ -135,9 +135,9 @@ class Trial:
     def safety(self, schedule: Sequence[ScriptLine]) -> None:
         """Play the schedule."""
         self.checker.calm_since = 0.0
-        for step in schedule:
-            self.world.timeline.run_until(step.at)
-            self.do(step.line)
+        for script_line in schedule:
+            self.world.timeline.run_until(script_line.at)
+            self.do(script_line.line)
         self.world.run(self.spec.longest_timeout_s)
 
     def do(self, line: str) -> None:
@@ -151,7 +151,7 @@ class Trial:
             self.liveness_script.append(ScriptLine(self.world.now, line))
         self.world.log_line("-", line)
         self.checker.calm_since = self.world.now  # time limits count from this line
-        with self.checker.operator() if keyword in _VERBS else nullcontext():
+        with self.checker.operator() if keyword in _OPERATOR_VERBS else nullcontext():
             self.script.do(line)
         if keyword == "revert":
             self.checker.on_revert(line.split()[1])
@@ -166,4 +166,4 @@ class Trial:
         LivenessPhase(self.spec, self.world, self.checker, self.do).perform(self._timeouts_changed)
 
 
-_VERBS = frozenset(verb.value for verb in Verb) | {"confirm-dead"}
+_OPERATOR_VERBS = frozenset(verb.value for verb in Verb) | {"confirm-dead"}

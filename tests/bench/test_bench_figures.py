@@ -20,7 +20,7 @@ def aimed(limit, of="median"):
     return Figure("b", "c", "w", "ms", "opensvc_hb", (1.0, 2.0, 9.0), Target(limit, of))
 
 
-def test_target_is_judged_by_median_or_by_largest_sample():
+def test_benchmark_target_is_judged_by_median_or_by_largest_sample():
     """A median of 2 meets 2; a largest sample of 9 misses 8; no target, no verdict."""
     assert aimed(2.0).verdict == "ok"
     assert aimed(1.9).verdict == "MISSED"
@@ -29,7 +29,7 @@ def test_target_is_judged_by_median_or_by_largest_sample():
     assert OURS.verdict == ""
 
 
-def test_our_figure_is_compared_with_same_case_of_other_products():
+def test_benchmark_result_is_compared_only_with_other_products_in_the_same_scenario():
     """6 ms against 4 ms is 1.5 times keepalived; theirs is compared with nobody, another case neither."""
     other_case = Figure("takeover", "100 services, 1 s", OURS.what, "ms", "keepalived", (1.0,))
     everything = [OURS, THEIRS, other_case]
@@ -37,13 +37,13 @@ def test_our_figure_is_compared_with_same_case_of_other_products():
     assert figures.ratio_text(THEIRS, everything) == ""
 
 
-def test_a_figure_below_zero_has_no_ratio():
+def test_negative_benchmark_result_gets_no_ratio_to_other_products():
     """A start before the timeout's end counted from the power cut is shown, and not divided."""
     early = Figure(OURS.benchmark, OURS.case, OURS.what, "ms", "opensvc_hb", (-5.0,))
     assert figures.ratio_text(early, [early, THEIRS]) == ""
 
 
-def test_run_survives_json_round_trip(tmp_path):
+def test_benchmark_results_survive_json_round_trip(tmp_path):
     """Written as JSON and read again, a run gives the same table."""
     results = Results({"kernel": "6"}, (OURS, THEIRS, aimed(1.0)))
     figures.write(results, tmp_path / "deep" / "run.json")
@@ -51,7 +51,7 @@ def test_run_survives_json_round_trip(tmp_path):
     assert [figure.what for figure in results.missed] == ["w"]
 
 
-def test_the_table_has_one_row_for_each_figure_and_repeats_nothing():
+def test_results_table_has_one_row_per_measurement_and_omits_repeated_cells():
     """What a row has in common with the one above it is left out; ours and theirs stand together."""
     lines = figures.text_table(Results({"kernel": "6"}, (OURS, aimed(1.0), THEIRS))).splitlines()
     assert lines[0] == "kernel: 6"
@@ -61,7 +61,7 @@ def test_the_table_has_one_row_for_each_figure_and_repeats_nothing():
     assert "MISSED" in lines[5]
 
 
-def test_updating_document_replaces_only_the_old_table():
+def test_updating_benchmark_document_replaces_only_the_old_results_table():
     """What stands around the marks stays; a document without marks is refused."""
     page = f"above\n{figures.BEGIN.format('results')}old\n{figures.END.format('results')}below\n"
     table = figures.markdown_table(Results({"kernel": "6"}, (OURS, aimed(1.0))))
@@ -76,7 +76,7 @@ def test_updating_document_replaces_only_the_old_table():
         figures.with_table("no marks", table)
 
 
-def test_the_guards_have_a_table_of_their_own():
+def test_updating_one_benchmark_table_leaves_the_other_table_unchanged():
     """A run of one benchmark leaves the other table as it was."""
     marks = [mark.format(name) for name in ("results", "guards") for mark in (figures.BEGIN, figures.END)]
     page = "{}one\n{}{}two\n{}".format(*marks)
@@ -89,7 +89,7 @@ def test_the_guards_have_a_table_of_their_own():
     assert "| guards | w: c |" in both
 
 
-def test_document_table_has_one_row_per_target():
+def test_benchmark_table_in_documentation_has_one_row_per_performance_goal():
     """Whatever the timeout: the least and the most median, beside the others' in the same cases."""
     target = Target(20.0)
     mine = [replace(OURS, case=f"1 service, {s} s", samples=(s + 3.0,), target=target) for s in (1, 10)]
@@ -109,7 +109,7 @@ def test_document_table_has_one_row_per_target():
     ]
 
 
-def test_plots_are_drawn_from_available_figures(tmp_path):
+def test_plots_are_drawn_only_for_benchmarks_that_have_results(tmp_path):
     """Two plots from two kinds of figures, each well-formed; none without figures."""
     slower = [
         Figure("commands", f"{count} services", "svcmon, warm", "ms", "opensvc_hb", (count / 2,))
@@ -124,7 +124,7 @@ def test_plots_are_drawn_from_available_figures(tmp_path):
         assert len(circles) >= 3
 
 
-def test_a_sample_that_a_logarithmic_axis_cannot_hold_is_left_out(tmp_path):
+def test_plot_omits_zero_and_negative_samples_on_logarithmic_axis(tmp_path):
     """Zero and below are not drawn, and break nothing."""
     early = Figure(OURS.benchmark, OURS.case, OURS.what, "ms", "opensvc_hb", (-5.0, 0.0, 7.0))
     svg = plots.takeover_plot(Results({}, (early,)))

@@ -23,6 +23,6 @@ def test_cluster_is_ready_when_service_runs_once_and_both_nodes_are_heard():
 
 
 @pytest.mark.parametrize(("liveness", "hears_us"), [("left", False), ("unproven", False), ("alive", False)])
-def test_stale_states_of_silent_node_do_not_make_cluster_ready(liveness, hears_us):
+def test_cluster_is_not_ready_for_benchmark_while_one_node_is_silent(liveness, hears_us):
     """It left, and was switched on again: its old table says STOPPED, and it can take nothing over."""
     assert not is_ready(seen_by_owner(liveness=liveness, hears_us=hears_us), "n1", "n2")

@@ -87,7 +87,7 @@ def check(golden):
     return compare
 
 
-def test_status_page_of_healthy_cluster(world, check):
+def test_status_page_of_healthy_cluster_matches_golden_file(world, check):
     """Peers, links, lease and services, and no word of alarm."""
     check("status.txt", status_text(page(world, NODES[0]), shows_all=True))
 
@@ -133,7 +133,7 @@ def test_the_status_page_puts_alarms_first(world, check):
     check("status-alarms.txt", status_text(page(world, NODES[1], notices)))
 
 
-def test_silent_link_shows_that_its_beats_are_rejected(world):
+def test_status_page_shows_count_and_reason_of_rejected_heartbeats_on_silent_link(world):
     """A peer with another key is silent on every link, and yet it lives."""
     world.kill(NODES[1])
     world.run(20)
@@ -146,14 +146,14 @@ def test_silent_link_shows_that_its_beats_are_rejected(world):
     assert "rejected" not in status_text(document), "it has booted once, and is dead: nothing arrives"
 
 
-def test_frozen_service_shows_user_and_reason(world, check):
+def test_status_page_shows_who_froze_a_service_and_why(world, check):
     """The colleague who finds it frozen need not ask around."""
     world.command(NODES[0], "registry", Verb.FREEZE_START, reason="kernel upgrade")
     world.run(1)
     check("status-frozen.txt", status_text(page(world, NODES[0])))
 
 
-def test_target_off_shows_user_and_reason_on_both_nodes(world, check):
+def test_status_page_on_both_nodes_shows_who_turned_a_service_off_and_why(world, check):
     """Whoever is asked why it does not run need not know on which node that was said."""
     world.command(NODES[1], "registry", Verb.OFF, reason="its disk is moved")
     world.run(2)
@@ -173,13 +173,13 @@ def test_target_off_shows_user_and_reason_on_both_nodes(world, check):
         (Lease(9e9, 0.5, "n2 answered"), ", last renewed: n2 answered\n"),
     ],
 )
-def test_lease_is_shown_in_one_line(world, lease, words):
+def test_status_page_shows_remaining_lease_time_or_why_there_is_no_lease(world, lease, words):
     """How much is left, and by whom it was renewed; or why there is none."""
     core = replace(world.hosts[NODES[0]].core, lease=lease)
     assert words in status_text(status_document(core, {}, NOTHING, world.now), shows_all=True)
 
 
-def test_instances_have_warning_notes_only_on_node_at_risk(world):
+def test_service_status_has_risk_warnings_only_on_the_node_at_risk(world):
     """Networks only: a split brain is possible. A disk: said when the other node is gone."""
     core = world.hosts[NODES[0]].core
     instance = core.instances["registry"]
@@ -193,7 +193,7 @@ def test_instances_have_warning_notes_only_on_node_at_risk(world):
     assert note.startswith(f"{NODES[1]} is silent: if /dev/mapper/disk.hb.0 fails as well")
 
 
-def test_links_show_one_line_per_line_of_the_monitor_file(world, check):
+def test_link_listing_has_one_line_per_link_in_order_of_config_file(world, check):
     """In the order of the file; the counters stand below each."""
     text = links_text(page(world, NODES[0])["links"])
     assert [line.split()[0] for line in text.splitlines() if not line.startswith(" ")] == [
@@ -205,7 +205,7 @@ def test_links_show_one_line_per_line_of_the_monitor_file(world, check):
     check("links.txt", text)
 
 
-def test_down_is_printed_only_for_link_that_is_down(world):
+def test_status_prints_the_word_down_only_for_link_that_is_down(world):
     """`grep DOWN` finds what is broken, and nothing else."""
     assert "DOWN" not in status_text(page(world, NODES[0]))
     world.kill(NODES[1])
@@ -214,7 +214,7 @@ def test_down_is_printed_only_for_link_that_is_down(world):
     assert ["DOWN" in line for line in lines if not line.startswith(" ")] == [False, False, True, True]
 
 
-def test_colours_change_nothing_but_colour(world):
+def test_coloured_status_output_has_same_text_as_plain_output(world):
     """What a terminal shows is what a pipe gets."""
     plain = status_text(page(world, NODES[0]))
     coloured = status_text(page(world, NODES[0]), colours=True)
@@ -222,7 +222,7 @@ def test_colours_change_nothing_but_colour(world):
     assert re.sub(r"\033\[\d+m", "", coloured) == plain
 
 
-def test_events_show_rule_reason_and_inputs(check):
+def test_event_listing_shows_rule_reason_and_inputs_of_each_decision(check):
     """Enough to look the decision up, and to check it."""
     entries = [
         JournalRecord(
@@ -244,7 +244,7 @@ def test_events_show_rule_reason_and_inputs(check):
     ("seconds", "text"),
     [(None, "never"), (0.31, "0.3 s"), (99, "99.0 s"), (600, "10 min"), (7200, "2 h"), (864000, "10 d")],
 )
-def test_durations_are_short(seconds, text):
+def test_duration_is_printed_in_the_largest_unit_that_fits(seconds, text):
     """One unit, the largest that fits."""
     assert duration_text(seconds) == text
 
@@ -258,7 +258,7 @@ ORIGIN = {
 }
 
 
-def test_taken_over_service_shows_time_previous_node_and_reason(world, check):
+def test_status_after_takeover_shows_time_previous_node_and_reason(world, check):
     """In the local time, with its offset."""
     document = page(world, NODES[0])
     document["services"]["registry"]["instances"][NODES[0]]["origin"] = ORIGIN
@@ -270,7 +270,7 @@ def record(wall, text, reason="", rule=""):
     return JournalRecord(12.0, wall, NODES[0], "registry", "state", rule, text, reason)
 
 
-def test_one_service_has_a_page_of_its_own(world, check):
+def test_status_page_of_one_service_shows_its_alarms_resources_and_recent_changes(world, check):
     """Its alarms, states, resources and last changes, and only the links that are down."""
     document = page(world, NODES[0])
     document["services"] = {"registry": document["services"]["registry"]}
@@ -289,7 +289,7 @@ def test_one_service_has_a_page_of_its_own(world, check):
     check("status-service.txt", service_page(document, kept, events, zone=ZONE))
 
 
-def test_the_live_view_fits_the_screen(world, check):
+def test_live_status_view_is_cut_to_terminal_height(world, check):
     """Alarms first, then the services; what has no room is counted."""
     world.kill(NODES[1])
     world.run(20)
@@ -300,7 +300,7 @@ def test_the_live_view_fits_the_screen(world, check):
     assert live_lines(document, 5)[-1].endswith(" more lines: hbmgr status")
 
 
-def test_each_guard_has_result_line_and_remedy_below(check):
+def test_guard_test_prints_each_result_with_its_remedy_below(check):
     """One that would pass, one that hangs, one that is read from a file, and one that is not there."""
     found = [
         (
@@ -345,7 +345,7 @@ REFUSED = "/etc/opensvc/shop.env:9: fs#1.dev: is missing"
         ("check-to-mend.txt", (REFUSED,), (MISSING, "busybox: deb2.opensvc.com does not know it"), False),
     ],
 )
-def test_check_prints_overall_verdict_first(name, errors, obstacles, is_all, check):
+def test_check_command_prints_overall_result_before_the_services(name, errors, obstacles, is_all, check):
     """Then a line for each service; one whose file or state must be mended says so, by whichever name."""
     pair = config(NODES[0])
     notes = ("fence_ipmilan was never tried with --off: hbmgr fence test deb2.opensvc.com --off",)
@@ -363,7 +363,7 @@ def test_help_groups_commands_by_purpose(check):
     check("help.txt", parser.format_help())
 
 
-def test_with_many_nodes_service_shows_owner_and_next_node():
+def test_status_of_large_cluster_shows_active_and_next_node_of_each_service():
     """In columns as long as they fit."""
     names = [f"node{number}" for number in range(1, 7)]
 

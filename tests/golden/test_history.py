@@ -65,7 +65,7 @@ def test_journals_of_both_nodes_show_where_service_ran(service):
         assert is_at(run.end, end), run
 
 
-def test_all_views_show_same_history(golden):
+def test_events_explain_and_report_commands_show_the_same_outage(golden):
     """The lines of `events` by either journal, the story of the last move, and the report."""
     both = journals("n1", "n2")
     text = ""

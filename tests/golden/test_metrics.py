@@ -30,7 +30,7 @@ def document(cluster, node, notices):
     return status_document(host.core, counters, notices, now)
 
 
-def test_the_metrics_of_a_node_that_took_a_service_over(golden):
+def test_metrics_after_takeover_match_golden_file(golden):
     """Each metric with its help and type; numbers of this node alone, so that sums over nodes are true."""
     cluster = Cluster()
     cluster.world.run(30)
@@ -41,7 +41,7 @@ def test_the_metrics_of_a_node_that_took_a_service_over(golden):
     golden(GOLDEN, text.replace(__version__, "VERSION"))
 
 
-def test_a_name_with_quotes_breaks_no_line():
+def test_quotes_and_newlines_in_metric_labels_are_escaped():
     """The files of others may hold anything."""
     cluster = Cluster()
     told = document(cluster, "n1", DaemonProblems())
@@ -50,6 +50,6 @@ def test_a_name_with_quotes_breaks_no_line():
     assert 'opensvc_hb_service_running{service="a\\"b\\\\c\\nd",nodes="n1 n2"} 1' in lines
 
 
-def test_without_a_daemon_there_is_one_metric():
+def test_metrics_report_only_up_0_when_daemon_is_not_running():
     """It says that nobody answers."""
     assert daemon_down_text().splitlines()[-1] == "opensvc_hb_up 0"

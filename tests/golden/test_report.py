@@ -82,7 +82,7 @@ class Reader(HTMLParser):
         assert self.open.pop() == tag
 
 
-def test_report_page_loads_no_resources_and_escapes_reasons(night):
+def test_html_report_loads_no_external_resources_and_escapes_operator_text(night):
     """Whoever may give a reason writes no page for the boss."""
     page = page_text(told(night, "n1", "n2"), ZONE)
     reader = Reader()
@@ -96,7 +96,7 @@ def test_report_page_loads_no_resources_and_escapes_reasons(night):
     assert "\x1b" not in page
 
 
-def test_single_journal_shows_same_runs(night):
+def test_report_from_one_journal_shows_same_service_locations_as_from_both(night):
     """Where the other node is off: but for the moments, and for why it gave a service away."""
     both, alone = (told(night, *nodes).services[1] for nodes in (("n1", "n2"), ("n1",)))
     assert [run.node for run in alone.runs] == [run.node for run in both.runs]

@@ -28,7 +28,7 @@ def check(golden):
     return compare
 
 
-def test_takeover_is_explained_from_last_beat_to_end_of_start(check):
+def test_explain_shows_takeover_from_last_heartbeat_to_completed_start(check):
     """Last beats by path, when the node was believed dead and why, the lease, the action, the outage."""
     cluster = Cluster()
     cluster.world.faults.action_s["n2", "web", ActionVerb.START] = 4.2
@@ -41,7 +41,7 @@ def test_takeover_is_explained_from_last_beat_to_end_of_start(check):
     check("explain-takeover.txt", story)
 
 
-def test_notification_and_explain_show_same_times():
+def test_notification_and_explain_command_show_same_outage_times():
     """Of a node that was still stopping the service, slowly, as it lost its power."""
     cluster = Cluster()
     cluster.world.faults.action_s["n1", "web", ActionVerb.STOP] = 30.0
@@ -58,7 +58,7 @@ def test_notification_and_explain_show_same_times():
     assert told["away_s"] > 18, "it was away since its stop began"
 
 
-def test_explanation_includes_fencing(check):
+def test_explain_shows_fence_device_result_and_duration(check):
     """Who asked its device, what that said, and how long it took."""
     cluster = Cluster(fence_s=4.0)
     cluster.world.run(30)
@@ -78,7 +78,7 @@ def test_peer_journal_is_merged_in_order_despite_clock_skew(check):
     check("explain-both-journals.txt", cluster.story("n1", "n2"))
 
 
-def test_isolated_node_explains_its_own_side(check):
+def test_explain_on_isolated_node_counts_outage_from_its_own_service_stop(check):
     """It had ended the service before the other node could start it: the outage counts from there."""
     cluster = Cluster()
     cluster.world.run(30)
@@ -89,7 +89,7 @@ def test_isolated_node_explains_its_own_side(check):
     check("explain-cut-off.txt", cluster.story("n1", "n2"))
 
 
-def test_planned_move_begins_with_requesting_user(check):
+def test_explain_of_planned_switch_begins_with_the_user_who_requested_it(check):
     """Both nodes live: the service was away from its stop here to the end of its start there."""
     cluster = Cluster(wrong_by_s=-3.0)
     cluster.world.run(30)
@@ -101,7 +101,7 @@ def test_planned_move_begins_with_requesting_user(check):
     check("explain-switch.txt", story)
 
 
-def test_failed_switch_is_explained_with_return_to_first_node(check):
+def test_explain_of_failed_switch_shows_return_to_original_node(check):
     """The service was away from its stop here to its start here, and the try there stands between."""
     cluster = Cluster()
     cluster.world.command("n1", "web", Verb.SWITCH)
@@ -115,7 +115,7 @@ def test_failed_switch_is_explained_with_return_to_first_node(check):
     check("explain-came-back.txt", cluster.story("n1", "n2"))
 
 
-def test_failed_takeover_is_explained_as_failed(check):
+def test_explain_of_failed_takeover_shows_start_failed_and_no_outage_duration(check):
     """Nobody has the service: no outage that is over can be told."""
     cluster = Cluster()
     cluster.world.faults.failing.add(("n2", "web", ActionVerb.START))
@@ -127,7 +127,7 @@ def test_failed_takeover_is_explained_as_failed(check):
     check("explain-failed.txt", story)
 
 
-def test_after_power_cut_of_both_nodes_explanation_names_last_owner(check):
+def test_after_power_cut_of_both_nodes_explain_shows_last_active_node(check):
     """n1 had it, then n2; n1 was off when n2 took it over, and has it since both were switched on."""
     cluster = Cluster()
     cluster.world.run(30)
@@ -161,7 +161,7 @@ def test_restart_on_same_node_after_power_cut_is_explained(check):
     check("explain-same-node.txt", story)
 
 
-def test_manual_start_is_not_a_move():
+def test_explain_does_not_count_manual_restart_on_same_node_as_a_move():
     """It was stopped and started where it was, after a boot too: the story is that of the takeover."""
     cluster = Cluster()
     cluster.world.run(30)
@@ -201,14 +201,14 @@ def test_a_named_journal_replaces_the_copy_of_its_node(tmp_path):
     assert [[entry.at_s for entry in entries] for entries in journals.entries] == [[], [2.0]]
 
 
-def test_service_that_never_moved_has_no_explanation():
+def test_explain_reports_no_move_for_service_that_never_moved():
     """One line says so, and what is missing."""
     cluster = Cluster()
     with pytest.raises(NothingToExplain, match="web: no journal tells that it came from another node"):
         cluster.story("n1", "n2")
 
 
-def test_each_move_of_a_service_is_a_line(golden):
+def test_each_service_move_is_listed_on_one_line_with_nodes_downtime_and_reason(golden):
     """From, to, for how long it was away, and why, as the node knows it that is asked."""
     cluster = Cluster()
     cluster.world.run(60)

@@ -34,7 +34,7 @@ def test_metrics_pass_promtool_check():
     assert promtool("check", "metrics", text=told) == ""
 
 
-def test_the_alerts_are_valid_and_fire_when_they_should(tmp_path):
+def test_prometheus_alert_rules_are_valid_and_fire_on_simulated_failures(tmp_path):
     """A daemon that has died, a service that runs nowhere or twice, a takeover: and quiet times."""
     assert "SUCCESS" in promtool("check", "rules", RULES)
     for path in (RULES, TRIALS):

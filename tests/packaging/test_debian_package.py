@@ -146,7 +146,7 @@ def _files(root):
     return {str(path.relative_to(root)) for path in root.rglob("*") if not path.is_dir()}
 
 
-def test_each_file_is_in_one_package(unpacked):
+def test_no_file_is_shipped_in_two_packages(unpacked):
     """The daemon's package has nothing that an OpenSVC agent, or OpenHA, installs as well."""
     daemon, agent, openha = (_files(unpacked / name) for name in PACKAGES)
     assert not daemon & agent
@@ -179,7 +179,7 @@ def test_the_daemon_and_its_runner_work_without_the_embedded_agent(unpacked, tmp
     assert (ran.returncode, ran.stdout) == (0, "['registry'] 0\n"), ran.stderr
 
 
-def test_every_driver_of_the_tree_is_installed(installed):
+def test_every_driver_in_source_tree_is_installed_by_package(installed):
     """A driver is one file, found by its path, and the package has them all."""
     target = installed / "usr/lib/python3/dist-packages/opensvc_hb/drivers"
     wanted = {path.relative_to(TOP / "drivers") for path in (TOP / "drivers").rglob("*.py")}
@@ -188,7 +188,7 @@ def test_every_driver_of_the_tree_is_installed(installed):
     assert (target / "resource/container/packet-filter").stat().st_mode & 0o777 == 0o755
 
 
-def test_packages_depend_only_on_debian(packages):
+def test_packages_depend_only_on_packages_available_in_debian(packages):
     """What they need is in Debian, by name, in versions that bookworm has."""
     depends = ", ".join(_run("dpkg-deb", "--field", path, "Depends").stdout for path in packages.values())
     libraries = ("cryptography", "psutil")
@@ -199,13 +199,13 @@ def test_packages_depend_only_on_debian(packages):
         assert known.returncode == 0, f"{name} is no package of this Debian, or not installed: make setup"
 
 
-def test_the_configuration_belongs_to_the_administrator(control, installed):
+def test_package_installs_no_cluster_config_files_of_its_own(control, installed):
     """No upgrade asks about a file of his, while the old daemon runs on new files."""
     assert (control / "opensvc-hb/conffiles").read_text() == "/etc/logrotate.d/opensvc-hb\n"
     assert list((installed / "etc/opensvc/hb").iterdir()) == []
 
 
-def test_removal_hands_the_services_over_and_an_upgrade_does_not(control):
+def test_package_removal_hands_services_over_and_upgrade_does_not(control):
     """Before the daemon, or what drives its services, is removed the node leaves; an upgrade restarts it."""
     for name in ("opensvc-hb", "opensvc-hb-agent"):
         prerm = (control / name / "prerm").read_text()
@@ -214,7 +214,7 @@ def test_removal_hands_the_services_over_and_an_upgrade_does_not(control):
     assert "restart" in (control / "opensvc-hb/postinst").read_text()
 
 
-def test_no_maintainer_script_touches_running_services(control):
+def test_maintainer_scripts_do_not_touch_running_services(control):
     """The scripts are sound, and none knows the slice: it holds what services left running."""
     scripts = [path for path in control.glob("*/*") if path.name.startswith(("pre", "post"))]
     assert len(scripts) > 8
@@ -231,7 +231,7 @@ def test_lintian_reports_nothing(packages):
     assert (judged.returncode, judged.stdout) == (0, ""), judged.stderr
 
 
-def test_the_unit_is_valid_and_starts_an_installed_command(installed):
+def test_systemd_unit_is_valid_and_starts_an_installed_command(installed):
     """The daemon is told ready, watched, and not killed with what it started."""
     unit = (installed / "lib/systemd/system/opensvc-hb.service").read_text()
     start = re.search(r"^ExecStart=(\S+) daemon$", unit, re.MULTILINE)
@@ -256,7 +256,7 @@ def test_installed_commands_use_only_debian_libraries():
 
 
 @pytest.mark.parametrize("command", [*COMMANDS, *MASS_COMMANDS])
-def test_each_command_runs(on_debian, command):
+def test_each_installed_command_answers_help(on_debian, command):
     """`--help` answers at once, with Debian's Python and libraries."""
     ended = on_debian(command, "--help")
     assert (ended.returncode, ended.stderr) == (0, "")
@@ -283,7 +283,7 @@ def test_svcmon_and_status_work_without_a_daemon(on_debian, tmp_path):
     assert "svc1" in json.dumps(json.loads(as_json.stdout))
 
 
-def test_the_cluster_key_is_made_with_debians_cryptography(on_debian, tmp_path):
+def test_keygen_creates_private_key_file_using_only_debian_libraries(on_debian, tmp_path):
     """`hbmgr keygen` writes a file that only its owner reads."""
     made = on_debian("hbmgr", "keygen")
     assert made.returncode == 0, made.stderr
@@ -292,7 +292,7 @@ def test_the_cluster_key_is_made_with_debians_cryptography(on_debian, tmp_path):
     assert on_debian("hbmgr", "keygen").returncode != 0, "a second key would cut this node off"
 
 
-def test_the_shipped_examples_are_valid(on_debian, installed, tmp_path):
+def test_shipped_example_configs_are_valid(on_debian, installed, tmp_path):
     """With a key beside them, the example files make a cluster and a service without an error."""
     etc = tmp_path / "root/etc/opensvc"
     (etc / "hb").mkdir(parents=True)
@@ -308,14 +308,14 @@ def test_the_shipped_examples_are_valid(on_debian, installed, tmp_path):
     assert "6 links and 1 service\n" in checked.stdout
 
 
-def test_the_manual_pages_are_clean():
+def test_manual_pages_pass_mandoc_lint():
     """mandoc has nothing to say."""
     linted = _run("mandoc", "-Tlint", "-Wwarning", *sorted((TOP / "docs/man").iterdir()))
     assert (linted.returncode, linted.stdout) == (0, "")
 
 
 @pytest.mark.parametrize("command", COMMANDS)
-def test_every_help_entry_is_in_manual_and_completion(on_debian, installed, command):
+def test_every_command_and_option_is_in_manual_page_and_bash_completion(on_debian, installed, command):
     """Each command and each long option of `--help`, also below a command, has its place in both."""
     page = (TOP / f"docs/man/{command}.1").read_text().replace("\\-", "-")
     completion = (installed / "usr/share/bash-completion/completions/hbmgr").read_text()
@@ -332,7 +332,7 @@ def test_every_help_entry_is_in_manual_and_completion(on_debian, installed, comm
         assert re.search(rf"(?<![\w-]){word}(?![\w-])", completion), f"the completion lacks {word}"
 
 
-def test_the_completion_offers_verbs_and_services(installed, tmp_path):
+def test_bash_completion_offers_subcommands_and_service_names(installed, tmp_path):
     """In bash, `hbmgr sw<TAB>` completes the verb and then the service."""
     etc = tmp_path / "etc/opensvc"
     etc.mkdir(parents=True)
@@ -349,7 +349,7 @@ def test_the_completion_offers_verbs_and_services(installed, tmp_path):
 
 
 @pytest.mark.nightly
-def test_two_builds_give_the_same_bytes(source, packages, tmp_path):
+def test_two_package_builds_are_byte_identical(source, packages, tmp_path):
     """Whoever builds the same source gets the same packages."""
     again = _run(source / "packaging/build-deb", tmp_path)
     assert again.returncode == 0, again.stderr

@@ -36,7 +36,7 @@ def _modules(source, target):
     return {f"{target}/{path.relative_to(root)}" for path in root.rglob("*") if path.suffix in suffixes}
 
 
-def test_every_module_and_driver_is_in_the_wheel_and_nothing_else(wheel):
+def test_wheel_contains_every_module_and_driver_and_nothing_else(wheel):
     """A new file in a room, or a new folder of drivers, is installed without a list to edit."""
     shipped = _modules("opensvc_hb", "opensvc_hb") | _modules("drivers", "opensvc_hb/drivers")
     shipped |= {
@@ -55,7 +55,7 @@ def test_every_module_and_driver_is_in_the_wheel_and_nothing_else(wheel):
     assert sorted(inside - shipped) == [], "only in the wheel"
 
 
-def test_the_wheel_runs_without_the_tree(wheel, tmp_path):
+def test_installed_wheel_works_without_source_tree(wheel, tmp_path):
     """Drivers are found, and each command of the entry points answers, from the installed files alone."""
     zipfile.ZipFile(wheel).extractall(tmp_path / "site")
     environment = {**os.environ, "PYTHONPATH": str(tmp_path / "site"), "OSVC_ROOT": str(tmp_path / "root")}

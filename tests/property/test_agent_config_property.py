@@ -27,7 +27,7 @@ TEXTS = st.lists(LINES, max_size=25).map("\n".join)
 
 
 @given(st.text())
-def test_any_text_is_read_or_refused(text):
+def test_any_config_text_is_parsed_or_raises_configuration_error(text):
     """No text makes the reader fail in any other way than its own."""
     assert all(isinstance(error, ConfigurationError) for error in complaints(text))
 
@@ -53,7 +53,7 @@ FINDER = DriverFinder(None)
 
 
 @given(TEXTS)
-def test_any_file_is_built_or_refused_with_its_lines(text):
+def test_any_service_file_is_loaded_or_refused_with_line_numbers(text):
     """Every complaint names the file and a line of it; nothing else is ever raised."""
     try:
         service = ServiceBuilder("svc", parse(text, "f"), "n1", FINDER, no_context).build()

@@ -186,7 +186,7 @@ READERS = {
 @pytest.mark.parametrize("what", READERS)
 @settings(max_examples=40, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(content=contents)
-def test_any_bytes_are_parsed_or_rejected(tmp_path, what, content):
+def test_any_output_of_external_programs_is_parsed_or_rejected_without_crash(tmp_path, what, content):
     """Nothing else is raised, and a refusal says something."""
     reads, kinds, refusals = READERS[what]
     with contextlib.suppress(*(refusals if isinstance(refusals, tuple) else (refusals,))):

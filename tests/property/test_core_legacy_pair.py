@@ -116,7 +116,7 @@ def played(openha, deeds):
 @pytest.mark.slow
 @settings(max_examples=100, deadline=None, print_blob=True)
 @given(st.sampled_from(NODES), DEEDS)
-def test_c_program_and_our_daemon_never_both_run_service(openha, deeds):
+def test_openha_and_our_daemon_never_both_run_service(openha, deeds):
     """Whoever is killed, booted, frozen, moved to the other program, at whatever moment."""
     pair = played([openha], deeds)
     assert not pair.doubles, pair.world.log
@@ -137,7 +137,7 @@ def test_service_runs_somewhere_once_faults_stop(openha, deeds):
     assert len(pair.world.nodes_running("svc1")) == 1, pair.world.log
 
 
-def test_double_start_that_c_program_hides_is_undetectable():
+def test_double_start_is_not_blamed_on_us_when_openha_misreports_service_as_stopped():
     """Commands during its offer make it start what it says it has stopped: a double that is not ours."""
     deeds = [
         ("action svc1 start on {a} takes 7s", "deb1", 0.0),

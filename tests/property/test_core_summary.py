@@ -50,7 +50,7 @@ changes = st.dictionaries(st.sampled_from(SERVICES), instances, max_size=len(SER
 
 
 @given(st.lists(st.tuples(changes, st.booleans(), st.booleans()), max_size=6))
-def test_incremental_summary_equals_recomputed_summary(steps):
+def test_incrementally_updated_state_summary_equals_recomputed_summary(steps):
     """Whatever changes: instances, this node's lease, and whether its first table was acknowledged."""
     state = make_node(CONFIG, [make_instance(State.STOPPED, name) for name in SERVICES], make_peer(CONFIG))
     for changed, is_confirmed, is_broken in steps:
@@ -62,7 +62,7 @@ def test_incremental_summary_equals_recomputed_summary(steps):
         assert state.summary == summary_of(replace(state, summary=None))
 
 
-def test_summary_taken_during_turn_is_not_changed_later():
+def test_state_summary_is_not_altered_by_later_changes_in_same_step():
     """What the turn changes afterwards belongs to the next one."""
     state = make_node(CONFIG, [make_instance(State.STOPPED, name) for name in SERVICES], make_peer(CONFIG))
     turn = Turn(state, NOW)
@@ -77,7 +77,7 @@ def test_summary_taken_during_turn_is_not_changed_later():
     assert state.instances["svc1"].state is State.STOPPED
 
 
-def test_unchanged_table_is_reused():
+def test_state_summary_reuses_entries_of_unchanged_services():
     """A table that says the same is the same table: its bytes need not be made again either."""
     peer = make_peer(CONFIG, [make_entry(State.STOPPED, service=name) for name in SERVICES])
     state = make_node(CONFIG, [make_instance(State.STARTED, name) for name in SERVICES], peer)

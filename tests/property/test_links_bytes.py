@@ -108,7 +108,7 @@ def beats(draw):
 
 
 @given(beats(), st.integers(800, 4096))
-def test_sealed_beat_opens_unchanged(beat, limit_bytes):
+def test_encrypted_heartbeat_decrypts_to_the_original(beat, limit_bytes):
     """Any beat, at any size of datagram: the last datagram gives the beat with its table."""
     datagrams = Sealer(KEYRING, NODES[0], LINK.id).seal(beat, True, limit_bytes)
     opener = Opener(KEYRING, LINK, {}, NODES[1])
@@ -119,7 +119,7 @@ def test_sealed_beat_opens_unchanged(beat, limit_bytes):
 
 
 @given(beats(), st.randoms(use_true_random=False))
-def test_reordered_and_repeated_datagrams_give_table_once(beat, random):
+def test_reordered_and_repeated_datagrams_deliver_service_table_exactly_once(beat, random):
     """Reordered and repeated datagrams: one steady beat at most, the table exactly once, the rest refused."""
     datagrams = Sealer(KEYRING, NODES[0], LINK.id).seal(beat, True, 800) * 2
     random.shuffle(datagrams)
@@ -131,7 +131,7 @@ def test_reordered_and_repeated_datagrams_give_table_once(beat, random):
 
 
 @given(st.binary(max_size=2000))
-def test_any_bytes_are_opened_or_refused(data):
+def test_arbitrary_datagram_bytes_are_decoded_or_rejected_without_crash(data):
     """Bytes of no meaning, also behind a true clear header, are refused with one line."""
     opener = Opener(KEYRING, LINK, {}, NODES[1])
     [good] = Sealer(KEYRING, NODES[0], LINK.id).seal(make_beat(), with_table=False)
@@ -145,8 +145,8 @@ def test_any_bytes_are_opened_or_refused(data):
 class _OpenerOfAnything(Opener):
     """An opener behind a broken seal, to try what lies behind it."""
 
-    def _decrypt(self, data, clear_length, key_id, session, counter):
-        return data[clear_length:]
+    def _decrypt(self, datagram, clear_length, key_id, session, nonce_counter):
+        return datagram[clear_length:]
 
 
 @given(st.binary(max_size=400), st.integers(0, 200), st.lists(st.tuples(numbers, numbers), max_size=3))
@@ -167,7 +167,7 @@ def test_authentic_but_malformed_datagram_is_refused(data, cut, pieces):
 
 
 @given(st.binary(max_size=300), st.integers(0, SLOT_BYTES))
-def test_any_slot_content_gives_beat_or_error(data, position):
+def test_any_disk_slot_content_decodes_to_heartbeat_or_error(data, position):
     """Any content of a slot, and any damage to a good one, is told apart without an exception."""
     assert isinstance(decode_slot(data, TAG), SlotProblem)
     good = encode_slot(b"datagram", TAG, bytes(BLOCK_BYTES))
@@ -189,7 +189,7 @@ lease_nodes = nodes.filter(lambda name: name.encode("utf-8", "ignore").decode() 
     st.binary(max_size=300),
     st.binary(max_size=300),
 )
-def test_lease_block_is_valid_only_with_its_own_datagram(block, datagram, other):
+def test_lease_block_is_valid_only_with_heartbeat_from_same_write(block, datagram, other):
     """Any lease is read as it was written, beside the datagram of its write and no other."""
     seal = make_seal(LINK, node=block.node)
     data = seal.encode(block, datagram)
@@ -200,7 +200,7 @@ def test_lease_block_is_valid_only_with_its_own_datagram(block, datagram, other)
 
 
 @given(st.binary(max_size=BLOCK_BYTES), st.integers(0, BLOCK_BYTES))
-def test_any_lease_block_gives_lease_or_error(data, position):
+def test_any_lease_block_decodes_to_lease_or_error(data, position):
     """Any bytes, whole or put into a good block, give a lease or one line, and never an exception."""
     seal = make_seal(LINK)
     good = seal.encode(make_lease(claimed_node=NODES[1]), b"datagram")
@@ -214,7 +214,7 @@ def test_any_lease_block_gives_lease_or_error(data, position):
 
 
 @given(st.binary(max_size=300))
-def test_any_table_bytes_decode_or_raise_malformed(data):
+def test_any_service_table_bytes_decode_or_raise_malformed_error(data):
     """The table's decoder raises its own exception only, also behind a good compression."""
     for candidate in (data, zlib.compress(data)):
         with contextlib.suppress(wire_head.MalformedError):
@@ -222,7 +222,7 @@ def test_any_table_bytes_decode_or_raise_malformed(data):
 
 
 @given(st.lists(tables, max_size=6), st.randoms(use_true_random=False))
-def test_table_cache_changes_no_byte_and_no_entry(given_tables, random):
+def test_cached_service_table_encoding_equals_uncached_encoding(given_tables, random):
     """One encoder and one decoder, through tables of which parts stay: as if each were the first."""
     encoder, decoder = wire_table.TableEncoder(), wire_table.TableDecoder()
     last = ()
@@ -236,7 +236,7 @@ def test_table_cache_changes_no_byte_and_no_entry(given_tables, random):
         last = table
 
 
-def test_unchanged_entry_is_reused():
+def test_table_decoder_reuses_objects_of_unchanged_entries():
     """Of a thousand entries the one that changed is new; bytes that say nothing forget none of them."""
     encoder, decoder = wire_table.TableEncoder(), wire_table.TableDecoder()
     table = make_table(1000)

@@ -48,7 +48,7 @@ def damaged(data, position, new):
 
 
 @given(st.binary(max_size=300), st.integers(0, PACKET_BYTES - 1), st.integers(0, PACKET_BYTES))
-def test_any_bytes_give_openha_packet_or_error(data, position, length):
+def test_any_bytes_decode_to_openha_packet_or_error(data, position, length):
     """Bytes of no meaning, damaged structures, cut and lengthened ones, with and without a native beat."""
     reader = OpenHaReader(LINK, NODES[1], Opener(KEYRING, LINK, {}, NODES[1]))
     [native] = Sealer(KEYRING, NODES[0], LINK.id).seal(make_beat(), with_table=False)
@@ -76,7 +76,7 @@ def test_any_openha_slot_reads_are_handled_without_exception(changes):
 
 
 @given(st.binary(max_size=300), st.integers(0, PACKET_BYTES - 1), st.integers(0, 20000))
-def test_any_file_is_decoded_or_refused(tmp_path_factory, data, position, length):
+def test_decode_command_prints_text_or_one_line_error_for_any_file(tmp_path_factory, data, position, length):
     """`hbmgr decode` of any file is a text or one line."""
     path = tmp_path_factory.mktemp("decode") / "captured"
     path.write_bytes((data + damaged(PLAIN, position, data) + data).ljust(length, b"\0"))

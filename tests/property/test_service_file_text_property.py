@@ -32,7 +32,7 @@ def says(text):
 
 
 @given(TEXTS, SECTIONS, NAMES, st.text(max_size=8))
-def test_set_changes_only_its_own_keyword(text, section, key, value):
+def test_setting_a_keyword_changes_nothing_else_in_service_file(text, section, key, value):
     """The new text says the new value and everything else as before; or it is refused."""
     with contextlib.suppress(UnwritableError, ConfigurationErrors):
         before = says(text)
@@ -44,7 +44,7 @@ def test_set_changes_only_its_own_keyword(text, section, key, value):
 
 
 @given(TEXTS)
-def test_unset_undoes_set_without_trace(text):
+def test_unsetting_a_keyword_restores_previous_settings(text):
     """Unset takes back what set added; a section that is deleted takes its own keywords only."""
     with contextlib.suppress(ConfigurationErrors):
         before = says(text)

@@ -43,7 +43,7 @@ def test_simulate_needs_no_configuration_and_is_deterministic(tmp_path):
     assert "every invariant held" in text.stdout
 
 
-def test_a_profile_that_does_not_exist_is_refused(tmp_path):
+def test_simulate_refuses_unknown_fault_profile(tmp_path):
     """Wrong words: exit status 2."""
     assert hbmgr(tmp_path, "--faults", "gremlins").returncode == 2
 
@@ -58,7 +58,7 @@ def failing_run(profile, seed, steps, nodes):
     return Run(profile, seed, 2, outcome.trace, outcome.tally, 0, outcome)
 
 
-def test_violation_is_shrunk_printed_and_saved(tmp_path):
+def test_invariant_violation_is_minimized_printed_and_saved(tmp_path):
     """The log, the schedule without what it does not need, and a conversation that does it again."""
     path = tmp_path / "failure.txt"
     told = []

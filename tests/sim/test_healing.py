@@ -43,7 +43,7 @@ def ended(*lines, scene="links=net:1,dio:1"):
 @pytest.mark.parametrize(
     "gone", ["kill@deb1", "leave@deb1", "daemon-stop@deb1", "daemon-kill@deb1", "kill@deb2"]
 )
-def test_lone_node_runs_every_service_that_rules_allow(links, gone):
+def test_last_surviving_node_runs_every_service_that_rules_allow(links, gone):
     """However the other one went."""
     assert ended(scene=f"links={links} gone={gone} restart_within_s=4.0") is None
 
@@ -72,12 +72,12 @@ def test_lone_node_runs_every_service_that_rules_allow(links, gone):
     ],
     ids=lambda lines: lines[-1],
 )
-def test_waiting_service_runs_after_operator_follows_advice_of_its_rule(lines):
+def test_blocked_service_starts_after_operator_follows_the_printed_advice(lines):
     """Frozen, off, failed to start or stop, dead; failed there, then to stop here; held after a failure."""
     assert ended(*lines) is None
 
 
-def test_service_down_without_listed_rule_is_violation(monkeypatch):
+def test_service_kept_down_by_unexpected_rule_is_an_invariant_violation(monkeypatch):
     """No row may keep it down that is not on the list."""
     monkeypatch.setattr(
         "opensvc_hb.sim.invariants.liveness.HOLDS", {row: hold for row, hold in HOLDS.items() if row != "O4"}
@@ -106,7 +106,7 @@ LATE_BESIDES = {
 
 @pytest.mark.parametrize("besides", LATE_BESIDES)
 @pytest.mark.parametrize("is_broken", [False, True])
-def test_late_stopped_service_must_run_again(besides, is_broken):
+def test_service_that_stays_down_after_late_stop_is_an_invariant_violation(besides, is_broken):
     """It is held by nobody any more, so that no row may have it wait for a person."""
     final = "stop.final_state if state in (State.STOPPING, State.STOP_FAILED) else None"
     rule = Mutant("forgotten", "", Profile.DISK, edits=(Edit(pending_stop.in_state, final, "None"),))
@@ -118,7 +118,7 @@ def test_late_stopped_service_must_run_again(besides, is_broken):
     assert (violation is not None and "O7" in violation.sentence) is is_broken
 
 
-def test_saved_failure_includes_healing_steps():
+def test_saved_failure_scenario_includes_the_recovery_steps():
     """Without that the text would not lead there."""
     scene = parse_spec(["links=net:1", "gone=kill@deb2"])
     done = perform(scene, [*OPENING, ScriptLine(4.0, "heal")])
@@ -127,7 +127,7 @@ def test_saved_failure_includes_healing_steps():
     assert lines.index("heal") < lines.index("calm") < lines.index("kill deb2")
 
 
-def test_the_documentation_names_every_row_that_may_keep_a_service_down():
+def test_documentation_lists_every_rule_that_may_keep_a_service_down():
     """They exist, and a newcomer finds them."""
     text = (Path(__file__).parents[2] / "docs/simulator.md").read_text(encoding="utf-8")
     named = text.partition("### What must run in the end")[2].partition("## What every profile")[0]

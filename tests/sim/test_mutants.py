@@ -20,7 +20,7 @@ def first_failure(mutant):
     return next(done for done in runs if done.failure is not None or done.seed == seeds[-1])
 
 
-def test_every_mutant_matches_current_source():
+def test_every_mutation_patch_still_applies_to_current_source():
     """A change of the core that moves one is told at once, and not by the long runs."""
     for mutant in MUTANTS:
         with applied(mutant):
@@ -31,7 +31,7 @@ def test_every_mutant_matches_current_source():
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("mutant", MUTANTS, ids=str)
-def test_a_broken_rule_is_found(mutant):
+def test_simulator_detects_each_deliberately_broken_rule(mutant):
     """Without the clause some invariant fails, and with it the very same run is sound."""
     with applied(mutant):
         broken = first_failure(mutant)

@@ -26,7 +26,7 @@ def laid_out(released_source, tmp_path_factory):
     released_core.lay_out(released_source, tmp_path_factory.mktemp("core"))
 
 
-def test_each_name_of_the_release_is_translated(laid_out):
+def test_records_of_previous_release_translate_to_current_names_and_back(laid_out):
     """A record of the release survives the way to today and back."""
     translator = released_core.Translator()
     old = importlib.import_module(f"{released_core.PACKAGE}.core.node_state")
@@ -48,7 +48,7 @@ def test_each_name_of_the_release_is_translated(laid_out):
         ("MEMBERS", "Purpose.LEASE", "NO_SUCH_MEMBER"),
     ],
 )
-def test_a_name_without_a_partner_is_an_error(laid_out, table, name, wrong):
+def test_translating_unknown_field_of_previous_release_raises_error(laid_out, table, name, wrong):
     """Otherwise a renamed field would silently get its default value."""
     names = SimpleNamespace(**{**vars(released_names), table: {**vars(released_names)[table], name: wrong}})
     with pytest.raises(released_core.NameIsMissing, match=name):
@@ -78,7 +78,7 @@ def perform(scene, deeds, released):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("profile", PROFILES)
-def test_released_and_current_core_never_both_run_service(laid_out, profile):
+def test_previous_and_current_release_never_both_run_service(laid_out, profile):
     """What two released ones do as well is theirs: it was mended since."""
     number = done = 0
     while done < STEPS:

@@ -60,7 +60,7 @@ def decided(monkeypatch):
 @pytest.mark.nightly
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
-def test_every_row_decides_in_some_scenario(decided):
+def test_every_decision_rule_fires_in_some_simulated_scenario(decided):
     """A row that nothing hits is a row that nothing tests: it is named."""
     rows = {rule.id for rule in (*RULES, *MONITOR_RULES)}
     for number in range(ROUNDS_MAX):

@@ -60,7 +60,7 @@ def kinds(events, kind):
     return [event for event in events if isinstance(event, kind)]
 
 
-def test_verified_write_counts_from_when_it_started():
+def test_disk_write_is_timestamped_with_its_start_time():
     """`began_at` is when the write was begun, not when it was known to be there."""
     bench = Bench()
     bench.paths[0].slow_s = 0.5
@@ -70,7 +70,7 @@ def test_verified_write_counts_from_when_it_started():
     assert kinds(bench.written, SlotWritten) == [SlotWritten(LINK.id, 3, 60, 1.0)]
 
 
-def test_the_newest_beat_replaces_one_that_waits():
+def test_newest_heartbeat_replaces_pending_write_on_hung_disk():
     """A hung disk, awake again, writes what is true then, not a queue of the past."""
     bench = Bench()
     bench.paths[0].hangs = True
@@ -93,7 +93,7 @@ def test_read_back_detects_lost_and_torn_writes():
     assert [event.reason for event in kinds(bench.written, LinkFailed)] == ["read back differs"]
 
 
-def test_initial_slot_content_gives_view_but_no_beat():
+def test_initial_disk_slot_content_is_not_counted_as_heartbeat():
     """Unchanged since the first read has ended; then every change is a beat."""
     bench = Bench()
     bench.offer(60)
@@ -111,7 +111,7 @@ def test_initial_slot_content_gives_view_but_no_beat():
     assert bench.view().unchanged_since > 2.0
 
 
-def test_unreadable_or_older_content_restarts_unchanged_time_at_every_read():
+def test_unreadable_or_outdated_disk_slot_never_counts_as_unchanged():
     """Never written, torn, of an older life: none of these is a lease's."""
     bench = Bench(floor=4)
     bench.reader.begin()
@@ -129,7 +129,7 @@ def test_unreadable_or_older_content_restarts_unchanged_time_at_every_read():
     assert bench.view().problem == "cannot be read"
 
 
-def test_lower_content_counts_as_first_read_until_slot_advances():
+def test_disk_slot_with_lower_sequence_gives_heartbeat_only_after_it_advances():
     """As `links.slot_watch`: a node that begins low after its slot was torn is heard."""
     bench = Bench()
     bench.offer(60)
@@ -145,7 +145,7 @@ def test_lower_content_counts_as_first_read_until_slot_advances():
     assert bench.view().problem == "older than what was read before"
 
 
-def test_own_slot_content_is_reported_and_not_overwritten_with_lower_numbers():
+def test_existing_sequence_in_own_disk_slot_is_reported_and_not_overwritten_by_lower_one():
     """A node whose store is lost finds its earlier lives there; a failure has it look again."""
     bench = Bench()
     bench.offer(60)
@@ -167,7 +167,7 @@ def test_own_slot_content_is_reported_and_not_overwritten_with_lower_numbers():
     assert bench.written[-1] == SlotFound(LINK.id, 4, 1)
 
 
-def test_read_after_failed_read_counts_as_first_read():
+def test_failed_disk_read_restarts_the_slot_unchanged_timer():
     """Nobody knows what stood there meanwhile; the answer has no view at all."""
     bench = Bench()
     bench.offer(60)
@@ -184,7 +184,7 @@ def test_read_after_failed_read_counts_as_first_read():
     assert bench.view().unchanged_since > since + 2.0
 
 
-def test_query_is_answered_by_read_that_started_after_it():
+def test_slot_query_is_answered_only_by_read_started_after_the_query():
     """One that hangs answers when it wakes."""
     bench = Bench()
     bench.offer(60)

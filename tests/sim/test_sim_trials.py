@@ -45,7 +45,7 @@ LEASED = Spec(links="net:2,dio:2", seed=7)
     [pytest.param(each, marks=() if each is Profile.CHAOS else pytest.mark.nightly) for each in Profile],
     ids=lambda profile: profile.value,
 )
-def test_the_same_trial_twice_has_the_same_trace(profile):
+def test_simulation_with_same_seed_gives_same_trace(profile):
     """One seed, one trace; another seed, another one. In chaos all may go wrong that another profile has."""
     first, again, other = run_trial(profile, 5, 0), run_trial(profile, 5, 0), run_trial(profile, 6, 0)
     assert first.trace == again.trace
@@ -55,7 +55,7 @@ def test_the_same_trial_twice_has_the_same_trace(profile):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("profile", list(Profile), ids=lambda profile: profile.value)
-def test_every_invariant_holds_in_every_profile(profile):
+def test_every_invariant_holds_under_every_fault_profile(profile):
     """A fixed seed, so that a failure is the doing of a change."""
     done = run(profile, 1, STEPS)
     assert done.failure is None, str(done.failure.violation)
@@ -67,13 +67,13 @@ def test_every_invariant_holds_in_every_profile(profile):
 @pytest.mark.timeout(3600)
 @pytest.mark.parametrize("profile", list(Profile), ids=lambda profile: profile.value)
 @pytest.mark.parametrize("seed", [1, 2026, 4028925356])
-def test_every_invariant_holds_in_a_longer_run(profile, seed):
+def test_every_invariant_holds_in_long_simulation(profile, seed):
     """Always these seeds, that a failure is a change's; `make sim` goes through new ones."""
     done = run(profile, seed, LONG_STEPS)
     assert done.failure is None, f"seed {seed}, trial {done.failed_trial}: {done.failure.violation}"
 
 
-def test_trials_in_worker_processes_give_same_traces():
+def test_simulations_in_worker_processes_give_same_traces_as_in_main_process():
     """A campaign's parts have the traces of the same runs here."""
     parts = {part.seed: part for part in campaign([Profile.QUIET], [3, 4], 1, 2)}
     assert {seed: part.trace for seed, part in parts.items()} == {
@@ -82,7 +82,7 @@ def test_trials_in_worker_processes_give_same_traces():
 
 
 @pytest.mark.parametrize("profile", list(Profile), ids=lambda profile: profile.value)
-def test_profiles_stay_within_lease_assumptions(profile):
+def test_fault_profiles_stay_within_clock_drift_and_pause_limits_of_lease(profile):
     """Clock rates, and pauses of whole machines whose clocks go on: what the schedules say of them."""
     for number in range(150):
         scene, deeds = draw_trial(profile, 11, number)
@@ -104,7 +104,7 @@ def test_profiles_stay_within_lease_assumptions(profile):
         assert not (scene.judged and stuck and slept), "a reset may come late once, not twice"
 
 
-def test_cluster_specs_vary_in_all_parameters():
+def test_generated_clusters_vary_in_all_parameters():
     """Links, timeouts, services, leases, roles: none is always the same."""
     scenes = [draw_trial(profile, 1, number)[0] for profile in Profile for number in range(60)]
     for name in ("links", "uneven", "services", "wait_for_peer_s", "takeover", "heal", "lease", "holds_more"):
@@ -130,7 +130,7 @@ def violation_of(scene, deeds, prepare=lambda world: None):
     return None
 
 
-def test_isolated_owner_stops_before_peer_starts():
+def test_isolated_node_stops_service_before_peer_starts_it():
     """The lease holds: slow stops are killed, what a kill does not end is reset."""
     assert violation_of(LEASED, (*OPENING, *ISOLATED)) is None
     hangs = ScriptLine(5.0, "action svc1 stop on deb1 hangs")
@@ -146,7 +146,7 @@ def test_excessive_clock_drift_breaks_lease_safety():
     assert violation_of(slow, (*OPENING, hangs, *ISOLATED)) == ONE_INSTANCE
 
 
-def test_ineffective_kill_breaks_lease_safety():
+def test_service_that_survives_kill_and_reset_breaks_lease_safety():
     """Neither a kill nor a reset ends the instance."""
     endless = parse_spec([*LEASED.line().split()[1:], "resets=False"])
     deeds = [
@@ -156,7 +156,7 @@ def test_ineffective_kill_breaks_lease_safety():
     assert violation_of(endless, (*OPENING, *deeds, *ISOLATED)) == ONE_INSTANCE
 
 
-def test_two_different_disks_break_lease_safety():
+def test_nodes_using_different_lease_disks_break_lease_safety():
     """Each node writes a disk of its own, and reads it: the other's slot never changes there."""
 
     def two_disks(world):
@@ -200,7 +200,7 @@ def paused_while_ending(share):
     return found
 
 
-def test_pause_within_documented_limit_is_safe():
+def test_machine_pause_within_documented_limit_keeps_lease_safe():
     """At the worst moments, and with clocks as far apart as they may be. Twice as long is too long."""
     assert paused_while_ending(MACHINE_PAUSE_SHARE) == {None}
     assert ONE_INSTANCE in paused_while_ending(2 * MACHINE_PAUSE_SHARE)
@@ -235,7 +235,7 @@ def shortest(failure):
 
 
 @MADE_SHORT_ONCE
-def test_failing_schedule_is_shrunk(failure, shortest):
+def test_failing_fault_schedule_is_reduced_to_minimal_steps(failure, shortest):
     """Only what the failure needs is left, and the same invariant fails."""
     assert shortest.violation.invariant == failure.violation.invariant == ONE_INSTANCE
     lines = [deed.line for deed in shortest.schedule]
@@ -246,7 +246,7 @@ def test_failing_schedule_is_shrunk(failure, shortest):
 
 
 @MADE_SHORT_ONCE
-def test_a_failing_schedule_can_be_kept_as_a_conversation(shortest):
+def test_failing_fault_schedule_can_be_saved_as_replayable_scenario(shortest):
     """The text alone leads to the same two instances."""
     text = conversation(shortest, "a test")
     play = Play()

@@ -35,7 +35,7 @@ def has_array(node):
     return node.run(HAS_ARRAY).status == 0
 
 
-def test_an_array_is_assembled_where_its_service_runs(bed, tell):
+def test_md_array_is_assembled_only_on_node_that_runs_service(bed, tell):
     """It moves in order, and after a power cut, with what was written; a boot leaves it to the cluster."""
     cluster = Cluster(bed)
     deb1, deb2 = bed.nodes

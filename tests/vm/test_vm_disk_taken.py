@@ -52,7 +52,7 @@ def must_end(cluster, node, other):
     assert cluster.states(other, WEB)[other.name] == "STARTED"
 
 
-def test_node_that_lost_its_disks_stops_its_service(bed, tell):
+def test_node_that_lost_its_disk_reservation_stops_its_service(bed, tell):
     """Once with both nodes alive and all networks cut, once suspended and taken over from."""
     cluster = Cluster(bed, TIMEOUT_S)
     deb1, deb2 = bed.nodes

@@ -25,7 +25,7 @@ def kill_daemon(node):
     node.run("systemctl daemon-reload && systemctl kill --kill-whom main --signal KILL opensvc-hb").check()
 
 
-def test_guardian_stops_instance_whose_daemon_was_killed(bed, tell):
+def test_guardian_stops_service_when_daemon_was_killed(bed, tell):
     """deb1's daemon is killed and stays dead: the guardian stops its instance, deb2 starts it.
 
     When a file system of the instance cannot be unmounted, the node is reset: by the kernel, or by the

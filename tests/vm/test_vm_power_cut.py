@@ -43,7 +43,7 @@ def assert_kept_out(node):
     assert "reservation conflict" in node.run("dmesg").out
 
 
-def test_former_owner_cannot_write_after_takeover(bed, tell):
+def test_former_active_node_cannot_write_to_disk_after_takeover(bed, tell):
     """deb1's plug is pulled: deb2 has the stack, and what deb1 had written. deb1 boots, and cannot write.
 
     The service is handed back. Then deb1 is paused, as a virtual machine that is moved, and wakes in the

@@ -127,7 +127,7 @@ def cluster(bed):
     return made
 
 
-def test_no_confirmed_write_is_lost(cluster, bed, tell):
+def test_no_confirmed_drbd_write_is_lost_on_power_or_link_failure(cluster, bed, tell):
     """The owner's plug is pulled; the copies lose each other; then all links of the owner are cut at once."""
     deb1, deb2 = bed.nodes
     tell("deb1 has the service")
@@ -163,7 +163,7 @@ def test_no_confirmed_write_is_lost(cluster, bed, tell):
     tell("deb2 is back, and no split brain followed")
 
 
-def test_last_writer_starts_alone_after_both_lose_power(cluster, bed, tell):
+def test_only_node_with_newest_replica_starts_alone_after_both_lose_power(cluster, bed, tell):
     """A halt, then one plug after the other: who wrote last starts alone, and the other one waits."""
     deb1, deb2 = bed.nodes
     deb1.run("systemctl poweroff")
@@ -197,7 +197,7 @@ def test_last_writer_starts_alone_after_both_lose_power(cluster, bed, tell):
     tell("deb1 has a whole copy again")
 
 
-def test_standby_resyncs_and_split_brain_is_repaired(cluster, bed, tell):
+def test_passive_replica_resyncs_and_drbd_split_brain_is_repaired(cluster, bed, tell):
     """The service runs on meanwhile. The printed commands first save what only the lost copy has."""
     deb1, deb2 = bed.nodes
     deb2.pull_plug()

@@ -13,7 +13,7 @@ STATES = {"STOPPED", "FROZEN_STOP"}
 LOOP = f"#!/bin/sh\nwhile :; do hbmgr freeze-stop {WEB}; hbmgr unfreeze {WEB}; done\n"
 
 
-def test_state_survives_a_power_cut_in_the_middle_of_a_write(bed, tell):
+def test_stored_state_survives_power_cut_during_write(bed, tell):
     """A service is frozen and unfrozen without end, the plug is pulled: one of the two states is back.
 
     And a freeze that was acknowledged before the cut is in force after it.

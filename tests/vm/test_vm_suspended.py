@@ -31,7 +31,7 @@ def wait_for_alarm(cluster, text):
     )
 
 
-def test_a_suspended_machine_learns_that_it_was_taken_over_from(bed, tell):
+def test_suspended_machine_stops_service_on_learning_that_peer_took_over(bed, tell):
     """Its lease is young by its own clock. With a watchdog it is reset; without one it ends the service.
 
     Each time deb2 keeps the service, and deb1 says what happened.

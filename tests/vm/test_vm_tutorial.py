@@ -99,7 +99,7 @@ def fetched(node, seen):
     return len(seen)
 
 
-def test_tutorial_runs_as_written(bed, tell):
+def test_tutorial_works_as_written_on_virtual_machines(bed, tell):
     """From two docker services to their failover and failback, on real disks, networks and power."""
     cluster = Cluster(bed)
     deb1, deb2 = bed.nodes

@@ -42,12 +42,12 @@ def belongings_of(
 def with_containers(resource: Resource, belongings: Belongings, must_run: bool) -> Status:
     """Return the status of an application that is up itself: down if one of its containers has crashed."""
     try:
-        reason, was_stopped = belongings.crash_report(resource.context.svcname, must_run)
+        crash_reason, was_stopped = belongings.crash_report(resource.context.svcname, must_run)
     except ActionError as error:
         return resource.report(Status.WARN, str(error))
-    if not reason:
+    if not crash_reason:
         return Status.UP
-    resource.say(reason)
+    resource.say(crash_reason)
     if was_stopped and busy_packager():
         resource.say_stopped(busy_packager())
     return Status.DOWN
@@ -57,17 +57,17 @@ def service_holdings(resource: Resource) -> Callable[[], Iterator[Holding]]:
     """Return a function that yields the holdings of the resource's whole service."""
 
     def holdings() -> Iterator[Holding]:
-        for other in resource.context.service_resources():
-            yield from other.holds()
-            yield from other.belongings.holdings if other.belongings is not None else ()
+        for sibling in resource.context.service_resources():
+            yield from sibling.holds()
+            yield from sibling.belongings.holdings if sibling.belongings is not None else ()
 
     return holdings
 
 
 def dangers_of(resource: Resource, belongings: Belongings) -> tuple[str, ...]:
     """Return the alarms for undeclared work and restart policies; only a service that moves has any."""
-    moves = any(other.group == "hb" for other in resource.context.service_resources())
-    return belongings.dangers(service_holdings(resource)) if moves else ()
+    has_heartbeat = any(sibling.group == "hb" for sibling in resource.context.service_resources())
+    return belongings.dangers(service_holdings(resource)) if has_heartbeat else ()
 
 
 def active_of(resource: Resource, belongings: Belongings) -> tuple[str, ...]:

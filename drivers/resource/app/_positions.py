@@ -8,7 +8,7 @@ from opensvc_hb.agent.resource import integer, scoped
 
 LAST = 1 << 31  # the default sequence number: after all others
 
-POSITIONS = (
+POSITION_KEYWORDS = (
     scoped(
         "start",
         "Position in the order of the start, also relative to start scripts; by default after "
@@ -24,13 +24,13 @@ POSITIONS = (
 
 
 def start_key(options: Mapping[str, Any], rid: str) -> tuple[Union[int, str], ...]:
-    number = options.get("start")
-    return (LAST if number is None else number, rid)
+    position = options.get("start")
+    return (LAST if position is None else position, rid)
 
 
 def stop_key(options: Mapping[str, Any], rid: str) -> tuple[Union[int, str], ...]:
     """Return the sort key for a stop; without a `stop` number the start order is reversed."""
-    number, start = options.get("stop"), options.get("start")
-    if number is not None:
-        return (number, rid)
-    return (-LAST if start is None else LAST - start,)
+    position, start_value = options.get("stop"), options.get("start")
+    if position is not None:
+        return (position, rid)
+    return (-LAST if start_value is None else LAST - start_value,)

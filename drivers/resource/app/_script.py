@@ -18,14 +18,14 @@ def script_error(context: ResourceContext, path: Path) -> str:
         return f"script {path} does not exist on this node: copy it here, or correct 'script'"
     if not os.access(path, os.X_OK):
         return f"script {path} is not executable: chmod +x {path}"
-    first = first_line(path)
-    if first.startswith(b"\x7fELF"):
+    shebang_line = first_line(path)
+    if shebang_line.startswith(b"\x7fELF"):
         return ""
-    if not first.startswith(b"#!"):
+    if not shebang_line.startswith(b"#!"):
         return f"script {path} lacks a #! line: write #!/bin/sh, or its like, at its top"
-    if first.endswith(b"\r"):
+    if shebang_line.endswith(b"\r"):
         return f"script {path} has the line ends of Windows: dos2unix {path}"
-    interpreter = os.fsdecode((first[2:].split() or [b""])[0])
+    interpreter = os.fsdecode((shebang_line[2:].split() or [b""])[0])
     if Path(interpreter).exists() or locate(context, interpreter or "/").unmounted:
         return ""
     return f"script {path} needs {interpreter}, which does not exist on this node: install it"
@@ -34,8 +34,8 @@ def script_error(context: ResourceContext, path: Path) -> str:
 def format_duration(seconds: float) -> str:
     """Return a duration as the agents write it: `0:00:01.250000`."""
     whole_s, microseconds = divmod(round(seconds * 1e6), 1_000_000)
-    text = f"{whole_s // 3600}:{whole_s // 60 % 60:02}:{whole_s % 60:02}"
-    return f"{text}.{microseconds:06}" if microseconds else text
+    duration_text = f"{whole_s // 3600}:{whole_s // 60 % 60:02}:{whole_s % 60:02}"
+    return f"{duration_text}.{microseconds:06}" if microseconds else duration_text
 
 
 def last_line(path: Path) -> str:

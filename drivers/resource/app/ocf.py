@@ -18,18 +18,18 @@ from opensvc_hb.linux.kernel_files import text_of
 
 from .._commands import os_errors_as
 from .._keywords import required_word
-from ._positions import LAST, POSITIONS, start_key, stop_key
+from ._positions import LAST, POSITION_KEYWORDS, start_key, stop_key
 from .simple import CHECK_TIMEOUT_S, SimpleApp
 
 METADATA_LIMIT_S = 20.0
 DEFAULT_LIMIT_S = 600.0
 # An interval of 0 would mean a probe for whether the resource runs at all, in which agents check less.
 RUNNING_INTERVAL_MS = 10_000
-_NAME = re.compile(r"([\w.-]+):([\w.-]+)\Z")
-_PARAMETER = re.compile(r"""<parameter\s+name=["']?([\w.-]+)""")
-_ACTION = re.compile(r"<action\s([^>]*)>")
-_ATTRIBUTE = re.compile(r"""(\w+)\s*=\s*["']([\w.-]+)["']""")
-_TIME = re.compile(r"(\d+)\s*(ms|m|min|h|)s?(?:ec)?\Z")
+_AGENT_NAME = re.compile(r"([\w.-]+):([\w.-]+)\Z")
+_PARAMETER_TAG = re.compile(r"""<parameter\s+name=["']?([\w.-]+)""")
+_ACTION_TAG = re.compile(r"<action\s([^>]*)>")
+_XML_ATTRIBUTE = re.compile(r"""(\w+)\s*=\s*["']([\w.-]+)["']""")
+_DURATION = re.compile(r"(\d+)\s*(ms|m|min|h|)s?(?:ec)?\Z")
 _UNITS = {"ms": 0.001, "": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0}
 # Agents that need Pacemaker: they read or write its node attributes, or have roles that it assigns.
 _PACEMAKER_ONLY = """
@@ -42,11 +42,11 @@ _PACEMAKER_ONLY = """
 def agent_name(text: str) -> str:
     """Parse the agent's name PROVIDER:TYPE, with an optional `ocf:` prefix."""
     name = text.removeprefix("ocf:")
-    match = _NAME.match(name)
-    if match is None:
+    name_match = _AGENT_NAME.match(name)
+    if name_match is None:
         raise ValueError(f"'{text}' is no agent: write PROVIDER:TYPE, such as heartbeat:pgsql")
-    provider, kind = match.groups()
-    if kind in _PACEMAKER_ONLY.split() or provider == "pacemaker":
+    provider, agent_type = name_match.groups()
+    if agent_type in _PACEMAKER_ONLY.split() or provider == "pacemaker":
         raise ValueError(f"{name} works in a cluster of Pacemaker's only")
     return name
 
@@ -63,7 +63,7 @@ class OcfApp(SimpleApp):
     not_running = (7, 5)  # OCF_NOT_RUNNING, OCF_ERR_INSTALLED
     keywords = (
         required_word("ocf", "The agent, PROVIDER:TYPE, such as heartbeat:pgsql.", agent_name),
-        *POSITIONS,
+        *POSITION_KEYWORDS,
         scoped(
             "timeout",
             "Seconds after which a call of the agent is killed, with what it started. By default "
@@ -79,10 +79,10 @@ class OcfApp(SimpleApp):
         our_keywords = {keyword.name for keyword in self.keywords} | {"type"}
         self.parameters = {name: str(value) for name, value in options.items() if name not in our_keywords}
         self._positions = {name: options.get(name) for name in ("start", "stop")}
-        provider, _, kind = str(options["ocf"]).partition(":")
-        script = str(self.root / "resource.d" / provider / kind)
-        fixed = {"script": script, "check": 1, "start": LAST, "stop": LAST}
-        super().__init__(rid, {**options, **fixed}, context)
+        provider, _, agent_type = str(options["ocf"]).partition(":")
+        script = str(self.root / "resource.d" / provider / agent_type)
+        fixed_options = {"script": script, "check": 1, "start": LAST, "stop": LAST}
+        super().__init__(rid, {**options, **fixed_options}, context)
         self._is_probe = True
 
     @property
@@ -116,8 +116,8 @@ class OcfApp(SimpleApp):
 
     def concerns(self) -> tuple[str, ...]:
         if not self.script_path.exists():
-            problem = f"{self.label} is not on this node: apt install resource-agents"
-            return (Concern(problem, "ocf", prevents=True),)
+            problem_text = f"{self.label} is not on this node: apt install resource-agents"
+            return (Concern(problem_text, "ocf", prevents=True),)
         return tuple(Concern(text, "ocf") for text in self._parameter_errors())
 
     def lacks(self) -> str:
@@ -128,18 +128,18 @@ class OcfApp(SimpleApp):
             from lxml import etree
         except ImportError:
             return  # the check is only advice, so lxml is optional
-        variables = self._variables("meta-data")
-        result = self.context.run([str(self.script_path), "meta-data"], METADATA_LIMIT_S, variables)
+        env_vars = self._ocf_variables("meta-data")
+        result = self.context.run([str(self.script_path), "meta-data"], METADATA_LIMIT_S, env_vars)
         try:
             metadata = etree.fromstring(result.stdout.encode(), etree.XMLParser(resolve_entities=False))
         except etree.XMLSyntaxError:
             return
         parameters = {each.get("name"): each.get("required") == "1" for each in metadata.iter("parameter")}
-        given = set(self._reskeys())
-        for name in sorted(given - parameters.keys()):
+        given_params = set(self._agent_parameters())
+        for name in sorted(given_params - parameters.keys()):
             yield f"{self.label} has no parameter {name}: it has {', '.join(sorted(parameters))}"
-        required = {name for name, is_required in parameters.items() if is_required}
-        for name in sorted(required - given):
+        required_params = {name for name, is_required in parameters.items() if is_required}
+        for name in sorted(required_params - given_params):
             yield f"{self.label} needs the parameter {name}"
 
     @property
@@ -155,13 +155,13 @@ class OcfApp(SimpleApp):
     @functools.cached_property
     def _agent_limits_s(self) -> dict[str, float]:
         """The timeout of each action in the agent's metadata; of several monitors the first."""
-        limits: dict[str, float] = {}
-        for action in _ACTION.findall(self._script_text):
-            attributes = dict(_ATTRIBUTE.findall(action))
-            time = _TIME.match(attributes.get("timeout", ""))
+        timeouts_s: dict[str, float] = {}
+        for action in _ACTION_TAG.findall(self._script_text):
+            xml_attributes = dict(_XML_ATTRIBUTE.findall(action))
+            time = _DURATION.match(xml_attributes.get("timeout", ""))
             if time is not None:
-                limits.setdefault(attributes.get("name", ""), int(time[1]) * _UNITS[time[2]])
-        return limits
+                timeouts_s.setdefault(xml_attributes.get("name", ""), int(time[1]) * _UNITS[time[2]])
+        return timeouts_s
 
     @functools.cached_property
     def _script_text(self) -> str:
@@ -172,11 +172,11 @@ class OcfApp(SimpleApp):
         return (str(self.script_path), "monitor" if verb == "status" else verb)
 
     def _environment(self, verb: str) -> dict[str, str]:
-        return {**super()._environment(verb), **self._variables(verb)}
+        return {**super()._environment(verb), **self._ocf_variables(verb)}
 
-    def _variables(self, verb: str) -> dict[str, str]:
+    def _ocf_variables(self, verb: str) -> dict[str, str]:
         """Return the OCF environment for a call, including Pacemaker's timeout and interval."""
-        provider, _, kind = self.label.partition(":")
+        provider, _, agent_type = self.label.partition(":")
         limit_s = self.status_limit_s if verb == "status" else self._call_limit_s(verb)
         interval_ms = RUNNING_INTERVAL_MS if verb == "status" and not self._is_probe else 0
         return {
@@ -184,15 +184,15 @@ class OcfApp(SimpleApp):
             "OCF_RA_VERSION_MAJOR": "1",
             "OCF_RA_VERSION_MINOR": "1",
             "OCF_RESOURCE_INSTANCE": f"{self.context.svcname}_{self.rid.replace('#', '_')}",
-            "OCF_RESOURCE_TYPE": kind,
+            "OCF_RESOURCE_TYPE": agent_type,
             "OCF_RESOURCE_PROVIDER": provider,
             "OCF_RESKEY_CRM_meta_timeout": f"{1000 * (limit_s or DEFAULT_LIMIT_S):.0f}",
             "OCF_RESKEY_CRM_meta_interval": f"{interval_ms}",
-            **{f"OCF_RESKEY_{name}": value for name, value in self._reskeys().items()},
+            **{f"OCF_RESKEY_{name}": value for name, value in self._agent_parameters().items()},
         }
 
-    def _reskeys(self) -> dict[str, str]:
+    def _agent_parameters(self) -> dict[str, str]:
         """Return the parameters with their names spelt as in the agent, which may use capitals."""
-        names = {name.lower(): name for name in _PARAMETER.findall(self._script_text)}
-        pairs = ((name.removeprefix("ocf_"), value) for name, value in self.parameters.items())
-        return {names.get(name, name): value for name, value in pairs}
+        spellings = {name.lower(): name for name in _PARAMETER_TAG.findall(self._script_text)}
+        param_pairs = ((name.removeprefix("ocf_"), value) for name, value in self.parameters.items())
+        return {spellings.get(name, name): value for name, value in param_pairs}

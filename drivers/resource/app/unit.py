@@ -20,9 +20,9 @@ from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.tracking.belongings import Belongings
 
 from .._external_manager import ExternallyManagedResource
-from .._keywords import CHECK, TIMEOUT, required_word
+from .._keywords import CHECK, TIMEOUT_KEYWORD, required_word
 from ._belongings import KEYWORDS, active_of, belongings_of, dangers_of, service_holdings, with_containers
-from ._positions import POSITIONS, start_key, stop_key
+from ._positions import POSITION_KEYWORDS, start_key, stop_key
 
 # The real node's runtime directory. A node under another root shares systemd with others, and installs no
 # drop-ins.
@@ -53,8 +53,8 @@ class UnitApp(ExternallyManagedResource):
             parse_unit,
         ),
         CHECK,
-        *POSITIONS,
-        TIMEOUT._replace(text=f"{TIMEOUT.text} The unit's own limits also apply."),
+        *POSITION_KEYWORDS,
+        TIMEOUT_KEYWORD._replace(text=f"{TIMEOUT_KEYWORD.text} The unit's own limits also apply."),
         *KEYWORDS,
     )
 
@@ -113,11 +113,11 @@ class UnitApp(ExternallyManagedResource):
     def _advance_timer_stamp(self) -> None:
         """Advance the timer's stamp, so that systemd does not repeat another node's runs here."""
         reply = self.context.ask_daemon({"request": "ran", "service": self.context.svcname})
-        until = float(reply.get("elsewhere_until") or 0.0)
-        stamp = self.timer_stamps / f"stamp-{self.managed.name}"
+        elsewhere_until = float(reply.get("elsewhere_until") or 0.0)
+        stamp_path = self.timer_stamps / f"stamp-{self.managed.name}"
         with contextlib.suppress(FileNotFoundError):  # a timer that has never run here catches up on nothing
-            if stamp.stat().st_mtime < until:
-                os.utime(stamp, (until, until))
+            if stamp_path.stat().st_mtime < elsewhere_until:
+                os.utime(stamp_path, (elsewhere_until, elsewhere_until))
 
     def before_stop(self) -> None:
         """Forbid any further start of the unit."""
@@ -146,31 +146,31 @@ class UnitApp(ExternallyManagedResource):
             yield f"{name} runs on this node, and its service does not: systemctl stop {name}"
             return
         with contextlib.suppress(ActionError):  # the status reports a manager that does not answer
-            for part in self.belongings.held():
-                yield f"{part} of {name} runs on this node, and its service does not: stop it"
+            for holding in self.belongings.held():
+                yield f"{holding} of {name} runs on this node, and its service does not: stop it"
 
     def concerns(self) -> tuple[str, ...]:
         properties = self.managed.properties()
-        problem = systemd_unit.load_error(self.managed.name, properties)
-        if problem:
-            return (Concern(problem, "unit", prevents=True),)
-        return (*self._check_concerns(), *(Concern(text, "unit") for text in self._advice(properties)))
+        problem_text = systemd_unit.load_error(self.managed.name, properties)
+        if problem_text:
+            return (Concern(problem_text, "unit", prevents=True),)
+        return (*self._check_concerns(), *(Concern(text, "unit") for text in self._unit_advice(properties)))
 
-    def _advice(self, props: Mapping[str, str]) -> Iterator[str]:
+    def _unit_advice(self, properties: Mapping[str, str]) -> Iterator[str]:
         name = self.managed.name
         drop_in = DropIns(self.context.runtime, self.context.run).path_of(name)
-        if self._is_managed and str(drop_in) not in props.get("DropInPaths", "").split():
+        if self._is_managed and str(drop_in) not in properties.get("DropInPaths", "").split():
             yield f"others than the cluster may start {name}: hbmgr reload"
-        for other in props.get("TriggeredBy", "").split():
-            yield f"{other} starts {name}, too: systemctl disable --now {other}"
-        for other in self.belongings.boot_units() if self._is_managed else ():
+        for trigger_unit in properties.get("TriggeredBy", "").split():
+            yield f"{trigger_unit} starts {name}, too: systemctl disable --now {trigger_unit}"
+        for trigger_unit in self.belongings.boot_units() if self._is_managed else ():
             yield (
-                f"{other} runs on each node, as the boot starts it. If it is to move with {name}: "
-                f"systemctl disable {other}; if not, write  node_units = {other}"
+                f"{trigger_unit} runs on each node, as the boot starts it. If it is to move with {name}: "
+                f"systemctl disable {trigger_unit}; if not, write  node_units = {trigger_unit}"
             )
-        if props.get("RemainAfterExit") == "yes" and not self.belongings.lasting_containers:
+        if properties.get("RemainAfterExit") == "yes" and not self.belongings.lasting_containers:
             yield f"{name} counts as up when all its processes have ended (RemainAfterExit=yes)"
-        unit_s, service_s = timespan_s(props.get("TimeoutStopUSec", "")), self._limit_s("stop")
+        unit_s, service_s = timespan_s(properties.get("TimeoutStopUSec", "")), self._limit_s("stop")
         if unit_s > service_s:
             limit = "no limit" if unit_s == float("inf") else f"{unit_s:.0f} s"
             yield f"systemd gives {name} {limit} to stop, the service {service_s:.0f} s: then it is killed"
@@ -178,5 +178,5 @@ class UnitApp(ExternallyManagedResource):
     @property
     def _is_managed(self) -> bool:
         """Whether the cluster controls the unit, and not a person who calls svcmgr."""
-        has_heartbeat = any(other.group == "hb" for other in self.context.service_resources())
+        has_heartbeat = any(sibling.group == "hb" for sibling in self.context.service_resources())
         return has_heartbeat and self.context.runtime == SYSTEM_RUNTIME

@@ -15,8 +15,8 @@ from ._daemon import PrivateDaemon, program_path
 from ._making import ContainerSpec
 
 HELP_LIMIT_S = 20.0
-_WILDCARDS = ("", "0.0.0.0", "::")  # noqa: S104  # what a listener on all addresses is called
-_PUBLISHED = re.compile(
+_ANY_ADDRESS = ("", "0.0.0.0", "::")  # noqa: S104  # what a listener on all addresses is called
+_PORT_MAPPING = re.compile(
     r"(?:(?P<ip>\[[^]]*\]|[0-9.]*):)?(?P<first>\d+)(?:-(?P<last>\d+))?:\d+(?:-\d+)?(?:/(?P<protocol>\w+))?"
 )
 
@@ -40,45 +40,45 @@ def daemon_concerns(context: ResourceContext, daemon: Optional[PrivateDaemon], c
     refusal = daemon.start_obstacle() or _argument_error(context, daemon)
     if refusal:
         return [*concerns, Concern(refusal, prevents=True)]
-    advice = [daemon.settings.warning, *(daemon.concerns() if len(context.nodes) > 1 else ())]
-    return [*concerns, *(Concern(line) for line in advice if line)]
+    warnings = [daemon.settings.warning, *(daemon.concerns() if len(context.nodes) > 1 else ())]
+    return [*concerns, *(Concern(line) for line in warnings if line)]
 
 
 def container_concerns(
-    svcname: str, definition: ContainerSpec, engine: Engine, daemon: Optional[PrivateDaemon]
+    svcname: str, spec: ContainerSpec, engine: Engine, daemon: Optional[PrivateDaemon]
 ) -> list[Concern]:
     """Return what this node lacks to run a container; if docker is down, the image is not checked."""
     concerns = []
     try:
-        snapshot = engine.query(definition.image)
+        engine_state = engine.query(spec.image)
     except EngineDownError:
         if daemon is None:
-            text = "docker daemon of this node is not running: systemctl enable --now docker"
-            concerns.append(Concern(text, prevents=True))
+            message = "docker daemon of this node is not running: systemctl enable --now docker"
+            concerns.append(Concern(message, prevents=True))
     except ActionError as error:
         concerns.append(Concern(str(error), prevents=True))
     else:
-        container = snapshot.find_container(definition.name)
-        if snapshot.find_image(definition.image) is None:
-            remedy = f"svcmgr -s {svcname} docker pull {definition.image}"
-            text = f"image {definition.image} is not on this node: {remedy}"
-            concerns.append(Concern(text, "run_image", prevents=container is None))
+        container = engine_state.find_container(spec.name)
+        if engine_state.find_image(spec.image) is None:
+            remedy = f"svcmgr -s {svcname} docker pull {spec.image}"
+            message = f"image {spec.image} is not on this node: {remedy}"
+            concerns.append(Concern(message, "run_image", prevents=container is None))
         if container is not None and container.is_alive:
             return concerns  # the running container itself holds the ports
     address = daemon.option("--ip") if daemon is not None else ""
-    conflicts = port_conflicts(tuple(published_ports(definition.options.args, address)))
-    return [*concerns, *(Concern(text, "run_args", prevents=True) for text in conflicts)]
+    busy_ports = port_conflicts(tuple(published_ports(spec.options.args, address)))
+    return [*concerns, *(Concern(message, "run_args", prevents=True) for message in busy_ports)]
 
 
 def published_ports(args: Sequence[str], default_address: str) -> Iterator[Port]:
     """Yield the ports that `docker run` options publish; those without an address get `default_address`."""
     for arg in args:
-        match = _PUBLISHED.fullmatch(arg[len("--publish=") :]) if arg.startswith("--publish=") else None
+        match = _PORT_MAPPING.fullmatch(arg[len("--publish=") :]) if arg.startswith("--publish=") else None
         if match is not None:
-            first = int(match["first"])
+            first_port = int(match["first"])
             address = (match["ip"] or "").strip("[]") or default_address
-            for number in range(first, int(match["last"] or first) + 1):
-                yield Port(address, number, match["protocol"] or "tcp")
+            for port_number in range(first_port, int(match["last"] or first_port) + 1):
+                yield Port(address, port_number, match["protocol"] or "tcp")
 
 
 def port_conflicts(ports: Sequence[Port]) -> Iterator[str]:
@@ -86,15 +86,15 @@ def port_conflicts(ports: Sequence[Port]) -> Iterator[str]:
         return
     import psutil
 
-    listening = [
-        (each.laddr[0], each.laddr[1], "tcp" if each.type == socket.SOCK_STREAM else "udp", each.pid)
-        for each in psutil.net_connections("inet")
-        if each.laddr and not each.raddr and each.status in ("LISTEN", "NONE")
+    listeners = [
+        (conn.laddr[0], conn.laddr[1], "tcp" if conn.type == socket.SOCK_STREAM else "udp", conn.pid)
+        for conn in psutil.net_connections("inet")
+        if conn.laddr and not conn.raddr and conn.status in ("LISTEN", "NONE")
     ]
     for port in ports:
-        for address, number, protocol, pid in listening:
-            overlaps = address == port.address or address in _WILDCARDS or port.address in _WILDCARDS
-            if (number, protocol) == (port.number, port.protocol) and overlaps:
+        for address, number, protocol, pid in listeners:
+            same_address = address == port.address or address in _ANY_ADDRESS or port.address in _ANY_ADDRESS
+            if (number, protocol) == (port.number, port.protocol) and same_address:
                 yield f"port {number}/{protocol} is taken by {_process_name(pid)}: end it, or publish another"
                 break
 
@@ -114,10 +114,10 @@ def _argument_error(context: ResourceContext, daemon: PrivateDaemon) -> str:
     if not arguments:
         return ""
     try:
-        result = context.run([daemon.program, *arguments, "--help"], HELP_LIMIT_S)
+        help_result = context.run([daemon.program, *arguments, "--help"], HELP_LIMIT_S)
     except ActionError as error:
         return str(error)
-    if result.status == 0:
+    if help_result.status == 0:
         return ""
-    reason = " ".join((result.stderr or result.stdout).split()).partition(" See ")[0]
+    reason = " ".join((help_result.stderr or help_result.stdout).split()).partition(" See ")[0]
     return f"docker_daemon_args are refused by {daemon.program}: {reason.replace('Status: ', '', 1)}"

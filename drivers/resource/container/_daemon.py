@@ -95,10 +95,10 @@ class PrivateDaemon:
         return self.processes.find()
 
     def start_obstacle(self) -> str:
-        excess = docker_api.socket_path_excess(self.paths.socket)
-        if excess:
+        too_long = docker_api.socket_path_excess(self.paths.socket)
+        if too_long:
             return (
-                f"the path of the docker daemon's socket, {self.paths.socket}, is {excess} bytes longer "
+                f"the path of the docker daemon's socket, {self.paths.socket}, is {too_long} bytes longer "
                 f"than the {docker_api.SOCKET_PATH_BYTES_MAX} of a socket: give the service a shorter name"
             )
         try:
@@ -123,66 +123,66 @@ class PrivateDaemon:
             "images and containers stay behind when it moves",
         )
 
-    def ensure_running(self, quietly: bool = False) -> bool:
+    def ensure_running(self, is_quiet: bool = False) -> bool:
         """Start the daemon unless it answers; tell whether it was started.
 
-        With `quietly`, only problems are logged. Raises ActionError, also if a daemon runs but hangs.
+        With `is_quiet`, only problems are logged. Raises ActionError, also if a daemon runs but hangs.
         """
         if self._is_responding() and self.has_containerd():
             return False
         refusal = self.start_obstacle()
         if refusal:
             raise ActionError(refusal)
-        missing = missing_file_system(self.context.service_resources(), self.paths.data_root)
-        if missing:
-            self.context.warning(missing)
+        missing_fs = missing_file_system(self.context.service_resources(), self.paths.data_root)
+        if missing_fs:
+            self.context.warning(missing_fs)
             raise ActionError("docker daemon is not running")
-        with self._locked(self.paths.start_lock):
+        with self._hold_lock(self.paths.start_lock):
             if self._is_responding():
                 if not self.has_containerd():
-                    self._spawn_containerd(quietly)  # the daemon reconnects by itself
+                    self._spawn_containerd(is_quiet)  # the daemon reconnects by itself
                     self._wait_for("containerd", Role.CONTAINERD, self.has_containerd)
                 return False  # another container's start has started the daemon
             self.clean_up("by a docker daemon that is gone")
             try:
-                self._start(quietly)
+                self._start(is_quiet)
             except ActionError:
                 self.clean_up()
                 raise
         return True
 
-    def stop_if_idle(self, query: Callable[[], Snapshot]) -> None:
+    def stop_if_idle(self, query_engine: Callable[[], Snapshot]) -> None:
         """End the daemon unless a container of the service runs in it, or is just being started."""
-        with self._locked(self.paths.start_lock), _lock_file(self.paths.use_lock) as use_lock:
+        with self._hold_lock(self.paths.start_lock), _lock_file(self.paths.use_lock) as use_lock:
             if not try_lock(use_lock):  # a container is being started; our lock blocks further starts
                 return
             try:
-                alive = [container for container in query().containers if container.is_alive]
+                live_containers = [container for container in query_engine().containers if container.is_alive]
             except EngineDownError:
                 return
             own_names = container_names(self.context)
-            if any(container.name in own_names for container in alive):
+            if any(container.name in own_names for container in live_containers):
                 return
-            if alive:
-                foreign = ", ".join(container.name for container in alive)
-                self.context.warning(f"containers of no resource of this service end, too: {foreign}")
+            if live_containers:
+                foreign_names = ", ".join(container.name for container in live_containers)
+                self.context.warning(f"containers of no resource of this service end, too: {foreign_names}")
             self.context.info("no more container handled by docker daemon. shut it down")
-            left = terminate_in_order(self.processes, TERM_GRACE_S)
-            if any(process.role is Role.DAEMON for process in left):
+            leftover_processes = terminate_in_order(self.processes, TERM_GRACE_S)
+            if any(process.role is Role.DAEMON for process in leftover_processes):
                 self.context.warning(f"the docker daemon is killed: not ended within {TERM_GRACE_S:g} s")
             self.clean_up()
 
     def kill(self, reason: str) -> None:
         """Kill a daemon that no longer answers, together with its containers."""
         self.context.warning(f"{reason}: it is killed, and its containers with it")
-        with self._locked(self.paths.start_lock):
+        with self._hold_lock(self.paths.start_lock):
             self.clean_up()
 
     def clean_up_leftovers(self) -> bool:
         """Remove a dead daemon's processes and mounts; tell whether there were any."""
         has_leftovers = bool(self.leftovers() or self._leftover_mounts())
         if has_leftovers or network.has_remains(self.paths.packet_filter, self._names):
-            with self._locked(self.paths.start_lock):
+            with self._hold_lock(self.paths.start_lock):
                 self.clean_up("by a docker daemon that is gone")
         return has_leftovers
 
@@ -191,16 +191,16 @@ class PrivateDaemon:
 
         Raises ActionError if a process survives, because it could still write to the daemon's data.
         """
-        living = self.leftovers()
-        if living and left_by:
-            self.context.warning(f"left {left_by}, and killed now: {describe(living)}")
-        survivors = kill_all(self.processes, KILL_LIMIT_S) if living else ()
+        live_processes = self.leftovers()
+        if live_processes and left_by:
+            self.context.warning(f"left {left_by}, and killed now: {describe(live_processes)}")
+        survivors = kill_all(self.processes, KILL_LIMIT_S) if live_processes else ()
         if survivors:
             raise ActionError(f"of the docker daemon these survive SIGKILL: {describe(survivors)}")
         for container_id in recorded_containers(self.paths.records):
             forget_container(self.paths.records, container_id)
-        for point in self._leftover_mounts():
-            result = self.context.run(["umount", point], self.context.limit_s("stop"))
+        for mount_point in self._leftover_mounts():
+            result = self.context.run(["umount", mount_point], self.context.limit_s("stop"))
             if result.status != 0:
                 self.context.warning(result.error_text)
         network.remove_network(self.context, self.paths.packet_filter, self._names)
@@ -214,15 +214,15 @@ class PrivateDaemon:
         return leftover_mounts(self.context.service_resources(), self.paths)
 
     def in_use(self) -> ContextManager[None]:
-        return self._locked(self.paths.use_lock, fcntl.LOCK_SH)
+        return self._hold_lock(self.paths.use_lock, fcntl.LOCK_SH)
 
     # -- start -----------------------------------------------------------------------------------
 
-    def _start(self, quietly: bool) -> None:
+    def _start(self, is_quiet: bool) -> None:
         self._make_folder(Path(self.paths.socket).parent, 0o755)
-        if not quietly:
+        if not is_quiet:
             self.context.info("starting docker daemon")
-        self._spawn_containerd(quietly)
+        self._spawn_containerd(is_quiet)
         settings = self.settings
         environment = _environment(os.environ)
         try:
@@ -233,13 +233,13 @@ class PrivateDaemon:
         except OSError as error:
             raise ActionError(f"cannot write {error.filename}: {error.strerror}") from error
         if settings.bridge:
-            with self._locked(self.paths.network_lock, limit_s=NETWORK_LIMIT_S):
+            with self._hold_lock(self.paths.network_lock, limit_s=NETWORK_LIMIT_S):
                 network.make_bridge(self.context, self._names, settings.bridge, settings.address)
-        self._spawn(self.argv(settings.arguments), quietly, environment)  # dockerd waits for containerd
+        self._spawn(self.argv(settings.arguments), is_quiet, environment)  # dockerd waits for containerd
         self._wait_for("containerd", Role.CONTAINERD, self.has_containerd)
         self._wait_for("the docker daemon", Role.DAEMON, self._is_ready)
 
-    def _spawn_containerd(self, quietly: bool) -> None:
+    def _spawn_containerd(self, is_quiet: bool) -> None:
         paths = self.paths
         self._make_folder(Path(paths.exec_root), 0o711)
         try:
@@ -247,11 +247,11 @@ class PrivateDaemon:
         except OSError as error:
             raise ActionError(f"cannot write {error.filename}: {error.strerror}") from error
         argv = (PROGRAM, "--config", configuration_path(paths.exec_root), "--log-level", "warn")
-        self._spawn(argv, quietly, _environment(os.environ))
+        self._spawn(argv, is_quiet, _environment(os.environ))
 
-    def _spawn(self, argv: Sequence[str], quietly: bool, environment: Mapping[str, str]) -> None:
+    def _spawn(self, argv: Sequence[str], is_quiet: bool, environment: Mapping[str, str]) -> None:
         """Start a program that outlives the action, in a session of its own."""
-        if not quietly:
+        if not is_quiet:
             self.context.info(" ".join(argv))
         log = self._open_log()
         try:
@@ -317,30 +317,30 @@ class PrivateDaemon:
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW
         try:
             path.parent.mkdir(parents=True, exist_ok=True)
-            descriptor = os.open(path, flags, 0o640)
-            if os.fstat(descriptor).st_size > LOG_BYTES_MAX:
-                os.close(descriptor)
+            log_fd = os.open(path, flags, 0o640)
+            if os.fstat(log_fd).st_size > LOG_BYTES_MAX:
+                os.close(log_fd)
                 path.replace(f"{path}.1")
-                descriptor = os.open(path, flags, 0o640)
+                log_fd = os.open(path, flags, 0o640)
         except OSError as error:
             self.context.warning(f"what the docker daemon writes is lost: {path}: {error.strerror}")
             return os.open(os.devnull, os.O_WRONLY | os.O_CLOEXEC)
-        return descriptor
+        return log_fd
 
     def _exit_reason(self) -> str:
         """Return the line of the log that says why the daemon ended."""
-        text = bytes_of(self.paths.log).decode(errors="replace")
-        lines = [line.strip() for line in text.splitlines() if line.strip()]
-        reasons = [line for line in lines if _is_reason(line)]
-        return f"{(reasons or lines or ['no reason given'])[-1]} ({self.paths.log})"
+        log_text = bytes_of(self.paths.log).decode(errors="replace")
+        log_lines = [line.strip() for line in log_text.splitlines() if line.strip()]
+        error_lines = [line for line in log_lines if _is_reason(line)]
+        return f"{(error_lines or log_lines or ['no reason given'])[-1]} ({self.paths.log})"
 
     # -- locks -----------------------------------------------------------------------------------
 
     @contextlib.contextmanager
-    def _locked(self, path: str, kind: int = fcntl.LOCK_EX, limit_s: float = 0.0) -> Iterator[None]:
-        with _lock_file(path) as descriptor:
+    def _hold_lock(self, path: str, kind: int = fcntl.LOCK_EX, limit_s: float = 0.0) -> Iterator[None]:
+        with _lock_file(path) as lock_fd:
             deadline = boottime() + (limit_s or max(map(self.context.limit_s, ("start", "stop"))))
-            while not try_lock(descriptor, kind):
+            while not try_lock(lock_fd, kind):
                 if boottime() >= deadline:
                     raise ActionError(f"another starts or ends a docker daemon: {path} is locked")
                 time.sleep(RETRY_S)  # flock has no time limit
@@ -351,11 +351,11 @@ class PrivateDaemon:
 def _lock_file(path: str) -> Iterator[int]:
     """Yield the descriptor of a lock file; a lock on it ends with the block."""
     with os_errors_as(f"cannot open the lock {path}"):
-        descriptor = open_lock_in_new_folder(Path(path))
+        lock_fd = open_lock_in_new_folder(Path(path))
     try:
-        yield descriptor
+        yield lock_fd
     finally:
-        os.close(descriptor)
+        os.close(lock_fd)
 
 
 def container_names(context: ResourceContext) -> Mapping[str, str]:
@@ -367,18 +367,18 @@ def container_names(context: ResourceContext) -> Mapping[str, str]:
 
 
 def container_name(resource: Resource) -> str:
-    default = f"{resource.context.svcname}.{resource.rid.replace('#', '.')}"
-    return str(resource.options.get("container_name") or default)
+    default_name = f"{resource.context.svcname}.{resource.rid.replace('#', '.')}"
+    return str(resource.options.get("container_name") or default_name)
 
 
 def program_path(program: str) -> str:
     return shutil.which(program, path=_environment(os.environ)["PATH"]) or ""
 
 
-def _environment(base: Mapping[str, str]) -> dict[str, str]:
-    """Return the environment `base` with the system's program directories added to PATH."""
-    folders = dict.fromkeys((*base.get("PATH", "").split(":"), *SYSTEM_PATH.split(":")))
-    return {**base, "PATH": ":".join(folder for folder in folders if folder)}
+def _environment(base_env: Mapping[str, str]) -> dict[str, str]:
+    """Return the environment `base_env` with the system's program directories added to PATH."""
+    folders = dict.fromkeys((*base_env.get("PATH", "").split(":"), *SYSTEM_PATH.split(":")))
+    return {**base_env, "PATH": ":".join(folder for folder in folders if folder)}
 
 
 def _is_reason(line: str) -> bool:

@@ -46,35 +46,35 @@ class FirmwareCopies:
         return {}
 
     def failures(self) -> list[str]:
-        problem = f"would boot {self._name} with old UEFI and TPM state, which cannot be sent there"
-        return [f"{node} {problem}: {reason}" for node, (_, reason) in self._read().items() if reason]
+        problem_text = f"would boot {self._name} with old UEFI and TPM state, which cannot be sent there"
+        return [f"{node} {problem_text}: {reason}" for node, (_, reason) in self._read().items() if reason]
 
     def send(self, files: Sequence[Path], deadline: float, is_current: Callable[[], bool]) -> None:
         """Send the files to each node that lacks their present content; raises OSError."""
         context = self._context
         paths = [path for path in files if path.exists() and self._is_local(path)]
-        parts = (each for path in paths for each in sorted((path, *path.rglob("*"))))
-        digest = hashlib.sha256(b"\0".join(map(bytes_of, parts))).hexdigest()
-        others = set(context.nodes) - {context.node} if paths and context.node in context.nodes else ()
-        if all(self._read().get(node) == [digest, ""] for node in others) or not is_current():
+        state_files = (file for path in paths for file in sorted((path, *path.rglob("*"))))
+        digest = hashlib.sha256(b"\0".join(map(bytes_of, state_files))).hexdigest()
+        peer_nodes = set(context.nodes) - {context.node} if paths and context.node in context.nodes else ()
+        if all(self._read().get(node) == [digest, ""] for node in peer_nodes) or not is_current():
             return
         with self.record.open("a", encoding="ascii") as record:
             fcntl.flock(record, fcntl.LOCK_EX)  # an earlier transfer must not finish after this one
-            sent = self._read()
-            for left, node in zip(range(len(others), 0, -1), sorted(others)):
-                old_sum, why = sent.get(node, ["", ""])
+            sent_by_node = self._read()
+            for to_go, node in zip(range(len(peer_nodes), 0, -1), sorted(peer_nodes)):
+                old_sum, why = sent_by_node.get(node, ["", ""])
                 if old_sum != digest or why:
-                    why = self._transfer(paths, node, max(deadline - boottime(), 1.0) / left, not old_sum)
-                    sent[node] = [old_sum if why else digest, why]
+                    why = self._send_files(paths, node, max(deadline - boottime(), 1.0) / to_go, not old_sum)
+                    sent_by_node[node] = [old_sum if why else digest, why]
             record.truncate(0)
-            json.dump(sent, record)
+            json.dump(sent_by_node, record)
 
     def _is_local(self, path: Path) -> bool:
         location = locate(self._context, str(path))
         mounts = [mount for mount in read_mounts() if Path(location.path).is_relative_to(mount.mount_point)]
         return not location.mount_points and not any(mount.fs_type in _SHARED_FS_TYPES for mount in mounts)
 
-    def _transfer(self, paths: Sequence[Path], node: str, limit_s: float, is_first: bool) -> str:
+    def _send_files(self, paths: Sequence[Path], node: str, limit_s: float, is_first: bool) -> str:
         """Return why a transfer has failed, or "". The first one may replace state that only `node` has."""
         pid_file = shlex.quote(f"/run/libvirt/qemu/{self._name}.pid")
         argv = [

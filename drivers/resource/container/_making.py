@@ -41,24 +41,24 @@ class ContainerSpec:
     def digest(self) -> str:
         return hashlib.sha256(json.dumps([self.options.args, self.command]).encode()).hexdigest()[:16]
 
-    def changes(self, snapshot: Snapshot, container: Container) -> str:
-        changes = []
-        image = snapshot.find_image(self.image)
+    def changes(self, engine_state: Snapshot, container: Container) -> str:
+        change_texts = []
+        image = engine_state.find_image(self.image)
         if image is not None and container.image_id != image.id:
-            ids = f"'{container.image_id[:12]}' instead of '{image.id[:12]}'"
-            changes.append(f"the running container is based on image {ids}")
-        label = container.labels.get(LABEL)
-        if label is not None and (label != self.digest or self._command_differs(container)):
-            changes.append("run_args or run_command have changed since the container was made")
-        return ", and ".join(changes)
+            image_ids_text = f"'{container.image_id[:12]}' instead of '{image.id[:12]}'"
+            change_texts.append(f"the running container is based on image {image_ids_text}")
+        stored_digest = container.labels.get(LABEL)
+        if stored_digest is not None and (stored_digest != self.digest or self._command_differs(container)):
+            change_texts.append("run_args or run_command have changed since the container was made")
+        return ", and ".join(change_texts)
 
-    def create_args(self, snapshot: Snapshot, old: Optional[Container]) -> tuple[str, ...]:
-        """Return the arguments of `docker create`; `old` is the container to replace, if any."""
-        volumes = self._kept_volumes(old) if old is not None else ()
-        label = f"--label={LABEL}={self.digest}"
-        base = ("create", "-t", "-i", f"--name={self.name}", label)
+    def create_args(self, engine_state: Snapshot, old_container: Optional[Container]) -> tuple[str, ...]:
+        """Return the arguments of `docker create`; `old_container` is the container to replace, if any."""
+        volumes = self._kept_volumes(old_container) if old_container is not None else ()
+        label_option = f"--label={LABEL}={self.digest}"
+        base_args = ("create", "-t", "-i", f"--name={self.name}", label_option)
         options, _ = split_env_values(self.options.args)
-        return (*base, *options, *volumes, self._image_argument(snapshot), *self.command_args)
+        return (*base_args, *options, *volumes, self._image_argument(engine_state), *self.command_args)
 
     @property
     def variables(self) -> Mapping[str, str]:
@@ -88,17 +88,17 @@ class ContainerSpec:
         except ActionError:
             return False  # a new container could not be created anyway
 
-    def _image_argument(self, snapshot: Snapshot) -> str:
+    def _image_argument(self, engine_state: Snapshot) -> str:
         """Return the configured image, with an id replaced by a tag, which `docker ps` then shows."""
-        image = snapshot.find_image(self.image)
+        image = engine_state.find_image(self.image)
         is_id = image is not None and image.id.startswith(self.image)
         return image.tags[0] if image is not None and is_id and image.tags else self.image
 
     def _kept_volumes(self, container: Container) -> tuple[str, ...]:
         """Return options that give a new container the volumes of the old one: its data may be in them."""
-        targets: list[str] = []
+        mount_targets: list[str] = []
         for arg in self.options.args:
             if arg.startswith(_MOUNT_OPTIONS):
-                targets += re.split("[:,=]", arg)
+                mount_targets += re.split("[:,=]", arg)
         volumes = container.anonymous_volumes.items()
-        return tuple(f"--volume={name}:{path}" for path, name in volumes if path not in targets)
+        return tuple(f"--volume={name}:{path}" for path, name in volumes if path not in mount_targets)

@@ -22,10 +22,10 @@ from typing import Iterable, Iterator, Sequence
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext
 
-ROUTES = Path("/proc/self/net/route")
+ROUTE_TABLE = Path("/proc/self/net/route")
 # The wrapper that stands in for the programs in FILTERS in the daemon's PATH; see that file.
 PACKET_FILTER = Path(__file__).with_name("packet-filter")
-FILTERS = ("iptables", "ip6tables")
+FILTER_PROGRAMS = ("iptables", "ip6tables")
 NEIGHBOURS = Path("/proc/sys/net/ipv4/neigh")
 # A client may connect before its container is up. With these settings the kernel repeats its ARP request
 # every 50 ms instead of once a second, for the usual 3 s.
@@ -36,7 +36,7 @@ BRIDGE_BITS = 24
 # The private address ranges, in order of preference. Docker's own networks begin at 172.17; a cloud uses
 # 172.31.
 ADDRESS_SPACES = (
-    tuple(f"172.{second}.0.0/16" for second in range(20, 31)),
+    tuple(f"172.{octet}.0.0/16" for octet in range(20, 31)),
     ("192.168.0.0/16",),
     ("10.192.0.0/10",),
     ("198.18.0.0/15",),
@@ -54,27 +54,27 @@ class NetworkNames:
     digest: int  # a hash of the service's name, for choices that must be the same on every node
 
 
-def net_names(svcname: str, runtime: str) -> NetworkNames:
+def net_names(svcname: str, runtime_dir: str) -> NetworkNames:
     """Return the names of a daemon's bridges and chains; they differ for each root directory."""
-    local_hash = hashlib.sha256(os.fsencode(f"{runtime}/{svcname}")).hexdigest()[:7]
+    local_hash = hashlib.sha256(os.fsencode(f"{runtime_dir}/{svcname}")).hexdigest()[:7]
     shared_hash = int.from_bytes(hashlib.sha256(os.fsencode(svcname)).digest()[:4], "big")
     return NetworkNames(f"dk-{local_hash}", f"DK-{local_hash}", shared_hash)
 
 
 def address_blocks(digest: int) -> Iterator[IPv4Network]:
     """Yield all blocks of addresses, in an order that differs for each service."""
-    for space in ADDRESS_SPACES:
-        networks = [block for text in space for block in IPv4Network(text).subnets(new_prefix=BLOCK_BITS)]
-        start = digest % len(networks)
-        yield from chain(networks[start:], networks[:start])
+    for pool in ADDRESS_SPACES:
+        networks = [block for text in pool for block in IPv4Network(text).subnets(new_prefix=BLOCK_BITS)]
+        start_index = digest % len(networks)
+        yield from chain(networks[start_index:], networks[:start_index])
 
 
 def free_address(digest: int, routes: Iterable[IPv4Network]) -> IPv4Interface:
     """Return a bridge address whose subnet overlaps no route; raises ActionError if there is none."""
-    taken = tuple(routes)
-    for block in address_blocks(digest):
-        subnet = next(block.subnets(new_prefix=BRIDGE_BITS))
-        if not any(subnet.overlaps(other) for other in taken):
+    used_networks = tuple(routes)
+    for address_block in address_blocks(digest):
+        subnet = next(address_block.subnets(new_prefix=BRIDGE_BITS))
+        if not any(subnet.overlaps(used) for used in used_networks):
             return first_address(subnet)
     raise ActionError(
         "this node has routes to all private addresses: give the docker daemon a range, "
@@ -86,10 +86,10 @@ def first_address(network: IPv4Network) -> IPv4Interface:
     return IPv4Interface(f"{network[1]}/{network.prefixlen}")
 
 
-def parse_routes(text: str) -> tuple[IPv4Network, ...]:
+def parse_routes(cidr_text: str) -> tuple[IPv4Network, ...]:
     """Return the destinations of a routing table without the default route. Source: proc(5), net/route."""
     networks = []
-    for line in text.splitlines()[1:]:
+    for line in cidr_text.splitlines()[1:]:
         fields = line.split()
         address, mask = (int.from_bytes(bytes.fromhex(fields[column]), "little") for column in (1, 7))
         if mask:
@@ -97,20 +97,20 @@ def parse_routes(text: str) -> tuple[IPv4Network, ...]:
     return tuple(networks)
 
 
-def make_bridge(context: ResourceContext, names: NetworkNames, bridge: str, address: str) -> None:
+def make_bridge(context: ResourceContext, net_names: NetworkNames, bridge: str, address: str) -> None:
     """Create a bridge unless it exists; without `address` it gets a free one."""
     if _has_interface(bridge):
         return
-    cidr = address or str(free_address(names.digest, parse_routes(ROUTES.read_text())))
-    for args in (
+    cidr = address or str(free_address(net_names.digest, parse_routes(ROUTE_TABLE.read_text())))
+    for ip_args in (
         ("link", "add", bridge, "type", "bridge"),
         ("link", "set", bridge, "alias", f"docker daemon of service {context.svcname}"),
         ("address", "add", cidr, "dev", bridge),
         ("link", "set", bridge, "up"),
     ):
-        result = context.run(["ip", *args], LIMIT_S)
+        result = context.run(["ip", *ip_args], LIMIT_S)
         if result.status != 0:
-            raise ActionError(f"ip {' '.join(args)}: {result.error_text}")
+            raise ActionError(f"ip {' '.join(ip_args)}: {result.error_text}")
     for name, value in NEIGHBOUR_SETTINGS.items():
         with contextlib.suppress(OSError):  # otherwise a container is reached a second later
             (NEIGHBOURS / bridge / name).write_text(value)
@@ -119,27 +119,27 @@ def make_bridge(context: ResourceContext, names: NetworkNames, bridge: str, addr
 def filter_environment(folder: Path, names: NetworkNames, path: str) -> dict[str, str]:
     """Create a folder with the daemon's iptables wrappers; return the variables that select them."""
     folder.mkdir(parents=True, exist_ok=True)
-    for program in FILTERS:
+    for program in FILTER_PROGRAMS:
         (folder / program).unlink(missing_ok=True)
         # /run is often mounted noexec, which does not affect a link to a program elsewhere
         (folder / program).symlink_to(PACKET_FILTER)
     return {"PATH": f"{folder}:{path}", "OPENSVC_DOCKER_PATH": path, "OPENSVC_DOCKER_CHAINS": names.prefix}
 
 
-def has_remains(folder: Path, names: NetworkNames) -> bool:
-    return folder.exists() or _has_interface(names.bridge)
+def has_remains(folder: Path, net_names: NetworkNames) -> bool:
+    return folder.exists() or _has_interface(net_names.bridge)
 
 
-def remove_network(context: ResourceContext, folder: Path, names: NetworkNames) -> None:
+def remove_network(context: ResourceContext, folder: Path, net_names: NetworkNames) -> None:
     """Remove the bridges, chains and rules that docker has left; a failure is only a warning."""
-    bridges = {names.bridge}
+    bridges = {net_names.bridge}
     try:
-        for program in FILTERS:
+        for program in FILTER_PROGRAMS:
             if (folder / program).is_symlink():
-                dump = context.run([f"{program}-save"], LIMIT_S).stdout
-                bridges |= own_bridges(dump, names)
-                for args in removal_commands(dump, names):
-                    context.run([program, "--wait", *args], LIMIT_S)
+                saved_rules = context.run([f"{program}-save"], LIMIT_S).stdout
+                bridges |= own_bridges(saved_rules, net_names)
+                for rule_args in removal_commands(saved_rules, net_names):
+                    context.run([program, "--wait", *rule_args], LIMIT_S)
         for bridge in sorted(bridges):
             if _has_interface(bridge):
                 context.run(["ip", "link", "delete", bridge], LIMIT_S)
@@ -147,61 +147,61 @@ def remove_network(context: ResourceContext, folder: Path, names: NetworkNames) 
         context.warning(f"rules or bridges of the docker daemon are left: {error}")
 
 
-def own_bridges(dump: str, names: NetworkNames) -> set[str]:
+def own_bridges(saved_rules: str, net_names: NetworkNames) -> set[str]:
     """Return the daemon's main bridge, and the docker-made bridges that its iptables rules mention."""
-    rules = (shlex.split(line) for line in dump.splitlines() if line.startswith("-A "))
-    mentioned = {
+    rules = (shlex.split(line) for line in saved_rules.splitlines() if line.startswith("-A "))
+    interfaces = {
         interface
-        for args in rules
-        if any(_is_own(arg, names) for arg in args)
-        for interface in _option_values(args, "-i", "-o")
+        for rule_args in rules
+        if any(_is_own(arg, net_names) for arg in rule_args)
+        for interface in _option_values(rule_args, "-i", "-o")
     }
-    return {names.bridge, *(interface for interface in mentioned if _USER_BRIDGE.fullmatch(interface))}
+    return {net_names.bridge, *(interface for interface in interfaces if _USER_BRIDGE.fullmatch(interface))}
 
 
-def removal_commands(dump: str, names: NetworkNames) -> list[tuple[str, ...]]:
+def removal_commands(saved_rules: str, net_names: NetworkNames) -> list[tuple[str, ...]]:
     """Return the iptables arguments that remove only this daemon's rules and chains.
 
     Its rules in the built-in chains are jumps to its chains, rules for its bridges, and one hairpin rule for
     each published port.
     """
-    bridges = own_bridges(dump, names)
+    bridges = own_bridges(saved_rules, net_names)
     rules: list[tuple[str, ...]] = []
     chains: list[tuple[str, str]] = []
     ranges: list[IPv4Network] = []
-    table = ""
-    for line in dump.splitlines():
+    table_name = ""
+    for line in saved_rules.splitlines():
         if line.startswith("*"):
-            table = line[1:].strip()
+            table_name = line[1:].strip()
         elif line.startswith(":"):
             name = line[1:].split()[0]
-            if _is_own(name, names):
-                chains.append((table, name))
+            if _is_own(name, net_names):
+                chains.append((table_name, name))
         elif line.startswith("-A "):
-            _, name, *args = shlex.split(line)
-            source = _option_values(args, "-s")
-            on_own_bridge = bool(bridges.intersection(_option_values(args, "-i", "-o")))
-            if on_own_bridge and "MASQUERADE" in args:
-                ranges += [IPv4Network(text) for text in source if ":" not in text]
-            is_hairpin = source == _option_values(args, "-d") and any(
+            _, name, *rule_args = shlex.split(line)
+            source = _option_values(rule_args, "-s")
+            on_own_bridge = bool(bridges.intersection(_option_values(rule_args, "-i", "-o")))
+            if on_own_bridge and "MASQUERADE" in rule_args:
+                ranges += [IPv4Network(cidr_text) for cidr_text in source if ":" not in cidr_text]
+            is_hairpin = source == _option_values(rule_args, "-d") and any(
                 IPv4Network(text).subnet_of(subnet) for text in source if ":" not in text for subnet in ranges
             )
             if name in _BUILTIN_CHAINS and (
-                on_own_bridge or is_hairpin or any(_is_own(arg, names) for arg in args)
+                on_own_bridge or is_hairpin or any(_is_own(arg, net_names) for arg in rule_args)
             ):
-                rules.append(("-t", table, "-D", name, *args))
-    flushes = [("-t", chain_table, "-F", name) for chain_table, name in chains]
-    return [*rules, *flushes, *(("-t", chain_table, "-X", name) for chain_table, name in chains)]
+                rules.append(("-t", table_name, "-D", name, *rule_args))
+    flush_commands = [("-t", chain_table, "-F", name) for chain_table, name in chains]
+    return [*rules, *flush_commands, *(("-t", chain_table, "-X", name) for chain_table, name in chains)]
 
 
 def _has_interface(name: str) -> bool:
     """Ask the kernel whether an interface exists: /sys may show another network namespace."""
-    return name in (known for _, known in socket.if_nameindex())
+    return name in (existing_name for _, existing_name in socket.if_nameindex())
 
 
-def _is_own(arg: str, names: NetworkNames) -> bool:
-    return arg == names.prefix or arg.startswith(f"{names.prefix}-")
+def _is_own(arg: str, net_names: NetworkNames) -> bool:
+    return arg == net_names.prefix or arg.startswith(f"{net_names.prefix}-")
 
 
-def _option_values(args: Sequence[str], *options: str) -> list[str]:
-    return [value for option, value in zip(args, args[1:]) if option in options]
+def _option_values(rule_args: Sequence[str], *options: str) -> list[str]:
+    return [value for option, value in zip(rule_args, rule_args[1:]) if option in options]

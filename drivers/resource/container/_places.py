@@ -15,7 +15,7 @@ from opensvc_hb.agent.resource import ResourceContext, container_notes
 from opensvc_hb.linux.containers.docker_api import is_listening, socket_path_excess
 from opensvc_hb.linux.kernel_files import names_in
 
-_SOCKET = "docker.sock"
+_SOCKET_NAME = "docker.sock"
 _LONGEST_SOCKET = "/containerd/containerd-debug.sock"  # the longest socket path below the exec root
 
 
@@ -48,7 +48,7 @@ def private_daemon_paths(context: ResourceContext, data_root: str) -> DaemonPath
     exec_root = _exec_root(context.runtime, svcname)
     folder = _folder_of_socket(f"{context.var}/{svcname}", exec_root)
     return DaemonPaths(
-        socket=f"{folder}/{_SOCKET}",
+        socket=f"{folder}/{_SOCKET_NAME}",
         pid_file=f"{folder}/docker.pid",
         data_root=data_root,
         exec_root=exec_root,
@@ -60,30 +60,30 @@ def private_daemon_paths(context: ResourceContext, data_root: str) -> DaemonPath
     )
 
 
-def _folder_of_socket(default: str, fallback: str) -> str:
-    """Return the folder of the running daemon's socket; if none runs, `default` unless it is read-only."""
-    if Path(fallback, _SOCKET).exists():
-        return fallback
-    existing = Path(default)
-    while not existing.exists():
-        existing = existing.parent
-    if os.access(existing, os.W_OK) or is_listening(f"{default}/{_SOCKET}"):
-        return default
-    return fallback
+def _folder_of_socket(default_dir: str, fallback_dir: str) -> str:
+    """Return the running daemon's socket folder; if none runs, `default_dir` unless it is read-only."""
+    if Path(fallback_dir, _SOCKET_NAME).exists():
+        return fallback_dir
+    existing_dir = Path(default_dir)
+    while not existing_dir.exists():
+        existing_dir = existing_dir.parent
+    if os.access(existing_dir, os.W_OK) or is_listening(f"{default_dir}/{_SOCKET_NAME}"):
+        return default_dir
+    return fallback_dir
 
 
-def _exec_root(runtime: str, svcname: str) -> str:
+def _exec_root(runtime_dir: str, svcname: str) -> str:
     """Return the daemon's exec root, short enough for its socket paths whatever the service's name."""
-    default = f"{runtime}/{svcname}.docker"
-    if not socket_path_excess(default + _LONGEST_SOCKET):
-        return default
-    return f"/run/opensvc-docker-{hashlib.sha256(os.fsencode(default)).hexdigest()[:16]}"
+    default_dir = f"{runtime_dir}/{svcname}.docker"
+    if not socket_path_excess(default_dir + _LONGEST_SOCKET):
+        return default_dir
+    return f"/run/opensvc-docker-{hashlib.sha256(os.fsencode(default_dir)).hexdigest()[:16]}"
 
 
-def recorded_containers(records: Path) -> frozenset[str]:
+def recorded_containers(records_dir: Path) -> frozenset[str]:
     """Return the ids of the containers that were started for the service since the node booted."""
-    return frozenset(names_in(records))
+    return frozenset(names_in(records_dir))
 
 
-def forget_container(records: Path, container_id: str) -> None:
-    (records / container_id).unlink(missing_ok=True)
+def forget_container(records_dir: Path, container_id: str) -> None:
+    (records_dir / container_id).unlink(missing_ok=True)

@@ -60,20 +60,20 @@ class EngineProcesses:
     def find(self) -> tuple[EngineProcess, ...]:
         """Return the living processes in the order in which they are to be killed."""
         living = {pid: found for pid, found in list_processes().items() if found.alive and pid != os.getpid()}
-        roles = {pid: role for pid in living if (role := self._role(pid)) is not None}
-        children: dict[int, list[int]] = {}
+        role_by_pid = {pid: role for pid in living if (role := self._role_of(pid)) is not None}
+        children_by_pid: dict[int, list[int]] = {}
         for process in living.values():
-            children.setdefault(process.parent, []).append(process.pid)
-        pending = [pid for pid, role in roles.items() if role in (Role.SHIM, Role.CONTAINED)]
-        while pending:
-            for child in children.get(pending.pop(), ()):
-                if child not in roles:
-                    roles[child] = Role.CONTAINED
-                    pending.append(child)
-        found = (EngineProcess(role, living[pid]) for pid, role in roles.items())
-        return tuple(sorted(found, key=lambda found: (found.role, found.process.pid)))
+            children_by_pid.setdefault(process.parent, []).append(process.pid)
+        pending_pids = [pid for pid, role in role_by_pid.items() if role in (Role.SHIM, Role.CONTAINED)]
+        while pending_pids:
+            for child_pid in children_by_pid.get(pending_pids.pop(), ()):
+                if child_pid not in role_by_pid:
+                    role_by_pid[child_pid] = Role.CONTAINED
+                    pending_pids.append(child_pid)
+        found = (EngineProcess(role, living[pid]) for pid, role in role_by_pid.items())
+        return tuple(sorted(found, key=lambda process: (process.role, process.process.pid)))
 
-    def _role(self, pid: int) -> Optional[Role]:
+    def _role_of(self, pid: int) -> Optional[Role]:
         arguments = _command_line(pid).decode(errors="surrogateescape").split("\0")
         if self._exec_root and self._exec_root in arguments and self._pid_file in arguments:
             return Role.DAEMON  # checked first: its arguments also name containerd's socket
@@ -92,10 +92,10 @@ def kill_all(processes: EngineProcesses, limit_s: float) -> tuple[EngineProcess,
     deadline = boottime() + limit_s
     _signal_all([process for process in processes.find() if process.role >= Role.CONTAINERD], signal.SIGSTOP)
     while True:
-        left = processes.find()
-        if not left or boottime() >= deadline:
-            return left
-        _signal_all(left, signal.SIGKILL)
+        survivors = processes.find()
+        if not survivors or boottime() >= deadline:
+            return survivors
+        _signal_all(survivors, signal.SIGKILL)
         time.sleep(POLL_S)
 
 
@@ -112,15 +112,15 @@ def terminate_in_order(processes: EngineProcesses, limit_s: float) -> tuple[Engi
 
 
 def _signal_all(processes: Iterable[EngineProcess], signum: int) -> None:
-    for entry in processes:
-        signal_process(entry.process, signum)
+    for engine_process in processes:
+        signal_process(engine_process.process, signum)
 
 
 def _command_line(pid: int) -> bytes:
     """Return a process's command line, read from another thread if the main thread has ended."""
-    text = bytes_of(PROC / str(pid) / "cmdline")
-    if text:
-        return text
+    cmdline_bytes = bytes_of(PROC / str(pid) / "cmdline")
+    if cmdline_bytes:
+        return cmdline_bytes
     tasks = PROC / str(pid) / "task"
-    others = (bytes_of(tasks / thread / "cmdline") for thread in names_in(tasks) if thread != str(pid))
-    return next((cmdline for cmdline in others if cmdline), b"")
+    cmdlines = (bytes_of(tasks / thread / "cmdline") for thread in names_in(tasks) if thread != str(pid))
+    return next((cmdline for cmdline in cmdlines if cmdline), b"")

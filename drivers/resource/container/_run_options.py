@@ -19,7 +19,7 @@ _SWITCH_NAMES = """
     --publish-all --quiet --read-only --rm --tty --use-api-socket --detach --sig-proxy
 """
 # Options without a value; one may still be written, as `--tty=false`.
-_SWITCHES = frozenset(_SWITCH_NAMES.split())
+_FLAG_OPTIONS = frozenset(_SWITCH_NAMES.split())
 
 _VALUED_NAMES = """
     --add-host --annotation --attach --blkio-weight --blkio-weight-device --cap-add --cap-drop
@@ -36,9 +36,9 @@ _VALUED_NAMES = """
     --storage-opt --sysctl --tmpfs --ulimit --user --userns --uts --volume --volume-driver --volumes-from
     --workdir
 """
-_VALUED = frozenset(_VALUED_NAMES.split())
+_VALUE_OPTIONS = frozenset(_VALUED_NAMES.split())
 
-_SHORT: Mapping[str, str] = {
+_SHORT_OPTIONS: Mapping[str, str] = {
     "a": "--attach",
     "c": "--cpu-shares",
     "d": "--detach",
@@ -56,7 +56,7 @@ _SHORT: Mapping[str, str] = {
     "w": "--workdir",
 }
 
-_REFUSED: Mapping[str, str] = {
+_REFUSED_OPTIONS: Mapping[str, str] = {
     "--name": "the agent names the container",
     "--cidfile": "the agent finds the container by its name",
     "--help": "it makes no container",
@@ -77,7 +77,7 @@ class RunOptions:
 
 
 _VARIABLE_FOLLOWS = re.compile(r"--env|-[ditP]*e")
-_VARIABLE = re.compile(r"(?P<option>--env=|-e=?|)(?P<name>[^=*]+)=(?P<value>.+)", re.DOTALL)
+_ENV_OPTION = re.compile(r"(?P<option>--env=|-e=?|)(?P<name>[^=*]+)=(?P<value>.+)", re.DOTALL)
 # Variables that docker's and podman's own commands obey.
 _CLIENT_VARS = re.compile(
     r"PATH|HOME|USER|SHELL|TERM|TZ|LANG|TMPDIR|NOTIFY_SOCKET|OPENSSL_CONF|REGISTRY_AUTH_FILE|\w+_PROXY"
@@ -90,18 +90,18 @@ _CLIENT_VARS = re.compile(
 
 def split_env_values(args: Sequence[str]) -> tuple[tuple[str, ...], dict[str, str]]:
     """Split off the values of `--env` options, because every user can read a command line."""
-    bare: list[str] = []
-    values: dict[str, str] = {}
+    bare_args: list[str] = []
+    env_values: dict[str, str] = {}
     after_env = False
     for arg in args:
-        match = _VARIABLE.fullmatch(arg)
+        match = _ENV_OPTION.fullmatch(arg)
         if match and bool(match["option"]) is not after_env and not _CLIENT_VARS.fullmatch(match["name"]):
-            values[match["name"]] = match["value"]
-            bare.append(f"{match['option']}{match['name']}")
+            env_values[match["name"]] = match["value"]
+            bare_args.append(f"{match['option']}{match['name']}")
         else:
-            bare.append(arg)
+            bare_args.append(arg)
         after_env = not after_env and _VARIABLE_FOLLOWS.fullmatch(arg) is not None
-    return tuple(bare), values
+    return tuple(bare_args), env_values
 
 
 def image_name(text: str) -> str:
@@ -112,8 +112,8 @@ def image_name(text: str) -> str:
 
 def commas_to_blanks(text: str, before: str = r"\s+-|\Z") -> str:
     """Replace each unquoted comma or semicolon by a blank if the pattern `before` follows it."""
-    commas = re.compile(rf"""('[^']*'|"(?:\\.|[^"\\])*"|\\.)|[,;](?={before})""", re.DOTALL)
-    return commas.sub(lambda match: match[1] or " ", text)
+    comma_pattern = re.compile(rf"""('[^']*'|"(?:\\.|[^"\\])*"|\\.)|[,;](?={before})""", re.DOTALL)
+    return comma_pattern.sub(lambda match: match[1] or " ", text)
 
 
 def split_options(text: str) -> list[str]:
@@ -125,54 +125,54 @@ def split_options(text: str) -> list[str]:
 
 def run_options(text: str) -> RunOptions:
     """Parse `run_args`; refuse options that are unknown or reserved for the agent."""
-    pending = split_options(text)
+    pending_args = split_options(text)
     args: list[str] = []
-    policy = ""
-    while pending:
-        for option, value in _next_options(pending):
-            if option in _REFUSED:
-                raise ValueError(f"option {option}: {_REFUSED[option]}")
+    restart_policy = ""
+    while pending_args:
+        for option, value in _next_options(pending_args):
+            if option in _REFUSED_OPTIONS:
+                raise ValueError(f"option {option}: {_REFUSED_OPTIONS[option]}")
             if option == "--restart":
-                policy = "" if value == "no" else value
+                restart_policy = "" if value == "no" else value
             elif option not in _RUN_ONLY:
-                args.append(option if option in _SWITCHES and not value else f"{option}={value}")
-    return RunOptions(tuple(args), policy)
+                args.append(option if option in _FLAG_OPTIONS and not value else f"{option}={value}")
+    return RunOptions(tuple(args), restart_policy)
 
 
-def _next_options(pending: list[str]) -> list[tuple[str, str]]:
-    """Pop one option, or a group of short ones, from `pending`; return (long name, value) pairs."""
-    arg = pending.pop(0)
+def _next_options(pending_args: list[str]) -> list[tuple[str, str]]:
+    """Pop one option, or a group of short ones, from `pending_args`; return (long name, value) pairs."""
+    arg = pending_args.pop(0)
     if arg.startswith("--"):
-        return [_long_option(arg, pending)]
+        return [_long_option(arg, pending_args)]
     if not arg.startswith("-") or arg == "-":
         raise ValueError(f"'{arg}' is no option of docker run (image and command: run_image, run_command)")
     options: list[tuple[str, str]] = []
-    letters = arg[1:]
-    while letters:
-        option = _SHORT.get(letters[0])
+    short_flags = arg[1:]
+    while short_flags:
+        option = _SHORT_OPTIONS.get(short_flags[0])
         if option is None:
-            raise ValueError(f"docker run has no option -{letters[0]} (in '{arg}')")
-        rest = letters[1:]
-        if option in _SWITCHES and not rest.startswith("="):
+            raise ValueError(f"docker run has no option -{short_flags[0]} (in '{arg}')")
+        after_flag = short_flags[1:]
+        if option in _FLAG_OPTIONS and not after_flag.startswith("="):
             options.append((option, ""))
-            letters = rest
+            short_flags = after_flag
             continue
-        value = rest[1:] if rest.startswith("=") else rest
-        options.append((option, value if rest else _pop_value(f"-{letters[0]}", pending)))
-        letters = ""
+        value = after_flag[1:] if after_flag.startswith("=") else after_flag
+        options.append((option, value if after_flag else _pop_value(f"-{short_flags[0]}", pending_args)))
+        short_flags = ""
     return options
 
 
-def _long_option(arg: str, pending: list[str]) -> tuple[str, str]:
+def _long_option(arg: str, pending_args: list[str]) -> tuple[str, str]:
     option, equals, value = arg.partition("=")
-    if option in _SWITCHES:
+    if option in _FLAG_OPTIONS:
         return option, value
-    if option not in _VALUED:
+    if option not in _VALUE_OPTIONS:
         raise ValueError(f"docker run has no option {option}")
-    return option, value if equals else _pop_value(option, pending)
+    return option, value if equals else _pop_value(option, pending_args)
 
 
-def _pop_value(option: str, pending: list[str]) -> str:
-    if not pending:
+def _pop_value(option: str, pending_args: list[str]) -> str:
+    if not pending_args:
         raise ValueError(f"option {option} of docker run needs a value")
-    return pending.pop(0)
+    return pending_args.pop(0)

@@ -32,7 +32,7 @@ _SHARED_KEY_NAMES = """
 _SHARED_KEYS = frozenset(_SHARED_KEY_NAMES.split())
 _RESERVED_KEYS = ("containerd", "data-root", "exec-root", "graph", "hosts", "pidfile")
 # Options whose key in daemon.json is not simply the option's name, with or without a final s.
-_KEYS = {
+_JSON_KEY_OF_OPTION = {
     "add-runtime": "runtimes",
     "http-proxy": "proxies",
     "https-proxy": "proxies",
@@ -56,79 +56,79 @@ class DaemonSettings:
 
     @property
     def uses_packet_filter(self) -> bool:
-        off = {"--iptables=false", "--iptables=0"}.intersection(self.arguments)
-        return not off and self.file.get("iptables") is not False
+        iptables_off = {"--iptables=false", "--iptables=0"}.intersection(self.arguments)
+        return not iptables_off and self.file.get("iptables") is not False
 
 
-def daemon_settings(arguments: Sequence[str], names: NetworkNames, node_file: str) -> DaemonSettings:
+def daemon_settings(arguments: Sequence[str], net_names: NetworkNames, node_file: str) -> DaemonSettings:
     """Merge `docker_daemon_args` and the node's daemon.json into settings; raises ValueError."""
     warning = ""
     own_file, rest = pop_option(arguments, "--config-file")
     if own_file:
-        file = _read(own_file)
+        file = _read_daemon_json(own_file)
         for key in _RESERVED_KEYS:
             if key in file:
                 raise ValueError(f"{own_file}: {key} is set by the service: take it out")
     else:
         try:
-            file = _read(node_file) if Path(node_file).exists() else {}
+            file = _read_daemon_json(node_file) if Path(node_file).exists() else {}
         except ValueError as error:
             file, warning = {}, f"{error}: its settings do not reach the service's docker daemon"
         file = {key: value for key, value in file.items() if key in _SHARED_KEYS}
-    given = {_KEYS.get(name, name) for name in _option_names(rest)}
+    given = {_JSON_KEY_OF_OPTION.get(name, name) for name in _option_names(rest)}
     file = {key: value for key, value in file.items() if key not in given and key.rstrip("s") not in given}
     bridge, rest = pop_option(rest, "--bridge", "-b")
     address, rest = pop_option(rest, "--bip")
     bridge, address = bridge or str(file.get("bridge", "")), address or str(file.pop("bip", ""))
-    file["bridge"] = bridge or names.bridge
-    fixed = pop_option(rest, "--fixed-cidr")[0] or str(file.get("fixed-cidr", ""))
-    if fixed and not address:
-        address = str(first_address(IPv4Network(fixed, strict=False)))
+    file["bridge"] = bridge or net_names.bridge
+    fixed_cidr = pop_option(rest, "--fixed-cidr")[0] or str(file.get("fixed-cidr", ""))
+    if fixed_cidr and not address:
+        address = str(first_address(IPv4Network(fixed_cidr, strict=False)))
     if "default-address-pool" not in given and "default-address-pools" not in file:
         file["default-address-pools"] = [
-            {"base": str(next(address_blocks(names.digest))), "size": BRIDGE_BITS},
+            {"base": str(next(address_blocks(net_names.digest))), "size": BRIDGE_BITS},
             {"base": "192.168.0.0/16", "size": BLOCK_BITS},
         ]
     made_by_docker = bridge in ("none", "docker0")
     return DaemonSettings(tuple(rest), file, "" if made_by_docker else str(file["bridge"]), address, warning)
 
 
-def stop_grace_s(file: str) -> int:
+def stop_grace_s(settings_path: str) -> int:
     """Return the default stop timeout of containers from a daemon's configuration file."""
     try:
-        return int(_read(file).get(GRACE_KEY, 10))
+        return int(_read_daemon_json(settings_path).get(GRACE_KEY, 10))
     except (TypeError, ValueError):
         return 10
 
 
-def _read(path: str) -> dict[str, Any]:
+def _read_daemon_json(path: str) -> dict[str, Any]:
     try:
-        text = Path(path).read_text(encoding="utf-8")
+        json_text = Path(path).read_text(encoding="utf-8")
     except (OSError, UnicodeDecodeError) as error:
         raise ValueError(f"{path}: {getattr(error, 'strerror', None) or 'not text in UTF-8'}") from None
     try:
-        data = json.loads(text or "{}")
+        settings_json = json.loads(json_text or "{}")
     except ValueError as error:
         raise ValueError(f"{path}: not JSON: {error}") from None
-    if not isinstance(data, dict):
+    if not isinstance(settings_json, dict):
         raise ValueError(f"{path}: not a JSON object")  # noqa: TRY004  # the file's fault, not the caller's
-    return data
+    return settings_json
 
 
-def pop_option(arguments: Sequence[str], *names: str) -> tuple[str, list[str]]:
+def pop_option(arguments: Sequence[str], *option_names: str) -> tuple[str, list[str]]:
     """Take an option out of a command line; return its last value and the rest."""
-    value = ""
-    rest = []
+    option_value = ""
+    other_args = []
     args = iter(arguments)
     for arg in args:
-        name, equals, inline = arg.partition("=")
-        if name in names:
-            value = inline if equals else next(args, "")
-        elif "-b" in names and arg.startswith("-b"):
-            value = arg[2:]  # -bNAME
+        name, equals, inline_value = arg.partition("=")
+        if name in option_names:
+            option_value = inline_value if equals else next(args, "")
+        elif "-b" in option_names and arg.startswith("-b"):
+            option_value = arg[2:]  # -bNAME
         else:
-            rest.append(arg)
-    return value, rest
+            other_args.append(arg)
+    return option_value, other_args
 
 
 def _option_names(arguments: Sequence[str]) -> list[str]:

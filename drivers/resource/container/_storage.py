@@ -26,9 +26,9 @@ def missing_file_system(resources: Sequence[Resource], data_root: str) -> str:
     for resource, mnt in sorted(fs_mounts(resources), key=lambda pair: (pair[1] != data_root, -len(pair[1]))):
         if not _contains(mnt, data_root) and not _is_below(mnt, data_root):
             continue
-        saved = list(resource.messages)
+        saved_messages = list(resource.messages)
         status = resource.status()
-        resource.messages[:] = saved
+        resource.messages[:] = saved_messages
         if status not in (Status.UP, Status.STDBY_UP):
             return (
                 f"the docker daemon data dir is handled by the {resource.rid} resource in {status.text} "
@@ -38,21 +38,21 @@ def missing_file_system(resources: Sequence[Resource], data_root: str) -> str:
 
 
 def moves_with_service(resources: Sequence[Resource], data_root: str) -> bool:
-    return any(_contains(mnt, data_root) for _, mnt in fs_mounts(resources))
+    return any(_contains(mount_dir, data_root) for _, mount_dir in fs_mounts(resources))
 
 
 def leftover_mounts(resources: Sequence[Resource], paths: DaemonPaths) -> tuple[str, ...]:
     """Return the mounts that the daemon made for its containers, innermost first."""
     folders = (paths.exec_root, *(f"{paths.data_root}/{name}" for name in FOLDERS_WITH_MOUNTS))
-    points = [mount.mount_point for mount in read_mounts()]
-    stale = [point for point in points if any(_is_below(point, folder) for folder in folders)]
-    mounts = [mnt for _, mnt in fs_mounts(resources) if _is_below(mnt, paths.data_root)]
-    stale = [point for point in stale if not any(point == mnt or _is_below(point, mnt) for mnt in mounts)]
+    mount_points = [mount.mount_point for mount in read_mounts()]
+    stale = [path for path in mount_points if any(_is_below(path, folder) for folder in folders)]
+    mounts = [mount_dir for _, mount_dir in fs_mounts(resources) if _is_below(mount_dir, paths.data_root)]
+    stale = [path for path in stale if not any(path == mnt or _is_below(path, mnt) for mnt in mounts)]
     return tuple(sorted(stale, key=len, reverse=True))
 
 
-def _contains(mnt: str, data_root: str) -> bool:
-    return mnt == data_root or _is_below(data_root, mnt)
+def _contains(mount_point: str, data_root: str) -> bool:
+    return mount_point == data_root or _is_below(data_root, mount_point)
 
 
 def _is_below(path: str, folder: str) -> bool:

@@ -17,30 +17,30 @@ def wait_until_up(engine: Engine, container: Container, context: ResourceContext
     deadline = boottime() + context.limit_s("start")
     while True:
         try:
-            current = engine.inspect(container.id)
+            inspected = engine.inspect(container.id)
         except EngineTimeout:
             if boottime() >= deadline:
                 raise
             continue
-        if current is None:
+        if inspected is None:
             raise ActionError(f"container {container.short_id} has vanished after its start")
-        if current.state == "running":
+        if inspected.state == "running":
             return
-        if current.state in ("exited", "dead"):
+        if inspected.state in ("exited", "dead"):
             raise ActionError(
-                f"container {container.short_id} has ended at once with exit code {current.exit_code}: "
+                f"container {container.short_id} has ended at once with exit code {inspected.exit_code}: "
                 f"see svcmgr -s {context.svcname} docker logs {container.name}"
             )
         if boottime() >= deadline:
-            raise ActionError(f"container {container.short_id} is {current.state} after start_timeout")
+            raise ActionError(f"container {container.short_id} is {inspected.state} after start_timeout")
         time.sleep(POLL_S)
 
 
 def is_down_within(engine: Engine, container: Container, limit_s: float) -> bool:
     deadline = boottime() + limit_s
     while True:
-        current = engine.inspect(container.id)
-        if current is None or not current.is_alive:
+        inspected = engine.inspect(container.id)
+        if inspected is None or not inspected.is_alive:
             return True
         if boottime() >= deadline:
             return False

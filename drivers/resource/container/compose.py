@@ -35,12 +35,12 @@ from opensvc_hb.linux.managers.package_manager import busy_packager
 
 from .._commands import check_status, run_logged
 from .._external_manager import ExternallyManagedResource
-from .._keywords import CHECK, TIMEOUT, matching, optional_word, required_path, word_list
+from .._keywords import CHECK, TIMEOUT_KEYWORD, optional_word, regex_converter, required_path, word_list
 from .._places import file_error
 
 _SETTINGS = ("file", "directory", "overrides", "env_files", "profiles")  # the keywords that `Compose` takes
 _BAD_CHARS = re.compile(r"[^a-z0-9_-]+")
-project_name = matching(
+project_name = regex_converter(
     r"([a-z0-9][a-z0-9_-]*)?", "is no name of a project: small letters, digits, '-' and '_'"
 )
 
@@ -77,16 +77,16 @@ class Project(Containers):
 
         Their volumes are kept. So are the containers of other profiles, and those that another file made.
         """
-        unlisted = [each for each in self.existing() if service_of(each) not in (self.services or ())]
-        known = self.compose.config(all_profiles=True)["services"] if unlisted else {}
+        orphans = [ctr for ctr in self.existing() if service_of(ctr) not in (self.services or ())]
+        all_services = self.compose.config(all_profiles=True)["services"] if orphans else {}
         own_files = {Path(path).resolve() for path in self.compose.files}
-        for each in unlisted:
-            files = {Path(path).resolve() for path in paths_of(each) if Path(path).exists()}
-            if service_of(each) not in known and files <= own_files:
-                self._context.info(f"docker rm {each.name}: {self.compose.file} no longer has its service")
-                if each.is_alive:
-                    self._docker.stop(each, declared.DEFAULT_GRACE_S)
-                self._docker.remove(each.id)
+        for ctr in orphans:
+            files = {Path(path).resolve() for path in paths_of(ctr) if Path(path).exists()}
+            if service_of(ctr) not in all_services and files <= own_files:
+                self._context.info(f"docker rm {ctr.name}: {self.compose.file} no longer has its service")
+                if ctr.is_alive:
+                    self._docker.stop(ctr, declared.DEFAULT_GRACE_S)
+                self._docker.remove(ctr.id)
 
 
 class ComposeProject(ExternallyManagedResource):
@@ -123,23 +123,23 @@ class ComposeProject(ExternallyManagedResource):
         ),
         word_list("profiles", "The profiles that a start enables."),
         CHECK,
-        TIMEOUT,
+        TIMEOUT_KEYWORD,
     )
 
     socket: ClassVar[str] = SYSTEM_SOCKET
 
     @functools.cached_property
     def managed(self) -> Project:
-        default = _BAD_CHARS.sub("-", f"{self.context.svcname}-{self.rid.partition('#')[2]}".lower())
-        name = self.options["project"] or default.strip("-_")
-        docker = self.context.default("docker_exe") or "docker"
-        settings = {key: self.options[key] for key in _SETTINGS}
-        compose = Compose(self.context.run, project=name, docker=docker, socket=self.socket, **settings)
+        default_name = _BAD_CHARS.sub("-", f"{self.context.svcname}-{self.rid.partition('#')[2]}".lower())
+        name = self.options["project"] or default_name.strip("-_")
+        docker_exe = self.context.default("docker_exe") or "docker"
+        settings = {keyword: self.options[keyword] for keyword in _SETTINGS}
+        compose = Compose(self.context.run, project=name, docker=docker_exe, socket=self.socket, **settings)
         return Project(compose, self.context)
 
     def ask_before_start(self) -> Optional[Status]:
         with contextlib.suppress(ActionError):  # without the files, all containers count
-            if any(each.is_alive for each in self.managed.existing()):
+            if any(container.is_alive for container in self.managed.existing()):
                 self.managed.read_services()
         return super().ask_before_start()
 
@@ -155,9 +155,9 @@ class ComposeProject(ExternallyManagedResource):
                 self.messages.clear()
                 status = super().status()
         was_stopped = status is Status.DOWN and self.managed.was_stopped and not self.is_elsewhere
-        manager = busy_packager() if was_stopped else ""
-        if manager:
-            self.say_stopped(manager)
+        package_manager = busy_packager() if was_stopped else ""
+        if package_manager:
+            self.say_stopped(package_manager)
         return status
 
     def prepare(self) -> None:
@@ -166,9 +166,9 @@ class ComposeProject(ExternallyManagedResource):
 
     def _missing_files(self) -> Iterator[Concern]:
         compose = self.managed.compose
-        for key, paths in (("file", compose.files), ("env_files", compose.env_files)):
-            texts = (file_error(self.context, str(compose.folder / path)) for path in paths)
-            yield from (Concern(text, key, prevents=True) for text in texts if text)
+        for keyword, paths in (("file", compose.files), ("env_files", compose.env_files)):
+            file_errors = (file_error(self.context, str(compose.folder / path)) for path in paths)
+            yield from (Concern(text, keyword, prevents=True) for text in file_errors if text)
 
     def start(self) -> None:
         """Start the project; if its containers already run, adopt them for the service."""
@@ -187,15 +187,15 @@ class ComposeProject(ExternallyManagedResource):
     def dangers(self) -> tuple[str, ...]:
         """Report containers with a restart policy; the next start of the service removes it."""
         with contextlib.suppress(ActionError):
-            return tuple(text for each in self.managed.existing() for text in restart_warnings(each))
+            return tuple(text for ctr in self.managed.existing() for text in restart_warnings(ctr))
         return ()
 
     def concerns(self) -> tuple[str, ...]:
         concerns, file = [*self._check_concerns(), *self._missing_files()], Path(self.options["file"])
         try:
             containers = Engine(self.socket).select(lambda _name, labels: PROJECT in labels)
-            projects = {each.labels[PROJECT] for each in containers if str(file) in paths_of(each)}
-            for other in sorted(projects - {self.managed.name}) if not self.options["project"] else ():
+            project_names = {ctr.labels[PROJECT] for ctr in containers if str(file) in paths_of(ctr)}
+            for other in sorted(project_names - {self.managed.name}) if not self.options["project"] else ():
                 text = f"the project {other} was also made from {file}, and the service has other volumes"
                 concerns.append(Concern(f"{text}: write project = {other} or project = {self.managed.name}"))
             if file.exists() and not any(self._missing_files()):

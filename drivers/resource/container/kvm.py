@@ -41,7 +41,7 @@ from opensvc_hb.linux.managers.libvirt_files import disk_files, firmware_files, 
 from opensvc_hb.linux.process.table import Process
 
 from .._external_manager import ExternallyManagedResource, reply_without_manager
-from .._keywords import CHECK, TIMEOUT, matching, optional_word
+from .._keywords import CHECK, TIMEOUT_KEYWORD, optional_word, regex_converter
 from .._places import file_error
 from ._firmware import FirmwareCopies
 
@@ -49,7 +49,7 @@ QUERY_LIMIT_S = 4.0
 ORDER_LIMIT_S = 60.0
 SEND_LIMIT_S = 10.0  # time limit to send the firmware files to all nodes
 # The states as `virsh domstate` prints them.
-_STATES = {
+_DOMAIN_STATES = {
     **dict.fromkeys(("running", "idle", "blocked", "paused", "pmsuspended", "in shutdown"), ReportedState.UP),
     **dict.fromkeys(("shut off", "crashed"), ReportedState.DOWN),
 }
@@ -59,8 +59,8 @@ _DOMSTATE = re.compile(r"([a-z ]*?)(?: \((.*)\))?")  # the output of `virsh doms
 _MAY_RUN_ELSEWHERE = ("migrated", "unknown", "")
 _LIST_ARGS = ("list", "--all", "--uuid", "--name")
 _NO_MACHINE = "00000000-0000-0000-0000-000000000000"
-_UUID = re.compile(r"<uuid>\s*([0-9A-Fa-f-]{32,36})\s*</uuid>")
-machine_name = matching(r"(?!-)[^/]*", "is not the name of a machine, as `virsh list --all` has it")
+_UUID_TAG = re.compile(r"<uuid>\s*([0-9A-Fa-f-]{32,36})\s*</uuid>")
+machine_name = regex_converter(r"(?!-)[^/]*", "is not the name of a machine, as `virsh list --all` has it")
 
 
 class Machine(ExternallyManaged):
@@ -82,13 +82,13 @@ class Machine(ExternallyManaged):
     def virsh_id(self) -> str:
         """The machine's identifier for virsh: its UUID, or else its name unless that is numeric."""
         with contextlib.suppress(OSError):
-            match = _UUID.search(self.definition.read_text(errors="replace"))
-            if match is not None:
-                return match.group(1)
+            uuid_match = _UUID_TAG.search(self.definition.read_text(errors="replace"))
+            if uuid_match is not None:
+                return uuid_match.group(1)
         if not self.name.strip().lstrip("+").isdigit():
             return self.name
-        lines = (line.split(maxsplit=1) for line in self.virsh(*_LIST_ARGS).stdout.splitlines())
-        return next((each[0] for each in lines if each[1:] == [self.name]), _NO_MACHINE)
+        list_rows = (line.split(maxsplit=1) for line in self.virsh(*_LIST_ARGS).stdout.splitlines())
+        return next((row[0] for row in list_rows if row[1:] == [self.name]), _NO_MACHINE)
 
     def virsh(self, *args: str, limit_s: float = QUERY_LIMIT_S) -> CommandResult:
         """Run virsh; raises ActionError on timeout."""
@@ -100,9 +100,9 @@ class Machine(ExternallyManaged):
             result = self.virsh("domstate", self.virsh_id, "--reason")
         except ActionError as error:
             return reply_without_manager(self, str(error))
-        match = _DOMSTATE.fullmatch(result.stdout.strip())
-        state, self.reason = match.groups("") if match is not None else (result.stdout.strip(), "")
-        self.is_off = state == "shut off"
+        found = _DOMSTATE.fullmatch(result.stdout.strip())
+        domain_state, self.reason = found.groups("") if found is not None else (result.stdout.strip(), "")
+        self.is_off = domain_state == "shut off"
         if self.is_off and self.reason not in _MAY_RUN_ELSEWHERE and not self.processes():
             # The machine has stopped here, perhaps without our stop. Libvirt forgets that when it is
             # restarted.
@@ -110,10 +110,10 @@ class Machine(ExternallyManaged):
                 self.set_started(started=False)
         if result.status != 0:
             return reply_without_manager(self, result.error_text)
-        detail = "" if state in ("running", "shut off") else f"libvirt calls it {state}"
-        detail = "it may have been moved to another node" if self.may_have_moved else detail
-        is_stopping = state == "in shutdown"
-        return ManagerReply(_STATES.get(state, ReportedState.UNKNOWN), detail, is_stopping)
+        state_note = "" if domain_state in ("running", "shut off") else f"libvirt calls it {domain_state}"
+        state_note = "it may have been moved to another node" if self.may_have_moved else state_note
+        is_stopping = domain_state == "in shutdown"
+        return ManagerReply(_DOMAIN_STATES.get(domain_state, ReportedState.UNKNOWN), state_note, is_stopping)
 
     @property
     def _started_flag(self) -> Path:
@@ -163,7 +163,7 @@ class KvmMachine(ExternallyManagedResource):
         scoped("type", "The kind of container.", required=True, candidates=("kvm",)),
         optional_word("name", "The machine's name in virsh; by default the service's name.", machine_name),
         CHECK,
-        TIMEOUT,
+        TIMEOUT_KEYWORD,
     )
     top: ClassVar[Path] = Path("/")
 
@@ -252,12 +252,12 @@ class KvmMachine(ExternallyManagedResource):
     def _save_definition(self) -> None:
         """Copy the definition atomically; if that fails, the other nodes keep their old copy."""
         with contextlib.suppress(OSError):
-            data = self.managed.definition.read_bytes()
-            temporary = self._xml_copy.with_suffix(".new")
-            descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600)
-            with os.fdopen(descriptor, "wb") as file:  # the definition may contain passwords
-                file.write(data)
-            temporary.replace(self._xml_copy)
+            xml_bytes = self.managed.definition.read_bytes()
+            temp_path = self._xml_copy.with_suffix(".new")
+            xml_fd = os.open(temp_path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600)
+            with os.fdopen(xml_fd, "wb") as file:  # the definition may contain passwords
+                file.write(xml_bytes)
+            temp_path.replace(self._xml_copy)
 
     def lacks(self) -> str:
         if self.managed.definition.exists() or self._xml_copy.exists():
@@ -266,16 +266,16 @@ class KvmMachine(ExternallyManagedResource):
 
     def dangers(self) -> tuple[str, ...]:
         """Report libvirt's autostart, missing firmware files, and an outdated definition."""
-        return (*self._dangers(), *self._copies.failures())
+        return (*self._danger_texts(), *self._copies.failures())
 
-    def _dangers(self) -> Iterator[str]:
+    def _danger_texts(self) -> Iterator[str]:
         machine = self.managed
         if machine.autostart_link.is_symlink():
             yield f"libvirt starts {machine.name} at each boot: virsh autostart --disable {machine.name}"
         for path in () if machine.processes() else self._nvram_files():
             if not path.exists():
-                send = f"where it runs: svcmgr -s {self.context.svcname} syncnodes --force"
-                yield f"{path} is not here, without which {machine.name} may not boot: {send}"
+                sync_hint = f"where it runs: svcmgr -s {self.context.svcname} syncnodes --force"
+                yield f"{path} is not here, without which {machine.name} may not boot: {sync_hint}"
         has_both = self._xml_copy.exists() and machine.definition.exists() and not machine.processes()
         if has_both and self._xml_copy.read_bytes() != machine.definition.read_bytes():
             yield f"{machine.name} is defined otherwise than where it ran last: virsh define {self._xml_copy}"

@@ -52,7 +52,7 @@ ORDER_LIMIT_S = 60.0
 STOP_GRACE_S = 45  # the grace period of `podman stop`, for a container with a restart policy
 _RUNNING_STATES = ("running", "paused", "stopping")
 _STARTABLE_STATES = ("configured", "created", "initialized", "exited", "stopped")
-_SWITCHES = re.compile(r"-[ditP]+")
+_SHORT_FLAGS = re.compile(r"-[ditP]+")
 _ANONYMOUS_VOLUME = re.compile(r"[0-9a-f]{64}")
 
 
@@ -61,7 +61,7 @@ def run_options(text: str) -> tuple[str, ...]:
     args = split_options(text)
     if any(arg.partition("=")[0] == "--cgroups" for arg in args):
         raise ValueError("option --cgroups: the container is found by its control group")
-    args = [arg.replace("d", "") if _SWITCHES.fullmatch(arg) else arg for arg in args]
+    args = [arg.replace("d", "") if _SHORT_FLAGS.fullmatch(arg) else arg for arg in args]
     return tuple(arg for arg in args if arg not in ("-", "--detach"))
 
 
@@ -85,7 +85,7 @@ class ManagedContainer(ExternallyManaged):
         name: str,
         options: Sequence[str],
         args: Sequence[str],
-        always_recreate: bool,  # each start recreates it
+        always_recreate: bool,  # each start recreates the container
         context: ResourceContext,
     ) -> None:
         self.name = name
@@ -104,64 +104,64 @@ class ManagedContainer(ExternallyManaged):
         if result.status != 0 and "no such container" in result.stderr.lower():
             return {}
         try:
-            info: Mapping[str, Any] = json.loads(result.stdout)[0]
-            if info["Name"] != self.name:
+            inspect_json: Mapping[str, Any] = json.loads(result.stdout)[0]
+            if inspect_json["Name"] != self.name:
                 return {}  # podman also matches a name against the beginning of an id
-            self._id = str(info["Id"])
-            self.restart_warning = _restart_warning(info)
+            self._id = str(inspect_json["Id"])
+            self.restart_warning = _restart_warning(inspect_json)
         except (LookupError, TypeError, ValueError):
             raise ActionError(f"podman does not tell of {self.name}: {result.error_text}") from None
-        return info
+        return inspect_json
 
     def query(self) -> ManagerReply:
         """Return podman's state of the container; without processes it counts as down."""
         try:
-            info = self.inspect()
+            inspect_json = self.inspect()
         except ActionError as error:
             return reply_without_manager(self, str(error))
-        state, is_alive = _state(info), bool(self.processes())
-        if state in _RUNNING_STATES:
-            reason = "" if is_alive else f"podman calls it {state}, and nothing of it runs"
-            reported = ReportedState.UP if is_alive else ReportedState.DOWN
-            return ManagerReply(reported, reason, is_stopping=state == "stopping")
-        if info and is_alive:
+        podman_state, is_alive = _state_of(inspect_json), bool(self.processes())
+        if podman_state in _RUNNING_STATES:
+            reason = "" if is_alive else f"podman calls it {podman_state}, and nothing of it runs"
+            reported_state = ReportedState.UP if is_alive else ReportedState.DOWN
+            return ManagerReply(reported_state, reason, is_stopping=podman_state == "stopping")
+        if inspect_json and is_alive:
             return ManagerReply(ReportedState.UNKNOWN, "podman clears up behind it", is_stopping=True)
-        code = info["State"].get("ExitCode") if info else 0
-        return ManagerReply(ReportedState.DOWN, f"it is {state} ({code})" if code else "")
+        exit_code = inspect_json["State"].get("ExitCode") if inspect_json else 0
+        return ManagerReply(ReportedState.DOWN, f"it is {podman_state} ({exit_code})" if exit_code else "")
 
     def processes(self) -> tuple[Process, ...]:
         """Return the container's processes, including its monitor process."""
-        ids = self._ids()
+        ids = self._container_ids()
         return tuple(entry.process for entry in EngineProcesses("", "", ids).find()) if ids else ()
 
     def order_start(self, limit_s: float) -> None:
         """Start the container; create it first if it is missing, outdated or unusable, or with `rm`."""
-        info = self.inspect()
+        inspect_json = self.inspect()
         reason = "rm = true" if self._always_recreate else ""
-        if info and _state(info) not in _STARTABLE_STATES:
-            reason = f"podman calls it {_state(info)}"
+        if inspect_json and _state_of(inspect_json) not in _STARTABLE_STATES:
+            reason = f"podman calls it {_state_of(inspect_json)}"
             # if its monitor process was killed, the first removal fails and the second one succeeds
             self._context.run(["podman", "rm", "--force", self.name], ORDER_LIMIT_S)
-        elif info and _labels(info).get(LABEL, self._digest) != self._digest:
+        elif inspect_json and _labels_of(inspect_json).get(LABEL, self._digest) != self._digest:
             reason = "its section has changed"
-        if reason or not info:
-            if info:
+        if reason or not inspect_json:
+            if inspect_json:
                 self._context.info(f"{self.name} is replaced: {reason}")
-            label = f"--label={LABEL}={self._digest}"
-            volumes = _kept_volumes(info, (*self._options, *self._args))
-            options, variables = split_env_values(self._options)
-            argv = ("podman", "create", "--replace", label, *volumes, *options, *self._args)
-            run_ok(self._context, argv, limit_s, environment=variables)
+            label_option = f"--label={LABEL}={self._digest}"
+            volumes = _kept_volumes(inspect_json, (*self._options, *self._args))
+            options, env_vars = split_env_values(self._options)
+            argv = ("podman", "create", "--replace", label_option, *volumes, *options, *self._args)
+            run_ok(self._context, argv, limit_s, environment=env_vars)
             self.inspect()
         self.record()
         run_ok(self._context, ("podman", "start", self.name), limit_s)
 
     def order_stop(self) -> None:
         """Send the stop signal; with a restart policy use `podman stop`, which prevents a restart."""
-        info = self.inspect()
-        if _state(info) == "paused":  # a paused container would not get the signal
+        inspect_json = self.inspect()
+        if _state_of(inspect_json) == "paused":  # a paused container would not get the signal
             self._context.run(["podman", "unpause", self.name], ORDER_LIMIT_S)
-        signal = str(info.get("Config", {}).get("StopSignal") or "TERM")
+        signal = str(inspect_json.get("Config", {}).get("StopSignal") or "TERM")
         args = ("stop", "--time", str(STOP_GRACE_S)) if self.restart_warning else ("kill", "--signal", signal)
         result = self._context.run(["podman", *args, self.name], ORDER_LIMIT_S)
         if result.status != 0:
@@ -174,16 +174,16 @@ class ManagedContainer(ExternallyManaged):
             (self._records / self._id).write_text(self.name)
 
     def forget(self) -> None:
-        for each in self._ids():
-            forget_container(self._records, each)
+        for container_id in self._container_ids():
+            forget_container(self._records, container_id)
 
-    def _ids(self) -> frozenset[str]:
+    def _container_ids(self) -> frozenset[str]:
         """Return the container's id, and the earlier ids of its name since the node booted."""
-        ids = {self._id} - {""}
-        for record in self._records.glob("*"):
-            with contextlib.suppress(OSError):  # another action has just removed it
-                ids |= {record.name} if record.read_text() == self.name else set()
-        return frozenset(ids)
+        container_ids = {self._id} - {""}
+        for record_path in self._records.glob("*"):
+            with contextlib.suppress(OSError):  # another action has just removed the record
+                container_ids |= {record_path.name} if record_path.read_text() == self.name else set()
+        return frozenset(container_ids)
 
 
 # By keyword: podman's option, and the help text.
@@ -246,13 +246,13 @@ class PodmanContainer(ExternallyManagedResource):
             candidates=("once", "always"),
         ),
         *(
-            scoped(name, text, kind=Kind.WORD, aliases=("net",) if name == "netns" else ())
-            for name, (_, text) in _OPTIONS.items()
+            scoped(name, help_text, kind=Kind.WORD, aliases=("net",) if name == "netns" else ())
+            for name, (_, help_text) in _OPTIONS.items()
         ),
-        *(scoped(name, text, convert=boolean) for name, text in _SWITCH_OPTIONS.items()),
+        *(scoped(name, help_text, convert=boolean) for name, help_text in _SWITCH_OPTIONS.items()),
         *(
-            argument_list(name, text, convert=variable_list if name == "environment" else mount_list)
-            for name, (_, text) in _LISTS.items()
+            argument_list(name, help_text, convert=variable_list if name == "environment" else mount_list)
+            for name, (_, help_text) in _LISTS.items()
         ),
         CHECK,
         scoped(
@@ -278,25 +278,25 @@ class PodmanContainer(ExternallyManagedResource):
         """Yield the options for `podman create`; of a repeated option the last one counts."""
         options = self.options
         yield from options["run_args"]
-        for key, (option, _) in _OPTIONS.items():
-            if options[key]:
-                yield f"--{option}={self._resolve(options[key])}"
-        for key in _SWITCH_OPTIONS:
-            if options[key] is not None:
-                yield f"--{key}={str(options[key]).lower()}"
-        for key, (option, _) in _LISTS.items():
-            for value in options[key]:
-                name, equals, rest = value.partition("=")
-                yield f"--{option}={name.upper() + equals + rest if option == 'env' else value}"
+        for keyword, (option, _) in _OPTIONS.items():
+            if options[keyword]:
+                yield f"--{option}={self._resolve_rid(options[keyword])}"
+        for keyword in _SWITCH_OPTIONS:
+            if options[keyword] is not None:
+                yield f"--{keyword}={str(options[keyword]).lower()}"
+        for keyword, (option, _) in _LISTS.items():
+            for value in options[keyword]:
+                name, equals, after_equals = value.partition("=")
+                yield f"--{option}={name.upper() + equals + after_equals if option == 'env' else value}"
         yield "--pull=always" if options["image_pull_policy"] == "always" else "--pull=missing"
         yield "--restart=no"
         yield f"--name={self.container_name}"
 
-    def _resolve(self, value: str) -> str:
+    def _resolve_rid(self, value: str) -> str:
         """Replace the id of another podman resource by `container:NAME`; keep any other value."""
-        for other in self.context.service_resources():
-            if other.rid == value and isinstance(other, PodmanContainer):
-                return f"container:{other.container_name}"
+        for sibling in self.context.service_resources():
+            if sibling.rid == value and isinstance(sibling, PodmanContainer):
+                return f"container:{sibling.container_name}"
         return value
 
     def prepare(self) -> None:
@@ -333,27 +333,27 @@ class PodmanContainer(ExternallyManagedResource):
         return tuple(concerns)
 
 
-def _restart_warning(info: Mapping[str, Any]) -> str:
+def _restart_warning(inspect_json: Mapping[str, Any]) -> str:
     """Return a message with the remedy if the container has a restart policy, otherwise ""."""
-    policy = info.get("HostConfig", {}).get("RestartPolicy", {}).get("Name") or "no"
-    if policy == "no":
+    restart_policy = inspect_json.get("HostConfig", {}).get("RestartPolicy", {}).get("Name") or "no"
+    if restart_policy == "no":
         return ""
-    name = info.get("Name")
+    name = inspect_json.get("Name")
     remedy = f"podman update --restart=no {name}, or before podman 5.1: podman rm --force {name}"
-    return f"podman itself starts {name} again (--restart={policy}): {remedy}"
+    return f"podman itself starts {name} again (--restart={restart_policy}): {remedy}"
 
 
-def _state(info: Mapping[str, Any]) -> str:
-    return str(info["State"]["Status"]) if info else ""
+def _state_of(inspect_json: Mapping[str, Any]) -> str:
+    return str(inspect_json["State"]["Status"]) if inspect_json else ""
 
 
-def _labels(info: Mapping[str, Any]) -> Mapping[str, str]:
-    return info.get("Config", {}).get("Labels") or {}
+def _labels_of(inspect_json: Mapping[str, Any]) -> Mapping[str, str]:
+    return inspect_json.get("Config", {}).get("Labels") or {}
 
 
-def _kept_volumes(info: Mapping[str, Any], args: Sequence[str]) -> Iterator[str]:
+def _kept_volumes(inspect_json: Mapping[str, Any], args: Sequence[str]) -> Iterator[str]:
     """Yield `--volume` options that keep the container's anonymous volumes, which may hold data."""
-    for each in info.get("Mounts") or ():
-        path = str(each.get("Destination"))
-        if _ANONYMOUS_VOLUME.fullmatch(str(each.get("Name"))) and not any(path in arg for arg in args):
-            yield f"--volume={each['Name']}:{path}"
+    for mount in inspect_json.get("Mounts") or ():
+        path = str(mount.get("Destination"))
+        if _ANONYMOUS_VOLUME.fullmatch(str(mount.get("Name"))) and not any(path in arg for arg in args):
+            yield f"--volume={mount['Name']}:{path}"

@@ -87,8 +87,8 @@ class DrbdStatus(NamedTuple):
         """Return why the service cannot start from this node's copy; "" if it can."""
         for volume in self.volumes:
             if volume.disk != UP_TO_DATE:
-                problem = _DISK_PROBLEMS.get(volume.disk, f"its disk here is {volume.disk}")
-                return f"{problem} ({self.resync_text})" if self.resync_text else problem
+                problem_text = _DISK_PROBLEMS.get(volume.disk, f"its disk here is {volume.disk}")
+                return f"{problem_text} ({self.resync_text})" if self.resync_text else problem_text
         if not self.volumes:
             return "it has no disk here"
         if self.is_split:
@@ -96,28 +96,28 @@ class DrbdStatus(NamedTuple):
         return ""
 
 
-def _fraction(part: str, total: str) -> Optional[float]:
-    is_valid = part.isdecimal() and total.isdecimal() and int(total) > 0
-    return int(part) / int(total) if is_valid else None
+def _fraction(part_text: str, total_text: str) -> Optional[float]:
+    is_valid = part_text.isdecimal() and total_text.isdecimal() and int(total_text) > 0
+    return int(part_text) / int(total_text) if is_valid else None
 
 
 def parse(text: str) -> Optional[DrbdStatus]:
     """Parse the output of `drbdsetup events2` for one resource; None if it shows no resource."""
-    objects: dict[str, list[dict[str, str]]] = {}
+    objects_by_type: dict[str, list[dict[str, str]]] = {}
     for line in text.splitlines():
         fields = line.split()
         if len(fields) > 2 and fields[0] == "exists":
-            pairs = (word.partition(":") for word in fields[2:])
-            objects.setdefault(fields[1], []).append({name: value for name, _, value in pairs})
-    if "resource" not in objects:
+            key_values = (word.partition(":") for word in fields[2:])
+            objects_by_type.setdefault(fields[1], []).append({name: value for name, _, value in key_values})
+    if "resource" not in objects_by_type:
         return None
-    peer_devices = {each.get("volume", ""): each for each in objects.get("peer-device", [])}
+    peer_devices = {fields.get("volume", ""): fields for fields in objects_by_type.get("peer-device", [])}
     volumes = []
-    for device in objects.get("device", []):
+    for device in objects_by_type.get("device", []):
         peer = peer_devices.get(device.get("volume", ""), {})
         disks = device.get("disk", "unknown"), peer.get("peer-disk", DISK_UNKNOWN)
-        unsynced = _fraction(peer.get("out-of-sync", ""), device.get("size", ""))
-        volumes.append(Volume(*disks, peer.get("replication", ""), unsynced))
-    resource = objects["resource"][0]
-    connection = objects.get("connection", [{}])[0].get("connection", "")
+        unsynced_fraction = _fraction(peer.get("out-of-sync", ""), device.get("size", ""))
+        volumes.append(Volume(*disks, peer.get("replication", ""), unsynced_fraction))
+    resource = objects_by_type["resource"][0]
+    connection = objects_by_type.get("connection", [{}])[0].get("connection", "")
     return DrbdStatus(resource.get("name", ""), resource.get("role", ""), connection, tuple(volumes))

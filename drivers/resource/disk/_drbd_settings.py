@@ -11,7 +11,7 @@ from typing import Collection, Iterator, Mapping, Sequence
 
 from opensvc_hb.linux.managers.systemd_unit import parse_units
 
-HANDLER = "hbmgr replica"
+FENCE_HANDLER = "hbmgr replica"
 _DEFAULTS: Mapping[str, str] = {
     "protocol": "C",
     "fencing": "dont-care",
@@ -23,14 +23,14 @@ _DEFAULTS: Mapping[str, str] = {
     "auto-promote": "",
     "ping-int": "10",
 }
-_HOST = re.compile(r"^\s*on\s+\"?([^\s\"{]+)\"?\s*{", re.MULTILINE)
+_ON_HOST = re.compile(r"^\s*on\s+\"?([^\s\"{]+)\"?\s*{", re.MULTILINE)
 
 
-def parse_dump(dump: str) -> Mapping[str, str]:
+def parse_dump(config_dump: str) -> Mapping[str, str]:
     """Parse `drbdadm dump` for the settings that matter; a setting without a value is `yes`."""
     settings = dict(_DEFAULTS)
     for name in _DEFAULTS:
-        match = re.search(rf"^\s*{re.escape(name)}(?:\s+\"?([^;\"]*)\"?)?\s*;", dump, re.MULTILINE)
+        match = re.search(rf"^\s*{re.escape(name)}(?:\s+\"?([^;\"]*)\"?)?\s*;", config_dump, re.MULTILINE)
         if match is not None:
             settings[name] = (match.group(1) or "yes").strip()
     return settings
@@ -45,11 +45,11 @@ def unit_problems(name: str, output: str) -> Iterator[tuple[str, bool]]:
     """Yield problems with DRBD's units at boot or shutdown, each with whether it prevents a start."""
     units = parse_units(output)
     all_unit, target, promote_unit = "drbd.service", f"drbd@{name}.target", f"drbd-promote@{name}.service"
-    enabled = [unit for unit in units if units[unit].get("UnitFileState", "").startswith("enabled")]
-    if all_unit in enabled:
+    enabled_units = [unit for unit in units if units[unit].get("UnitFileState", "").startswith("enabled")]
+    if all_unit in enabled_units:
         risk = "a boot waits until the other node is there, and a halt takes the disk away from the service"
         yield f"{all_unit} is enabled: {risk}: systemctl disable {all_unit}; systemctl enable {target}", False
-    elif units.get(target, {}).get("UnitFileState") and target not in enabled:
+    elif units.get(target, {}).get("UnitFileState") and target not in enabled_units:
         yield f"after a boot the copies are apart until the daemon runs: systemctl enable {target}", False
     properties = units.get(promote_unit, {})
     wanted_by = f"{properties.get('WantedBy', '')} {properties.get('RequiredBy', '')}".split()
@@ -58,29 +58,29 @@ def unit_problems(name: str, output: str) -> Iterator[tuple[str, bool]]:
         yield f"{wanted_by[0]} starts {promote_unit}: {risk}: systemctl disable {promote_unit}", True
 
 
-def config_problems(name: str, dump: str, nodes: Collection[str]) -> Iterator[tuple[str, bool]]:
+def config_problems(name: str, config_dump: str, nodes: Collection[str]) -> Iterator[tuple[str, bool]]:
     """Yield the bad settings in `drbdadm dump`, each with whether it prevents a start."""
-    conf, where = parse_dump(dump), f"/etc/drbd.d/{name}.res"
+    conf, where = parse_dump(config_dump), f"/etc/drbd.d/{name}.res"
     if conf["protocol"] != "C":
         yield f"{where}: protocol {conf['protocol']} loses what was written last: net {{ protocol C; }}", True
     if conf["fencing"] != "resource-and-stonith":
-        problem = f"fencing {conf['fencing']} lets both nodes write when they lose each other"
-        yield f"{where}: {problem}: fencing resource-and-stonith; in disk, with DRBD 9 in net", True
-    if HANDLER not in conf["fence-peer"]:
-        problem = "nobody tells DRBD whether the other node is gone, so that writes wait for ever"
-        yield f'{where}: {problem}: handlers {{ fence-peer "/usr/bin/hbmgr replica fence-peer"; }}', True
+        problem_text = f"fencing {conf['fencing']} lets both nodes write when they lose each other"
+        yield f"{where}: {problem_text}: fencing resource-and-stonith; in disk, with DRBD 9 in net", True
+    if FENCE_HANDLER not in conf["fence-peer"]:
+        problem_text = "nobody tells DRBD whether the other node is gone, so that writes wait for ever"
+        yield f'{where}: {problem_text}: handlers {{ fence-peer "/usr/bin/hbmgr replica fence-peer"; }}', True
     for key in ("after-sb-0pri", "after-sb-1pri", "after-sb-2pri"):
         if conf[key] != "disconnect":
             yield f"{where}: {key} {conf[key]} may throw away what one node has: leave it out", True
     if conf["allow-two-primaries"] != "no":
         yield f"{where}: allow-two-primaries lets both nodes write: leave it out", True
-    hosts = _HOST.findall(dump)
+    hosts = _ON_HOST.findall(config_dump)
     unknown_hosts = [host for host in hosts if host.lower() not in nodes]
     if unknown_hosts:
         yield f"{where}: {' and '.join(unknown_hosts)} is no node of the service ({', '.join(nodes)})", False
     if conf["auto-promote"] == "yes":
-        problem = "opening the device is enough to get it (auto-promote)"
-        yield f"{where}: {problem}: options {{ auto-promote no; }}", False
+        problem_text = "opening the device is enough to get it (auto-promote)"
+        yield f"{where}: {problem_text}: options {{ auto-promote no; }}", False
     if conf["ping-int"].isdecimal() and int(conf["ping-int"]) > 1:
-        problem = "writes wait for ten seconds when the other node dies, and for one with"
-        yield f"{where}: {problem} net {{ ping-int 1; timeout 9; }}", False
+        problem_text = "writes wait for ten seconds when the other node dies, and for one with"
+        yield f"{where}: {problem_text} net {{ ping-int 1; timeout 9; }}", False

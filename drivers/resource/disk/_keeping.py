@@ -29,10 +29,10 @@ class ReservationPoller:
     """The disks of one resource."""
 
     def __init__(
-        self, key: int, others: Mapping[int, str], owner: Callable[[int], str], was_held: bool, read: Read
+        self, key: int, peer_keys: Mapping[int, str], owner: Callable[[int], str], was_held: bool, read: Read
     ) -> None:
         self._key = key
-        self._others = others  # the names of other nodes by their keys, where known
+        self._others = peer_keys  # the names of other nodes by their keys, where known
         self._owner = owner
         # True if we had reserved the disks before the first poll; otherwise another node's disk was never
         # ours
@@ -47,45 +47,45 @@ class ReservationPoller:
 
     def poll(self, disks: Sequence[ScsiDisk]) -> Poll:
         """Poll each disk by its first answering path; return the worst finding."""
-        return _worst(self._poll(disk, self._check_ours) for disk in disks)
+        return _worst_poll(self._poll_disk(disk, self._check_ours) for disk in disks)
 
     def poll_other_holders(self, disks: Sequence[ScsiDisk]) -> Poll:
-        return _worst(self._poll(disk, self._check_others) for disk in disks)
+        return _worst_poll(self._poll_disk(disk, self._check_others) for disk in disks)
 
-    def _check_others(self, disk: ScsiDisk, info: DiskState) -> Poll:
-        others = [key for key in (*info.keys, info.holder) if key not in (None, self._key)]
-        return Poll(bool(others), f"{disk.device} is another node's" if others else "")
+    def _check_others(self, disk: ScsiDisk, disk_state: DiskState) -> Poll:
+        foreign_keys = [key for key in (*disk_state.keys, disk_state.holder) if key not in (None, self._key)]
+        return Poll(bool(foreign_keys), f"{disk.device} is another node's" if foreign_keys else "")
 
-    def _poll(self, disk: ScsiDisk, check: Callable[[ScsiDisk, DiskState], Poll]) -> Poll:
+    def _poll_disk(self, disk: ScsiDisk, check_disk: Callable[[ScsiDisk, DiskState], Poll]) -> Poll:
         problems = []
         for path in disk.paths:
             try:
-                return check(disk, self._read(path))
+                return check_disk(disk, self._read(path))
             except OSError as error:
                 problems.append(f"{path} does not answer: {error.strerror or error}")
         return Poll(False, "; ".join(problems) or f"{disk.device} has no path")
 
-    def _check_ours(self, disk: ScsiDisk, info: DiskState) -> Poll:
-        previous = self._generations.get(disk.name)
-        if self._key in info.keys:
-            self._generations[disk.name] = info.generation
+    def _check_ours(self, disk: ScsiDisk, disk_state: DiskState) -> Poll:
+        last_seen = self._generations.get(disk.name)
+        if self._key in disk_state.keys:
+            self._generations[disk.name] = disk_state.generation
             self._has_seen_key = True
-            if info.holder == self._key:
+            if disk_state.holder == self._key:
                 return Poll(False, "")
-            holder = "nobody" if info.holder is None else self._owner(info.holder)
-            return Poll(False, f"{disk.device} is reserved by {holder}")
-        if previous is None and not self._was_reserved:
+            holder_name = "nobody" if disk_state.holder is None else self._owner(disk_state.holder)
+            return Poll(False, f"{disk.device} is reserved by {holder_name}")
+        if last_seen is None and not self._was_reserved:
             return Poll(False, "")
-        if info.holder is not None:
-            was_ours = previous is not None or (self._was_reserved and self._has_seen_key)
-            is_taken = was_ours or info.holder in self._others
-            return Poll(is_taken, f"{disk.device} is reserved by {self._owner(info.holder)}")
-        if previous is not None and info.generation > previous + OWN_CHANGES * len(disk.paths):
+        if disk_state.holder is not None:
+            was_ours = last_seen is not None or (self._was_reserved and self._has_seen_key)
+            is_taken = was_ours or disk_state.holder in self._others
+            return Poll(is_taken, f"{disk.device} is reserved by {self._owner(disk_state.holder)}")
+        if last_seen is not None and disk_state.generation > last_seen + OWN_CHANGES * len(disk.paths):
             return Poll(True, f"{disk.device} was another node's meanwhile")
         return Poll(
             False, f"{disk.device} has no reservation of this node any more: stop and start the service"
         )
 
 
-def _worst(results: Iterable[Poll]) -> Poll:
-    return max(results, key=lambda res: (res.is_taken, bool(res.problem)), default=Poll(False, ""))
+def _worst_poll(polls: Iterable[Poll]) -> Poll:
+    return max(polls, key=lambda poll: (poll.is_taken, bool(poll.problem)), default=Poll(False, ""))

@@ -33,7 +33,7 @@ REPORT_SETTINGS = (
 ALL_DEVICES = "devices { use_devicesfile=0 }"
 # Relative to a systemd folder. If LVM has this generator, it activates at boot what events would have
 # activated.
-GENERATOR = "system-generators/lvm2-activation-generator"
+LVM_GENERATOR = "system-generators/lvm2-activation-generator"
 
 Row = Mapping[str, str]
 
@@ -55,7 +55,7 @@ class VolumeGroup:
     tags: tuple[str, ...]  # without the `@`, as LVM stores them
     missing_count: int  # the number of missing physical volumes
     is_exported: bool
-    autoactivates: bool  # its autoactivation property: activated at boot, or when its disks appear
+    autoactivates: bool  # the VG is activated at boot, or when its disks appear
     has_auto_flag: bool  # this LVM has the autoactivation property (since 2.03.12)
     volumes: tuple[LogicalVolume, ...]
 
@@ -69,11 +69,11 @@ class VolumeGroup:
         return not self.is_exported and (not self.volumes or bool(self.active))
 
 
-def parse_report(text: str, kind: str) -> tuple[Row, ...]:
+def parse_report(text: str, report_type: str) -> tuple[Row, ...]:
     """Return the rows of one kind (`vg`, `lv`, `pv`) of a JSON report; raises ValueError."""
     try:
-        report: Any = json.loads(text)
-        rows = [row for part in report["report"] for row in part.get(kind, ())]
+        report_json: Any = json.loads(text)
+        rows = [row for section in report_json["report"] for row in section.get(report_type, ())]
         return tuple({str(name): str(value) for name, value in row.items()} for row in rows)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
         raise ValueError("not a report of LVM in JSON") from None
@@ -93,17 +93,17 @@ def volume_group(context: ResourceContext, name: str) -> Optional[VolumeGroup]:
     return parse_group(groups[0], rows)
 
 
-def parse_group(group: Row, volumes: Sequence[Row]) -> VolumeGroup:
+def parse_group(group_row: Row, volumes: Sequence[Row]) -> VolumeGroup:
     """Build a volume group from its row of `vgs -o vg_all` and its rows of `lvs`."""
-    missing = group.get("vg_missing_pv_count", "0")
+    missing_pvs = group_row.get("vg_missing_pv_count", "0")
     return VolumeGroup(
-        name=group.get("vg_name", ""),
-        tags=tuple(tag for tag in group.get("vg_tags", "").split(LIST_SEPARATOR) if tag),
-        missing_count=int(missing) if missing.isdecimal() else 0,
-        is_exported=bool(group.get("vg_exported")),
+        name=group_row.get("vg_name", ""),
+        tags=tuple(tag for tag in group_row.get("vg_tags", "").split(LIST_SEPARATOR) if tag),
+        missing_count=int(missing_pvs) if missing_pvs.isdecimal() else 0,
+        is_exported=bool(group_row.get("vg_exported")),
         # an LVM that has no such property activates every group
-        autoactivates=group.get("vg_autoactivation", "enabled") == "enabled",
-        has_auto_flag="vg_autoactivation" in group,
+        autoactivates=group_row.get("vg_autoactivation", "enabled") == "enabled",
+        has_auto_flag="vg_autoactivation" in group_row,
         volumes=tuple(
             LogicalVolume(row.get("lv_name", ""), row.get("lv_path", ""), _is_active(row)) for row in volumes
         ),
@@ -119,8 +119,8 @@ def disks_of_group(context: ResourceContext, name: str, extra_settings: str = ""
 def hidden_disks(context: ResourceContext, name: str) -> tuple[str, ...]:
     """Return the disks of a group that LVM ignores because they are not in its devices file."""
     try:
-        visible = disks_of_group(context, name)
-        return tuple(disk for disk in disks_of_group(context, name, ALL_DEVICES) if disk not in visible)
+        visible_pvs = disks_of_group(context, name)
+        return tuple(disk for disk in disks_of_group(context, name, ALL_DEVICES) if disk not in visible_pvs)
     except ActionError:
         return ()  # only a hint; the previous query has reported the error
 
@@ -129,10 +129,10 @@ def scanned_disks(context: ResourceContext) -> tuple[str, ...]:
     return tuple(row.get("pv_name", "") for row in _report(context, "pvs", ["-a", "-o", "pv_name"], "pv"))
 
 
-def volume_of(mapped: str) -> str:
+def volume_of(mapper_name: str) -> str:
     """Return `group/volume` for a device-mapper name, ignoring a suffix as in `data-web-real`."""
-    parts = re.findall(r"(?:[^-]|--)+", mapped)
-    return "/".join(part.replace("--", "-") for part in parts[:2])
+    name_parts = re.findall(r"(?:[^-]|--)+", mapper_name)
+    return "/".join(part.replace("--", "-") for part in name_parts[:2])
 
 
 def active_devices(name: str, sys_path: Path) -> tuple[str, ...]:
@@ -146,13 +146,13 @@ def lvm_settings(context: ResourceContext) -> dict[str, str]:
     argv = ["lvmconfig", "--config", REPORT_SETTINGS, "--type", "full", "activation", "global"]
     result = context.run(argv, REPORT_TIMEOUT_S)
     if result.status != 0:
-        raise ActionError(_reason(result))
+        raise ActionError(_failure_reason(result))
     return parse_settings(result.stdout)
 
 
 def parse_settings(text: str) -> dict[str, str]:
-    pairs = (line.strip().partition("=") for line in text.splitlines())
-    return {name: value for name, separator, value in pairs if separator}
+    key_values = (line.strip().partition("=") for line in text.splitlines())
+    return {name: value for name, separator, value in key_values if separator}
 
 
 def boot_warning(group: VolumeGroup, settings: Mapping[str, str], node: str, has_generator: bool) -> str:
@@ -169,8 +169,8 @@ def boot_warning(group: VolumeGroup, settings: Mapping[str, str], node: str, has
         items = list_setting(settings, name)
         if items is None:
             continue
-        by_name = any(item.partition("/")[0] == group.name for item in items)
-        if not by_name and not any(item.startswith("@") and item[1:] in foreign_tags for item in items):
+        by_name = any(entry.partition("/")[0] == group.name for entry in items)
+        if not by_name and not any(entry.startswith("@") and entry[1:] in foreign_tags for entry in items):
             return ""
     by_property = f"run vgchange --setautoactivation n {group.name}, or " if group.has_auto_flag else ""
     return (
@@ -181,18 +181,18 @@ def boot_warning(group: VolumeGroup, settings: Mapping[str, str], node: str, has
 
 def volume_list_warning(group: VolumeGroup, settings: Mapping[str, str], node: str) -> str:
     """Return a warning if `volume_list` forbids activating the group here; `@*` means this node's tag."""
-    items = list_setting(settings, "volume_list")
-    if items is None or {f"@{node}", "@*"}.intersection(items):
+    list_entries = list_setting(settings, "volume_list")
+    if list_entries is None or {f"@{node}", "@*"}.intersection(list_entries):
         return ""
-    if any(item.partition("/")[0] == group.name for item in items):
+    if any(entry.partition("/")[0] == group.name for entry in list_entries):
         return ""
     return f'volume_list in lvm.conf lets no volume of {group.name} be activated here: add "@{node}" to it'
 
 
 def list_setting(settings: Mapping[str, str], name: str) -> Optional[tuple[str, ...]]:
     """Return the items of a list setting; None if it is not set."""
-    text = settings.get(name)
-    return None if text is None else tuple(re.findall(r'"((?:[^"\\]|\\.)*)"', text))
+    setting_text = settings.get(name)
+    return None if setting_text is None else tuple(re.findall(r'"((?:[^"\\]|\\.)*)"', setting_text))
 
 
 def _report(
@@ -204,9 +204,9 @@ def _report(
     try:
         rows = parse_report(result.stdout, kind)
     except ValueError as error:
-        raise ActionError(_reason(result) if result.status else f"{tool}: {error}") from None
+        raise ActionError(_failure_reason(result) if result.status else f"{tool}: {error}") from None
     if result.status != 0 and not (result.status == ABSENT_STATUS and _reports_not_found(result, rows)):
-        raise ActionError(_reason(result))
+        raise ActionError(_failure_reason(result))
     return rows
 
 
@@ -215,18 +215,18 @@ def _reports_not_found(result: CommandResult, rows: Sequence[Row]) -> bool:
     return not rows and re.search(r'Volume group ".*" not found', result.stderr) is not None
 
 
-def _reason(result: CommandResult) -> str:
-    stripped = (line.strip() for line in result.stderr.splitlines())
-    lines: list[str] = [line for line in dict.fromkeys(stripped) if line]
+def _failure_reason(result: CommandResult) -> str:
+    stderr_lines = (line.strip() for line in result.stderr.splitlines())
+    lines: list[str] = [line for line in dict.fromkeys(stderr_lines) if line]
     errors = [line for line in lines if not line.startswith("WARNING:")] or lines
-    text = " ".join(errors) or f"exit status {result.status}"
+    error_text = " ".join(errors) or f"exit status {result.status}"
     # a group with a system ID is tied to one host, and cannot move
-    remedy = " Run vgchange --systemid '' on the host that owns it." if " system ID " in text else ""
-    return f"{result.argv[0]}: {text}{remedy}"
+    remedy = " Run vgchange --systemid '' on the host that owns it." if " system ID " in error_text else ""
+    return f"{result.argv[0]}: {error_text}{remedy}"
 
 
 def _is_active(row: Row) -> bool:
     """Tell whether a volume is active, by `lv_active` or, if that is "unknown", by its attributes."""
-    active = row.get("lv_active", "")
-    attributes = row.get("lv_attr", "")
-    return active.startswith("active") or (len(attributes) > 4 and attributes[4] not in "-hX")
+    lv_active = row.get("lv_active", "")
+    lv_attr = row.get("lv_attr", "")
+    return lv_active.startswith("active") or (len(lv_attr) > 4 and lv_attr[4] not in "-hX")

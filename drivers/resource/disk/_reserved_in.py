@@ -15,11 +15,11 @@ from typing import Callable, Optional
 
 SG_IO = 0x2285
 FROM_DEVICE = -3
-OPERATION = 0x5E
+RESERVE_IN_OPCODE = 0x5E
 READ_KEYS, READ_RESERVATION = 0, 1
 REPLY_BYTES = 8192
 SENSE_BYTES = 64
-GOOD, CHECK_CONDITION = 0x00, 0x02
+STATUS_GOOD, CHECK_CONDITION = 0x00, 0x02
 UNIT_ATTENTION = 6
 TRIES = 5  # a disk reports each unit attention once, and two replies may be of different generations
 LIMIT_S = 5.0
@@ -66,48 +66,48 @@ class DiskState:
 
 
 def reserve_in(device: str, service_action: int) -> bytes:
-    reply = ctypes.create_string_buffer(REPLY_BYTES)
-    sense = ctypes.create_string_buffer(SENSE_BYTES)
-    cdb = struct.pack(">BB5xHB", OPERATION, service_action, REPLY_BYTES, 0)
+    reply_buffer = ctypes.create_string_buffer(REPLY_BYTES)
+    sense_data = ctypes.create_string_buffer(SENSE_BYTES)
+    cdb = struct.pack(">BB5xHB", RESERVE_IN_OPCODE, service_action, REPLY_BYTES, 0)
     command = ctypes.create_string_buffer(cdb, len(cdb))
-    descriptor = os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+    device_fd = os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
         for _ in range(TRIES):
-            header = SgIo(
+            sg_io_header = SgIo(
                 interface_id=ord("S"),
                 direction=FROM_DEVICE,
                 command_bytes=len(cdb),
                 sense_bytes=SENSE_BYTES,
                 answer_bytes=REPLY_BYTES,
-                answer=ctypes.addressof(reply),
+                answer=ctypes.addressof(reply_buffer),
                 command=ctypes.addressof(command),
-                sense=ctypes.addressof(sense),
+                sense=ctypes.addressof(sense_data),
                 limit_ms=int(LIMIT_S * 1000),
             )
-            fcntl.ioctl(descriptor, SG_IO, header)
-            if header.status == GOOD and not header.host_status:
-                return reply.raw
-            if header.status != CHECK_CONDITION or _sense_key(sense.raw) != UNIT_ATTENTION:
+            fcntl.ioctl(device_fd, SG_IO, sg_io_header)
+            if sg_io_header.status == STATUS_GOOD and not sg_io_header.host_status:
+                return reply_buffer.raw
+            if sg_io_header.status != CHECK_CONDITION or _sense_key(sense_data.raw) != UNIT_ATTENTION:
                 break
     finally:
-        os.close(descriptor)
-    raise OSError(f"status {header.status:#x}, host {header.host_status:#x}")
+        os.close(device_fd)
+    raise OSError(f"status {sg_io_header.status:#x}, host {sg_io_header.host_status:#x}")
 
 
-def _sense_key(sense: bytes) -> int:
-    return (sense[1] if sense[0] & 0x7F >= 0x72 else sense[2]) & 0x0F
+def _sense_key(sense_data: bytes) -> int:
+    return (sense_data[1] if sense_data[0] & 0x7F >= 0x72 else sense_data[2]) & 0x0F
 
 
-def read_reservation(device: str, send: ReserveIn = reserve_in) -> DiskState:
+def read_reservation(device: str, send_command: ReserveIn = reserve_in) -> DiskState:
     """Read a disk's keys and holder, both of the same generation; raises OSError."""
     for _ in range(TRIES):
-        keys_reply, holder_reply = send(device, READ_KEYS), send(device, READ_RESERVATION)
+        keys_reply, holder_reply = send_command(device, READ_KEYS), send_command(device, READ_RESERVATION)
         generation, keys_bytes = struct.unpack_from(">II", keys_reply)
         second_generation, reservation_bytes = struct.unpack_from(">II", holder_reply)
         if second_generation != generation:
             continue
-        count = min(keys_bytes, len(keys_reply) - 8) // 8
-        keys = struct.unpack_from(f">{count}Q", keys_reply, 8)
-        holder = struct.unpack_from(">Q", holder_reply, 8)[0] if reservation_bytes >= 8 else None
-        return DiskState(generation, keys, holder)
+        key_count = min(keys_bytes, len(keys_reply) - 8) // 8
+        keys = struct.unpack_from(f">{key_count}Q", keys_reply, 8)
+        holder_key = struct.unpack_from(">Q", holder_reply, 8)[0] if reservation_bytes >= 8 else None
+        return DiskState(generation, keys, holder_key)
     raise OSError("its registrations change all the time")

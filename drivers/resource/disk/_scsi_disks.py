@@ -21,8 +21,8 @@ MULTIPATH_PREFIX = "mpath-"  # the prefix of a multipath device's uuid
 class ScsiDisk:
     """A disk that takes reservations."""
 
-    device: str  # its device node, such as /dev/sda or /dev/mapper/mpatha
-    name: str  # its kernel name: sda, dm-3
+    device: str  # the disk's device node, such as /dev/sda or /dev/mapper/mpatha
+    name: str  # the disk's kernel name: sda, dm-3
     paths: tuple[str, ...]  # the device nodes of its paths; for a plain disk only its own
     is_multipath: bool = False
 
@@ -37,34 +37,34 @@ class FoundDisks:
 
 def disks_below(devices: Iterable[str], sys_path: Path) -> FoundDisks:
     disks: set[ScsiDisk] = set()
-    unsupported: set[str] = set()
-    pending = [os.path.basename(os.path.realpath(device)) for device in devices]  # noqa: PTH119 - a name
-    for name, folder in _visit_devices(pending, sys_path):
+    non_scsi: set[str] = set()
+    to_visit = [os.path.basename(os.path.realpath(device)) for device in devices]  # noqa: PTH119 - a name
+    for name, folder in _visit_devices(to_visit, sys_path):
         uuid = text_of(folder / "dm/uuid")
         if (folder / "partition").exists():
-            pending.append(folder.parent.name)
+            to_visit.append(folder.parent.name)
         elif uuid.startswith(MULTIPATH_PREFIX):
             paths = tuple(f"/dev/{slave}" for slave in sorted(names_in(folder / "slaves")))
             disks.add(ScsiDisk(f"/dev/mapper/{text_of(folder / 'dm/name')}", name, paths, is_multipath=True))
         elif names_in(folder / "slaves"):
-            pending.extend(names_in(folder / "slaves"))
-        elif (bus := _bus(folder)) == "scsi":
+            to_visit.extend(names_in(folder / "slaves"))
+        elif (bus := _bus_of(folder)) == "scsi":
             disks.add(ScsiDisk(f"/dev/{name}", name, (f"/dev/{name}",)))
         else:
-            unsupported.add(f"/dev/{name} ({bus})" if bus else f"/dev/{name}")
-    return FoundDisks(tuple(sorted(disks, key=lambda disk: disk.device)), tuple(sorted(unsupported)))
+            non_scsi.add(f"/dev/{name} ({bus})" if bus else f"/dev/{name}")
+    return FoundDisks(tuple(sorted(disks, key=lambda disk: disk.device)), tuple(sorted(non_scsi)))
 
 
 def claimed_above(disk: ScsiDisk, sys_path: Path, is_claimed: Callable[[str], bool]) -> tuple[str, ...]:
     """Return the topmost devices above a disk that are in use, by a mount or an exclusive open."""
-    pending = [disk.name]
-    claimed: list[str] = []
-    for name, folder in _visit_devices(pending, sys_path):
-        above = [*names_in(folder / "holders"), *_partitions(folder)]
-        pending.extend(above)
-        if not above and is_claimed(f"/dev/{name}"):
-            claimed.append(text_of(folder / "dm/name") or name)
-    return tuple(sorted(claimed))
+    to_visit = [disk.name]
+    claimed_devices: list[str] = []
+    for name, folder in _visit_devices(to_visit, sys_path):
+        upper_devices = [*names_in(folder / "holders"), *_partitions_of(folder)]
+        to_visit.extend(upper_devices)
+        if not upper_devices and is_claimed(f"/dev/{name}"):
+            claimed_devices.append(text_of(folder / "dm/name") or name)
+    return tuple(sorted(claimed_devices))
 
 
 def is_claimed(device: str) -> bool:
@@ -76,22 +76,22 @@ def is_claimed(device: str) -> bool:
     return False
 
 
-def _visit_devices(pending: list[str], sys_path: Path) -> Iterator[tuple[str, Path]]:
+def _visit_devices(to_visit: list[str], sys_path: Path) -> Iterator[tuple[str, Path]]:
     """Yield the name and the sysfs folder of each waiting device that exists; the caller may add more."""
-    seen: set[str] = set()
-    while pending:
-        name = pending.pop()
-        link = sys_path / "class/block" / name
-        if name and name not in seen and link.exists():
-            seen.add(name)
-            yield name, link.resolve()
+    seen_names: set[str] = set()
+    while to_visit:
+        name = to_visit.pop()
+        sysfs_link = sys_path / "class/block" / name
+        if name and name not in seen_names and sysfs_link.exists():
+            seen_names.add(name)
+            yield name, sysfs_link.resolve()
 
 
-def _bus(folder: Path) -> str:
+def _bus_of(folder: Path) -> str:
     """Return the kind of hardware, such as `scsi`, `virtio`, `nvme`; "" for none (a loop device)."""
     subsystem = folder / "device/subsystem"
     return subsystem.resolve().name if subsystem.exists() else ""
 
 
-def _partitions(folder: Path) -> list[str]:
+def _partitions_of(folder: Path) -> list[str]:
     return sorted(path.parent.name for path in folder.glob("*/partition"))

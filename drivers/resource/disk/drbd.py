@@ -26,7 +26,7 @@ from opensvc_hb.agent.resource import (
 from opensvc_hb.linux.tracking.holdings import drbd_primaries
 
 from .._commands import run_logged
-from .._keywords import matching, required_word
+from .._keywords import regex_converter, required_word
 from .._needs import is_installed
 from ._drbd import QUERY_TIMEOUT_S, UP_TO_DATE, DrbdStatus, parse
 from ._drbd_settings import config_problems, unit_problems, units_argv
@@ -41,7 +41,7 @@ TAKE_UP_AGAIN_S = 30.0  # retry interval, for a boot in which the backing disk c
 DEMOTE_ATTEMPTS = 5
 NO_DATA = 17  # `drbdadm primary` found no up-to-date copy: a retry is useless
 _PROVISION_KEYS = ("disk", "addr", "port", "network", "max_peers")
-resource_name = matching(r"[A-Za-z0-9_][A-Za-z0-9_.-]*", "is not the name of a DRBD resource")
+resource_name = regex_converter(r"[A-Za-z0-9_][A-Za-z0-9_.-]*", "is not the name of a DRBD resource")
 
 
 class DiskDrbd(Resource):
@@ -81,29 +81,29 @@ class DiskDrbd(Resource):
 
     def status(self) -> Status:
         try:
-            state = self.look()
+            drbd_status = self.look()
         except ActionError as error:
             return self.report(Status.WARN, str(error))
-        if state is None:
+        if drbd_status is None:
             return self.report(Status.DOWN, self.absent)
-        problem = state.lacks() or state.resync_text
-        if not problem and not state.is_connected:
-            problem = "not replicated: the other node is not connected"
-            if state.is_primary and state.is_cut:
-                problem += ", and writes wait until it is known to be gone"
-        if problem:
-            self.say(problem)
-        if not state.is_primary:
+        problem_text = drbd_status.lacks() or drbd_status.resync_text
+        if not problem_text and not drbd_status.is_connected:
+            problem_text = "not replicated: the other node is not connected"
+            if drbd_status.is_primary and drbd_status.is_cut:
+                problem_text += ", and writes wait until it is known to be gone"
+        if problem_text:
+            self.say(problem_text)
+        if not drbd_status.is_primary:
             return Status.DOWN
-        return Status.WARN if problem else Status.UP
+        return Status.WARN if problem_text else Status.UP
 
     def holds(self) -> tuple[Holding, ...]:
         return (Holding(HoldingKind.REPLICATED_DISK, self.name),)
 
     def held(self) -> tuple[str, ...]:
         """Return the disk's name while it is primary; this works even while writes are suspended."""
-        names = drbd_primaries(f"{self.top}sys", f"{self.top}dev")
-        return (f"replicated disk {self.name}",) if names is None or self.name in names else ()
+        primaries = drbd_primaries(f"{self.top}sys", f"{self.top}dev")
+        return (f"replicated disk {self.name}",) if primaries is None or self.name in primaries else ()
 
     def files_to_push(self) -> tuple[str, ...]:
         return (f"/etc/drbd.d/{self.name}.res",)
@@ -111,31 +111,31 @@ class DiskDrbd(Resource):
     def concerns(self) -> tuple[str, ...]:
         if not is_installed("drbdadm"):
             return (Concern("drbdadm is not installed: install drbd-utils", "type", prevents=True),)
-        dump = self.context.run(["drbdadm", "dump", self.name], QUERY_TIMEOUT_S)
-        if dump.status != 0:
-            return (Concern(dump.error_text or "drbdadm dump fails", "res", prevents=True),)
-        concerns = [Concern(text, "res", prevents) for text, prevents in self._config_problems(dump.stdout)]
+        result = self.context.run(["drbdadm", "dump", self.name], QUERY_TIMEOUT_S)
+        if result.status != 0:
+            return (Concern(result.error_text or "drbdadm dump fails", "res", prevents=True),)
+        concerns = [Concern(text, "res", prevents) for text, prevents in self._config_problems(result.stdout)]
         if self.look() is None:
             remedy = f"at each boot: systemctl enable drbd@{self.name}.target"
             concerns.append(Concern(f"{self.absent}; {remedy}", "res", prevents=True))
         return tuple(concerns)
 
-    def _config_problems(self, dump: str) -> Iterator[tuple[str, bool]]:
+    def _config_problems(self, config_dump: str) -> Iterator[tuple[str, bool]]:
         output = self.context.run(units_argv(self.name), QUERY_TIMEOUT_S).stdout
-        yield from config_problems(self.name, dump, self.context.nodes)
+        yield from config_problems(self.name, config_dump, self.context.nodes)
         yield from unit_problems(self.name, output)
         yield from self._lvm_problems()
 
     def _lvm_problems(self) -> Iterator[tuple[str, bool]]:
         """Yield an error if LVM scans the backing disk, where it would bypass DRBD."""
-        if not any(other.type_name == "disk.vg" for other in self.context.service_resources()):
+        if not any(sibling.type_name == "disk.vg" for sibling in self.context.service_resources()):
             return
         backing_disks = self.context.run(["drbdadm", "sh-ll-dev", self.name], QUERY_TIMEOUT_S).stdout.split()
-        scanned = {os.path.realpath(disk) for disk in scanned_disks(self.context)}
+        lvm_scanned = {os.path.realpath(disk) for disk in scanned_disks(self.context)}
         for disk in backing_disks:
-            if os.path.realpath(disk) in scanned:
-                problem = f"LVM finds the volume group on {disk}, too, and would write past DRBD"
-                yield f'{problem}: in lvm.conf, devices {{ global_filter = [ "r|^{disk}$|" ] }}', True
+            if os.path.realpath(disk) in lvm_scanned:
+                problem_text = f"LVM finds the volume group on {disk}, too, and would write past DRBD"
+                yield f'{problem_text}: in lvm.conf, devices {{ global_filter = [ "r|^{disk}$|" ] }}', True
 
     def start(self) -> None:
         """Connect to the peer, then become primary as soon as DRBD allows it."""
@@ -148,7 +148,7 @@ class DiskDrbd(Resource):
                 return
             if res.status == NO_DATA:
                 raise PersonNeededError(
-                    f"{self.name} does not become primary: {self._obstacle() or res.error_text}"
+                    f"{self.name} does not become primary: {self._start_obstacle() or res.error_text}"
                 )
             if time.monotonic() >= deadline:
                 raise ActionError(
@@ -161,21 +161,21 @@ class DiskDrbd(Resource):
         if not self.held():
             self.context.info(f"{self.name} is already secondary")
             return
-        for remaining in reversed(range(DEMOTE_ATTEMPTS)):
+        for attempts_left in reversed(range(DEMOTE_ATTEMPTS)):
             res = run_logged(self.context, ["drbdadm", "secondary", self.name], self.context.limit_s("stop"))
             if not self.held():
                 return
-            if remaining:
+            if attempts_left:
                 time.sleep(2 * self.retry_s)  # there is no event when the last user closes the device
         raise ActionError(f"{self.name} stays primary: {res.error_text}")
 
     def take_up(self) -> None:
         """Bring the resource up if the boot did not; once it has been up, leave it to the operator."""
-        flag = Path(self.context.runtime) / f"{self.name}.drbd"
-        if flag.exists() or time.monotonic() < self._retry_at:
+        flag_path = Path(self.context.runtime) / f"{self.name}.drbd"
+        if flag_path.exists() or time.monotonic() < self._retry_at:
             return
         if self.look() is not None:
-            flag.touch()
+            flag_path.touch()
             return
         self._retry_at = time.monotonic() + TAKE_UP_AGAIN_S
         with contextlib.suppress(ActionError):  # the next query reports the problem, and its remedy
@@ -188,16 +188,16 @@ class DiskDrbd(Resource):
     def _wait_until_usable(self) -> None:
         deadline = time.monotonic() + CONNECT_S
         while time.monotonic() < deadline:
-            state = self.look()
-            if state is None:
+            drbd_status = self.look()
+            if drbd_status is None:
                 raise ActionError(self.absent)
-            if state.is_connected or all(volume.disk == UP_TO_DATE for volume in state.volumes):
+            if drbd_status.is_connected or all(volume.disk == UP_TO_DATE for volume in drbd_status.volumes):
                 return
             time.sleep(self.retry_s)
 
-    def _obstacle(self) -> str:
-        state = self.look()
-        return self.absent if state is None else state.lacks()
+    def _start_obstacle(self) -> str:
+        drbd_status = self.look()
+        return self.absent if drbd_status is None else drbd_status.lacks()
 
     @property
     def absent(self) -> str:

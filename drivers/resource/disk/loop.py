@@ -20,13 +20,13 @@ from opensvc_hb.agent.resource import (
 )
 
 from .._commands import run_ok, wait_for_release
-from .._keywords import matching, required_path
+from .._keywords import regex_converter, required_path
 from .._loop_devices import loop_devices_of, loop_number
 from .._places import locate, other_mnts
 from .._reserved import require_reservation
 from ..fs._unmounting import Unmounter
 
-image_file = matching("/.*", "is not an absolute path")
+image_file = regex_converter("/.*", "is not an absolute path")
 
 
 class DiskLoop(Resource):
@@ -84,8 +84,8 @@ class DiskLoop(Resource):
     def concerns(self) -> tuple[str, ...]:
         if Path(self.file).exists() or locate(self.context, self.file).unmounted:
             return ()
-        problem = f"file {self.file} does not exist on this node: create it, or correct 'file'"
-        return (Concern(problem, "file", prevents=True),)
+        problem_text = f"file {self.file} does not exist on this node: create it, or correct 'file'"
+        return (Concern(problem_text, "file", prevents=True),)
 
     def lacks(self) -> str:
         return next(iter(self.concerns()), "")
@@ -96,23 +96,23 @@ class DiskLoop(Resource):
         if not devices:
             self.context.info(f"{self.file} is already down")
             return
-        numbers = {loop_number(device, self.sys_path): device for device in devices}
+        device_by_number = {loop_number(device, self.sys_path): device for device in devices}
         unmounter = Unmounter(self.context, self.proc_path)
-        table = unmounter.mounts()
-        mounted = [mount for mount in table if mount.device in numbers]
-        siblings = other_mnts(self.context, self.rid, table)
-        for mount in mounted:
-            if mount.mount_point in siblings:
-                problem = f"{numbers[mount.device]} is still in use on {mount.mount_point}"
-                raise ActionError(f"{problem}: stop {siblings[mount.mount_point]} first")
-            self.context.warning(f"{numbers[mount.device]} is mounted on {mount.mount_point}")
-        unmounter.unmount(table, mounted, siblings)
+        mount_table = unmounter.mounts()
+        loop_mounts = [mount for mount in mount_table if mount.device in device_by_number]
+        sibling_mounts = other_mnts(self.context, self.rid, mount_table)
+        for mount in loop_mounts:
+            if mount.mount_point in sibling_mounts:
+                problem_text = f"{device_by_number[mount.device]} is still in use on {mount.mount_point}"
+                raise ActionError(f"{problem_text}: stop {sibling_mounts[mount.mount_point]} first")
+            self.context.warning(f"{device_by_number[mount.device]} is mounted on {mount.mount_point}")
+        unmounter.unmount(mount_table, loop_mounts, sibling_mounts)
         for device in devices:
             run_ok(self.context, ["losetup", "-d", device], self.context.limit_s("stop"))
         # losetup succeeds on a device in use: the kernel releases it when its last user closes it
-        left = self._still_bound()
-        if left:
-            raise ActionError(f"{', '.join(left)} is still in use")
+        still_bound = self._still_bound()
+        if still_bound:
+            raise ActionError(f"{', '.join(still_bound)} is still in use")
 
     def _still_bound(self) -> tuple[str, ...]:
         return wait_for_release(lambda: loop_devices_of(self.file, self.sys_path))

@@ -25,7 +25,7 @@ from .._reserved import require_reservation
 QUERY_TIMEOUT_S = 30.0
 ATTEMPTS = 5  # udev, or the last user, may still have the device open
 NAME_CHARS = 16  # how many characters of the UUID go into the array's name for mdadm
-_UUID = re.compile(r"[0-9a-f]{8}(:[0-9a-f]{8}){3}")
+_ARRAY_UUID = re.compile(r"[0-9a-f]{8}(:[0-9a-f]{8}){3}")
 _ABSENT_STATES = ("", "clear")
 # The states of a running array; it is `read-auto` until the first write.
 _RUNNING_STATES = frozenset({"clean", "active", "active-idle", "write-pending", "read-auto"})
@@ -33,7 +33,7 @@ _RUNNING_STATES = frozenset({"clean", "active", "active-idle", "write-pending", 
 
 def array_uuid(text: str) -> str:
     """Validate an array's UUID as `mdadm --detail` shows it, and return it in lower case."""
-    if not _UUID.fullmatch(text.lower()):
+    if not _ARRAY_UUID.fullmatch(text.lower()):
         raise ValueError(f"'{text}' is not the UUID of an array: mdadm --detail DEVICE shows it")
     return text.lower()
 
@@ -70,11 +70,11 @@ class DiskMd(Resource):
 
     def status(self) -> Status:
         """Return the array's status; a degraded array is up."""
-        name, state = self._name_and_state()
-        if state in _ABSENT_STATES:
+        name, array_state = self._name_and_state()
+        if array_state in _ABSENT_STATES:
             return Status.DOWN
-        if state not in _RUNNING_STATES:
-            return self.report(Status.WARN, f"{state}: see mdadm --detail /dev/{name}")
+        if array_state not in _RUNNING_STATES:
+            return self.report(Status.WARN, f"{array_state}: see mdadm --detail /dev/{name}")
         if self._sysfs(name, "degraded") not in ("", "0"):
             self.say(f"lacks {self._sysfs(name, 'degraded')} of its disks: see mdadm --detail /dev/{name}")
         return Status.UP
@@ -92,26 +92,26 @@ class DiskMd(Resource):
         concerns = []
         if self._name_and_state()[1] in _ABSENT_STATES and not self.reservable_disks():
             concerns.append(Concern(f"no disk here belongs to array {self.uuid}", "uuid", prevents=True))
-        path, text = self._settings()
-        lines = [line.split("#")[0].split() for line in text.lower().splitlines()]
+        path, conf_text = self._settings()
+        lines = [line.split("#")[0].split() for line in conf_text.lower().splitlines()]
         array_lines = [line for line in lines if line[:1] == ["array"] and f"uuid={self.uuid}" in line]
         auto_is_off = any(line[:1] == ["auto"] and "-all" in line for line in lines) and not array_lines
         if not auto_is_off and not any("<ignore>" in line for line in array_lines):
-            problem = (
+            problem_text = (
                 "a boot assembles it on this node, too, and both nodes write to its disks: add the line "
                 f"'ARRAY <ignore> UUID={self.uuid}' to {path}, then update-initramfs -u (dracut -f)"
             )
-            concerns.append(Concern(problem, "uuid"))
+            concerns.append(Concern(problem_text, "uuid"))
         return tuple(concerns)
 
     def reservable_disks(self) -> tuple[str, ...]:
         """Return the array's device if it is assembled, otherwise its member disks."""
-        name, state = self._name_and_state()
-        if state not in _ABSENT_STATES:
+        name, array_state = self._name_and_state()
+        if array_state not in _ABSENT_STATES:
             return (f"/dev/{name}",)
         output = self.context.run(["mdadm", "--examine", "--scan", "--verbose"], QUERY_TIMEOUT_S).stdout
-        arrays = re.split(r"^(?=ARRAY )", output, flags=re.MULTILINE)
-        entry = next((text for text in arrays if f"uuid={self.uuid}" in text.lower().split()), "")
+        array_entries = re.split(r"^(?=ARRAY )", output, flags=re.MULTILINE)
+        entry = next((text for text in array_entries if f"uuid={self.uuid}" in text.lower().split()), "")
         return tuple(device for names in re.findall(r"\sdevices=(\S+)", entry) for device in names.split(","))
 
     def start(self) -> None:
@@ -134,8 +134,8 @@ class DiskMd(Resource):
         self._create_link()
 
     def stop(self) -> None:
-        name, state = self._name_and_state()
-        if state in _ABSENT_STATES:
+        name, array_state = self._name_and_state()
+        if array_state in _ABSENT_STATES:
             self.context.info(f"{self.label} is already down")
             return
         argv = ["mdadm", "--stop", f"/dev/{name}"]
@@ -145,21 +145,21 @@ class DiskMd(Resource):
 
     def _create_link(self) -> None:
         """Create the link /dev/md/UUID, which the service's file uses."""
-        link = self.dev_path / "md" / self.uuid
-        if not os.path.lexists(link):
-            link.parent.mkdir(exist_ok=True)
-            link.symlink_to(f"../disk/by-id/md-uuid-{self.uuid}")
+        link_path = self.dev_path / "md" / self.uuid
+        if not os.path.lexists(link_path):
+            link_path.parent.mkdir(exist_ok=True)
+            link_path.symlink_to(f"../disk/by-id/md-uuid-{self.uuid}")
 
     def _name_and_state(self) -> tuple[str, str]:
         """Return the array's kernel name and state; both are "" if it is not here."""
-        link = self.dev_path / f"disk/by-id/md-uuid-{self.uuid}"
-        if not os.path.lexists(link):
+        link_path = self.dev_path / f"disk/by-id/md-uuid-{self.uuid}"
+        if not os.path.lexists(link_path):
             return "", ""
-        name = os.path.basename(os.path.realpath(link))  # noqa: PTH119  # the text
+        name = os.path.basename(os.path.realpath(link_path))  # noqa: PTH119  # the text
         return name, self._sysfs(name, "array_state")
 
-    def _sysfs(self, name: str, entry: str) -> str:
-        return text_of(self.sys_path / "block" / name / "md" / entry)
+    def _sysfs(self, name: str, attribute: str) -> str:
+        return text_of(self.sys_path / "block" / name / "md" / attribute)
 
     def _settings(self) -> tuple[Path, str]:
         """Return the path and text of the first mdadm.conf that exists."""

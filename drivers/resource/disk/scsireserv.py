@@ -60,20 +60,20 @@ class DiskScsireserv(Resource):
     @property
     def key(self) -> int:
         """This node's reservation key: `prkey` of node.conf, or else derived from the node's name."""
-        configured = self.context.reservation_key
-        return key_of_node(self.context.node) if configured is None else configured
+        configured_key = self.context.reservation_key
+        return key_of_node(self.context.node) if configured_key is None else configured_key
 
     def status(self) -> Status:
         if not self._has_tool(TOOL):
             return self.report(Status.NA, NO_TOOL)
         try:
-            found = self._find_disks()
+            found_disks = self._find_disks()
         except ActionError as error:
             return self.report(Status.WARN, str(error))
-        for other in found.unsupported:
-            self.say(f"{other} takes no reservations")
-        statuses = [self._status_of(disk) for disk in found.disks]
-        if found.unsupported or Status.WARN in statuses or len(set(statuses)) > 1:
+        for device in found_disks.unsupported:
+            self.say(f"{device} takes no reservations")
+        statuses = [self._status_of(disk) for disk in found_disks.disks]
+        if found_disks.unsupported or Status.WARN in statuses or len(set(statuses)) > 1:
             return Status.WARN
         return statuses[0] if statuses else Status.NA
 
@@ -87,7 +87,7 @@ class DiskScsireserv(Resource):
             found = self._find_disks()
         except ActionError as error:
             return (str(error),)
-        problems = [f"{other} takes no reservations: set scsireserv = false" for other in found.unsupported]
+        problems = [f"{device} takes no reservations: set scsireserv = false" for device in found.unsupported]
         if any(disk.is_multipath for disk in found.disks):
             problems.append(self._multipath_concern())
         return [*problems, *(self._reservations().obstacle(disk) for disk in found.disks)]
@@ -107,16 +107,16 @@ class DiskScsireserv(Resource):
             self.activated = None  # a disk may appear later: a rollback must then release it
             return
         reservations = self._reservations()
-        reserved: list[ScsiDisk] = []
+        reserved_disks: list[ScsiDisk] = []
         try:
             for disk in found.disks:
-                if self._reserve(reservations, disk):
-                    reserved.append(disk)
+                if self._reserve_disk(reservations, disk):
+                    reserved_disks.append(disk)
         except ActionError:
-            for disk in reversed(reserved):
+            for disk in reversed(reserved_disks):
                 reservations.try_release(disk)
             raise
-        self.activated = bool(reserved)
+        self.activated = bool(reserved_disks)
 
     def stop(self) -> None:
         """Release all disks, except those that another node has taken or that are unreachable.
@@ -127,19 +127,19 @@ class DiskScsireserv(Resource):
             self.context.info(f"{self.label} is already down")
             return
         reservations = self._reservations()
-        registered: list[DiskView] = []
+        registered_views: list[DiskView] = []
         for disk in self._find_disks().disks:
-            view = reservations.view(disk)
-            if not view.answering:
-                reason = "; ".join(path.problem for path in view.paths)
+            disk_view = reservations.view(disk)
+            if not disk_view.answering:
+                reason = "; ".join(path.problem for path in disk_view.paths)
                 self.context.warning(f"{reason}: the reservation stays, and a start elsewhere takes it over")
-            elif self.key in view.keys:
-                registered.append(view)
-        if not registered:
+            elif self.key in disk_view.keys:
+                registered_views.append(disk_view)
+        if not registered_views:
             self.context.info(f"{self.label} is already down")
-        for view in reversed(registered):
-            reservations.release(view.disk, view)
-            self._clear_former_ports(reservations, view.disk)
+        for disk_view in reversed(registered_views):
+            reservations.release(disk_view.disk, disk_view)
+            self._clear_former_ports(reservations, disk_view.disk)
 
     def held(self) -> tuple[str, ...]:
         """Return the reachable disks on which this node is still registered."""
@@ -152,8 +152,8 @@ class DiskScsireserv(Resource):
     def watch(self, was_reserved: bool) -> Callable[[], Poll]:
         """Return a function that checks quickly whether our disks are still reserved for us."""
         reservations = self._reservations()
-        others = {key: node for key, node in reservations.names.items() if node != self.context.node}
-        poller = ReservationPoller(self.key, others, reservations.owner, was_reserved, self.read_disk)
+        peer_keys = {key: node for key, node in reservations.names.items() if node != self.context.node}
+        poller = ReservationPoller(self.key, peer_keys, reservations.owner, was_reserved, self.read_disk)
         return self._make_poller(poller.poll, poller.forget_names)
 
     def watch_others(self) -> Callable[[], Poll]:
@@ -163,9 +163,9 @@ class DiskScsireserv(Resource):
         return self._make_poller(poller.poll_other_holders, poller.forget_names)
 
     def _make_poller(
-        self, poll: Callable[[Sequence[ScsiDisk]], Poll], forget: Callable[[], None]
+        self, poll_disks: Callable[[Sequence[ScsiDisk]], Poll], forget_state: Callable[[], None]
     ) -> Callable[[], Poll]:
-        """Return a function that polls the disks with `poll`, and finds them again if they change."""
+        """Return a function that polls the disks with `poll_disks`, and finds them again if they change."""
         disks: list[ScsiDisk] = []
         sysfs_paths: dict[str, Path] = {}
         searched_at = float("-inf")
@@ -175,16 +175,16 @@ class DiskScsireserv(Resource):
             # after a new login another disk may have the name
             if any(self._sysfs_path(name) != path for name, path in sysfs_paths.items()):
                 disks.clear()
-                forget()
+                forget_state()
             if not disks and time.monotonic() >= searched_at + self.find_again_s:
                 searched_at = time.monotonic()
                 try:
                     disks[:] = self._find_disks().disks
                 except ActionError as error:
                     return Poll(False, str(error))
-                names = (name for disk in disks for name in (disk.name, *disk.paths))
-                sysfs_paths = {name: self._sysfs_path(name) for name in names}
-            return poll(disks) if disks else Poll(False, f"no disk of {self._protected.rid} is found")
+                device_names = (name for disk in disks for name in (disk.name, *disk.paths))
+                sysfs_paths = {name: self._sysfs_path(name) for name in device_names}
+            return poll_disks(disks) if disks else Poll(False, f"no disk of {self._protected.rid} is found")
 
         return check
 
@@ -208,9 +208,9 @@ class DiskScsireserv(Resource):
 
     @property
     def _protected(self) -> Resource:
-        protected = self.options["protects"]
-        assert isinstance(protected, Resource), "the agent makes this resource for another one"
-        return protected
+        protected_resource = self.options["protects"]
+        assert isinstance(protected_resource, Resource), "the agent makes this resource for another one"
+        return protected_resource
 
     def _find_disks(self) -> FoundDisks:
         self._disks = disks_below(self._protected.reservable_disks(), self.sys_path)
@@ -218,39 +218,39 @@ class DiskScsireserv(Resource):
 
     def _reservations(self) -> Reservations:
         nodes = (*self.context.nodes, *self.context.drpnodes)
-        names: dict[int, str] = {key_of_node(node): node for node in nodes}
-        names[self.key] = self.context.node
-        return Reservations(self.context, self.key, names, abort=not self.options["no_preempt_abort"])
+        node_by_key: dict[int, str] = {key_of_node(node): node for node in nodes}
+        node_by_key[self.key] = self.context.node
+        return Reservations(self.context, self.key, node_by_key, abort=not self.options["no_preempt_abort"])
 
     def _status_of(self, disk: ScsiDisk) -> Status:
         reservations = self._reservations()
-        view = reservations.view(disk)
-        for path in view.paths:
+        disk_view = reservations.view(disk)
+        for path in disk_view.paths:
             if path.problem:
                 self.say(path.problem)
-        if not view.answering:
+        if not disk_view.answering:
             return Status.WARN
-        if view.holder is not None:
-            paths = ", ".join(path.path for path in view.answering)
-            via = f" on {paths}" if disk.is_multipath else ""
-            self.say(f"{disk.device} is reserved by {reservations.owner(view.holder)}{via}")
-        if view.holder != self.key:
+        if disk_view.holder is not None:
+            paths = ", ".join(path.path for path in disk_view.answering)
+            paths_text = f" on {paths}" if disk.is_multipath else ""
+            self.say(f"{disk.device} is reserved by {reservations.owner(disk_view.holder)}{paths_text}")
+        if disk_view.holder != self.key:
             return Status.DOWN
-        if not view.is_held_by(self.key):
+        if not disk_view.is_held_by(self.key):
             self.say(f"{disk.device}: the reservation is of another kind than {OUR_TYPE_TEXT}: {RESTART}")
             return Status.DOWN
-        if not view.has_registration:
+        if not disk_view.has_registration:
             warning = f"{disk.device} may refuse this node's writes"
             return self.report(Status.DOWN, f"{warning}: it is reserved for {FORMER_PORT}: {RESTART}")
-        for path in view.unregistered:
+        for path in disk_view.unregistered:
             warning = f"{path.path} may refuse this node's writes"
             self.say(f"{warning}: it is not registered on this path: {RESTART}")
-        others = view.other_keys(self.key)
-        for other in others:
-            self.say(f"{disk.device}: {reservations.owner(other)} is registered, too, and can write")
-        return Status.WARN if view.unregistered or others else Status.UP
+        foreign_keys = disk_view.other_keys(self.key)
+        for other_key in foreign_keys:
+            self.say(f"{disk.device}: {reservations.owner(other_key)} is registered, too, and can write")
+        return Status.WARN if disk_view.unregistered or foreign_keys else Status.UP
 
-    def _reserve(self, reservations: Reservations, disk: ScsiDisk) -> bool:
+    def _reserve_disk(self, reservations: Reservations, disk: ScsiDisk) -> bool:
         """Reserve one disk; False if it is ours already."""
         view = reservations.view(disk)
         if not view.answering:
@@ -258,7 +258,7 @@ class DiskScsireserv(Resource):
         if view.is_exclusive(self.key):
             self.context.info(f"{disk.device} is already reserved for {self.context.node}")
             return False
-        owners = [reservations.owner(other) for other in view.other_keys(self.key)]
+        owners = [reservations.owner(other_key) for other_key in view.other_keys(self.key)]
         if self.key in view.keys and self._may_share_key(view):
             owners.append(f"a node with the prkey of this one ({key_text(self.key)}), or {FORMER_PORT}")
         if owners and not (self.context.cluster or self.context.force):
@@ -272,25 +272,25 @@ class DiskScsireserv(Resource):
                 f"{disk.device} is in use on this node ({', '.join(in_use)}) without its reservation: "
                 "stop the service here first"
             )
-        reservations.acquire(disk, view, register=not in_use)
+        reservations.acquire(disk, view, must_register=not in_use)
         return True
 
-    def _may_share_key(self, view: DiskView) -> bool:
+    def _may_share_key(self, disk_view: DiskView) -> bool:
         """Tell whether another node may use our key, because node.conf was copied with its `prkey`."""
-        return self.context.reservation_key is not None and not view.has_registration
+        return self.context.reservation_key is not None and not disk_view.has_registration
 
     def _clear_former_ports(self, reservations: Reservations, disk: ScsiDisk) -> None:
         """Remove registrations of former ports from a released disk, unless that could do harm."""
-        view = reservations.view(disk)
-        if self.key not in view.keys:
+        disk_view = reservations.view(disk)
+        if self.key not in disk_view.keys:
             return
         in_use = claimed_above(disk, self.sys_path, self.is_in_use)
         reason = ""
-        if view.other_keys(self.key):
+        if disk_view.other_keys(self.key):
             reason = "another node is taking the disk"
         elif in_use:
             reason = f"{', '.join(in_use)} is in use on this node"
-        elif self._may_share_key(view) and not self.context.force:
+        elif self._may_share_key(disk_view) and not self.context.force:
             reason = "another node may have the same prkey in node.conf: --force removes it anyway"
         if reason:
             self.context.warning(f"{disk.device} keeps {key_text(self.key)} of a former connection: {reason}")

@@ -18,12 +18,12 @@ from opensvc_hb.agent.resource import ActionError, Concern, Holding, HoldingKind
 from opensvc_hb.linux.process.table import SYSTEM_PATH
 
 from .._commands import run_logged, run_ok, run_retrying
-from .._keywords import matching, required_word
+from .._keywords import regex_converter, required_word
 from .._reserved import disks_of_arrays, require_reservation
 from . import _lvm as lvm
 
 # The rules are those of lvm(8).
-group_name = matching(r"(?!-|\.\.?\Z)[A-Za-z0-9+_.-]{1,127}", "is not the name of a volume group")
+group_name = regex_converter(r"(?!-|\.\.?\Z)[A-Za-z0-9+_.-]{1,127}", "is not the name of a volume group")
 
 
 class DiskVg(Resource):
@@ -65,20 +65,20 @@ class DiskVg(Resource):
     def status(self) -> Status:
         """Return the group's status; a warning if it is active under another node's tag."""
         try:
-            group = lvm.volume_group(self.context, self.name)
-            settings = lvm.lvm_settings(self.context) if group is not None else {}
+            volume_group = lvm.volume_group(self.context, self.name)
+            settings = lvm.lvm_settings(self.context) if volume_group is not None else {}
         except ActionError as error:
             return self.report(Status.WARN, str(error))
-        if group is None:
+        if volume_group is None:
             return self.report(Status.DOWN, self._not_found_text())
-        status = Status.UP if group.is_up else Status.DOWN
-        if group.missing_count:
-            self.say(self._missing(group))
-            status = Status.WARN if group.active else status
-        if group.active and self._foreign_tags(group):
-            self.say(self._foreign_active_text(group))
+        status = Status.UP if volume_group.is_up else Status.DOWN
+        if volume_group.missing_count:
+            self.say(self._missing(volume_group))
+            status = Status.WARN if volume_group.active else status
+        if volume_group.active and self._foreign_tags(volume_group):
+            self.say(self._foreign_active_text(volume_group))
             status = Status.WARN
-        reason = lvm.boot_warning(group, settings, self.tag, self._has_generator())
+        reason = lvm.boot_warning(volume_group, settings, self.tag, self._has_generator())
         if reason:
             self.say(reason)
         return status
@@ -86,33 +86,33 @@ class DiskVg(Resource):
     def concerns(self) -> tuple[str, ...]:
         """Report what prevents a start, and any activation of the group outside the service."""
         try:
-            group = lvm.volume_group(self.context, self.name)
-            settings = {} if group is None else lvm.lvm_settings(self.context)
+            volume_group = lvm.volume_group(self.context, self.name)
+            settings = {} if volume_group is None else lvm.lvm_settings(self.context)
         except ActionError as error:
             return (Concern(str(error), "vgname", prevents=True),)
-        if group is None:
+        if volume_group is None:
             return (Concern(self._not_found_text(), "vgname", prevents=True),)
-        obstacles = (
-            self._missing(group) if group.missing_count else "",
-            self._exported_text() if group.is_exported else "",
-            lvm.volume_list_warning(group, settings, self.tag),
+        blocking_problems = (
+            self._missing(volume_group) if volume_group.missing_count else "",
+            self._exported_text() if volume_group.is_exported else "",
+            lvm.volume_list_warning(volume_group, settings, self.tag),
         )
-        is_foreign = group.active and self._foreign_tags(group)
-        advice = (
-            f"{self._foreign_active_text(group)}: run vgchange -a n {self.name}" if is_foreign else "",
-            lvm.boot_warning(group, settings, self.tag, self._has_generator()),
-            *self._unknown_tags(group),
+        is_foreign = volume_group.active and self._foreign_tags(volume_group)
+        warning_texts = (
+            f"{self._foreign_active_text(volume_group)}: run vgchange -a n {self.name}" if is_foreign else "",
+            lvm.boot_warning(volume_group, settings, self.tag, self._has_generator()),
+            *self._unknown_tags(volume_group),
         )
-        concerns = [Concern(text, "vgname", prevents=True) for text in obstacles if text]
-        return (*concerns, *(text for text in advice if text))
+        concerns = [Concern(text, "vgname", prevents=True) for text in blocking_problems if text]
+        return (*concerns, *(text for text in warning_texts if text))
 
     def holds(self) -> tuple[Holding, ...]:
         return (Holding(HoldingKind.VOLUME_GROUP, self.name),)
 
     def held(self) -> tuple[str, ...]:
         """Return the group's active volumes from sysfs, which works even if LVM hangs."""
-        active = lvm.active_devices(self.name, self.sys_path)
-        return tuple(f"logical volume {name}" for name in dict.fromkeys(map(lvm.volume_of, active)))
+        active_devices = lvm.active_devices(self.name, self.sys_path)
+        return tuple(f"logical volume {name}" for name in dict.fromkeys(map(lvm.volume_of, active_devices)))
 
     def reservable_disks(self) -> tuple[str, ...]:
         return lvm.disks_of_group(self.context, self.name) or disks_of_arrays(self)
@@ -120,74 +120,74 @@ class DiskVg(Resource):
     def start(self) -> None:
         self.activated = False
         require_reservation(self)
-        group = self._require_group()
-        if group.is_up and group.tags == (self.tag,):
+        volume_group = self._require_group()
+        if volume_group.is_up and volume_group.tags == (self.tag,):
             self.context.info(f"{self.name} is already up")
             return
-        self._check(group)
-        if group.active and self._foreign_tags(group):
+        self._check_group(volume_group)
+        if volume_group.active and self._foreign_tags(volume_group):
             # its volumes may have changed since they were activated here
             self.context.warning(
                 f"{self.name} is active here, though it is not this node's: deactivated first"
             )
             self._deactivate()
-        self._take_tag(group)
+        self._take_tag(volume_group)
         try:
             self._activate()
         except ActionError:
             self._roll_back()
             raise
-        self.activated = not group.active or bool(self._foreign_tags(group))
+        self.activated = not volume_group.active or bool(self._foreign_tags(volume_group))
 
     def stop(self) -> None:
-        group = lvm.volume_group(self.context, self.name)
-        if group is None and lvm.active_devices(self.name, self.sys_path):
+        volume_group = lvm.volume_group(self.context, self.name)
+        if volume_group is None and lvm.active_devices(self.name, self.sys_path):
             self._remove_orphans()
             return
-        if group is None or not (group.active or self.tag in group.tags):
+        if volume_group is None or not (volume_group.active or self.tag in volume_group.tags):
             self.context.info(f"{self.name} is already down")
             return
-        if group.active:
-            self._remove_partitions(group)
+        if volume_group.active:
+            self._remove_partitions(volume_group)
             self._deactivate()
-            group = self._require_group()
-        if group.active:
-            names = ", ".join(volume.name for volume in group.active)
-            raise ActionError(f"{self.name} is still active: {names}")
-        if self.tag in group.tags:
+            volume_group = self._require_group()
+        if volume_group.active:
+            lv_names = ", ".join(volume.name for volume in volume_group.active)
+            raise ActionError(f"{self.name} is still active: {lv_names}")
+        if self.tag in volume_group.tags:
             self._remove_tag()
 
     def _require_group(self) -> lvm.VolumeGroup:
-        group = lvm.volume_group(self.context, self.name)
-        if group is None:
+        volume_group = lvm.volume_group(self.context, self.name)
+        if volume_group is None:
             raise ActionError(self._not_found_text())
-        return group
+        return volume_group
 
-    def _foreign_tags(self, group: lvm.VolumeGroup) -> tuple[str, ...]:
-        return tuple(tag for tag in group.tags if tag != self.tag)
+    def _foreign_tags(self, volume_group: lvm.VolumeGroup) -> tuple[str, ...]:
+        return tuple(tag for tag in volume_group.tags if tag != self.tag)
 
-    def _unknown_tags(self, group: lvm.VolumeGroup) -> tuple[str, ...]:
+    def _unknown_tags(self, volume_group: lvm.VolumeGroup) -> tuple[str, ...]:
         """Report tags that name no node: a takeover replaces them, but a manual start refuses."""
-        known = {name.lower() for name in (self.tag, *self.context.nodes, *self.context.drpnodes)}
+        own_tags = {name.lower() for name in (self.tag, *self.context.nodes, *self.context.drpnodes)}
         return tuple(
             f"{self.name} has the tag {tag}, which is no node of the service, and hinders a start by hand: "
             f"run vgchange --deltag @{tag} {self.name}"
-            for tag in group.tags
-            if tag.lower() not in known
+            for tag in volume_group.tags
+            if tag.lower() not in own_tags
         )
 
     def _exported_text(self) -> str:
         return f"{self.name} is exported: run vgimport {self.name}"
 
-    def _foreign_active_text(self, group: lvm.VolumeGroup) -> str:
-        return f"active here, though it has the tag of {', '.join(self._foreign_tags(group))}"
+    def _foreign_active_text(self, volume_group: lvm.VolumeGroup) -> str:
+        return f"active here, though it has the tag of {', '.join(self._foreign_tags(volume_group))}"
 
     def _not_found_text(self) -> str:
         return f"volume group {self.name} not found{self._hidden_disks_hint()}"
 
-    def _missing(self, group: lvm.VolumeGroup) -> str:
-        count = group.missing_count
-        disks = "1 physical volume" if count == 1 else f"{count} physical volumes"
+    def _missing(self, volume_group: lvm.VolumeGroup) -> str:
+        missing_count = volume_group.missing_count
+        disks = "1 physical volume" if missing_count == 1 else f"{missing_count} physical volumes"
         return f"{disks} of {self.name} missing{self._hidden_disks_hint()}"
 
     def _hidden_disks_hint(self) -> str:
@@ -196,54 +196,54 @@ class DiskVg(Resource):
         return f": its disks are not in LVM's devices file: run {'; '.join(commands)}" if commands else ""
 
     def _has_generator(self) -> bool:
-        return any((path / lvm.GENERATOR).exists() for path in self.systemd_paths)
+        return any((path / lvm.LVM_GENERATOR).exists() for path in self.systemd_paths)
 
-    def _check(self, group: lvm.VolumeGroup) -> None:
+    def _check_group(self, vg: lvm.VolumeGroup) -> None:
         """Refuse an incomplete or exported group; another node's tag needs `--cluster` or `--force`."""
-        if group.missing_count:
+        if vg.missing_count:
             raise ActionError(
-                f"{self._missing(group)}: bring the disk back, or see vgreduce --removemissing. Not activated"
+                f"{self._missing(vg)}: bring the disk back, or see vgreduce --removemissing. Not activated"
             )
-        if group.is_exported:
+        if vg.is_exported:
             raise ActionError(self._exported_text())
-        foreign = self._foreign_tags(group)
-        if foreign and not (self.context.cluster or self.context.force):
+        foreign_tags = self._foreign_tags(vg)
+        if foreign_tags and not (self.context.cluster or self.context.force):
             raise ActionError(
-                f"{self.name} has the tag of {', '.join(foreign)}: it may be active there. "
+                f"{self.name} has the tag of {', '.join(foreign_tags)}: it may be active there. "
                 "use --force to override this safety net"
             )
 
-    def _take_tag(self, group: lvm.VolumeGroup) -> None:
+    def _take_tag(self, volume_group: lvm.VolumeGroup) -> None:
         """Replace all tags of the group by ours in a single command, and verify the result."""
-        foreign = self._foreign_tags(group)
-        if foreign:
-            self.context.warning(f"{self.name} had the tag of {', '.join(foreign)}: replaced")
-        if group.tags != (self.tag,):
-            removed = [word for tag in foreign for word in ("--deltag", f"@{tag}")]
-            argv = ["vgchange", *removed, "--addtag", f"@{self.tag}", self.name]
+        foreign_tags = self._foreign_tags(volume_group)
+        if foreign_tags:
+            self.context.warning(f"{self.name} had the tag of {', '.join(foreign_tags)}: replaced")
+        if volume_group.tags != (self.tag,):
+            deltag_args = [word for tag in foreign_tags for word in ("--deltag", f"@{tag}")]
+            argv = ["vgchange", *deltag_args, "--addtag", f"@{self.tag}", self.name]
             run_ok(self.context, argv, self.context.limit_s("start"))
         self._require_our_tag(self._require_group())
 
-    def _require_our_tag(self, group: lvm.VolumeGroup) -> None:
-        if group.tags == (self.tag,):
+    def _require_our_tag(self, volume_group: lvm.VolumeGroup) -> None:
+        if volume_group.tags == (self.tag,):
             return
-        if self.tag in group.tags:
+        if self.tag in volume_group.tags:
             self._remove_tag()
-        others = ", ".join(self._foreign_tags(group)) or "nobody"
+        owner_text = ", ".join(self._foreign_tags(volume_group)) or "nobody"
         raise ActionError(
-            f"{self.name} now has the tag of {others}: another node is taking it. Not activated"
+            f"{self.name} now has the tag of {owner_text}: another node is taking it. Not activated"
         )
 
     def _activate(self) -> None:
         """Activate the group, and check the tag again: this node may have been stalled."""
         run_ok(self.context, ["vgchange", "-a", "y", self.name], self.context.limit_s("start"))
-        group = self._require_group()
-        self._require_our_tag(group)
-        if not group.is_up:
+        volume_group = self._require_group()
+        self._require_our_tag(volume_group)
+        if not volume_group.is_up:
             raise ActionError(f"{self.name}: no volume is active, though vgchange succeeded: see lvm.conf")
-        inactive = [volume.name for volume in group.volumes if not volume.is_active]
-        if inactive:
-            self.context.warning(f"{self.name}: not active: {', '.join(inactive)}")
+        inactive_lvs = [volume.name for volume in volume_group.volumes if not volume.is_active]
+        if inactive_lvs:
+            self.context.warning(f"{self.name}: not active: {', '.join(inactive_lvs)}")
 
     def _roll_back(self) -> None:
         """After a failed start, try to deactivate the group and remove our tag."""
@@ -262,18 +262,18 @@ class DiskVg(Resource):
 
     def _remove_orphans(self) -> None:
         """Remove active volumes whose disks are lost with dmsetup, because LVM cannot."""
-        problem = f"{self.name} cannot be found on any disk, and is active"
+        problem_text = f"{self.name} cannot be found on any disk, and is active"
         left = lvm.active_devices(self.name, self.sys_path)
-        self.context.warning(f"{problem}: its volumes are removed from the kernel")
+        self.context.warning(f"{problem_text}: its volumes are removed from the kernel")
         limit_s = self.context.limit_s("stop")
         while left:
             results = [
                 run_logged(self.context, ["dmsetup", "remove", "--retry", name], limit_s) for name in left
             ]
-            before, left = left, lvm.active_devices(self.name, self.sys_path)
-            if len(left) == len(before):  # a volume below another one is removed in the next round
+            was_active, left = left, lvm.active_devices(self.name, self.sys_path)
+            if len(left) == len(was_active):  # a volume below another one is removed in the next round
                 reason = " ".join(result.error_text for result in results)
-                raise ActionError(f"{problem}: {', '.join(left)}: {reason}")
+                raise ActionError(f"{problem_text}: {', '.join(left)}: {reason}")
 
     def _remove_tag(self) -> None:
         """Remove our tag; if that fails, only a start by hand on another node is refused."""
@@ -282,9 +282,9 @@ class DiskVg(Resource):
         if result.status != 0:
             self.context.warning(f"{self.name} keeps the tag of {self.tag}")
 
-    def _remove_partitions(self, group: lvm.VolumeGroup) -> None:
+    def _remove_partitions(self, volume_group: lvm.VolumeGroup) -> None:
         """Remove the partition devices inside the volumes, because they keep the volumes open."""
         if shutil.which("kpartx", path=self.tools_path) is None:
             return
-        for volume in group.active:
+        for volume in volume_group.active:
             run_logged(self.context, ["kpartx", "-d", volume.path], self.context.limit_s("stop"))

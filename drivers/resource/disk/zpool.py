@@ -17,14 +17,14 @@ from typing import ClassVar
 from opensvc_hb.agent.resource import ActionError, Concern, Holding, HoldingKind, Resource, Status, scoped
 
 from .._commands import check_status, run_logged, run_retrying
-from .._keywords import matching, required_word
+from .._keywords import regex_converter, required_word
 from .._needs import is_installed
 from .._reserved import require_reservation
 
 QUERY_TIMEOUT_S = 30.0
 ONLINE = "ONLINE"
 # The rules are those of zpool-create(8).
-pool_name = matching(
+pool_name = regex_converter(
     r"(?!mirror|raidz|draid|spare|log$)[A-Za-z][A-Za-z0-9_.:-]*", "is not the name of a pool"
 )
 
@@ -60,12 +60,12 @@ class DiskZpool(Resource):
 
     def status(self) -> Status:
         """Return the pool's status; a degraded one is up."""
-        state = self._state()
-        if not state:
+        pool_state = self._state()
+        if not pool_state:
             return Status.DOWN
-        if state != ONLINE:
-            self.say(f"{state.lower()}: see zpool status {self.name}")
-        return Status.UP if state in (ONLINE, "DEGRADED") else Status.WARN
+        if pool_state != ONLINE:
+            self.say(f"{pool_state.lower()}: see zpool status {self.name}")
+        return Status.UP if pool_state in (ONLINE, "DEGRADED") else Status.WARN
 
     def holds(self) -> tuple[Holding, ...]:
         return (Holding(HoldingKind.POOL, self.name),)
@@ -76,8 +76,8 @@ class DiskZpool(Resource):
     def concerns(self) -> tuple[str, ...]:
         """Report if ZFS or the pool is missing, or if multihost protection is off."""
         if not is_installed("zpool"):
-            problem = "zpool is not installed: install zfsutils-linux, and its kernel module"
-            return (Concern(problem, "type", prevents=True),)
+            problem_text = "zpool is not installed: install zfsutils-linux, and its kernel module"
+            return (Concern(problem_text, "type", prevents=True),)
         if not self._state():
             output = self.context.run(["zpool", "import"], QUERY_TIMEOUT_S).stdout
             if not re.search(rf"^\s*pool: {re.escape(self.name)}$", output, re.MULTILINE):
@@ -86,11 +86,11 @@ class DiskZpool(Resource):
         argv = ["zpool", "get", "-H", "-o", "value", "multihost", self.name]
         if self.context.run(argv, QUERY_TIMEOUT_S).stdout.strip() == "on":
             return ()
-        problem = (
+        problem_text = (
             f"ZFS does not watch for another node that has the pool: run zgenhostid on each node, then "
             f"zpool set multihost=on {self.name}"
         )
-        return (Concern(problem, "name"),)
+        return (Concern(problem_text, "name"),)
 
     def reservable_disks(self) -> tuple[str, ...]:
         """Return the pool's disks, found by their label even if the pool is not imported."""
@@ -103,13 +103,13 @@ class DiskZpool(Resource):
         if self._state():
             self.context.info(f"{self.name} is already up")
             return
-        forced = ["-f"] if self.context.cluster or self.context.force else []
-        argv = ["zpool", "import", *forced, "-o", "cachefile=none", self.name]
+        force_args = ["-f"] if self.context.cluster or self.context.force else []
+        argv = ["zpool", "import", *force_args, "-o", "cachefile=none", self.name]
         result = run_logged(self.context, argv, self.context.limit_s("start"))
         self.activated = bool(self._state())
         if result.status != 0:
             reason = result.error_text
-            hint = "" if forced else ". use --force to override this safety net"
+            hint = "" if force_args else ". use --force to override this safety net"
             raise ActionError(f"{reason or 'zpool import failed'}{hint if 'import -f' in reason else ''}")
         if not self.activated:
             raise ActionError(f"{self.name} is not here, though zpool import succeeded")

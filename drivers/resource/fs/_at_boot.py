@@ -29,9 +29,9 @@ class SystemMount(NamedTuple):
     remedy: str
 
 
-def system_mounts(top: Path) -> Iterator[SystemMount]:
-    yield from _fstab_mounts(top / "etc/fstab")
-    yield from _unit_mounts(top)
+def system_mounts(root_dir: Path) -> Iterator[SystemMount]:
+    yield from _fstab_mounts(root_dir / "etc/fstab")
+    yield from _unit_mounts(root_dir)
 
 
 def _fstab_mounts(path: Path) -> Iterator[SystemMount]:
@@ -50,28 +50,28 @@ def _fstab_mounts(path: Path) -> Iterator[SystemMount]:
         )
 
 
-def _unit_mounts(top: Path) -> Iterator[SystemMount]:
+def _unit_mounts(root_dir: Path) -> Iterator[SystemMount]:
     """Yield mount units that start at boot, directly or by their automount."""
-    enabled: dict[str, list[str]] = {}
+    enabled_units: dict[str, list[str]] = {}
     for folder in ENABLE_FOLDERS:
-        for kind in ("wants", "requires"):
-            for link in sorted((top / folder).glob(f"*.{kind}/*.*mount")):
-                enabled.setdefault(link.stem, []).append(link.name)
-    for stem, names in enabled.items():
-        units = (top / folder / f"{stem}.mount" for folder in UNIT_FOLDERS)
+        for dependency in ("wants", "requires"):
+            for link in sorted((root_dir / folder).glob(f"*.{dependency}/*.*mount")):
+                enabled_units.setdefault(link.stem, []).append(link.name)
+    for stem, unit_names in enabled_units.items():
+        units = (root_dir / folder / f"{stem}.mount" for folder in UNIT_FOLDERS)
         path = next((unit for unit in units if unit.exists()), None)
         if path is None:
             continue
-        source, target = _value(path, "What"), _value(path, "Where")
+        source, target = _unit_setting(path, "What"), _unit_setting(path, "Where")
         if source[0] and target[0]:
-            remedy = f"systemctl disable {' '.join(dict.fromkeys(names))}"
+            remedy = f"systemctl disable {' '.join(dict.fromkeys(unit_names))}"
             yield SystemMount(f"{path}:{source[1]}", source[0], target[0], remedy)
 
 
-def _value(path: Path, name: str) -> tuple[str, int]:
-    setting = ("", 0)
-    for number, line in enumerate(text_of(path).splitlines(), 1):
+def _unit_setting(path: Path, name: str) -> tuple[str, int]:
+    value_and_line = ("", 0)
+    for line_number, line in enumerate(text_of(path).splitlines(), 1):
         key, separator, value = line.partition("=")
         if separator and key.strip() == name:
-            setting = (value.strip(), number)
-    return setting
+            value_and_line = (value.strip(), line_number)
+    return value_and_line

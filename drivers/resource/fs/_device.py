@@ -36,16 +36,16 @@ SHUTDOWN_ERRORS = ("Input/output error", "No such device", "Transport endpoint i
 
 def read_io_counters(folder: Path) -> tuple[int, int]:
     """Return how many requests a device has completed, and how many wait, from `stat` in its sysfs folder."""
-    fields = [int(word) for word in text_of(folder / "stat").split()] + [0] * 16  # older kernels have fewer
-    return sum(fields[i] for i in (0, 4, 11, 15)), fields[8]
+    counters = [int(word) for word in text_of(folder / "stat").split()] + [0] * 16  # older kernels have fewer
+    return sum(counters[i] for i in (0, 4, 11, 15)), counters[8]
 
 
 def mapper_name(device: str) -> str:
     """Convert /dev/GROUP/VOLUME to its path in /dev/mapper; return any other path unchanged."""
-    parts = device.split("/")
-    if len(parts) != 4 or parts[:2] != ["", "dev"] or parts[2] in ("mapper", "disk"):
+    path_parts = device.split("/")
+    if len(path_parts) != 4 or path_parts[:2] != ["", "dev"] or path_parts[2] in ("mapper", "disk"):
         return device
-    return f"/dev/mapper/{parts[2].replace('-', '--')}-{parts[3].replace('-', '--')}"
+    return f"/dev/mapper/{path_parts[2].replace('-', '--')}-{path_parts[3].replace('-', '--')}"
 
 
 class DeviceFileSystem(FileSystem):
@@ -63,13 +63,13 @@ class DeviceFileSystem(FileSystem):
     # The cache of a label's devices: when it expires, and the devices.
     _cache: tuple[float, tuple[str, ...]] = (0.0, ())
 
-    def own_mount_test(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
+    def own_mount_test(self, mount_list: Sequence[Mount]) -> Callable[[Mount], bool]:
         path = self.device_path()
-        number = device_number(path)
-        if path is None or number is None:
+        major_minor = device_number(path)
+        if path is None or major_minor is None:
             # the device node is gone, but the mount may still exist
             return lambda mount: mount.source in (self.dev, mapper_name(self.dev))
-        known = {number: True}
+        known = {major_minor: True}
 
         def is_own(mount: Mount) -> bool:
             if mount.device.startswith(LOOP_MAJOR) and mount.device not in known:
@@ -78,15 +78,15 @@ class DeviceFileSystem(FileSystem):
 
         return is_own
 
-    def own_mounts(self, table: Sequence[Mount]) -> tuple[Mount, ...]:
+    def own_mounts(self, mount_list: Sequence[Mount]) -> tuple[Mount, ...]:
         """Return all mounts of the device; for the node's root disk only those on our mount point."""
-        is_own = self.own_mount_test(table)
-        at_mnt = mounts_at(table, self.mnt)
-        local = tuple(mount for mount in at_mnt if is_own(mount) or self._is_of_vanished_disk(mount))
-        if any(mount.mount_point == "/" and is_own(mount) for mount in table):
-            return local  # the node runs from this disk, so no other node has it
-        elsewhere = (mount for mount in table if is_own(mount) and mount not in at_mnt)
-        return (*(mount for mount in elsewhere if self.is_part(mount, local)), *local)
+        is_own = self.own_mount_test(mount_list)
+        at_mnt = mounts_at(mount_list, self.mnt)
+        local_mounts = tuple(mount for mount in at_mnt if is_own(mount) or self._is_of_vanished_disk(mount))
+        if any(mount.mount_point == "/" and is_own(mount) for mount in mount_list):
+            return local_mounts  # the node runs from this disk, so no other node has it
+        other_mounts = (mount for mount in mount_list if is_own(mount) and mount not in at_mnt)
+        return (*(mount for mount in other_mounts if self.is_part(mount, local_mounts)), *local_mounts)
 
     def is_part(self, mount: Mount, local: Sequence[Mount]) -> bool:
         return True
@@ -114,27 +114,27 @@ class DeviceFileSystem(FileSystem):
 
     def _autoclear_loops(self) -> list[str]:
         """Return the image's loop devices that go with their last reader, such as udev."""
-        loops = loop_devices_of(self.dev, self.sys_path) if device_number(self.dev) == "" else ()
+        loop_devices = loop_devices_of(self.dev, self.sys_path) if device_number(self.dev) == "" else ()
         block = self.sys_path / "block"
-        return [loop for loop in loops if text_of(block / Path(loop).name / "loop/autoclear") == "1"]
+        return [loop for loop in loop_devices if text_of(block / Path(loop).name / "loop/autoclear") == "1"]
 
     def _release_device(self, old_mounts: Sequence[Mount]) -> None:
         """Unmount the device in other namespaces and end its users; raise ActionError if any is left."""
         is_own = self.own_mount_test(())
         unmounter = self.unmounter()
         unmounter.unmount_elsewhere(lambda mount: is_own(mount) and self.is_part(mount, old_mounts))
-        for number, path in wait_for_release(self._busy_devices).items():
-            unmounter.kill_users(number, path)
+        for major_minor, path in wait_for_release(self._busy_devices).items():
+            unmounter.kill_users(major_minor, path)
         users = self._usage_messages()
         if users:
             raise ActionError("; ".join(users))
 
     def health(self, mount: Mount) -> tuple[Status, str]:
         """Also detect a hung device, and a shutdown that only `stat` reveals."""
-        hang = "" if mount.is_failed else self._hang_message(mount)
-        status, problem = (Status.WARN, hang) if hang else super().health(mount)
-        if problem or self.table_shows_shutdown:
-            return status, problem
+        hang_text = "" if mount.is_failed else self._hang_message(mount)
+        status, problem_text = (Status.WARN, hang_text) if hang_text else super().health(mount)
+        if problem_text or self.table_shows_shutdown:
+            return status, problem_text
         try:
             result = self.context.run(["stat", "-c", "%i", mount.mount_point], PROBE_TIMEOUT_S)
         except ActionError:
@@ -149,40 +149,40 @@ class DeviceFileSystem(FileSystem):
         deadline = boottime() + self.appear_s
         while True:
             if device_number(self.device_path(refresh=True)) is not None:
-                clones = self._clone_warning()
-                if clones:
-                    raise ActionError(clones)
+                clone_warning = self._clone_warning()
+                if clone_warning:
+                    raise ActionError(clone_warning)
                 return True
             if not self._has_disk_resources() or boottime() >= deadline:
                 return False
             time.sleep(APPEAR_POLL_S)
 
     def device_concerns(self) -> tuple[str, ...]:
-        hidden = "" if mounts_at(self.mounts(), self.mnt) else hidden_files_warning(self.mnt)
-        advice = (hidden,) if hidden else ()
+        hidden_warning = "" if mounts_at(self.mounts(), self.mnt) else hidden_files_warning(self.mnt)
+        warnings = (hidden_warning,) if hidden_warning else ()
         if self._has_disk_resources() or device_number(self.device_path()) is not None:
-            return advice
+            return warnings
         if self.dev.startswith("/") and locate(self.context, self.dev, self.proc_path).unmounted:
-            return advice
-        problem = f"device {self.dev} does not exist on this node: connect the disk, or correct 'dev'"
-        return (*advice, Concern(problem, "dev", prevents=True))
+            return warnings
+        problem_text = f"device {self.dev} does not exist on this node: connect the disk, or correct 'dev'"
+        return (*warnings, Concern(problem_text, "dev", prevents=True))
 
     def facts(self) -> Sequence[Fact]:
         """Describe the device, or the disks of its volume group or pool; others appear only at a start."""
         below = [it for it in self.context.service_resources() if it.group == "disk" and it.rid[-2:] != "pr"]
-        is_seen = all(it.type_name in ("disk.vg", "disk.zpool") for it in below)
-        paths = [path for it in below or [self] if is_seen for path in it.reservable_disks()]
+        is_seen = all(res.type_name in ("disk.vg", "disk.zpool") for res in below)
+        paths = [path for res in below or [self] if is_seen for path in res.reservable_disks()]
         folders = [self.sys_path / "dev/block" / str(device_number(path)) for path in paths]
         if not paths:
             return ()
-        ids = self.context.run(["blkid", "-p", "-s", "UUID", "-o", "value", *paths], PROBE_TIMEOUT_S).stdout
-        is_blocked = "ro" not in self.mount_options and "1" in (text_of(it / "ro") for it in folders)
-        facts = (
-            ("UUID of", " ".join(sorted(ids.split())), "connect the same disk, or correct dev"),
-            ("sectors of", sum(int(text_of(it / "size") or 0) for it in folders), "rescan the disk"),
+        uuids = self.context.run(["blkid", "-p", "-s", "UUID", "-o", "value", *paths], PROBE_TIMEOUT_S).stdout
+        is_blocked = "ro" not in self.mount_options and "1" in (text_of(res / "ro") for res in folders)
+        fact_rows = (
+            ("UUID of", " ".join(sorted(uuids.split())), "connect the same disk, or correct dev"),
+            ("sectors of", sum(int(text_of(res / "size") or 0) for res in folders), "rescan the disk"),
             ("disk of", "read-only" if is_blocked else "writable", "allow writes there (storage, blockdev)"),
         )
-        return [Fact(kind, self.rid, str(value), fix, must_match=True) for kind, value, fix in facts]
+        return [Fact(kind, self.rid, str(value), fix, must_match=True) for kind, value, fix in fact_rows]
 
     def dangers(self) -> tuple[str, ...]:
         """Report system mounts of the disk or on our mount point, and a name that several disks have."""
@@ -193,12 +193,12 @@ class DeviceFileSystem(FileSystem):
             for mount in boot_mounts
             if self._is_our_mount_point(mount.mount_point) or self._is_our_disk(mount.source)
         ]
-        clones = self._clone_warning()
-        return (*messages, clones) if clones else tuple(messages)
+        clone_warning = self._clone_warning()
+        return (*messages, clone_warning) if clone_warning else tuple(messages)
 
     def _is_our_mount_point(self, path: str) -> bool:
         mount_points = mount_points_of(self.proc_path, os.getpid())
-        paths = (real_path(each, mount_points, on_root_only=True) for each in (path, self.mnt))
+        paths = (real_path(name, mount_points, on_root_only=True) for name in (path, self.mnt))
         return len(set(paths)) == 1
 
     def _is_our_disk(self, source: str) -> bool:
@@ -207,10 +207,10 @@ class DeviceFileSystem(FileSystem):
         if mapper_name(source) == mapper_name(self.dev) or (name is not None and name == disk_name(self.dev)):
             return True
         path = source if name is None else name.link
-        number = device_number(path)
-        if number is None or own_path is None or number != device_number(own_path):
+        major_minor = device_number(path)
+        if major_minor is None or own_path is None or major_minor != device_number(own_path):
             return False
-        return bool(number) or Path(path).samefile(own_path)
+        return bool(major_minor) or Path(path).samefile(own_path)
 
     def ground(self) -> str:
         """Return the resolved mount point; "" for an image file, which may be on another mount."""
@@ -219,9 +219,9 @@ class DeviceFileSystem(FileSystem):
 
     def make_mount_point(self) -> None:
         super().make_mount_point()
-        hidden = hidden_files_warning(self.mnt)
-        if hidden:
-            self.context.warning(hidden)
+        hidden_warning = hidden_files_warning(self.mnt)
+        if hidden_warning:
+            self.context.warning(hidden_warning)
 
     def reservable_disks(self) -> tuple[str, ...]:
         """Return the block device; the reservation finds the disks below it."""
@@ -242,7 +242,7 @@ class DeviceFileSystem(FileSystem):
 
     def _has_disk_resources(self) -> bool:
         """Tell whether the service has disk resources, which may have to provide the device."""
-        return any(other.group == "disk" for other in self.context.service_resources())
+        return any(sibling.group == "disk" for sibling in self.context.service_resources())
 
     def _is_of_vanished_disk(self, mount: Mount) -> bool:
         """Tell whether a mount may belong to `dev` after the disk has vanished with its label."""
@@ -257,26 +257,26 @@ class DeviceFileSystem(FileSystem):
     def _busy_devices(self) -> dict[str, str]:
         """Return this file system's devices that are still in exclusive use, by device number."""
         path = self.device_path()
-        number = device_number(path)
-        if path is None or number is None:
+        major_minor = device_number(path)
+        if path is None or major_minor is None:
             return {}
         paths = loop_devices_of(path, self.sys_path)
-        found = {device_number(loop) or "": loop for loop in paths}
-        if number:
-            found[number] = path
-        busy = {
-            number: path
-            for number, path in found.items()
-            if is_claimed(path) and not any((self.sys_path / "dev/block" / number / "holders").glob("*"))
+        path_by_number = {device_number(loop) or "": loop for loop in paths}
+        if major_minor:
+            path_by_number[major_minor] = path
+        busy_devices = {
+            major_minor: path
+            for major_minor, path in path_by_number.items()
+            if is_claimed(path) and not any((self.sys_path / "dev/block" / major_minor / "holders").glob("*"))
         }
-        if not busy:
+        if not busy_devices:
             return {}
         table = self.mounts()
         is_own = self.own_mount_test(table)
         mounted = {mount.mount_point for mount in table if is_own(mount)}
         # the node's own disk, or one that has other resources' subvolumes: theirs to stop
         is_foreign = "/" in mounted or (mounted and mounted <= set(other_mnts(self.context, self.rid, table)))
-        return {} if is_foreign else busy
+        return {} if is_foreign else busy_devices
 
     def _usage_messages(self) -> tuple[str, ...]:
         """Return a message for each device of the file system that is still in use, naming its users.
@@ -284,11 +284,11 @@ class DeviceFileSystem(FileSystem):
         Nodes that share a kernel see each other's loop devices.
         """
         lines = []
-        table = self.mounts()
-        is_own = self.own_mount_test(table)
-        paths = [mount.mount_point for mount in table if is_own(mount)]
-        for number, path in wait_for_release(self._busy_devices).items():
-            users = self.unmounter().users_of(number)
+        mount_list = self.mounts()
+        is_own = self.own_mount_test(mount_list)
+        paths = [mount.mount_point for mount in mount_list if is_own(mount)]
+        for major_minor, path in wait_for_release(self._busy_devices).items():
+            users = self.unmounter().users_of(major_minor)
             if paths:
                 lines.append(f"{path} is still in use: mounted on {', '.join(paths)}")
             elif users:
@@ -300,25 +300,25 @@ class DeviceFileSystem(FileSystem):
     def _hang_message(self, mount: Mount) -> str:
         """Return a message if the device has pending requests and completes none for `hung_s`."""
         folder = self.sys_path / "dev/block" / mount.device
-        done, waiting = read_io_counters(folder)
-        first, deadline = done, boottime() + self.hung_s
-        while waiting and done == first:
+        completed_ios, pending_ios = read_io_counters(folder)
+        initial_ios, deadline = completed_ios, boottime() + self.hung_s
+        while pending_ios and completed_ios == initial_ios:
             if boottime() >= deadline:
-                return f"{mount.source} does not answer: {waiting} requests wait for {self.hung_s:g} s"
+                return f"{mount.source} does not answer: {pending_ios} requests wait for {self.hung_s:g} s"
             time.sleep(HANG_POLL_S)
-            done, waiting = read_io_counters(folder)
+            completed_ios, pending_ios = read_io_counters(folder)
         return ""
 
     def device_path(self, refresh: bool = False) -> Optional[str]:
         """Return the device's path, None if no disk has the name; `refresh` ignores the cache."""
         if disk_name(self.dev) is None:
             return self.dev
-        return next(iter(self._disks(refresh)), None)
+        return next(iter(self._find_disks(refresh)), None)
 
-    def _disks(self, refresh: bool = False) -> tuple[str, ...]:
+    def _find_disks(self, force_refresh: bool = False) -> tuple[str, ...]:
         """Return the devices that have the name in `dev`, the one that is mounted here first."""
         name, now = disk_name(self.dev), boottime()
-        if name is not None and (refresh or now >= self._cache[0]):
+        if name is not None and (force_refresh or now >= self._cache[0]):
             try:
                 disks = disks_with(self.context, name, self.sys_path)
             except ActionError:  # one of the node's disks hangs
@@ -329,7 +329,7 @@ class DeviceFileSystem(FileSystem):
 
     def _clone_warning(self) -> str:
         """Return a message if several disks have the name in `dev` and nothing is mounted here."""
-        disks = self._disks() if self.is_one_disk else ()
+        disks = self._find_disks() if self.is_one_disk else ()
         if len(disks) < 2 or mounts_at(self.mounts(), self.mnt):
             return ""
         return (

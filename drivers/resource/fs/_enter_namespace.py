@@ -18,39 +18,39 @@ UMOUNT_NOFOLLOW = 8
 FAILED = 32
 
 
-def enter(libc: ctypes.CDLL, pid: str, number: str) -> bool:
-    """Enter a process's mount namespace; False if that fails or its number is no longer `number`."""
+def enter(libc: ctypes.CDLL, pid: str, namespace_id: str) -> bool:
+    """Enter a process's mount namespace; False if that fails or its number is no longer `namespace_id`."""
     try:
-        descriptor = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY)
+        ns_fd = os.open(f"/proc/{pid}/ns/mnt", os.O_RDONLY)
     except OSError:
         return False
-    return str(os.fstat(descriptor).st_ino) == number and bool(libc.setns(descriptor, CLONE_NEWNS) == 0)
+    return str(os.fstat(ns_fd).st_ino) == namespace_id and bool(libc.setns(ns_fd, CLONE_NEWNS) == 0)
 
 
-def show(libc: ctypes.CDLL, pid: str, number: str) -> None:
+def show(libc: ctypes.CDLL, pid: str, namespace_id: str) -> None:
     """Print the mount table of a namespace from a child process, which cannot leave it again."""
-    proc = os.open("/proc", os.O_PATH | os.O_DIRECTORY)
-    child = os.fork()
-    if child:
-        os.waitpid(child, 0)
+    proc_fd = os.open("/proc", os.O_PATH | os.O_DIRECTORY)
+    child_pid = os.fork()
+    if child_pid:
+        os.waitpid(child_pid, 0)
         return
-    if enter(libc, pid, number):
-        with os.fdopen(os.open("self/mountinfo", os.O_RDONLY, dir_fd=proc), "rb") as table:
-            text = table.read()
-        sys.stdout.buffer.write(f"# {pid} {number}\n".encode() + text)
+    if enter(libc, pid, namespace_id):
+        with os.fdopen(os.open("self/mountinfo", os.O_RDONLY, dir_fd=proc_fd), "rb") as mountinfo:
+            table_bytes = mountinfo.read()
+        sys.stdout.buffer.write(f"# {pid} {namespace_id}\n".encode() + table_bytes)
         sys.stdout.buffer.flush()
     os._exit(0)
 
 
 def main(args: Sequence[str]) -> int:
     libc = ctypes.CDLL(None, use_errno=True)
-    verb, pid, number = args[:3]
+    verb, pid, namespace_id = args[:3]
     if verb == "list":
         for index in range(1, len(args), 2):
             show(libc, args[index], args[index + 1])
         return 0
     mount_point = args[3]
-    if enter(libc, pid, number) and libc.umount2(os.fsencode(mount_point), UMOUNT_NOFOLLOW) != 0:
+    if enter(libc, pid, namespace_id) and libc.umount2(os.fsencode(mount_point), UMOUNT_NOFOLLOW) != 0:
         sys.stderr.write(f"umount: {mount_point}: {os.strerror(ctypes.get_errno())}\n")
         return FAILED
     return 0

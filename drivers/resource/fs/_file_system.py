@@ -39,7 +39,7 @@ from ._unmounting import Unmounter
 PROBE_TIMEOUT_S = 5.0
 ROUNDS_MAX = 3  # how often a stop rechecks for mounts that appeared during the unmount
 
-_OPTION = re.compile(r"""(?:"[^"]*"|'[^']*'|[^,])+""")  # a quoted value may contain commas
+_MOUNT_OPTION = re.compile(r"""(?:"[^"]*"|'[^']*'|[^,])+""")  # a quoted value may contain commas
 _TAGS = ("LABEL", "UUID", "PARTLABEL", "PARTUUID")
 _UUID_TAGS = ("UUID", "PARTUUID")
 _LONG_UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-f]{8}-[0-9a-f]{2}", re.IGNORECASE)
@@ -79,9 +79,9 @@ def block_device(text: str) -> str:
 
 def mount_options(text: str) -> str:
     """Normalise mount options to a comma-separated list; a quoted value keeps its commas."""
-    stripped = re.sub(r"\A-o\s*|\s+\d\s+\d\s*\Z", "", text)  # as written for mount, or in fstab
-    items = re.findall(r"""(?:"[^"]*"|'[^']*'|[^,;\s"'])+""", stripped)
-    return ",".join(item.strip("\"'") if item[0] in "\"'" else item for item in items)
+    bare_options = re.sub(r"\A-o\s*|\s+\d\s+\d\s*\Z", "", text)  # as written for mount, or in fstab
+    option_words = re.findall(r"""(?:"[^"]*"|'[^']*'|[^,;\s"'])+""", bare_options)
+    return ",".join(option.strip("\"'") if option[0] in "\"'" else option for option in option_words)
 
 
 def fs_keywords(
@@ -148,25 +148,25 @@ class FileSystem(Resource):
 
     @property
     def mount_options(self) -> tuple[str, ...]:
-        return tuple(_OPTION.findall(str(self.options.get("mnt_opt") or "")))
+        return tuple(_MOUNT_OPTION.findall(str(self.options.get("mnt_opt") or "")))
 
     def status(self) -> Status:
         """Read the mount table: up, down, or a warning if the file system takes no writes."""
-        table = self.mounts()
-        mounted = mounts_at(table, self.mnt)
-        is_own = self.own_mount_test(table)
-        if not any(is_own(mount) for mount in mounted):
-            for mount in self.own_mounts(table):
+        mount_list = self.mounts()
+        mounts_here = mounts_at(mount_list, self.mnt)
+        is_own = self.own_mount_test(mount_list)
+        if not any(is_own(mount) for mount in mounts_here):
+            for mount in self.own_mounts(mount_list):
                 self.say(f"mounted on {mount.mount_point}")
-            if mounted:
-                self.say(f"{mounted[-1].source} is mounted there instead")
+            if mounts_here:
+                self.say(f"{mounts_here[-1].source} is mounted there instead")
             return Status.DOWN
-        top = mounted[-1]
-        covering = mount_table.hidden_by(table, top) if is_own(top) else top
-        if covering is not None:
-            return self.report(Status.WARN, f"{covering.source} is mounted over it")
-        status, reason = self.health(top)
-        if not reason and "ro" in top.options and "ro" not in self.mount_options:
+        top_mount = mounts_here[-1]
+        covering_mount = mount_table.hidden_by(mount_list, top_mount) if is_own(top_mount) else top_mount
+        if covering_mount is not None:
+            return self.report(Status.WARN, f"{covering_mount.source} is mounted over it")
+        status, reason = self.health(top_mount)
+        if not reason and "ro" in top_mount.options and "ro" not in self.mount_options:
             status, reason = Status.WARN, "fs is not writable"
         if reason:
             self.say(reason)
@@ -175,12 +175,12 @@ class FileSystem(Resource):
     def holds(self) -> tuple[Holding, ...]:
         """Return the mount point as written and resolved; only links on the root file system count."""
         mount_points = mount_points_of(self.proc_path, os.getpid())
-        names = dict.fromkeys([self.mnt, real_path(self.mnt, mount_points, on_root_only=True)])
-        return tuple(Holding(HoldingKind.MOUNT_POINT, name) for name in names)
+        mount_paths = dict.fromkeys([self.mnt, real_path(self.mnt, mount_points, on_root_only=True)])
+        return tuple(Holding(HoldingKind.MOUNT_POINT, name) for name in mount_paths)
 
     def held(self) -> tuple[str, ...]:
-        own = self.own_mounts(self.mounts())
-        return tuple(f"{mount.source} mounted on {mount.mount_point}" for mount in own)
+        our_mounts = self.own_mounts(self.mounts())
+        return tuple(f"{mount.source} mounted on {mount.mount_point}" for mount in our_mounts)
 
     def concerns(self) -> tuple[str, ...]:
         concerns: list[str] = [
@@ -190,9 +190,9 @@ class FileSystem(Resource):
         ]
         if not self._kernel_supports():
             concerns.append(f"this kernel has no file system {self.type_to_mount()}: install its module")
-        location = locate(self.context, self.mnt, self.proc_path)
-        if not [mnt for mnt in location.unmounted if mnt != location.path]:
-            concerns.extend(_mount_point_problems(location.path))
+        path_mounts = locate(self.context, self.mnt, self.proc_path)
+        if not [mount_point for mount_point in path_mounts.unmounted if mount_point != path_mounts.path]:
+            concerns.extend(_mount_point_problems(path_mounts.path))
         return (*concerns, *self.device_concerns())
 
     def lacks(self) -> str:
@@ -203,42 +203,42 @@ class FileSystem(Resource):
         self._pending_start = self._launch_mount()
 
     def start(self) -> None:
-        finish, self._pending_start = self._pending_start or self._launch_mount(), None
+        finish_mount, self._pending_start = self._pending_start or self._launch_mount(), None
         self.activated = False
-        finish()
+        finish_mount()
 
     def _launch_mount(self) -> Callable[[], None]:
         """Begin the mount; return a function that waits for it, or raises the error of this step."""
         try:
             if self._prepare_mount():
                 return lambda: None
-            wait = self.mount()
+            wait_for_mount = self.mount()
         except ActionError as error:
             return functools.partial(_reraise, error)
 
-        def finish() -> None:
+        def finish_mount() -> None:
             self.activated = None
-            wait()
+            wait_for_mount()
             self.activated = True
             for mount in mounts_at(self.mounts(), self.mnt)[-1:] if not self.is_shared else ():
                 if "ro" in mount.options - {*self.mount_options} and mount.fs_type not in READ_ONLY_TYPES:
                     raise ActionError(f"{self.dev} is read-only here: make it writable, or set mnt_opt = ro")
 
-        return finish
+        return finish_mount
 
     def _prepare_mount(self) -> bool:
         """Tell whether the file system is already mounted; if not, prepare the mount."""
-        table = self.mounts()
-        mounted = mounts_at(table, self.mnt)
-        if mounted and self.own_mount_test(table)(mounted[-1]):
-            health, reason = self.health(mounted[-1])
+        mount_list = self.mounts()
+        mounts_here = mounts_at(mount_list, self.mnt)
+        if mounts_here and self.own_mount_test(mount_list)(mounts_here[-1]):
+            health, reason = self.health(mounts_here[-1])
             if health is not Status.DOWN:
                 self.context.info(f"fs({self.dev} {self.mnt}) is already mounted")
                 return True
             self.context.warning(f"{reason}: mounted again")
             self.stop()
-        elif mounted:
-            raise ActionError(f"{mounted[-1].source} is already mounted on {self.mnt}")
+        elif mounts_here:
+            raise ActionError(f"{mounts_here[-1].source} is already mounted on {self.mnt}")
         if not self.device_exists():
             raise ActionError(f"device does not exist {self.dev}")
         require_reservation(self)
@@ -251,46 +251,46 @@ class FileSystem(Resource):
         options = ",".join(self.options_to_mount())
         option_args = ["-o", options] if options else []
         argv = ["mount", "-t", self.type_to_mount(), *option_args, self.dev, self.mnt]
-        wait = start_logged(self.context, argv, self.context.limit_s("start"))
-        return lambda: check_status(log_output(self.context, wait())) and None
+        wait_for_mount = start_logged(self.context, argv, self.context.limit_s("start"))
+        return lambda: check_status(log_output(self.context, wait_for_mount())) and None
 
     def stop(self) -> None:
         """Unmount the file system everywhere; as a last resort, end the processes that use it."""
-        table = self.mounts()
-        own = self.own_mounts(table)
-        if not own:
+        mount_list = self.mounts()
+        our_mounts = self.own_mounts(mount_list)
+        if not our_mounts:
             self.context.info(f"fs({self.dev} {self.mnt}) is already umounted")
             return
         unmounter = self.unmounter()
         for _ in range(ROUNDS_MAX):
-            for mount in own:
-                if mount.mount_point != own[-1].mount_point:
+            for mount in our_mounts:
+                if mount.mount_point != our_mounts[-1].mount_point:
                     self.context.warning(f"{self.dev} is mounted on {mount.mount_point}, too")
-            if self.is_shared and len(mount_table.unmount_order(table, own)) > len(own):
+            if self.is_shared and len(mount_table.unmount_order(mount_list, our_mounts)) > len(our_mounts):
                 # its submounts propagate to the other mount points, and must stay there
-                argv = ["mount", "--make-rprivate", own[-1].mount_point]
+                argv = ["mount", "--make-rprivate", our_mounts[-1].mount_point]
                 run_ok(self.context, argv, self.context.limit_s("stop"))
-            unmounter.unmount(table, own, other_mnts(self.context, self.rid, table))
-            table = self.mounts()
-            own = self.own_mounts(table)
-            if not own:
+            unmounter.unmount(mount_list, our_mounts, other_mnts(self.context, self.rid, mount_list))
+            mount_list = self.mounts()
+            our_mounts = self.own_mounts(mount_list)
+            if not our_mounts:
                 return
-        raise ActionError(f"{self.dev} is mounted again and again: {own[-1].mount_point}")
+        raise ActionError(f"{self.dev} is mounted again and again: {our_mounts[-1].mount_point}")
 
-    def own_mount_test(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
+    def own_mount_test(self, mount_list: Sequence[Mount]) -> Callable[[Mount], bool]:
         """Return a function that recognises mounts of this file system."""
         return self.is_own
 
     def is_own(self, mount: Mount) -> bool:
         raise NotImplementedError
 
-    def own_mounts(self, table: Sequence[Mount]) -> tuple[Mount, ...]:
+    def own_mounts(self, mount_list: Sequence[Mount]) -> tuple[Mount, ...]:
         """Return the mounts that a stop removes, the mount on our own mount point last.
 
         A directory or a network file system may legitimately be mounted elsewhere by others.
         """
-        is_own = self.own_mount_test(table)
-        return tuple(mount for mount in mounts_at(table, self.mnt) if is_own(mount))
+        is_own = self.own_mount_test(mount_list)
+        return tuple(mount for mount in mounts_at(mount_list, self.mnt) if is_own(mount))
 
     def device_exists(self) -> bool:
         return True
@@ -314,9 +314,9 @@ class FileSystem(Resource):
     def options_to_mount(self) -> tuple[str, ...]:
         return self.mount_options
 
-    def run_umount(self, place: str) -> CommandResult:
+    def run_umount(self, mount_point: str) -> CommandResult:
         """Run umount; raises ActionError on timeout."""
-        return run_logged(self.context, ["umount", place], self.context.limit_s("stop"))
+        return run_logged(self.context, ["umount", mount_point], self.context.limit_s("stop"))
 
     def mounts(self) -> tuple[Mount, ...]:
         return mount_table.read_mounts(self.proc_path)
@@ -334,15 +334,15 @@ class FileSystem(Resource):
             Path(os.path.realpath(path)).mkdir(parents=True, exist_ok=True)
 
     def _kernel_supports(self) -> bool:
-        kind = self.type_to_mount()
+        fs_type = self.type_to_mount()
         try:
-            known = (self.proc_path / "filesystems").read_text().split()
+            kernel_fs_types = (self.proc_path / "filesystems").read_text().split()
         except OSError:
             return True  # unknown, so no warning
-        if kind in (*known, "none", "auto") or is_installed(f"mount.{kind}"):
+        if fs_type in (*kernel_fs_types, "none", "auto") or is_installed(f"mount.{fs_type}"):
             return True
         try:
-            return self.context.run(["modprobe", "-n", "-q", f"fs-{kind}"], PROBE_TIMEOUT_S).status == 0
+            return self.context.run(["modprobe", "-n", "-q", f"fs-{fs_type}"], PROBE_TIMEOUT_S).status == 0
         except ActionError:
             return True  # a node without modules, such as a container
 
@@ -353,13 +353,13 @@ def _reraise(error: ActionError) -> None:
 
 def _mount_point_problems(path: str) -> list[str]:
     """Return why a directory cannot be a mount point."""
-    existing = Path(path)
-    if existing.is_dir():
+    existing_dir = Path(path)
+    if existing_dir.is_dir():
         return []
-    while not existing.exists():
-        existing = existing.parent
-    if not existing.is_dir():
-        return [f"mount point {path}: {existing} is no directory: move it away, or correct 'mnt'"]
-    if not os.access(existing, os.W_OK):
-        return [f"mount point {path} does not exist, and {existing} is not writable: create it"]
+    while not existing_dir.exists():
+        existing_dir = existing_dir.parent
+    if not existing_dir.is_dir():
+        return [f"mount point {path}: {existing_dir} is no directory: move it away, or correct 'mnt'"]
+    if not os.access(existing_dir, os.W_OK):
+        return [f"mount point {path} does not exist, and {existing_dir} is not writable: create it"]
     return []

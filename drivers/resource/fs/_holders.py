@@ -23,7 +23,7 @@ from opensvc_hb.linux.libc import libc
 from opensvc_hb.linux.process.table import with_ancestors
 from opensvc_hb.linux.process.terminate import is_our_cmd, program_name, signal_pidfds, still_running
 
-LINKS = ("cwd", "root", "exe")
+PROC_LINKS = ("cwd", "root", "exe")
 
 HolderTest = Callable[[Path], bool]  # tells whether a process, given by its /proc folder, blocks the unmount
 
@@ -50,12 +50,12 @@ def on_mounts(mount_ids: frozenset[int], device: str) -> HolderTest:
     """Return a function that tells whether a process uses one of these mounts."""
 
     def is_holder(folder: Path) -> bool:
-        if any(_mount_of_link(folder / name) in mount_ids for name in LINKS):
+        if any(_mount_of_link(folder / name) in mount_ids for name in PROC_LINKS):
             return True
         if any(_mount_of_descriptor(folder / "fdinfo" / n) in mount_ids for n in names_in(folder / "fdinfo")):
             return True
-        links = (folder / "map_files" / span for span in _mapped(folder, device))
-        return any(_mount_of_link(link) in mount_ids for link in links)
+        links = (folder / "map_files" / area for area in _mapped_ranges(folder, device))
+        return any(_mount_of_link(proc_link) in mount_ids for proc_link in links)
 
     return is_holder
 
@@ -64,87 +64,87 @@ def on_device(device: str) -> HolderTest:
     """Return a function that tells whether a process uses a file on this device."""
 
     def is_holder(folder: Path) -> bool:
-        if any(_device_of_link(folder / name) == device for name in LINKS):
+        if any(_device_of_link(folder / name) == device for name in PROC_LINKS):
             return True
         if any(_device_of_link(folder / "fd" / fd) == device for fd in names_in(folder / "fd")):
             return True
-        return bool(_mapped(folder, device))
+        return bool(_mapped_ranges(folder, device))
 
     return is_holder
 
 
-def find_holders(is_holder: HolderTest, proc: Path) -> list[Holder]:
-    spared = with_ancestors(os.getpid())
+def find_holders(is_holder: HolderTest, proc_path: Path) -> list[Holder]:
+    spared_pids = with_ancestors(os.getpid())
     holders = []
-    for folder in proc.iterdir():
+    for folder in proc_path.iterdir():
         if folder.name.isdigit() and is_holder(folder):
             pid = int(folder.name)
             argv = command_line(pid) or [text_of(folder / "comm") or "?"]
             names_daemon = any(arg == "daemon" or arg.startswith("opensvc_hb.") for arg in argv)
-            may_kill = pid not in spared and not (names_daemon and is_our_cmd(argv))
+            may_kill = pid not in spared_pids and not (names_daemon and is_our_cmd(argv))
             holders.append(Holder(pid, program_name(argv), may_kill))
     return sorted(holders, key=lambda holder: holder.pid)
 
 
 def end_holders(
-    holders: Iterable[Holder], signum: signal.Signals, grace_s: float, is_holder: HolderTest, proc: Path
+    holders: Iterable[Holder], signum: signal.Signals, grace_s: float, is_holder: HolderTest, proc_path: Path
 ) -> None:
     """Send a signal to holders that may be ended, and wait for their end."""
-    with contextlib.ExitStack() as stack:
-        running = []
+    with contextlib.ExitStack() as exit_stack:
+        live_pidfds = []
         for holder in holders:
             if not holder.may_kill:
                 continue
             with contextlib.suppress(ProcessLookupError):
-                descriptor = os.pidfd_open(holder.pid)
-                stack.callback(os.close, descriptor)
-                if is_holder(proc / str(holder.pid)):  # otherwise the pid has been reused
-                    running.append(descriptor)
-        signal_pidfds(running, signum)
-        still_running(running, grace_s)
+                pidfd = os.pidfd_open(holder.pid)
+                exit_stack.callback(os.close, pidfd)
+                if is_holder(proc_path / str(holder.pid)):  # otherwise the pid has been reused
+                    live_pidfds.append(pidfd)
+        signal_pidfds(live_pidfds, signum)
+        still_running(live_pidfds, grace_s)
 
 
 def holders_text(holders: Sequence[Holder]) -> str:
     return ", ".join(str(holder) for holder in holders)
 
 
-def _device_of_link(link: Path) -> str:
+def _device_of_link(proc_link: Path) -> str:
     """Return `major:minor` of the file behind a magic link of procfs, without any I/O."""
-    buffer = ctypes.create_string_buffer(_STATX_BYTES)
-    if libc().statx(_AT_FDCWD, os.fsencode(link), _AT_STATX_DONT_SYNC, 0, buffer) != 0:
+    statx_buffer = ctypes.create_string_buffer(_STATX_BYTES)
+    if libc().statx(_AT_FDCWD, os.fsencode(proc_link), _AT_STATX_DONT_SYNC, 0, statx_buffer) != 0:
         return ""
-    major, minor = _STATX_DEVICE.unpack_from(buffer.raw, _STATX_DEVICE_AT)
+    major, minor = _STATX_DEVICE.unpack_from(statx_buffer.raw, _STATX_DEVICE_AT)
     return f"{major}:{minor}"
 
 
-def _mount_of_link(link: Path) -> Optional[int]:
+def _mount_of_link(proc_link: Path) -> Optional[int]:
     """Return the mount id behind a magic link of procfs; opening with O_PATH does no I/O there."""
     try:
-        descriptor = os.open(link, os.O_PATH | os.O_CLOEXEC)
+        path_fd = os.open(proc_link, os.O_PATH | os.O_CLOEXEC)
     except OSError:
         return None  # the process ended, or is a kernel thread
     try:
-        return _mount_of_descriptor(Path(f"/proc/self/fdinfo/{descriptor}"))
+        return _mount_of_descriptor(Path(f"/proc/self/fdinfo/{path_fd}"))
     finally:
-        os.close(descriptor)
+        os.close(path_fd)
 
 
-def _mount_of_descriptor(info: Path) -> Optional[int]:
-    for line in text_of(info).splitlines():
+def _mount_of_descriptor(fdinfo_path: Path) -> Optional[int]:
+    for line in text_of(fdinfo_path).splitlines():
         if line.startswith("mnt_id:"):
             return int(line.split()[1])
     return None
 
 
-def _mapped(folder: Path, device: str) -> list[str]:
+def _mapped_ranges(folder: Path, device: str) -> list[str]:
     """Return the address ranges of files of `device` that a process has mapped."""
     major, _, minor = device.partition(":")
-    wanted = (int(major), int(minor))
-    ranges = []
+    device_id = (int(major), int(minor))
+    address_ranges = []
     for line in text_of(folder / "maps").splitlines():
         fields = line.split(None, 5)
-        mapped = fields[3].partition(":")
-        if fields[4] != "0" and (int(mapped[0], 16), int(mapped[2], 16)) == wanted:
+        mapped_device = fields[3].partition(":")
+        if fields[4] != "0" and (int(mapped_device[0], 16), int(mapped_device[2], 16)) == device_id:
             # maps pads addresses to eight digits, map_files does not
-            ranges.append("-".join(f"{int(address, 16):x}" for address in fields[0].split("-")))
-    return ranges
+            address_ranges.append("-".join(f"{int(address, 16):x}" for address in fields[0].split("-")))
+    return address_ranges

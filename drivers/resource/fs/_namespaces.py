@@ -14,7 +14,7 @@ from typing import NamedTuple, Sequence
 from opensvc_hb.agent.resource import CommandResult, ResourceContext
 from opensvc_hb.linux.storage.mounts import Mount, parse_mountinfo
 
-PROGRAM = (sys.executable, "-IS", str(Path(__file__).with_name("_enter_namespace.py")))
+HELPER_ARGV = (sys.executable, "-IS", str(Path(__file__).with_name("_enter_namespace.py")))
 QUERY_TIMEOUT_S = 60.0
 
 
@@ -26,21 +26,21 @@ class Namespace(NamedTuple):
     mounts: tuple[Mount, ...] = ()
 
 
-def other_namespaces(proc: Path) -> tuple[Namespace, ...]:
+def other_namespaces(proc_path: Path) -> tuple[Namespace, ...]:
     """Return the other mount namespaces in use; their tables lack mounts that a chroot hides."""
-    own = namespace_of(proc / "self")
+    own_namespace = namespace_of(proc_path / "self")
     first_pid: dict[int, int] = {}
-    for pid in sorted(int(folder.name) for folder in proc.iterdir() if folder.name.isdigit()):
-        first_pid.setdefault(namespace_of(proc / str(pid)), pid)
+    for pid in sorted(int(folder.name) for folder in proc_path.iterdir() if folder.name.isdigit()):
+        first_pid.setdefault(namespace_of(proc_path / str(pid)), pid)
     namespaces = []
     for inode, pid in first_pid.items():
-        if inode in (0, own):
+        if inode in (0, own_namespace):
             continue
         try:
-            text = (proc / str(pid) / "mountinfo").read_text(errors="surrogateescape")
+            mountinfo = (proc_path / str(pid) / "mountinfo").read_text(errors="surrogateescape")
         except OSError:
             continue  # the process has exited
-        namespaces.append(Namespace(pid, inode, parse_mountinfo(text)))
+        namespaces.append(Namespace(pid, inode, parse_mountinfo(mountinfo)))
     return tuple(namespaces)
 
 
@@ -49,9 +49,9 @@ def read_inside(context: ResourceContext, namespaces: Sequence[Namespace]) -> tu
     if not namespaces:
         return ()
     args = [str(arg) for namespace in namespaces for arg in (namespace.pid, namespace.inode)]
-    text = context.run([*PROGRAM, "list", *args], QUERY_TIMEOUT_S).stdout
+    helper_output = context.run([*HELPER_ARGV, "list", *args], QUERY_TIMEOUT_S).stdout
     tables: list[tuple[int, int, list[str]]] = []
-    for line in text.splitlines():
+    for line in helper_output.splitlines():
         if line.startswith("# "):
             tables.append((int(line.split()[1]), int(line.split()[2]), []))
         elif tables:
@@ -59,14 +59,14 @@ def read_inside(context: ResourceContext, namespaces: Sequence[Namespace]) -> tu
     return tuple(Namespace(pid, inode, parse_mountinfo("\n".join(lines))) for pid, inode, lines in tables)
 
 
-def unmount_in(context: ResourceContext, ns: Namespace, mnt: str, timeout_s: float) -> CommandResult:
-    context.info(f"umount {mnt} in the mounts of process {ns.pid}")
-    return context.run([*PROGRAM, "umount", str(ns.pid), str(ns.inode), mnt], timeout_s)
+def unmount_in(context: ResourceContext, namespace: Namespace, mnt: str, timeout_s: float) -> CommandResult:
+    context.info(f"umount {mnt} in the mounts of process {namespace.pid}")
+    return context.run([*HELPER_ARGV, "umount", str(namespace.pid), str(namespace.inode), mnt], timeout_s)
 
 
 def namespace_of(folder: Path) -> int:
     try:
-        text = os.readlink(folder / "ns/mnt")  # noqa: PTH115 - text: mnt:[4026531841]
+        link_text = os.readlink(folder / "ns/mnt")  # noqa: PTH115 - text: mnt:[4026531841]
     except OSError:
         return 0
-    return int(text[text.find("[") + 1 : -1])
+    return int(link_text[link_text.find("[") + 1 : -1])

@@ -38,10 +38,10 @@ class NetworkFileSystem(FileSystem):
             return Status.UP, ""
         return Status.WARN, f"{mount.source}: {result.error_text}"
 
-    def run_umount(self, place: str) -> CommandResult:
+    def run_umount(self, mount_point: str) -> CommandResult:
         """Run umount; if the server does not answer, force it, which loses unwritten data."""
         try:
-            return run_logged(self.context, ["umount", place], UNMOUNT_TIMEOUT_S)
+            return run_logged(self.context, ["umount", mount_point], UNMOUNT_TIMEOUT_S)
         except ActionError as error:
             self.context.warning(str(error))
-        return run_logged(self.context, ["umount", "-f", place], UNMOUNT_TIMEOUT_S)
+        return run_logged(self.context, ["umount", "-f", mount_point], UNMOUNT_TIMEOUT_S)

@@ -26,35 +26,35 @@ class NfsServer:
         self._etab = etab
 
     def release(self, mount: Mount) -> bool:
-        unlock = self._nfsd / "unlock_filesystem"
-        if not unlock.exists():
+        unlock_file = self._nfsd / "unlock_filesystem"
+        if not unlock_file.exists():
             return False
         prefix = f"{mount.mount_point}/"
-        exports = [each for each in read_etab(self._etab) if f"{each.path}/".startswith(prefix)]
+        exports = [export for export in read_etab(self._etab) if f"{export.path}/".startswith(prefix)]
         for export in exports:
             self._context.warning(f"{export.path} is exported to {export.client}")
         unexport(self._context, self._etab, exports)
         self._context.info(f"release what NFS clients have locked on {mount.mount_point}")
-        self._write(unlock, f"{_quoted(mount.mount_point)}\n")
+        self._write(unlock_file, f"{_escape_path(mount.mount_point)}\n")
         return True
 
     def expire_clients(self, mount: Mount) -> bool:
         """Expire the NFSv4 clients that have a file open on this mount; False if there are none."""
         major, _, minor = mount.device.partition(":")
-        marker = f'superblock: "{int(major):02x}:{int(minor):02x}:'
-        found = False
+        superblock_text = f'superblock: "{int(major):02x}:{int(minor):02x}:'
+        has_client = False
         for client in sorted(self._nfsd.glob("clients/*")):
             try:
-                if marker not in (client / "states").read_text(errors="replace"):
+                if superblock_text not in (client / "states").read_text(errors="replace"):
                     continue
                 info = (client / "info").read_text(errors="replace")
             except OSError:
                 continue  # the client is gone
-            found = True
+            has_client = True
             address = next((line for line in info.splitlines() if line.startswith("address:")), client.name)
             self._context.warning(f"an NFS client has files open on {mount.mount_point}: {address}")
             self._write(client / "ctl", "expire\n")
-        return found
+        return has_client
 
     def _write(self, path: Path, text: str) -> None:
         try:
@@ -63,6 +63,6 @@ class NfsServer:
             self._context.warning(f"{path}: {error.strerror}")
 
 
-def _quoted(path: str) -> str:
+def _escape_path(path: str) -> str:
     """Escape white space and backslashes in octal, as the NFS server expects."""
-    return "".join(rf"\{ord(c):03o}" if c in " \t\n\\" else c for c in path)
+    return "".join(rf"\{ord(char):03o}" if char in " \t\n\\" else char for char in path)

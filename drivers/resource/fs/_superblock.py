@@ -14,10 +14,10 @@ from typing import NamedTuple, Optional
 
 # A healthy disk answers within milliseconds; a disk in standby may take much longer.
 READ_LIMIT_S = 0.5
-_OFFSET, _BYTES, _MAGIC = 1024, 1024, 0xEF53
-_COUNTS = struct.Struct("<HhHH")  # at 0x34: mounts since the last check, their limit, magic, state
-_CHECKS = struct.Struct("<II")  # at 0x40: time of the last check, check interval in seconds
-_CLEAN, _ERRORS = 1, 2
+_SUPERBLOCK_OFFSET, _SUPERBLOCK_BYTES, _MAGIC = 1024, 1024, 0xEF53
+_MOUNT_COUNTS = struct.Struct("<HhHH")  # at 0x34: mounts since the last check, their limit, magic, state
+_CHECK_TIMES = struct.Struct("<II")  # at 0x40: time of the last check, check interval in seconds
+_STATE_CLEAN, _STATE_ERRORS = 1, 2
 _HAS_JOURNAL = 4
 
 
@@ -30,7 +30,7 @@ class Superblock(NamedTuple):
     # wall-clock time of the last check, and the check interval; an interval of 0 means none
     checked_s: int
     period_s: int
-    is_clean: bool  # it was unmounted cleanly, or its journal can be replayed
+    is_clean: bool  # the file system was unmounted cleanly, or its journal can be replayed
     has_errors: bool  # the kernel has recorded errors
     has_journal: bool
 
@@ -41,32 +41,32 @@ class Superblock(NamedTuple):
         if self.mounts >= self.mounts_max > 0:
             return f"it was mounted {self.mounts} times without (none any more: tune2fs -c 0)"
         if self.period_s and self.checked_s + self.period_s <= now_s:
-            days = int((now_s - self.checked_s) / 86400)
-            return f"the last time was {days} days ago (never any more: tune2fs -i 0)"
+            days_unchecked = int((now_s - self.checked_s) / 86400)
+            return f"the last time was {days_unchecked} days ago (never any more: tune2fs -i 0)"
         return ""
 
 
 def read_superblock(path: str) -> Optional[Superblock]:
     """Read an ext superblock; None if there is none, or the device does not answer in time."""
-    results: list[Superblock] = []
-    reader = threading.Thread(target=_read, args=(path, results), daemon=True)
-    reader.start()
-    reader.join(READ_LIMIT_S)
-    return results[0] if results else None
+    superblocks: list[Superblock] = []
+    reader_thread = threading.Thread(target=_read_into, args=(path, superblocks), daemon=True)
+    reader_thread.start()
+    reader_thread.join(READ_LIMIT_S)
+    return superblocks[0] if superblocks else None
 
 
-def _read(path: str, results: list[Superblock]) -> None:
+def _read_into(path: str, superblocks: list[Superblock]) -> None:
     try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        device_fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
-            block = os.pread(descriptor, _BYTES, _OFFSET)
+            block_bytes = os.pread(device_fd, _SUPERBLOCK_BYTES, _SUPERBLOCK_OFFSET)
         finally:
-            os.close(descriptor)
-        mounts, mounts_max, magic, state = _COUNTS.unpack_from(block, 0x34)
-        checked_s, period_s = _CHECKS.unpack_from(block, 0x40)
-        (features,) = struct.unpack_from("<I", block, 0x5C)
+            os.close(device_fd)
+        mounts, mounts_max, magic, state = _MOUNT_COUNTS.unpack_from(block_bytes, 0x34)
+        checked_s, period_s = _CHECK_TIMES.unpack_from(block_bytes, 0x40)
+        (feature_flags,) = struct.unpack_from("<I", block_bytes, 0x5C)
     except (OSError, struct.error):
         return
     if magic == _MAGIC:
-        flags = (bool(state & _CLEAN), bool(state & _ERRORS), bool(features & _HAS_JOURNAL))
-        results.append(Superblock(mounts, mounts_max, checked_s, period_s, *flags))
+        flags = (bool(state & _STATE_CLEAN), bool(state & _STATE_ERRORS), bool(feature_flags & _HAS_JOURNAL))
+        superblocks.append(Superblock(mounts, mounts_max, checked_s, period_s, *flags))

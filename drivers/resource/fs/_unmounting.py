@@ -51,30 +51,30 @@ class Unmounter:
 
         `protected` maps mount points to the resources that must be stopped first.
         """
-        own = {mount.mount_id for mount in roots}
-        ordered = unmount_order(table, roots)
-        for mount in ordered:
-            if mount.mount_id not in own and mount.mount_point in protected:
-                subject = f"{mount.mount_point} is mounted on it"
-                raise ActionError(f"{subject}: stop {protected[mount.mount_point]} first")
-        for mount in ordered:
+        root_ids = {mount.mount_id for mount in roots}
+        ordered_mounts = unmount_order(table, roots)
+        for mount in ordered_mounts:
+            if mount.mount_id not in root_ids and mount.mount_point in protected:
+                reason_text = f"{mount.mount_point} is mounted on it"
+                raise ActionError(f"{reason_text}: stop {protected[mount.mount_point]} first")
+        for mount in ordered_mounts:
             table = table or self.mounts()
-            if mount.mount_id not in own:
+            if mount.mount_id not in root_ids:
                 self._context.warning(f"{mount.source} is mounted on it, on {mount.mount_point}")
             upper = hidden_by(table, mount)
             if upper is not None:
                 raise ActionError(
                     f"{mount.mount_point} is out of reach: {upper.source} is mounted over {upper.mount_point}"
                 )
-            if any(other.mount_id == mount.mount_id for other in table):  # else already unmounted
+            if any(entry.mount_id == mount.mount_id for entry in table):  # else already unmounted
                 self._force_unmount(mount, None)
             table = ()  # forces a reread for the next mount
 
-    def unmount_elsewhere(self, belongs: Callable[[Mount], bool]) -> None:
+    def unmount_elsewhere(self, is_own_mount: Callable[[Mount], bool]) -> None:
         """Remove a file system's mounts in the namespaces of other processes."""
         for namespace in read_inside(self._context, other_namespaces(self._proc)):
-            roots = [mount for mount in namespace.mounts if belongs(mount)]
-            for mount in unmount_order(namespace.mounts, roots):
+            root_mounts = [mount for mount in namespace.mounts if is_own_mount(mount)]
+            for mount in unmount_order(namespace.mounts, root_mounts):
                 self._force_unmount(mount, namespace)
 
     def kill_users(self, device: str, name: str) -> None:
@@ -93,9 +93,9 @@ class Unmounter:
         if self._try_unmount(mount, ns):
             return
         # these steps work by path, which may differ in another namespace
-        remedies = (self._sync, self._server.release, self._server.expire_clients) if ns is None else ()
-        for remedy in remedies:
-            if remedy(mount) and self._try_unmount(mount, ns):
+        release_steps = (self._sync, self._server.release, self._server.expire_clients) if ns is None else ()
+        for release_step in release_steps:
+            if release_step(mount) and self._try_unmount(mount, ns):
                 return
         holder_tests = [on_mounts(self._copy_ids(mount), mount.device)]
         if ns is not None:
@@ -110,24 +110,24 @@ class Unmounter:
         holders = holders_text(find_holders(holder_tests[-1], self._proc))
         others = "; ".join(stop_obstacles([Holding(HoldingKind.MOUNT_POINT, mount.mount_point)], 1.0))
         why = f"held by {holders}" if holders else others or "held by no process that can be seen from here"
-        where = "" if ns is None else f" (in the mounts of process {ns.pid})"
-        raise ActionError(f"{mount.mount_point}{where} is busy: {why}")
+        namespace_note = "" if ns is None else f" (in the mounts of process {ns.pid})"
+        raise ActionError(f"{mount.mount_point}{namespace_note} is busy: {why}")
 
-    def _signal_holders(self, is_holder: HolderTest, signum: signal.Signals, subject: str) -> bool:
+    def _signal_holders(self, is_holder: HolderTest, signum: signal.Signals, busy_object: str) -> bool:
         """End processes that prevent the unmount; False if there are none that may be ended."""
         holders = find_holders(is_holder, self._proc)
-        killable = [holder for holder in holders if holder.may_kill]
-        if killable:
-            self._context.warning(f"{subject} is held by {holders_text(holders)}")
-            self._context.info(f"send {signum.name} to {holders_text(killable)}")
+        killable_holders = [holder for holder in holders if holder.may_kill]
+        if killable_holders:
+            self._context.warning(f"{busy_object} is held by {holders_text(holders)}")
+            self._context.info(f"send {signum.name} to {holders_text(killable_holders)}")
             end_holders(holders, signum, self._grace_s, is_holder, self._proc)
-        return bool(killable)
+        return bool(killable_holders)
 
     def _copy_ids(self, mount: Mount) -> frozenset[int]:
         """Return the ids of a mount and its copies in other namespaces, which are unmounted together."""
-        identity = (mount.device, mount.root, mount.mount_point)
+        mount_key = (mount.device, mount.root, mount.mount_point)
         tables = (namespace.mounts for namespace in other_namespaces(self._proc))
-        copies = {m.mount_id for t in tables for m in t if (m.device, m.root, m.mount_point) == identity}
+        copies = {m.mount_id for t in tables for m in t if (m.device, m.root, m.mount_point) == mount_key}
         return frozenset(copies | {mount.mount_id})
 
     def _try_unmount(self, mount: Mount, namespace: Optional[Namespace]) -> bool:
@@ -144,7 +144,7 @@ class Unmounter:
 
     def _is_mounted(self, mount: Mount, ns: Optional[Namespace]) -> bool:
         tables = [self.mounts()] if ns is None else [s.mounts for s in read_inside(self._context, [ns])]
-        return any(other.mount_id == mount.mount_id for table in tables for other in table)
+        return any(entry.mount_id == mount.mount_id for mount_list in tables for entry in mount_list)
 
     def _sync(self, mount: Mount) -> bool:
         try:

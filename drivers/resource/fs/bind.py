@@ -29,8 +29,8 @@ class FsBind(FileSystem):
     @property
     def sort_key(self) -> tuple[str, ...]:
         """A directory that `hbmgr add` has moved to a disk is mounted after that disk."""
-        disk, moved, _ = self.dev.partition("/.hbmgr/")
-        return (max(self.mnt, f"{disk}/"), self.mnt, self.rid) if moved else super().sort_key
+        disk, marker, _ = self.dev.partition("/.hbmgr/")
+        return (max(self.mnt, f"{disk}/"), self.mnt, self.rid) if marker else super().sort_key
 
     def make_mount_point(self) -> None:
         """Let the engine create a missing container volume: later it would reset the owner of the data."""
@@ -57,12 +57,12 @@ class FsBind(FileSystem):
                 if result.status == 0 and result.stdout.startswith("/"):
                     yield engine, os.path.realpath(result.stdout.strip())
 
-    def own_mount_test(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
+    def own_mount_test(self, mount_list: Sequence[Mount]) -> Callable[[Mount], bool]:
         """Return a function that recognises bind mounts of our directory by device and inner path."""
-        mount_points = frozenset(mount.mount_point for mount in table)
-        literal = locate_path(table, self._directory)
-        resolved = locate_path(table, real_path(self._directory, mount_points))
-        return lambda mount: (mount.device, mount.root) in (literal, resolved)
+        mount_points = frozenset(mount.mount_point for mount in mount_list)
+        literal_location = locate_path(mount_list, self._directory)
+        real_location = locate_path(mount_list, real_path(self._directory, mount_points))
+        return lambda mount: (mount.device, mount.root) in (literal_location, real_location)
 
     def device_exists(self) -> bool:
         return Path(self._directory).exists()
@@ -70,8 +70,8 @@ class FsBind(FileSystem):
     def device_concerns(self) -> tuple[str, ...]:
         if self.device_exists() or locate(self.context, self._directory, self.proc_path).unmounted:
             return ()
-        problem = f"directory {self.dev} does not exist on this node: create it, or correct 'dev'"
-        return (Concern(problem, "dev", prevents=True),)
+        problem_text = f"directory {self.dev} does not exist on this node: create it, or correct 'dev'"
+        return (Concern(problem_text, "dev", prevents=True),)
 
     def check_file_system(self) -> None:
         """Do nothing: the source file system is already mounted."""

@@ -24,7 +24,7 @@ class FsBtrfs(DeviceFileSystem):
     types = ("btrfs",)
     keywords = fs_keywords(types, block_device, default_type="btrfs")
 
-    def own_mount_test(self, table: Sequence[Mount]) -> Callable[[Mount], bool]:
+    def own_mount_test(self, mount_list: Sequence[Mount]) -> Callable[[Mount], bool]:
         """Return a function that recognises our mounts, whichever member disk the table names."""
         path = self.device_path()
         if path is None or not os.path.exists(path):  # noqa: PTH110 - a device node
@@ -41,15 +41,15 @@ class FsBtrfs(DeviceFileSystem):
 
         return is_own
 
-    def own_mounts(self, table: Sequence[Mount]) -> tuple[Mount, ...]:
+    def own_mounts(self, mount_list: Sequence[Mount]) -> tuple[Mount, ...]:
         """Return all mounts of our subvolume, except those of the service's other resources."""
-        siblings = other_mnts(self.context, self.rid, table)
-        return tuple(mount for mount in super().own_mounts(table) if mount.mount_point not in siblings)
+        other_fs = other_mnts(self.context, self.rid, mount_list)
+        return tuple(mount for mount in super().own_mounts(mount_list) if mount.mount_point not in other_fs)
 
     def is_part(self, mount: Mount, local: Sequence[Mount]) -> bool:
         """Tell whether a mount shows our subvolume, or a directory of it."""
-        wanted = {opt for opt in self.mount_options if opt.startswith(("subvol=", "subvolid="))}
-        ids = {opt for each in local[-1:] for opt in each.options if opt.startswith("subvolid=")}
+        wanted = {option for option in self.mount_options if option.startswith(("subvol=", "subvolid="))}
+        ids = {option for entry in local[-1:] for option in entry.options if option.startswith("subvolid=")}
         subvols = {f"subvol=/{opt[7:].lstrip('/')}" if opt.startswith("subvol=") else opt for opt in wanted}
         return bool((ids or subvols) & mount.options)
 

@@ -17,7 +17,7 @@ from ._file_system import fs_keywords
 from ._network import NetworkFileSystem
 
 # For each type, the option that names a credentials file, and each secret option's prefix in that file.
-_SECRETS: Mapping[str, tuple[str, Mapping[str, str]]] = {
+_SECRET_OPTIONS: Mapping[str, tuple[str, Mapping[str, str]]] = {
     "cifs": ("credentials", {"password": "password=", "pass": "password=", "password2": "password2="}),
     "ceph": ("secretfile", {"secret": ""}),
 }
@@ -41,37 +41,37 @@ class FsCifs(NetworkFileSystem):
 
     def options_to_mount(self) -> tuple[str, ...]:
         """Return the mount options, with passwords replaced by the path of a credentials file."""
-        option, secrets = self._secrets()
-        plain = tuple(item for item in self.mount_options if item.partition("=")[0] not in secrets)
+        option, secret_keys = self._secret_options()
+        plain = tuple(option for option in self.mount_options if option.partition("=")[0] not in secret_keys)
         return (*plain, f"{option}={self._secret_file}") if len(plain) < len(self.mount_options) else plain
 
     def mount(self) -> Callable[[], None]:
         """Start the mount; passwords go into a file that is removed when the command has ended."""
-        _, secrets = self._secrets()
-        pairs = [item.partition("=") for item in self.mount_options]
-        lines = [f"{secrets[key]}{_unquoted(value)}\n" for key, _, value in pairs if key in secrets]
+        _, secret_keys = self._secret_options()
+        pairs = [option.partition("=") for option in self.mount_options]
+        lines = [f"{secret_keys[key]}{_unquoted(value)}\n" for key, _, value in pairs if key in secret_keys]
         if not lines:
             return super().mount()
-        with contextlib.ExitStack() as cleanup:
-            cleanup.callback(self._secret_file.unlink, missing_ok=True)
+        with contextlib.ExitStack() as exit_stack:
+            exit_stack.callback(self._secret_file.unlink, missing_ok=True)
             with os_errors_as(f"{self._secret_file}: cannot be written"):
                 self._secret_file.parent.mkdir(parents=True, exist_ok=True)
                 self._secret_file.unlink(missing_ok=True)
-                descriptor = os.open(self._secret_file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-                with os.fdopen(descriptor, "w", encoding="utf-8") as file:
+                secret_fd = os.open(self._secret_file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+                with os.fdopen(secret_fd, "w", encoding="utf-8") as file:
                     file.writelines(lines)
-            wait = super().mount()
-            deferred = cleanup.pop_all()
+            wait_for_mount = super().mount()
+            deferred_cleanup = exit_stack.pop_all()
 
-        def finish() -> None:
-            with deferred:
-                wait()
+        def finish_mount() -> None:
+            with deferred_cleanup:
+                wait_for_mount()
 
-        return finish
+        return finish_mount
 
-    def _secrets(self) -> tuple[str, Mapping[str, str]]:
-        kind = self.type_to_mount()
-        return _SECRETS.get("cifs" if kind == "smb3" else kind, ("", {}))
+    def _secret_options(self) -> tuple[str, Mapping[str, str]]:
+        fs_type = self.type_to_mount()
+        return _SECRET_OPTIONS.get("cifs" if fs_type == "smb3" else fs_type, ("", {}))
 
     @property
     def _secret_file(self) -> Path:

@@ -17,18 +17,18 @@ from typing import ClassVar, Iterator, NamedTuple, Optional
 from opensvc_hb.agent.resource import ActionError, Concern, Kind, Resource, Status, absolute_path, scoped
 
 from .._commands import os_errors_as, run_ok
-from .._keywords import matching, required_path
+from .._keywords import regex_converter, required_path
 from .._places import locate
 
 PROBE_TIMEOUT_S = 5.0
 _SETTERS = {"user": "chown", "group": "chgrp", "perm": "chmod"}  # the program that applies each keyword
-_MODE = re.compile(r"0?[0-7]{3,4}")
-owner = matching(r"[A-Za-z0-9_][A-Za-z0-9_.@-]*\$?", "is neither a name nor a number")
+_OCTAL_MODE = re.compile(r"0?[0-7]{3,4}")
+owner = regex_converter(r"[A-Za-z0-9_][A-Za-z0-9_.@-]*\$?", "is neither a name nor a number")
 
 
 def mode(text: str) -> int:
     """Parse an octal mode, such as 755 or 1777."""
-    if not _MODE.fullmatch(text):
+    if not _OCTAL_MODE.fullmatch(text):
         raise ValueError(f"'{text}' is no octal mode, such as 755 or 1777")
     return int(text, 8)
 
@@ -76,15 +76,15 @@ class FsDirectory(Resource):
     def status(self) -> Status:
         """Return n/a if the directory is as configured, down if missing, otherwise a warning."""
         try:
-            info = self._stat()
+            path_info = self._stat()
         except ActionError as error:
             return self.report(Status.WARN, str(error))
-        if info is None:
+        if path_info is None:
             return Status.DOWN
-        if not stat.S_ISDIR(info.mode):
+        if not stat.S_ISDIR(path_info.mode):
             return self.report(Status.WARN, f"{self.path} is no directory")
-        for keyword, wanted, actual in self._differences(info):
-            self.say(f"{keyword} should be {wanted} but is {actual}")
+        for keyword, wanted_value, actual_value in self._differences(path_info):
+            self.say(f"{keyword} should be {wanted_value} but is {actual_value}")
         return Status.WARN if self.messages else Status.NA
 
     def held(self) -> tuple[str, ...]:
@@ -97,20 +97,20 @@ class FsDirectory(Resource):
 
     def start(self) -> None:
         self.activated = False
-        missing = locate(self.context, self.path, self.proc_path).unmounted
-        if missing:
-            raise ActionError(f"{self.path} lies on {missing[-1]}, which is not mounted")
-        info = self._stat()
-        if info is None:
+        unmounted = locate(self.context, self.path, self.proc_path).unmounted
+        if unmounted:
+            raise ActionError(f"{self.path} lies on {unmounted[-1]}, which is not mounted")
+        path_info = self._stat()
+        if path_info is None:
             self.context.info(f"create directory {self.path}")
             with os_errors_as(f"cannot create {self.path}"):
                 Path(self.path).mkdir(parents=True, exist_ok=True)
-            info = self._stat()
-        if info is None or not stat.S_ISDIR(info.mode):
+            path_info = self._stat()
+        if path_info is None or not stat.S_ISDIR(path_info.mode):
             raise ActionError(f"{self.path} is no directory: move it away")
-        for keyword, wanted, _ in self._differences(info):
-            value = wanted.zfill(5) if keyword == "perm" else wanted  # with fewer digits, setgid stays
-            run_ok(self.context, [_SETTERS[keyword], value, self.path], self.context.limit_s("start"))
+        for keyword, wanted, _ in self._differences(path_info):
+            argument = wanted.zfill(5) if keyword == "perm" else wanted  # with fewer digits, setgid stays
+            run_ok(self.context, [_SETTERS[keyword], argument, self.path], self.context.limit_s("start"))
 
     def concerns(self) -> tuple[str, ...]:
         concerns: list[str] = []
@@ -125,17 +125,17 @@ class FsDirectory(Resource):
 
     def _stat(self) -> Optional[_PathInfo]:
         """Check the path in a child process, which can be killed if the storage hangs."""
-        result = self.context.run(["stat", "-L", "-c", "%f %u %U %g %G", self.path], PROBE_TIMEOUT_S)
-        fields = result.stdout.split()
-        if result.status != 0 or len(fields) != 5:
+        stat_result = self.context.run(["stat", "-L", "-c", "%f %u %U %g %G", self.path], PROBE_TIMEOUT_S)
+        stat_fields = stat_result.stdout.split()
+        if stat_result.status != 0 or len(stat_fields) != 5:
             return None
-        return _PathInfo(int(fields[0], 16), tuple(fields[1:3]), tuple(fields[3:5]))
+        return _PathInfo(int(stat_fields[0], 16), tuple(stat_fields[1:3]), tuple(stat_fields[3:5]))
 
-    def _differences(self, info: _PathInfo) -> Iterator[tuple[str, str, str]]:
+    def _differences(self, path_info: _PathInfo) -> Iterator[tuple[str, str, str]]:
         """Yield each keyword that the directory does not match, with the wanted and the actual value."""
-        for keyword, names in (("user", info.users), ("group", info.groups)):
-            if self.options.get(keyword) not in (None, *names):
-                yield keyword, str(self.options[keyword]), names[1]
-        wanted, actual = self.options.get("perm"), stat.S_IMODE(info.mode)
-        if wanted not in (None, actual):
-            yield "perm", f"{wanted:o}", f"{actual:o}"
+        for keyword, actual_names in (("user", path_info.users), ("group", path_info.groups)):
+            if self.options.get(keyword) not in (None, *actual_names):
+                yield keyword, str(self.options[keyword]), actual_names[1]
+        wanted_value, actual_value = self.options.get("perm"), stat.S_IMODE(path_info.mode)
+        if wanted_value not in (None, actual_value):
+            yield "perm", f"{wanted_value:o}", f"{actual_value:o}"

@@ -25,7 +25,7 @@ class FsExt(DeviceFileSystem):
 
     def concerns(self) -> tuple[str, ...]:
         """Also report if the next start would check the whole file system."""
-        concerns, superblock = super().concerns(), self._superblock()
+        concerns, superblock = super().concerns(), self._read_superblock()
         why = superblock.reason_to_check(time.time()) if superblock is not None else ""
         if not why:
             return concerns
@@ -37,7 +37,7 @@ class FsExt(DeviceFileSystem):
 
     def check_file_system(self) -> None:
         """Run `e2fsck -p` unless the journal is enough; serious errors are left to an operator."""
-        superblock = self._superblock()
+        superblock = self._read_superblock()
         journal_suffices = superblock is not None and superblock.has_journal and superblock.is_clean
         if superblock is None or not journal_suffices or superblock.reason_to_check(time.time()):
             command = ["e2fsck", "-p", self.dev]
@@ -45,18 +45,18 @@ class FsExt(DeviceFileSystem):
 
     def mount(self) -> Callable[[], None]:
         """Start the mount; if the journal replay reveals errors, unmount, check and mount again."""
-        wait = super().mount()
-        return lambda: self._finish_mount(wait)
+        wait_for_mount = super().mount()
+        return lambda: self._finish_mount(wait_for_mount)
 
-    def _finish_mount(self, wait: Callable[[], None]) -> None:
-        wait()
-        superblock = self._superblock()
+    def _finish_mount(self, wait_for_mount: Callable[[], None]) -> None:
+        wait_for_mount()
+        superblock = self._read_superblock()
         if superblock is not None and superblock.has_errors:
             self.context.warning("the kernel had found errors in it, as its journal tells: it is checked")
             run_ok(self.context, ["umount", self.mnt], self.context.limit_s("start"))
             self.check_file_system()
             super().mount()()
 
-    def _superblock(self) -> Optional[Superblock]:
+    def _read_superblock(self) -> Optional[Superblock]:
         path = self.device_path()
         return None if path is None or device_number(path) is None else read_superblock(path)

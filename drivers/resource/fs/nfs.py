@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from opensvc_hb.linux.storage.mounts import Mount
 
-from .._keywords import matching
+from .._keywords import regex_converter
 from ._file_system import fs_keywords
 from ._network import NetworkFileSystem
 
@@ -13,7 +13,7 @@ class FsNfs(NetworkFileSystem):
     """A mount from an NFS server: up when the mount table names this server and path."""
 
     types = ("nfs", "nfs4")
-    keywords = fs_keywords(types, matching(".*:.*", "is no directory of a server: write HOST:/PATH"))
+    keywords = fs_keywords(types, regex_converter(".*:.*", "is no directory of a server: write HOST:/PATH"))
     required_programs = (("mount.nfs", "the NFS client (nfs-common or nfs-utils)"),)
 
     def is_own(self, mount: Mount) -> bool:
@@ -25,7 +25,7 @@ class FsNfs(NetworkFileSystem):
         return path == mount_path and (server == mount_server or f"addr={server}" in mount.options)
 
 
-def _split_source(source: str) -> tuple[str, str]:
+def _split_source(nfs_source: str) -> tuple[str, str]:
     """Return server and path of `server:/path`; an IPv6 address stands in brackets."""
-    server, _, path = source.partition(":/")
+    server, _, path = nfs_source.partition(":/")
     return server.strip("[]").lower(), path.rstrip("/")

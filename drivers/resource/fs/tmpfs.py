@@ -15,11 +15,11 @@ class FsTmpfs(FileSystem):
     types = ("tmpfs",)
     keywords = fs_keywords(types)
 
-    def own_mounts(self, table: Sequence[Mount]) -> tuple[Mount, ...]:
+    def own_mounts(self, mount_list: Sequence[Mount]) -> tuple[Mount, ...]:
         """Return all mounts of the tmpfs instance that is on our mount point."""
-        local = super().own_mounts(table)
-        devices = {mount.device for mount in local}
-        return (*(mount for mount in table if mount.device in devices and mount not in local), *local)
+        mounts = super().own_mounts(mount_list)
+        devices = {mount.device for mount in mounts}
+        return (*(mount for mount in mount_list if mount.device in devices and mount not in mounts), *mounts)
 
     def is_own(self, mount: Mount) -> bool:
         return mount.fs_type == "tmpfs"

@@ -35,22 +35,22 @@ class FsXfs(DeviceFileSystem):
 
     def _mounted_copy(self) -> str:
         """Return a message if another disk with the same UUID is mounted here, otherwise ""."""
-        own = device_number(self.device_path())
-        others = {
+        own_device = device_number(self.device_path())
+        other_xfs_mounts = {
             mount.device: mount
             for mount in self.mounts()
-            if mount.fs_type == "xfs" and mount.device != own and "nouuid" not in mount.options
+            if mount.fs_type == "xfs" and mount.device != own_device and "nouuid" not in mount.options
         }
-        uuid = self._uuid(self.device_path()) if own and others else None
-        for mount in others.values():
-            if uuid and self._uuid(mount.source) == uuid:
+        uuid = self._read_uuid(self.device_path()) if own_device and other_xfs_mounts else None
+        for mount in other_xfs_mounts.values():
+            if uuid and self._read_uuid(mount.source) == uuid:
                 return (
                     f"{mount.source}, a copy of {self.dev}, is mounted on {mount.mount_point}, and the "
                     "kernel mounts no two xfs with one UUID: unmount the copy, then mount it with -o nouuid"
                 )
         return ""
 
-    def _uuid(self, device: Optional[str]) -> Optional[str]:
+    def _read_uuid(self, device: Optional[str]) -> Optional[str]:
         try:
             argv = ["blkid", "-p", "-o", "value", "-s", "UUID", str(device)]
             return self.context.run(argv, PROBE_TIMEOUT_S).stdout.strip() or None

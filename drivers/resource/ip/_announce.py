@@ -31,7 +31,7 @@ ANNOUNCE_COUNT = 3  # one packet may be lost
 REPLY_WAIT_S = 0.05  # an address's owner replies sooner than this
 REPEAT_AFTER_S = (2.0, 7.0, 15.0, 30.0, 50.0)
 _SLEEP_MAX_S = 2.0  # the longest sleep: a newly added address is announced at most this late
-_LOCK = "announcer.lock"
+_LOCK_NAME = "announcer.lock"
 _BOOTSTRAP_CODE = "import sys; sys.path += sys.argv[1:3]; from ip._announce import main; main(*sys.argv[3:])"
 
 
@@ -58,67 +58,67 @@ def announce(
             sender.sendto(neighbour_advertisement(interface.mac, address), ("ff02::1", 0, 0, interface.index))
 
 
-def start_announcer(runtime: str) -> None:
+def start_announcer(runtime_dir: str) -> None:
     """Start the process that repeats the announcements of all recorded addresses, unless it runs."""
-    lock = _take_lock(runtime)
-    if lock is None:
+    lock_fd = _take_lock(runtime_dir)
+    if lock_fd is None:
         return  # the running announcer will find the new record
     try:
-        os.set_inheritable(lock, True)  # or each address would start its own process
+        os.set_inheritable(lock_fd, True)  # or each address would start its own process
         folders = [str(Path(__file__).resolve().parents[1]), package_folder()]
-        spawn_detached(_BOOTSTRAP_CODE, [*folders, runtime, str(lock)])
+        spawn_detached(_BOOTSTRAP_CODE, [*folders, runtime_dir, str(lock_fd)])
     finally:
-        os.close(lock)
+        os.close(lock_fd)
 
 
 def due_addresses(
-    records: Iterable[IpRecord], since: float, now: float
+    ip_records: Iterable[IpRecord], last_run: float, now: float
 ) -> tuple[list[IpRecord], Optional[float]]:
-    """Return the addresses whose announcement fell due between `since` and `now`, and the next due time."""
-    present = [rec for rec in records if rec.is_active]
-    plan = [(rec.sent_at + after_s, rec) for rec in present for after_s in REPEAT_AFTER_S]
-    upcoming = [at for at, _ in plan if at > now]
-    return list(dict.fromkeys(rec for at, rec in plan if since < at <= now)), min(upcoming, default=None)
+    """Return the addresses that fell due between `last_run` and `now`, and the next due time."""
+    active_records = [record for record in ip_records if record.is_active]
+    plan = [(record.sent_at + after_s, record) for record in active_records for after_s in REPEAT_AFTER_S]
+    upcoming = [due for due, _ in plan if due > now]
+    return list(dict.fromkeys(rec for due, rec in plan if last_run < due <= now)), min(upcoming, default=None)
 
 
-def main(runtime: str, lock_fd: str) -> None:
+def main(runtime_dir: str, lock_fd: str) -> None:
     """Run the announcing process, which holds `lock_fd`, until nothing is left to announce."""
     os.chdir("/")
-    lock: Optional[int] = int(lock_fd)
-    since = boottime()
-    next_at: Optional[float] = since
+    held_lock_fd: Optional[int] = int(lock_fd)
+    last_run = boottime()
+    next_at: Optional[float] = last_run
     while next_at is not None:
-        lock = _take_lock(runtime) if lock is None else lock
-        if lock is None:
+        held_lock_fd = _take_lock(runtime_dir) if held_lock_fd is None else held_lock_fd
+        if held_lock_fd is None:
             return
-        contested: tuple[IpRecord, ...] = ()
+        contested_records: tuple[IpRecord, ...] = ()
         while next_at is not None:
             time.sleep(min(_SLEEP_MAX_S, max(0.0, next_at - boottime())))
             now = boottime()
-            due_now, next_at = due_addresses(all_records(runtime), since, now)
-            since = now
-            contested = _announce_present(tuple(dict.fromkeys((*due_now, *contested))))
-            if contested:
+            due_now, next_at = due_addresses(all_records(runtime_dir), last_run, now)
+            last_run = now
+            contested_records = _announce_present(tuple(dict.fromkeys((*due_now, *contested_records))))
+            if contested_records:
                 next_at = boottime() + REPEAT_AFTER_S[0]
-        os.close(lock)
-        lock = None
+        os.close(held_lock_fd)
+        held_lock_fd = None
         # A process that has just added an address saw the lock, and relies on us.
-        _, next_at = due_addresses(all_records(runtime), since, boottime())
+        _, next_at = due_addresses(all_records(runtime_dir), last_run, boottime())
 
 
 def _announce_present(records: Sequence[IpRecord]) -> tuple[IpRecord, ...]:
     """Announce the addresses that this node has; return those that another host also answers for."""
     with contextlib.suppress(OSError):
         network = addresses.read_network() if records else NetState((), ())
-        present = [rec for rec in records if network.entry_on(rec.address, rec.interface) is not None]
-        return tuple(_announce_and_listen(network, present)) if present else ()
+        active_records = [rec for rec in records if network.entry_on(rec.address, rec.interface) is not None]
+        return tuple(_announce_and_listen(network, active_records)) if active_records else ()
     return ()
 
 
-def _announce_and_listen(network: NetState, records: Sequence[IpRecord]) -> list[IpRecord]:
-    with contextlib.ExitStack() as stack:
-        raw_socket = stack.enter_context(packet_socket())
-        probes = _send_probes(network, records, stack)
+def _announce_and_listen(network: NetState, ip_records: Sequence[IpRecord]) -> list[IpRecord]:
+    with contextlib.ExitStack() as exit_stack:
+        raw_socket = exit_stack.enter_context(packet_socket())
+        probes = _send_probes(network, ip_records, exit_stack)
         for record, (interface, _probe) in probes.items():
             with contextlib.suppress(OSError):
                 announce(interface, record.address, raw_socket)
@@ -128,12 +128,12 @@ def _announce_and_listen(network: NetState, records: Sequence[IpRecord]) -> list
 
 def reannounce(network: NetState, records: Sequence[IpRecord]) -> None:
     """Announce addresses again, except those that another host took over while this node was stalled."""
-    present = [record for record in records if network.entry_on(record.address, record.interface) is not None]
-    with contextlib.ExitStack() as stack:
-        probes = _send_probes(network, present, stack)
+    active = [record for record in records if network.entry_on(record.address, record.interface) is not None]
+    with contextlib.ExitStack() as exit_stack:
+        probes = _send_probes(network, active, exit_stack)
         if not probes:
             return
-        raw_socket = stack.enter_context(packet_socket())
+        raw_socket = exit_stack.enter_context(packet_socket())
         time.sleep(REPLY_WAIT_S)
         for record, (interface, probe) in probes.items():
             if not probe.is_answered():
@@ -141,30 +141,30 @@ def reannounce(network: NetState, records: Sequence[IpRecord]) -> None:
 
 
 def _send_probes(
-    network: NetState, records: Sequence[IpRecord], stack: contextlib.ExitStack
+    network: NetState, ip_records: Sequence[IpRecord], exit_stack: contextlib.ExitStack
 ) -> dict[IpRecord, tuple[Interface, Probe]]:
     """Send one probe for each address where that is possible; return the probes."""
     own_macs = frozenset(interface.mac for interface in network.interfaces if any(interface.mac))
-    listeners: dict[tuple[int, int], ArpSocket] = {}
+    arp_sockets: dict[tuple[int, int], ArpSocket] = {}
     probes: dict[IpRecord, tuple[Interface, Probe]] = {}
-    for record in records:
+    for record in ip_records:
         interface = network.interface(record.interface)
         if interface is None or not interface.has_arp:
             continue
         key = interface.index, record.address.version
         with contextlib.suppress(OSError):
-            if key not in listeners:
-                listeners[key] = ArpSocket(interface, record.address.version)
-                stack.callback(listeners[key].close)
-            probes[record] = interface, Probe(listeners[key], record.address, own_macs, pings=False)
+            if key not in arp_sockets:
+                arp_sockets[key] = ArpSocket(interface, record.address.version)
+                exit_stack.callback(arp_sockets[key].close)
+            probes[record] = interface, Probe(arp_sockets[key], record.address, own_macs, with_ping=False)
             probes[record][1].send()
     return probes
 
 
-def _take_lock(runtime: str) -> Optional[int]:
+def _take_lock(runtime_dir: str) -> Optional[int]:
     """Take the announcer's lock; None if another process holds it. Raises OSError."""
-    descriptor = open_lock(Path(runtime, _LOCK))
-    if try_lock(descriptor):
-        return descriptor
-    os.close(descriptor)
+    lock_fd = open_lock(Path(runtime_dir, _LOCK_NAME))
+    if try_lock(lock_fd):
+        return lock_fd
+    os.close(lock_fd)
     return None

@@ -53,9 +53,9 @@ class AddressClaim:
         rec = record if record is not None and record.name == self.name else None
         if rec is not None and rec.is_active and network.entry_on(rec.address, rec.interface) is not None:
             return rec.address
-        return self._resolve() or (rec.address if rec is not None else None)
+        return self._resolve_name() or (rec.address if rec is not None else None)
 
-    def _resolve(self) -> Optional[Address]:
+    def _resolve_name(self) -> Optional[Address]:
         """Resolve the name with a time limit; a success is cached, and a failure for a while."""
         is_recent = self._queried_at is not None and boottime() - self._queried_at < RESOLVE_RETRY_S
         if self._resolved is None and not is_recent:
@@ -66,9 +66,9 @@ class AddressClaim:
     def _query_resolver(self) -> Optional[Address]:
         # A child process can be killed if the resolver hangs; a library call in this thread cannot. IPv4
         # comes before IPv6, because the agents know only IPv4 names.
-        for database in ("ahostsv4", "ahostsv6"):
+        for nss_database in ("ahostsv4", "ahostsv6"):
             try:
-                result = self._context.run(["getent", database, self.name], RESOLVE_TIMEOUT_S)
+                result = self._context.run(["getent", nss_database, self.name], RESOLVE_TIMEOUT_S)
             except ActionError:
                 return None
             for line in result.stdout.splitlines():
@@ -89,15 +89,15 @@ class AddressClaim:
             return
         self._write(IpRecord(self.name, address, self.interface, sent_at=boottime()))
 
-    def record_removed(self, removed: Sequence[InterfaceAddress]) -> None:
+    def record_removed(self, deleted: Sequence[InterfaceAddress]) -> None:
         """Record that the address was removed; the address of a name is remembered."""
         record = self.record()
         if self.literal is not None:
             addresses.remove_record(self._record_path)
         elif record is not None and record.is_active:
             self._write(replace(record, is_active=False))
-        elif removed:
-            self._write(IpRecord(self.name, removed[0].address, removed[0].interface, is_active=False))
+        elif deleted:
+            self._write(IpRecord(self.name, deleted[0].address, deleted[0].interface, is_active=False))
 
     def _write(self, rec: IpRecord) -> None:
         try:
@@ -108,8 +108,8 @@ class AddressClaim:
 
     def recorded_entries(self, network: NetState) -> list[InterfaceAddress]:
         rec = self.record()
-        entry = network.entry_on(rec.address, rec.interface) if rec is not None and rec.is_active else None
-        return [] if entry is None else [entry]
+        ip_entry = network.entry_on(rec.address, rec.interface) if rec is not None and rec.is_active else None
+        return [] if ip_entry is None else [ip_entry]
 
     def entries(self, network: NetState) -> list[InterfaceAddress]:
         """Return where the recorded address and the configured address are on this node.
@@ -117,16 +117,16 @@ class AddressClaim:
         Raises ActionError if the name does not resolve and a release that kept no records started the
         service.
         """
-        entries = self.recorded_entries(network)
+        ip_entries = self.recorded_entries(network)
         address = self.literal
         if address is None and self.record() is None:
-            address = self._resolve()
+            address = self._resolve_name()
             if address is None and self._was_started:
                 raise ActionError(f"{self.unresolved_text}: it may still be on {self.interface}")
-        entry = network.entry_on(address, self.interface) if address is not None else None
-        if entry is not None and entry not in entries and not self.node_ip_error(network, entry):
-            entries.append(entry)
-        return entries
+        ip_entry = network.entry_on(address, self.interface) if address is not None else None
+        if ip_entry is not None and ip_entry not in ip_entries and not self.node_ip_error(network, ip_entry):
+            ip_entries.append(ip_entry)
+        return ip_entries
 
     def __str__(self) -> str:
         record = self.record()
@@ -134,21 +134,21 @@ class AddressClaim:
 
     # -- the service's address, or the node's own ---------------------------------------------------
 
-    def node_ip_error(self, network: NetState, entry: InterfaceAddress) -> str:
+    def node_ip_error(self, network: NetState, ip_entry: InterfaceAddress) -> str:
         """Return a message if an address is the node's own and not the service's, otherwise ""."""
-        if entry in self.recorded_entries(network):
+        if ip_entry in self.recorded_entries(network):
             return ""
-        why = node_address_reason(entry, network, self._context.node, self._hosts, self._was_started)
+        reason = node_address_reason(ip_entry, network, self._context.node, self._hosts, self._was_started)
         remedy = "the service needs one of its own in ipname"
-        return why and f"{entry} is this node's own address ({why}): {remedy}"
+        return reason and f"{ip_entry} is this node's own address ({reason}): {remedy}"
 
     def any_node_address_error(self, network: NetState, address: Address) -> str:
         """Return a message if an address is the node's own on any interface, otherwise ""."""
-        errors = (self.node_ip_error(network, entry) for entry in network.entries_of(address))
+        errors = (self.node_ip_error(network, ip_entry) for ip_entry in network.entries_of(address))
         return next((error for error in errors if error), "")
 
     @property
     def _was_started(self) -> bool:
         """Whether a release that kept no address records has started the service since the boot."""
-        flag = Path(self._context.runtime, f"{self._context.svcname}.started")
-        return flag.exists() and not self._record_path.parent.exists()
+        started_flag = Path(self._context.runtime, f"{self._context.svcname}.started")
+        return started_flag.exists() and not self._record_path.parent.exists()

@@ -22,9 +22,9 @@ _NOT_RUNNING = ("STOPPED", "FROZEN_STOP")
 def interface_concerns(network: NetState, name: str) -> tuple[str, ...]:
     interface = network.interface(name)
     if interface is None:
-        available = ", ".join(known.name for known in network.interfaces)
-        problem = f"interface {name} not found: set ipdev to one that this node has ({available})"
-        return (Concern(problem, "ipdev", prevents=True),)
+        interface_names = ", ".join(nic.name for nic in network.interfaces)
+        problem_text = f"interface {name} not found: set ipdev to one that this node has ({interface_names})"
+        return (Concern(problem_text, "ipdev", prevents=True),)
     if not interface.is_up:
         return (f"interface {name} is not set up: run 'ip link set {name} up', and have it up after a boot",)
     return () if has_uplink(interface) else (f"interface {name} {NO_LINK}",)
@@ -34,21 +34,21 @@ def has_uplink(interface: Interface) -> bool:
     """Tell whether an interface is up and has a link; for a bridge, ports to guests do not count."""
     if not interface.is_up:
         return False
-    ports = [SYS_NET / name for name in names_in(SYS_NET / interface.name / "brif")]
-    uplinks = [port for port in ports if (port / "device").exists() or any(port.glob("lower_*"))]
+    bridge_ports = [SYS_NET / name for name in names_in(SYS_NET / interface.name / "brif")]
+    uplinks = [port for port in bridge_ports if (port / "device").exists() or any(port.glob("lower_*"))]
     if not uplinks:
-        return interface.has_carrier or bool(ports) or (SYS_NET / interface.name / "bridge").exists()
+        return interface.has_carrier or bool(bridge_ports) or (SYS_NET / interface.name / "bridge").exists()
     return any(text_of(port / "carrier") == "1" for port in uplinks)
 
 
 def netmask_concerns(
-    network: NetState, interface: Interface, address: Address, bits: Optional[int]
+    network: NetState, interface: Interface, address: Address, prefix: Optional[int]
 ) -> tuple[str, ...]:
-    if bits is not None:
-        longest = address.max_prefixlen
-        return (f"netmask {bits} is too long for {address}: 1 to {longest}",) if bits > longest else ()
-    existing = (entry for entry in network.addresses if entry.interface == interface.name)
-    if interface.is_loopback or any(entry.address.version == address.version for entry in existing):
+    if prefix is not None:
+        max_bits = address.max_prefixlen
+        return (f"netmask {prefix} is too long for {address}: 1 to {max_bits}",) if prefix > max_bits else ()
+    ip_entries = (entry for entry in network.addresses if entry.interface == interface.name)
+    if interface.is_loopback or any(entry.address.version == address.version for entry in ip_entries):
         return ()
     return (
         f"no netmask: {interface.name} has no address to take it from, so that {address} would reach "
@@ -60,27 +60,27 @@ def networkd_concerns(
     interface: Interface, address: Address, links: Path, folders: Sequence[str] = _NETWORKD_FOLDERS
 ) -> tuple[str, ...]:
     """Warn if a restart of systemd-networkd would remove the address; see systemd.network(5)."""
-    lines = text_of(links / str(interface.index)).splitlines()
-    state = dict(line.split("=", 1) for line in lines if "=" in line)
-    file = Path(state.get("NETWORK_FILE", ""))
-    if state.get("ADMIN_STATE", "unmanaged") in ("unmanaged", "initialized") or not file.name:
+    state_lines = text_of(links / str(interface.index)).splitlines()
+    link_state = dict(line.split("=", 1) for line in state_lines if "=" in line)
+    network_file = Path(link_state.get("NETWORK_FILE", ""))
+    if link_state.get("ADMIN_STATE", "unmanaged") in ("unmanaged", "initialized") or not network_file.name:
         return ()
     dropins = {
         path.name: path
         for folder in folders
-        for path in Path(folder, "systemd/network", f"{file.name}.d").glob("*.conf")
+        for path in Path(folder, "systemd/network", f"{network_file.name}.d").glob("*.conf")
     }
     keep_setting = ""
-    for path in (file, *(dropins[name] for name in sorted(dropins))):
+    for path in (network_file, *(dropins[name] for name in sorted(dropins))):
         for line in text_of(path).splitlines():
             name, _, value = line.partition("=")
             keep_setting = value.strip().lower() if name.strip() == "KeepConfiguration" else keep_setting
     if keep_setting in _KEEP_VALUES:
         return ()
-    remedy = f"/etc/systemd/network/{file.name}.d/opensvc-hb.conf"
+    drop_in_path = f"/etc/systemd/network/{network_file.name}.d/opensvc-hb.conf"
     return (
         f"systemd-networkd takes {address} away from {interface.name} when it is restarted or upgraded: "
-        f"write the lines [Network] and KeepConfiguration=static into {remedy}",
+        f"write the lines [Network] and KeepConfiguration=static into {drop_in_path}",
     )
 
 
@@ -96,10 +96,10 @@ def runs_nowhere(context: ResourceContext) -> bool:
     if len(context.nodes) == 1:
         return True
     services = context.ask_daemon({"request": "status"}).get("status", {}).get("services", {})
-    states = [
+    instance_states = [
         instance.get("state")
         for service in services.values()
         if service.get("service") == context.svcname
         for instance in service.get("instances", {}).values()
     ]
-    return bool(states) and all(state in _NOT_RUNNING for state in states)
+    return bool(instance_states) and all(state in _NOT_RUNNING for state in instance_states)

@@ -17,8 +17,8 @@ from opensvc_hb.linux.network.addresses import Address, Interface
 
 from . import _frames as frames
 
-_INT = struct.Struct("@i")
-_GROUP = struct.Struct("@16sI")  # struct ipv6_mreq: group, interface
+_C_INT = struct.Struct("@i")
+_IPV6_MREQ = struct.Struct("@16sI")  # struct ipv6_mreq: group, interface
 _RCVBUF_BYTES = 4 << 20  # room for the packets that arrive between reads
 _SO_RCVBUFFORCE = getattr(socket, "SO_RCVBUFFORCE", 33)
 LATE_READS_MAX = 256  # a flood of unrelated frames must not prolong a probe for ever
@@ -63,13 +63,13 @@ class ArpSocket:
         if address not in self._messages:
             self._messages[address] = []
             if address.version == 6:
-                group = socket.inet_pton(socket.AF_INET6, frames.solicited_group(address))
+                multicast_group = socket.inet_pton(socket.AF_INET6, frames.solicited_group(address))
                 with contextlib.suppress(OSError):  # without the group, other probes are missed
-                    membership = _GROUP.pack(group, self.interface.index)
+                    membership = _IPV6_MREQ.pack(multicast_group, self.interface.index)
                     self._icmp.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, membership)
         return self._messages[address]
 
-    def send_probe(self, address: Address, pings: bool) -> None:
+    def send_probe(self, address: Address, with_ping: bool) -> None:
         interface = self.interface
         if address.version == 4 and self._raw is not None:
             _send(self._raw, frames.arp_probe(interface.mac, address), (interface.name, frames.ETHERTYPE_ARP))
@@ -78,19 +78,19 @@ class ArpSocket:
             _send(self._raw, dad_frame, (interface.name, frames.ETHERTYPE_IPV6))
             solicitation = frames.neighbour_solicitation(interface.mac, address)
             _send(self._icmp, solicitation, (frames.solicited_group(address), 0, 0, interface.index))
-        if pings:
+        if with_ping:
             ping = frames.echo_request(address.version, self._token)
             _send(self._icmp, ping, _destination(address, interface))
 
     def receive(self, timeout_s: float) -> bool:
         """Wait up to `timeout_s` for packets and read them; tell whether any arrived."""
-        arrived = self._poll.poll(timeout_s * 1000)
-        for descriptor, _ in arrived:
-            if self._raw is not None and descriptor == self._raw.fileno():
+        ready_events = self._poll.poll(timeout_s * 1000)
+        for ready_fd, _ in ready_events:
+            if self._raw is not None and ready_fd == self._raw.fileno():
                 self._read_arp()
             else:
                 self._read_icmp()
-        return bool(arrived)
+        return bool(ready_events)
 
     def drain(self) -> None:
         for _ in range(LATE_READS_MAX):
@@ -99,21 +99,21 @@ class ArpSocket:
 
     def _read_arp(self) -> None:
         assert self._raw is not None, "it was polled"
-        arp = frames.parse_arp(_receive(self._raw)[0])
-        if arp is None:
+        arp_packet = frames.parse_arp(_receive(self._raw)[0])
+        if arp_packet is None:
             return
-        if arp.sender in self._messages:
-            self._messages[arp.sender].append(HostMessage(arp.sender_mac, is_owner=True))
-        elif arp.target in self._messages and int(arp.sender) == 0:
-            self._messages[arp.target].append(HostMessage(arp.sender_mac, is_owner=False))
+        if arp_packet.sender in self._messages:
+            self._messages[arp_packet.sender].append(HostMessage(arp_packet.sender_mac, is_owner=True))
+        elif arp_packet.target in self._messages and int(arp_packet.sender) == 0:
+            self._messages[arp_packet.target].append(HostMessage(arp_packet.sender_mac, is_owner=False))
 
     def _read_icmp(self) -> None:
-        packet, host, hops = _receive(self._icmp)
+        packet, host, hop_limit = _receive(self._icmp)
         if frames.is_echo_reply(self._version, packet, self._token) and host:
-            source = ipaddress.ip_address(host)
-            if source in self._messages:
-                self._messages[source].append(HostMessage(b"", is_owner=True, is_ping=True))
-        if self._version == 4 or hops != frames.ON_LINK_HOPS:
+            source_address = ipaddress.ip_address(host)
+            if source_address in self._messages:
+                self._messages[source_address].append(HostMessage(b"", is_owner=True, is_ping=True))
+        if self._version == 4 or hop_limit != frames.ON_LINK_HOPS:
             return
         for address, messages in self._messages.items():
             mac = frames.advertised_mac(packet, address) if address.version == 6 else None
@@ -146,20 +146,20 @@ def _destination(address: Address, interface: Interface) -> tuple[object, ...]:
     return (str(address), 0, 0, interface.index if address.is_link_local else 0)
 
 
-def _send(sender: socket.socket, data: bytes, destination: tuple[object, ...]) -> None:
+def _send(sock: socket.socket, payload: bytes, destination: tuple[object, ...]) -> None:
     with contextlib.suppress(OSError):  # no route, or the interface lost its carrier: no host can answer then
-        sender.sendto(data, destination)
+        sock.sendto(payload, destination)
 
 
-def _receive(receiver: socket.socket) -> tuple[bytes, str, int]:
+def _receive(sock: socket.socket) -> tuple[bytes, str, int]:
     """Receive a packet; return it with its sender and its IPv6 hop limit (0 for IPv4)."""
     try:
-        packet, ancillary, _, source = receiver.recvmsg(2048, socket.CMSG_SPACE(_INT.size))
+        packet, ancillary, _, source_address = sock.recvmsg(2048, socket.CMSG_SPACE(_C_INT.size))
     except OSError:
         return b"", "", 0  # an error of the previous send, such as "host unreachable"
-    hops = [
-        _INT.unpack(data)[0]
-        for level, kind, data in ancillary
-        if (level, kind, len(data)) == (socket.IPPROTO_IPV6, socket.IPV6_HOPLIMIT, _INT.size)
+    hop_limits = [
+        _C_INT.unpack(payload)[0]
+        for cmsg_level, cmsg_type, payload in ancillary
+        if (cmsg_level, cmsg_type, len(payload)) == (socket.IPPROTO_IPV6, socket.IPV6_HOPLIMIT, _C_INT.size)
     ]
-    return packet, str(source[0]).partition("%")[0], hops[0] if hops else 0
+    return packet, str(source_address[0]).partition("%")[0], hop_limits[0] if hop_limits else 0

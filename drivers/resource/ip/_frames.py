@@ -13,12 +13,12 @@ import struct
 from dataclasses import dataclass
 from typing import Optional
 
-BROADCAST = b"\xff" * 6
+BROADCAST_MAC = b"\xff" * 6
 ETHERTYPE_ARP = 0x0806
 ETHERTYPE_IPV6 = 0x86DD
 REQUEST = 1
 REPLY = 2
-_ARP = struct.Struct("!HHBBH6s4s6s4s")
+_ARP_PACKET = struct.Struct("!HHBBH6s4s6s4s")
 _ETHERNET_BYTES = 14
 _SOLICITATION, _ADVERTISEMENT = 135, 136
 _NEIGHBOUR = struct.Struct("!BBHI16s")
@@ -47,38 +47,38 @@ def arp_probe(mac: bytes, address: ipaddress.IPv4Address) -> bytes:
 
 def arp_announcements(mac: bytes, address: ipaddress.IPv4Address) -> tuple[bytes, bytes]:
     """Return "ADDRESS is at MAC" as request and as reply: some hosts learn from one form only."""
-    packed = address.packed
+    packed_ip = address.packed
     return (
-        _arp_frame(mac, REQUEST, packed, bytes(6), packed),
-        _arp_frame(mac, REPLY, packed, BROADCAST, packed),
+        _arp_frame(mac, REQUEST, packed_ip, bytes(6), packed_ip),
+        _arp_frame(mac, REPLY, packed_ip, BROADCAST_MAC, packed_ip),
     )
 
 
 def parse_arp(frame: bytes) -> Optional[ArpPacket]:
     """Parse an Ethernet frame; None if it is not ARP for IPv4."""
-    if len(frame) < _ETHERNET_BYTES + _ARP.size or frame[12:14] != ETHERTYPE_ARP.to_bytes(2, "big"):
+    if len(frame) < _ETHERNET_BYTES + _ARP_PACKET.size or frame[12:14] != ETHERTYPE_ARP.to_bytes(2, "big"):
         return None
-    fields = _ARP.unpack_from(frame, _ETHERNET_BYTES)
+    fields = _ARP_PACKET.unpack_from(frame, _ETHERNET_BYTES)
     if fields[:4] != (1, 0x0800, 6, 4):
         return None
     return ArpPacket(fields[5], ipaddress.IPv4Address(fields[6]), ipaddress.IPv4Address(fields[8]))
 
 
-def echo_request(version: int, token: bytes) -> bytes:
+def echo_request(version: int, echo_token: bytes) -> bytes:
     """Return an ICMP echo request; for IPv6 the kernel adds the checksum."""
     if version == 6:
-        return struct.pack("!BBHHH", 128, 0, 0, 0, 1) + token
-    without_sum = struct.pack("!BBHHH", 8, 0, 0, 0, 1) + token
+        return struct.pack("!BBHHH", 128, 0, 0, 0, 1) + echo_token
+    without_sum = struct.pack("!BBHHH", 8, 0, 0, 0, 1) + echo_token
     return without_sum[:2] + struct.pack("!H", _checksum(without_sum)) + without_sum[4:]
 
 
-def is_echo_reply(version: int, packet: bytes, token: bytes) -> bool:
+def is_echo_reply(version: int, packet: bytes, echo_token: bytes) -> bool:
     """Tell whether a packet is the reply to our ping; only an IPv4 packet includes its IP header."""
     if version == 6:
-        return packet[:2] == b"\x81\x00" and packet[8:] == token
+        return packet[:2] == b"\x81\x00" and packet[8:] == echo_token
     header_bytes = (packet[0] & 0x0F) * 4 if packet else 0
     message = packet[header_bytes:]
-    return message[:2] == b"\x00\x00" and message[8:] == token
+    return message[:2] == b"\x00\x00" and message[8:] == echo_token
 
 
 def neighbour_solicitation(mac: bytes, address: ipaddress.IPv6Address) -> bytes:
@@ -90,8 +90,8 @@ def dad_solicitation(mac: bytes, address: ipaddress.IPv6Address, nonce: bytes) -
     """Return a frame for duplicate address detection; `nonce` lets us recognise our own."""
     group = ipaddress.IPv6Address(solicited_group(address)).packed
     message = _NEIGHBOUR.pack(_SOLICITATION, 0, 0, 0, address.packed) + _mac_option(_OPTION_NONCE, nonce)
-    endpoints = bytes(16) + group
-    checksum = _checksum(endpoints + struct.pack("!II", len(message), _ICMPV6) + message)
+    address_pair = bytes(16) + group
+    checksum = _checksum(address_pair + struct.pack("!II", len(message), _ICMPV6) + message)
     message = message[:2] + struct.pack("!H", checksum) + message[4:]
     header = b"\x33\x33" + group[-4:] + mac + ETHERTYPE_IPV6.to_bytes(2, "big")
     return header + _IPV6.pack(_IPV6_VERSION, len(message), _ICMPV6, ON_LINK_HOPS, bytes(16), group) + message
@@ -101,8 +101,8 @@ def is_dad_probe(packet: bytes, address: ipaddress.IPv6Address, nonce: bytes) ->
     """Tell whether an ICMPv6 message is another host's duplicate detection for this address."""
     if len(packet) < _NEIGHBOUR.size:
         return False
-    kind, code, _, _, packed = _NEIGHBOUR.unpack_from(packet)
-    return (kind, code, packed) == (_SOLICITATION, 0, address.packed) and nonce not in packet
+    icmp_type, icmp_code, _, _, packed_ip = _NEIGHBOUR.unpack_from(packet)
+    return (icmp_type, icmp_code, packed_ip) == (_SOLICITATION, 0, address.packed) and nonce not in packet
 
 
 def solicited_group(address: ipaddress.IPv6Address) -> str:
@@ -112,8 +112,8 @@ def solicited_group(address: ipaddress.IPv6Address) -> str:
 
 def neighbour_advertisement(mac: bytes, address: ipaddress.IPv6Address) -> bytes:
     """Return the unsolicited ICMPv6 message "ADDRESS is at MAC", which overrides what hosts know."""
-    override = 0x20000000
-    message = _NEIGHBOUR.pack(_ADVERTISEMENT, 0, 0, override, address.packed)
+    override_flag = 0x20000000
+    message = _NEIGHBOUR.pack(_ADVERTISEMENT, 0, 0, override_flag, address.packed)
     return message + _mac_option(_OPTION_TARGET_MAC, mac)
 
 
@@ -122,29 +122,29 @@ def advertised_mac(packet: bytes, address: ipaddress.IPv6Address) -> Optional[by
     mac_at = _NEIGHBOUR.size + 2
     if len(packet) < mac_at + 6:
         return None
-    kind, code, _, _, packed = _NEIGHBOUR.unpack_from(packet)
+    kind, code, _, _, packed_ip = _NEIGHBOUR.unpack_from(packet)
     option = packet[_NEIGHBOUR.size : mac_at]
-    if (kind, code, packed, option) != (_ADVERTISEMENT, 0, address.packed, bytes((_OPTION_TARGET_MAC, 1))):
+    if (kind, code, packed_ip, option) != (_ADVERTISEMENT, 0, address.packed, bytes((_OPTION_TARGET_MAC, 1))):
         return None
     return packet[mac_at : mac_at + 6]
 
 
-def _mac_option(number: int, mac: bytes) -> bytes:
-    return struct.pack("!BB6s", number, 1, mac)
+def _mac_option(option_type: int, mac: bytes) -> bytes:
+    return struct.pack("!BB6s", option_type, 1, mac)
 
 
 def mac_bytes(text: str) -> bytes:
     return bytes.fromhex(text.replace(":", ""))
 
 
-def _arp_frame(mac: bytes, operation: int, sender: bytes, target_mac: bytes, target: bytes) -> bytes:
-    header = BROADCAST + mac + ETHERTYPE_ARP.to_bytes(2, "big")
-    return header + _ARP.pack(1, 0x0800, 6, 4, operation, mac, sender, target_mac, target)
+def _arp_frame(mac: bytes, operation: int, sender_ip: bytes, target_mac: bytes, target_ip: bytes) -> bytes:
+    header = BROADCAST_MAC + mac + ETHERTYPE_ARP.to_bytes(2, "big")
+    return header + _ARP_PACKET.pack(1, 0x0800, 6, 4, operation, mac, sender_ip, target_mac, target_ip)
 
 
-def _checksum(data: bytes) -> int:
-    padded = data + bytes(len(data) % 2)
-    total: int = sum(struct.unpack(f"!{len(padded) // 2}H", padded))
-    while total >> 16:
-        total = (total & 0xFFFF) + (total >> 16)
-    return ~total & 0xFFFF
+def _checksum(message: bytes) -> int:
+    padded_message = message + bytes(len(message) % 2)
+    word_sum: int = sum(struct.unpack(f"!{len(padded_message) // 2}H", padded_message))
+    while word_sum >> 16:
+        word_sum = (word_sum & 0xFFFF) + (word_sum >> 16)
+    return ~word_sum & 0xFFFF

@@ -38,13 +38,13 @@ def find_conflict(
     state: NetState,
     interface: Interface,
     address: Address,
-    siblings: Sequence[Probe] = (),
+    sibling_probes: Sequence[Probe] = (),
 ) -> str:
     """Probe for an address; return why it cannot be taken, or "" while the probe keeps listening."""
-    other = network.other_host(state, interface, address, siblings=siblings)
+    other = network.other_host(state, interface, address, siblings=sibling_probes)
     if other is None:
         return ""
-    if other.name == PING:  # its ARP reply follows a moment later
+    if other.name == PING:  # the pinged host's ARP reply follows a moment later
         other = network.other_host(state, interface, address, frozenset()) or other
     context.info(f"{address} is {other}")
     nodes = _nodes_by_mac(context)
@@ -58,8 +58,8 @@ def find_conflict(
         context.info(f"{address} is {other}, too")
         owner = nodes.get(other.name)
     if not other.is_owner:
-        culprit = "a switch that probes, if it never takes it" if owner is None else owner.name
-        return f"{address} is {other}: {culprit}"
+        culprit_text = "a switch that probes, if it never takes it" if owner is None else owner.name
+        return f"{address} is {other}: {culprit_text}"
     if owner is not None:
         return f"{address} is already up on another host: {owner.name} ({other.name})"
     if _is_proxy_arp(network, state, interface, address, other):
@@ -74,27 +74,27 @@ def find_conflict(
 def _nodes_by_mac(context: ResourceContext) -> dict[str, MacOwner]:
     """Return the other nodes by hardware address, as the daemon knows them."""
     reply = context.ask_daemon({"request": "instance", "service": context.svcname})
-    macs = reply.get("cards", {})
+    node_by_mac = reply.get("cards", {})
     return {
         mac: MacOwner(str(owner["node"]), bool(owner["gone"]), bool(owner.get("leaves")))
-        for mac, owner in macs.items()
+        for mac, owner in node_by_mac.items()
     }
 
 
 def _is_proxy_arp(
-    network: KernelNetwork, state: NetState, interface: Interface, address: Address, other: OtherHost
+    network: KernelNetwork, net_state: NetState, interface: Interface, address: Address, other_host: OtherHost
 ) -> bool:
     """Tell whether a host also answers for probably unused addresses, as with proxy ARP."""
-    subnets = (subnet_of(entry) for entry in state.addresses if entry.interface == interface.name)
+    subnets = (subnet_of(entry) for entry in net_state.addresses if entry.interface == interface.name)
     own_subnet = next((subnet for subnet in subnets if address in subnet), None)
     if own_subnet is None or own_subnet.num_addresses <= 2 * max(UNLIKELY_HOSTS):
         return False
     for offset in UNLIKELY_HOSTS:
-        unused = own_subnet.broadcast_address - offset
+        unused_address = own_subnet.broadcast_address - offset
         reply: Optional[OtherHost] = None
-        if not state.entries_of(unused) and unused != address:
-            reply = network.other_host(state, interface, unused)
-            network.was_claimed(unused)
-        if reply is None or reply.name != other.name:
+        if not net_state.entries_of(unused_address) and unused_address != address:
+            reply = network.other_host(net_state, interface, unused_address)
+            network.was_claimed(unused_address)
+        if reply is None or reply.name != other_host.name:
             return False
     return True

@@ -46,20 +46,20 @@ def _has_neighbour(entry: InterfaceAddress, network: NetState) -> bool:
 
 def host_addresses(name: str, hosts: Path) -> list[Address]:
     """Return the addresses that a hosts(5) file gives a name, in its order."""
-    return [address for address, names in _read_hosts(hosts) if name.lower() in names]
+    return [address for address, host_names in _read_hosts(hosts) if name.lower() in host_names]
 
 
 def _addresses_of_node(node: str, hosts: Path) -> list[Address]:
     """Return the addresses of the node's name, with and without its domain."""
-    short = node.lower().partition(".")[0]
+    short_name = node.lower().partition(".")[0]
     rows = _read_hosts(hosts)
-    return [address for address, names in rows if short in (name.partition(".")[0] for name in names)]
+    return [address for address, names in rows if short_name in (name.partition(".")[0] for name in names)]
 
 
 def _read_hosts(hosts: Path) -> list[tuple[Address, frozenset[str]]]:
     rows = [line.partition("#")[0].lower().split() for line in text_of(hosts).splitlines()]
-    entries = [(parse_ip(row[0]), frozenset(row[1:])) for row in rows if row]
-    return [(address, names) for address, names in entries if address is not None]
+    hosts_entries = [(parse_ip(row[0]), frozenset(row[1:])) for row in rows if row]
+    return [(address, host_names) for address, host_names in hosts_entries if address is not None]
 
 
 def parse_ip(text: str) -> Optional[Address]:

@@ -29,16 +29,16 @@ LOCK_STEP_S = 0.1
 FAST_RESOLVER = ("env", "RES_OPTIONS=timeout:1 attempts:1")
 NOT_FOUND = 127  # env's exit status if the program does not exist
 
-_LINE = re.compile(r"(\S+)\s+(\S+?)\((\S*)\)\s*")
+_ETAB_LINE = re.compile(r"(\S+)\s+(\S+?)\((\S*)\)\s*")
 # Option spellings, each with the equivalent that the tools write.
-_SYNONYMS = {
+_OPTION_SYNONYMS = {
     "auth_nlm": "secure_locks",
     "no_auth_nlm": "insecure_locks",
     "mp": "mountpoint",
     "fsid=root": "fsid=0",
 }
 # Pairs of opposite options, of which one always applies; the default comes first.
-_OPPOSITES = (
+_OPPOSITE_OPTIONS = (
     ("rw", "ro"),
     ("sync", "async"),
     ("wdelay", "no_wdelay"),
@@ -52,7 +52,7 @@ _OPPOSITES = (
     ("acl", "no_acl"),
     ("no_pnfs", "pnfs"),
 )
-_SETTING_OF = {word: pair[0] for pair in _OPPOSITES for word in pair}
+_SETTING_OF = {word: pair[0] for pair in _OPPOSITE_OPTIONS for word in pair}
 # The settings that may differ for each security flavour.
 _PER_FLAVOUR = frozenset({"rw", "secure", "root_squash", "no_all_squash"})
 _NUMBERS = frozenset({"fsid", "anonuid", "anongid"})
@@ -83,34 +83,34 @@ def target(client: str, path: str) -> str:
 
 
 def parse_etab(text: str) -> tuple[Export, ...]:
-    matches = filter(None, map(_LINE.fullmatch, text.splitlines()))
+    matches = filter(None, map(_ETAB_LINE.fullmatch, text.splitlines()))
     return tuple(Export(unescaped(match[1]), match[2], tuple(match[3].split(","))) for match in matches)
 
 
-def read_etab(etab: Path) -> tuple[Export, ...]:
+def read_etab(etab_path: Path) -> tuple[Export, ...]:
     try:
-        return parse_etab(etab.read_text(errors="surrogateescape"))
+        return parse_etab(etab_path.read_text(errors="surrogateescape"))
     except FileNotFoundError:
         return ()
 
 
-def missing_options(wanted: Sequence[str], current: Sequence[str]) -> tuple[str, ...]:
+def missing_options(wanted_options: Sequence[str], current_options: Sequence[str]) -> tuple[str, ...]:
     """Return wanted options that an export lacks; of two contradictory options the last one counts."""
-    actual = _effective_options(current)
+    effective = _effective_options(current_options)
     return tuple(
         f"{setting}={value}" if setting not in _SETTING_OF.values() else value
-        for setting, value in _effective_options(wanted).items()
-        if actual.get(setting) != value
+        for setting, value in _effective_options(wanted_options).items()
+        if effective.get(setting) != value
     )
 
 
-def is_same_client(first: str, second: str) -> bool:
-    return _normalise_client(first) == _normalise_client(second)
+def is_same_client(client: str, other_client: str) -> bool:
+    return _normalise_client(client) == _normalise_client(other_client)
 
 
 def escaped(path: str) -> str:
     """Escape a path as in etab and /etc/exports."""
-    return "".join(rf"\{ord(c):03o}" if ord(c) <= 32 or c in '"\\#\x7f' else c for c in path)
+    return "".join(rf"\{ord(char):03o}" if ord(char) <= 32 or char in '"\\#\x7f' else char for char in path)
 
 
 def exportfs(context: ResourceContext, *args: str) -> None:
@@ -128,43 +128,43 @@ def exportfs(context: ResourceContext, *args: str) -> None:
         context.info(f"stderr:\n{result.stderr}")
 
 
-def unexport(context: ResourceContext, etab: Path, exports: Sequence[Export]) -> None:
+def unexport(context: ResourceContext, etab_path: Path, exports: Sequence[Export]) -> None:
     """Remove exports, by editing etab if exportfs fails or hangs; raises ActionError if one stays."""
     for export in exports:
         try:
             exportfs(context, "-u", export.target)
         except ActionError as error:
             context.warning(str(error))
-    left = frozenset(exports).intersection(read_etab(etab))
-    if not left:
+    still_exported = frozenset(exports).intersection(read_etab(etab_path))
+    if not still_exported:
         return
-    names = ", ".join(sorted(export.target for export in left))
-    with os_errors_as(f"still exported: {names}: {etab}"):
-        _delete_from_etab(etab, left)
+    targets_text = ", ".join(sorted(export.target for export in still_exported))
+    with os_errors_as(f"still exported: {targets_text}: {etab_path}"):
+        _delete_from_etab(etab_path, still_exported)
     with contextlib.suppress(NotInstalledError):  # without an NFS server nothing is exported
         exportfs(context, "-f")
 
 
-def _delete_from_etab(etab: Path, doomed: frozenset[Export]) -> None:
+def _delete_from_etab(etab_path: Path, to_delete: frozenset[Export]) -> None:
     """Delete exports from etab, which takes effect after `exportfs -f`; raises OSError."""
-    with _locked(etab):
-        lines = etab.read_text(errors="surrogateescape").splitlines()
-        kept = [line for line in lines if not doomed.intersection(parse_etab(line))]
-        temporary = etab.with_name("etab.tmp")
-        with temporary.open("w", errors="surrogateescape") as file:
-            file.writelines(f"{line}\n" for line in kept)
+    with _lock_etab(etab_path):
+        etab_lines = etab_path.read_text(errors="surrogateescape").splitlines()
+        kept_lines = [line for line in etab_lines if not to_delete.intersection(parse_etab(line))]
+        temp_path = etab_path.with_name("etab.tmp")
+        with temp_path.open("w", errors="surrogateescape") as file:
+            file.writelines(f"{line}\n" for line in kept_lines)
             file.flush()
             os.fsync(file.fileno())
-        temporary.replace(etab)
+        temp_path.replace(etab_path)
 
 
 @contextlib.contextmanager
-def _locked(etab: Path) -> Iterator[None]:
+def _lock_etab(etab_path: Path) -> Iterator[None]:
     deadline = boottime() + LOCK_WAIT_S
-    with etab.with_name(LOCK_NAME).open("a") as lock:
+    with etab_path.with_name(LOCK_NAME).open("a") as lock_file:
         while True:
             try:
-                fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                fcntl.lockf(lock_file, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 break
             except OSError:
                 if boottime() >= deadline:
@@ -176,17 +176,17 @@ def _locked(etab: Path) -> Iterator[None]:
 def _effective_options(options: Sequence[str]) -> dict[str, str]:
     """Return the effect of export options, one value for each setting."""
     settings: dict[str, str] = {}
-    flavours: list[str] = []
-    for written in options:
-        option = _SYNONYMS.get(written, written)
+    sec_flavours: list[str] = []
+    for raw_option in options:
+        option = _OPTION_SYNONYMS.get(raw_option, raw_option)
         name, has_value, value = option.partition("=")
         if name == "sec":
-            flavours = [{"unix": "sys", "none": "null"}.get(each, each) for each in value.split(":")]
-            settings.update({f"sec={each}": "yes" for each in flavours})
+            sec_flavours = [{"unix": "sys", "none": "null"}.get(sec, sec) for sec in value.split(":")]
+            settings.update({f"sec={sec}": "yes" for sec in sec_flavours})
         elif option in _SETTING_OF:
             setting = _SETTING_OF[option]
-            affected = flavours if setting in _PER_FLAVOUR else []
-            settings.update({f"{setting} for sec={each}": option for each in affected} or {setting: option})
+            affected = sec_flavours if setting in _PER_FLAVOUR else []
+            settings.update({f"{setting} for sec={sec}": option for sec in affected} or {setting: option})
         elif has_value:
             settings["mountpoint" if name == "mp" else name] = _number(value) if name in _NUMBERS else value
         elif option:

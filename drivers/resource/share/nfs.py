@@ -25,7 +25,7 @@ from .._places import PathMounts, locate
 from . import _exports as exports
 
 NAME_TIMEOUT_S = 5.0
-_CLIENT = re.compile(r"([^\s()]+)\(([^\s()]*)\)")
+_CLIENT_SPEC = re.compile(r"([^\s()]+)\(([^\s()]*)\)")
 # A line of our exports file, with the client's name in etab and its name in the section.
 _SAVED_LINE = re.compile(r"\S+ (\S+)\(\S*\) # (\S+)")
 # A path that can be the value of an export option.
@@ -37,11 +37,11 @@ Clients = tuple[tuple[str, tuple[str, ...]], ...]
 
 def clients(text: str) -> Clients:
     """Parse `client(opt,opt) client(opt)` into clients with their options, in order."""
-    words = text.replace("),", ") ").split()
-    found = {match[1]: match[2] for match in map(_CLIENT.fullmatch, words) if match}
-    if not words or len(found) != len(words):
+    client_specs = text.replace("),", ") ").split()
+    by_client = {match[1]: match[2] for match in map(_CLIENT_SPEC.fullmatch, client_specs) if match}
+    if not client_specs or len(by_client) != len(client_specs):
         raise ValueError(f"malformed share opts: '{text}'. must be in client(opts) client(opts) format")
-    return tuple((client, tuple(filter(None, options.split(",")))) for client, options in found.items())
+    return tuple((client, tuple(filter(None, options.split(",")))) for client, options in by_client.items())
 
 
 def shared_path(text: str) -> str:
@@ -83,8 +83,8 @@ class ShareNfs(Resource):
 
     @property
     def clients(self) -> Clients:
-        found: Clients = self.options["opts"]
-        return found
+        client_options: Clients = self.options["opts"]
+        return client_options
 
     @property
     def label(self) -> str:
@@ -96,30 +96,30 @@ class ShareNfs(Resource):
         return self.exports_folder / name
 
     def status(self) -> Status:
-        location = self._location()
-        exported = self._by_client(self._exports_of(location))
+        path_mounts = self._path_mounts()
+        by_client = self._by_client(self._exports_of(path_mounts))
         # etab survives a power cut; an export of an empty mount point is not the service's
-        if not exported or location.unmounted:
+        if not by_client or path_mounts.unmounted:
             return Status.DOWN
         status = Status.UP
-        for client, wanted in self.clients:
-            if client not in exported:
+        for client, wanted_options in self.clients:
+            if client not in by_client:
                 self.say(f"{self.path} not exported to client {client}")
                 status = Status.WARN
-            elif exports.missing_options(wanted, exported[client].options):
-                current = ",".join(sorted(set(exported[client].options)))
+            elif exports.missing_options(wanted_options, by_client[client].options):
+                current_options = ",".join(sorted(set(by_client[client].options)))
                 self.say(
                     f"{self.path} is exported to client {client} with missing options: "
-                    f"current '{current}', minimum required '{','.join(wanted)}'"
+                    f"current '{current_options}', minimum required '{','.join(wanted_options)}'"
                 )
                 status = Status.WARN
         return status
 
     def held(self) -> tuple[str, ...]:
         """Return the exports that a stop removes; none if the server is down and the path unmounted."""
-        if self._location().unmounted and not self._is_served():
+        if self._path_mounts().unmounted and not self._is_served():
             return ()
-        return tuple(f"export of {each.path} to {each.client}" for each in self._own_exports())
+        return tuple(f"export of {export.path} to {export.client}" for export in self._own_exports())
 
     def concerns(self) -> tuple[str, ...]:
         """Report a missing or stopped NFS server, a missing directory, and unresolvable clients."""
@@ -128,63 +128,63 @@ class ShareNfs(Resource):
         notes: list[str] = []
         if not self._is_served():
             notes.append("the NFS server does not run on this node: systemctl enable --now nfs-server")
-        location = self._location()
-        if not location.unmounted and not Path(location.path).is_dir():
-            problem = f"directory {self.path} does not exist: create it, or correct 'path'"
-            notes.append(Concern(problem, "path", prevents=True))
+        path_mounts = self._path_mounts()
+        if not path_mounts.unmounted and not Path(path_mounts.path).is_dir():
+            problem_text = f"directory {self.path} does not exist: create it, or correct 'path'"
+            notes.append(Concern(problem_text, "path", prevents=True))
         for client, _ in self.clients:
-            if _HOST_NAME.fullmatch(client) and not self._canonical(client):
+            if _HOST_NAME.fullmatch(client) and not self._canonical_name(client):
                 notes.append(f"client {client} has no address: write it into /etc/hosts, or name its address")
         return tuple(notes)
 
     def start(self) -> None:
-        location = self._location()
-        if not Path(location.path).exists():
+        path_mounts = self._path_mounts()
+        if not Path(path_mounts.path).exists():
             raise ActionError(f"directory does not exist {self.path}")
-        before = self._exports_of(location)
-        exported = self._by_client(before)
-        missing = [
-            (client, wanted)
-            for client, wanted in self.clients
-            if client not in exported or exports.missing_options(wanted, exported[client].options)
+        old_exports = self._exports_of(path_mounts)
+        by_client = self._by_client(old_exports)
+        missing_clients = [
+            (client, wanted_options)
+            for client, wanted_options in self.clients
+            if client not in by_client or exports.missing_options(wanted_options, by_client[client].options)
         ]
         self.activated = False
         try:
-            for client, wanted in missing:
-                exported[client] = self._export(location, client, wanted)
+            for client, wanted_options in missing_clients:
+                by_client[client] = self._export_to(path_mounts, client, wanted_options)
         except ActionError:
-            if not before:
-                exports.unexport(self.context, self.etab, self._exports_of(location))
+            if not old_exports:
+                exports.unexport(self.context, self.etab, self._exports_of(path_mounts))
             raise
-        self._write_exports_file(location, exported)
-        if not missing:
+        self._write_exports_file(path_mounts, by_client)
+        if not missing_clients:
             self.context.info(f"{self.path} is already up")
             return
-        self.activated = not before
+        self.activated = not old_exports
         if not self._is_served():
             self.context.warning("no client can mount it: the NFS server does not run on this node")
 
     def stop(self) -> None:
         """Remove the exports file, then the exports that `_own_exports` returns."""
-        own = self._own_exports()
-        if not own:
+        own_exports = self._own_exports()
+        if not own_exports:
             self.context.info(f"{self.path} is already down")
         try:
             # first, so that a server that starts now does not read the file
             self.file.unlink(missing_ok=True)
         except OSError as error:
             self.context.warning(f"{self.file} stays, remove it: {error.strerror}")
-        exports.unexport(self.context, self.etab, own)
+        exports.unexport(self.context, self.etab, own_exports)
 
-    def _export(self, location: PathMounts, client: str, wanted: Sequence[str]) -> exports.Export:
+    def _export_to(self, path_mounts: PathMounts, client: str, wanted: Sequence[str]) -> exports.Export:
         """Export the directory to one client; return the resulting entry of etab."""
-        before = self._exports_of(location)
+        old_exports = self._exports_of(path_mounts)
         options = ["-o", ",".join(wanted)] if wanted else []
-        target = exports.target(client, location.path)
+        target = exports.target(client, path_mounts.path)
         exports.exportfs(self.context, "-i", *options, target)
-        after = self._exports_of(location)
-        new = [export for export in after if export not in before]
-        entry = new[0] if len(new) == 1 else self._by_client(after).get(client)
+        new_exports = self._exports_of(path_mounts)
+        added_exports = [export for export in new_exports if export not in old_exports]
+        entry = added_exports[0] if len(added_exports) == 1 else self._by_client(new_exports).get(client)
         if entry is None:
             raise ActionError(f"exportfs succeeded, but {self.etab} has no {target}")
         return entry
@@ -194,93 +194,93 @@ class ShareNfs(Resource):
 
         On a file system of the service: all exports of the directory. Elsewhere: only those to our clients.
         """
-        location = self._location()
-        exported = self._exports_of(location)
-        if not exported:
+        path_mounts = self._path_mounts()
+        export_list = self._exports_of(path_mounts)
+        if not export_list:
             return ()
-        siblings = [
-            each.options["opts"]
-            for each in self.context.service_resources()
-            if each.group == "share" and each.rid != self.rid and each.options.get("path") == self.path
+        sibling_clients = [
+            share.options["opts"]
+            for share in self.context.service_resources()
+            if share.group == "share" and share.rid != self.rid and share.options.get("path") == self.path
         ]
-        others = [client for client_list in siblings for client, _ in client_list]
-        if location.mount_points:
+        others = [client for client_list in sibling_clients for client, _ in client_list]
+        if path_mounts.mount_points:
             return tuple(
-                e for e in exported if not any(exports.is_same_client(e.client, other) for other in others)
+                e for e in export_list if not any(exports.is_same_client(e.client, other) for other in others)
             )
-        names = [export.client for export in self._by_client(exported).values()]
-        names += [listed for listed, _ in self._saved_clients()]
-        return tuple(export for export in exported if export.client in names)
+        client_names = [export.client for export in self._by_client(export_list).values()]
+        client_names += [etab_name for etab_name, _ in self._saved_clients()]
+        return tuple(export for export in export_list if export.client in client_names)
 
-    def _location(self) -> PathMounts:
+    def _path_mounts(self) -> PathMounts:
         return locate(self.context, self.path, self.proc_path)
 
     def _exports_of(self, location: PathMounts) -> tuple[exports.Export, ...]:
         """Return the exports of the directory, under its configured or its resolved path."""
         return tuple(each for each in exports.read_etab(self.etab) if each.path in (self.path, location.path))
 
-    def _by_client(self, exported: Sequence[exports.Export]) -> dict[str, exports.Export]:
+    def _by_client(self, export_list: Sequence[exports.Export]) -> dict[str, exports.Export]:
         """Map each configured client to its export; etab lists clients by canonical name."""
-        left = {export.client: export for export in exported}
-        saved = {client: listed for listed, client in self._saved_clients()}
+        left = {export.client: export for export in export_list}
+        saved_as = {client: etab_name for etab_name, client in self._saved_clients()}
         by_client = {}
-        unknown = []
+        unknown_clients = []
         for client, _ in self.clients:
-            same = (key for key in left if key == saved.get(client) or exports.is_same_client(key, client))
+            same = (key for key in left if key == saved_as.get(client) or exports.is_same_client(key, client))
             name = next(same, None)
             if name is None:
-                unknown.append(client)
+                unknown_clients.append(client)
             else:
                 by_client[client] = left.pop(name)
-        for client in unknown:
+        for client in unknown_clients:
             if any(_HOST_NAME.fullmatch(name) for name in left) and _HOST_NAME.fullmatch(client):
-                name = self._canonical(client)
+                name = self._canonical_name(client)
                 if name in left:
                     by_client[client] = left.pop(name)
         return by_client
 
-    def _canonical(self, client: str) -> str:
+    def _canonical_name(self, client: str) -> str:
         """Return a host's canonical name; "" if it does not resolve in time."""
         try:
             result = self.context.run(["getent", "ahosts", client], NAME_TIMEOUT_S)
         except ActionError:
             return ""
-        fields = result.stdout.split()
-        return fields[2] if result.status == 0 and len(fields) > 2 else ""
+        output_words = result.stdout.split()
+        return output_words[2] if result.status == 0 and len(output_words) > 2 else ""
 
     def _saved_clients(self) -> tuple[tuple[str, str], ...]:
         """Return the clients in our exports file, each as (name in etab, configured name)."""
         try:
-            lines = self.file.read_text().splitlines()
+            saved_lines = self.file.read_text().splitlines()
         except OSError:
             return ()
-        matches = (_SAVED_LINE.fullmatch(line) for line in lines)
+        matches = (_SAVED_LINE.fullmatch(line) for line in saved_lines)
         return tuple((match.group(1), match.group(2)) for match in matches if match)
 
-    def _write_exports_file(self, location: PathMounts, exported: dict[str, exports.Export]) -> None:
+    def _write_exports_file(self, location: PathMounts, by_client: dict[str, exports.Export]) -> None:
         """Write our exports file, so that the exports survive a restart of the NFS server."""
         lines = [f"# Made by opensvc_hb while {self.context.svcname} runs on this node. Removed by its stop."]
-        for client, wanted in self.clients:
-            options = list(wanted)
+        for client, wanted_options in self.clients:
+            options = list(wanted_options)
             needs_mount = any(option.partition("=")[0] in ("mp", "mountpoint") for option in options)
             if location.mount_points and not needs_mount and _PLAIN_PATH.fullmatch(location.mount_points[-1]):
                 options.append(f"mp={location.mount_points[-1]}")
-            listed = exported[client].client
-            lines.append(f"{exports.escaped(location.path)} {listed}({','.join(options)}) # {client}")
-        text = "\n".join([*lines, ""])
-        temporary = self.file.with_suffix(".new")
+            etab_name = by_client[client].client
+            lines.append(f"{exports.escaped(location.path)} {etab_name}({','.join(options)}) # {client}")
+        file_text = "\n".join([*lines, ""])
+        temp_path = self.file.with_suffix(".new")
         try:
-            if self.file.exists() and self.file.read_text() == text:
+            if self.file.exists() and self.file.read_text() == file_text:
                 return
             self.exports_folder.mkdir(exist_ok=True)
-            with temporary.open("w") as file:
-                file.write(text)
+            with temp_path.open("w") as file:
+                file.write(file_text)
                 file.flush()
                 os.fsync(file.fileno())
-            temporary.replace(self.file)
+            temp_path.replace(self.file)
         except OSError as error:
-            risk = "a restart of the NFS server will end this export"
-            self.context.warning(f"{risk}: {self.file}: {error.strerror}")
+            risk_text = "a restart of the NFS server will end this export"
+            self.context.warning(f"{risk_text}: {self.file}: {error.strerror}")
 
     def _is_served(self) -> bool:
         try:

@@ -17,7 +17,7 @@ _CHANGED = re.compile(rb"^(?:\*deleting +|[<ch][fLDSd]\S+ )(.*[^/\n])/?$", re.MU
 _ESCAPED = re.compile(rb"\\#(?!012)([0-3][0-7]{2})")
 # Reads file names, and prints how many of these files exist and how many were backed up. Each file counts 4
 # KiB extra.
-_SCRIPT = rf"""set -e; dst=$1 home=$2 new=$2/$3 limit=$4
+_BACKUP_SCRIPT = rf"""set -e; dst=$1 home=$2 new=$2/$3 limit=$4
 test -e "$dst" || exit 0
 (umask 077; mkdir -p "$new"); list=$(mktemp); trap 'rm -f "$list"' EXIT
 if test -d "$dst"; then cd "$dst"; cat; else cd "$(dirname "$dst")"; basename "$dst"; fi >"$list"
@@ -39,14 +39,14 @@ def back_up(context: ResourceContext, node: str, changes: str, args: Sequence[st
 
     `args` are the copy's directory, the directory of all that is kept, a name in it, and the limit in KiB.
     """
-    names = _CHANGED.findall(changes.encode())
-    if not names:
+    file_names = _CHANGED.findall(changes.encode())
+    if not file_names:
         return ""
     with tempfile.NamedTemporaryFile() as list_file:
-        list_file.write(_ESCAPED.sub(lambda code: bytes([int(code[1], 8)]), b"\n".join(names)) + b"\n")
+        list_file.write(_ESCAPED.sub(lambda code: bytes([int(code[1], 8)]), b"\n".join(file_names)) + b"\n")
         list_file.flush()
-        ssh = remote.ssh_argv(node, ("env", "LC_ALL=C", "sh", "-c", _SCRIPT, "keep", *args))
-        result = context.run(["sh", "-c", 'exec "$@" <"$0"', list_file.name, *ssh], limit_s)
+        ssh_argv = remote.ssh_argv(node, ("env", "LC_ALL=C", "sh", "-c", _BACKUP_SCRIPT, "keep", *args))
+        result = context.run(["sh", "-c", 'exec "$@" <"$0"', list_file.name, *ssh_argv], limit_s)
     if result.status != 0:
         reason = remote.reason_of(result.stderr, result.stdout, result.status)
         raise ActionError(f"the files that the copy would replace cannot be kept (keep_replaced): {reason}")

@@ -14,12 +14,12 @@ from typing import Optional, Sequence
 from opensvc_hb.agent.resource import ActionError, CommandResult, Status, SyncResource, remote, synchronize
 
 FLAGS = ("-HpogDtrlx", "--stats", "--delete", "--force", "--timeout=3600", "--protect-args")
-KINDS = ("nodes", "drpnodes")
+TARGET_KINDS = ("nodes", "drpnodes")
 BACKUP_FOLDER = "var/lib/opensvc/replaced"  # below the other node's root: backups of replaced files
 
 TRANSFER_LIMIT_S = 300.0  # how long a transfer of a service's own files may take
 
-VANISHED = 24  # rsync's exit status if files vanished while it ran; all others were sent
+EXIT_VANISHED = 24  # rsync's exit status if files vanished while it ran; all others were sent
 
 _STATISTICS = re.compile(
     r"Number of regular files transferred: (?P<files>[\d,.]+).*?"
@@ -47,7 +47,7 @@ class RsyncCopy(SyncResource):
     def targets(self, kind: str) -> tuple[str, ...]:
         return tuple(node for node in self._all_targets((kind,)) if node != self.context.node)
 
-    def _all_targets(self, kinds: Sequence[str] = KINDS) -> tuple[str, ...]:
+    def _all_targets(self, kinds: Sequence[str] = TARGET_KINDS) -> tuple[str, ...]:
         members = {"nodes": self.context.nodes, "drpnodes": self.context.drpnodes}
         return tuple(sorted({node for kind in kinds if kind in self.target_kinds for node in members[kind]}))
 
@@ -55,21 +55,21 @@ class RsyncCopy(SyncResource):
 
     def status(self) -> Status:
         context = self.context
-        targets = self._all_targets()
-        others = [node for node in targets if node != context.node]
-        if not others:
+        target_nodes = self._all_targets()
+        peer_nodes = [node for node in target_nodes if node != context.node]
+        if not peer_nodes:
             return self.report(Status.NA, "no destination nodes")
         if self.rest is not Status.UP:
-            if context.node not in targets:
+            if context.node not in target_nodes:
                 return self.report(Status.NA, "passive node not in sync destination nodes")
             if self._is_late(context.node):
                 return self.report(Status.WARN, "passive node needs update")
             return Status.UP
         if context.node in context.drpnodes:
             return self.report(Status.NA, "service up on drp node, sync disabled")
-        late = [node for node in others if self._is_late(node)]
-        if late:
-            return self.report(Status.DOWN, f"{', '.join(late)} need update")
+        overdue_nodes = [node for node in peer_nodes if self._is_late(node)]
+        if overdue_nodes:
+            return self.report(Status.DOWN, f"{', '.join(overdue_nodes)} need update")
         return Status.UP
 
     def _is_late(self, node: str) -> bool:
@@ -92,8 +92,8 @@ class RsyncCopy(SyncResource):
         """`sync_schedule` if it is set, else `sync_period`, `sync_days` and `sync_interval`."""
         options = self.options
         if options["sync_schedule"] is not None:
-            explicit: synchronize.Schedule = options["sync_schedule"]
-            return explicit
+            explicit_schedule: synchronize.Schedule = options["sync_schedule"]
+            return explicit_schedule
         window = synchronize.Window(options["sync_period"], options["sync_days"], options["sync_interval"])
         return (window,)
 
@@ -104,18 +104,18 @@ class RsyncCopy(SyncResource):
 
     def rsync(self, options: Sequence[str], sources: Sequence[str], destination: str) -> CommandResult:
         """Run rsync with these additional options; raises ActionError."""
-        ssh = shlex.join(remote.SSH)
-        argv = ["rsync", *FLAGS, *options, "-e", ssh, "--", *sources, destination]
+        ssh_command = shlex.join(remote.SSH)
+        argv = ["rsync", *FLAGS, *options, "-e", ssh_command, "--", *sources, destination]
         result = self.context.run(argv, self.transfer_limit_s)
-        if result.status not in (0, VANISHED):
+        if result.status not in (0, EXIT_VANISHED):
             raise ActionError(f"rsync: {remote.reason_of(result.stderr, result.stdout, result.status)}")
         return result
 
 
 def transfer_summary(result: CommandResult) -> str:
     """Return a summary of rsync's statistics; "" if they cannot be read."""
-    match = _STATISTICS.search(result.stdout)
-    return f"{match['files']} files, {match['bytes']} bytes" if match else ""
+    stats_match = _STATISTICS.search(result.stdout)
+    return f"{stats_match['files']} files, {stats_match['bytes']} bytes" if stats_match else ""
 
 
 def _read_stamp(path: str) -> Optional[float]:

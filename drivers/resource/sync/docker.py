@@ -47,7 +47,7 @@ class DockerImages(Rsync):
         return self.report(Status.NA, "no container here has an image of the node's own docker engine")
 
     def send(self, peer: Peer) -> str:
-        sent = []
+        sent_images = []
         for image, container in self._containers().items():
             local_id = self._image_id(container.client_command(_inspect_args(image)))
             if not local_id:
@@ -56,21 +56,21 @@ class DockerImages(Rsync):
             remote_argv = remote.ssh_argv(peer.node, (client, *_inspect_args(image)))
             if self._image_id(remote_argv) == local_id:
                 continue
-            load = remote.ssh_argv(peer.node, (client, "load"))
-            stderr = self._pipe(container.client_command(("save", image)), load)
+            load_argv = remote.ssh_argv(peer.node, (client, "load"))
+            stderr = self._pipe_image(container.client_command(("save", image)), load_argv)
             if self._image_id(remote_argv) != local_id:
                 raise ActionError(f"{image} has not arrived: {stderr or 'docker load gives no reason'}")
-            sent.append(image)
-        return f"{' '.join(sent)} sent to {peer.node}" if sent else ""
+            sent_images.append(image)
+        return f"{' '.join(sent_images)} sent to {peer.node}" if sent_images else ""
 
     def _containers(self) -> dict[str, DockerContainer]:
         """Map each image to a container that uses it in the node's own docker engine."""
         from ..container.docker import DockerContainer  # imported late: few services have containers
 
         return {
-            str(other.options["run_image"]): other
-            for other in self.context.service_resources()
-            if isinstance(other, DockerContainer) and other.daemon is None
+            str(sibling.options["run_image"]): sibling
+            for sibling in self.context.service_resources()
+            if isinstance(sibling, DockerContainer) and sibling.daemon is None
         }
 
     def _image_id(self, argv: Sequence[str]) -> str:
@@ -78,18 +78,18 @@ class DockerImages(Rsync):
         result = self.context.run(list(argv), remote.ANSWER_LIMIT_S)
         if result.status == remote.SSH_FAILED:
             raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
-        words = result.stdout.split()
-        return words[-1] if result.status == 0 and words else ""
+        output_words = result.stdout.split()
+        return output_words[-1] if result.status == 0 and output_words else ""
 
-    def _pipe(self, save: Sequence[str], load: Sequence[str]) -> str:
-        """Pipe `save` into `load`; return the error output of `load`."""
-        self.context.info(f"{' '.join(save)} | {' '.join(load)}")
+    def _pipe_image(self, save_argv: Sequence[str], load_argv: Sequence[str]) -> str:
+        """Pipe `save_argv` into `load_argv`; return the error output of `load_argv`."""
+        self.context.info(f"{' '.join(save_argv)} | {' '.join(load_argv)}")
         devnull = subprocess.DEVNULL
         try:
-            with subprocess.Popen(save, stdin=devnull, stdout=subprocess.PIPE, stderr=devnull) as saving:
+            with subprocess.Popen(save_argv, stdin=devnull, stdout=subprocess.PIPE, stderr=devnull) as saving:
                 try:
                     limit_s = self.transfer_limit_s
-                    result = run_bounded(load, limit_s, stdin=saving.stdout)
+                    result = run_bounded(load_argv, limit_s, stdin=saving.stdout)
                 finally:
                     saving.kill()
         except subprocess.TimeoutExpired:

@@ -30,18 +30,18 @@ from opensvc_hb.agent.resource import (
 
 from .._keywords import argument_list, word_list
 from ._replaced import AFTER_START, back_up
-from ._rsync import BACKUP_FOLDER, KINDS, VANISHED, RsyncCopy, transfer_summary
+from ._rsync import BACKUP_FOLDER, EXIT_VANISHED, TARGET_KINDS, RsyncCopy, transfer_summary
 
 LABEL_SOURCES_MAX = 300  # characters of the sources that the label shows
 
 
 def target_kinds(text: str) -> tuple[str, ...]:
     """Parse `target`: `nodes`, `drpnodes`, or both."""
-    kinds = text.lower().split()
-    invalid = [arg for arg in kinds if arg not in KINDS]
-    if invalid:
-        raise ValueError(f"'{' '.join(invalid)}' is not allowed (nodes, drpnodes, or both)")
-    return tuple(kinds)
+    target_kinds = text.lower().split()
+    invalid_kinds = [arg for arg in target_kinds if arg not in TARGET_KINDS]
+    if invalid_kinds:
+        raise ValueError(f"'{' '.join(invalid_kinds)}' is not allowed (nodes, drpnodes, or both)")
+    return tuple(target_kinds)
 
 
 def sources(text: str) -> tuple[str, ...]:
@@ -64,17 +64,17 @@ def no_snapshot(text: str) -> bool:
 
 def kibibytes(text: str) -> int:
     """Parse a positive number of KiB per second."""
-    value = integer(text)
-    if value <= 0:
+    amount = integer(text)
+    if amount <= 0:
         raise ValueError(f"'{text}' is not a positive number of KiB a second")
-    return value
+    return amount
 
 
 def mebibytes(text: str) -> int:
-    value = integer(text)
-    if value < 0:
+    amount = integer(text)
+    if amount < 0:
         raise ValueError(f"'{text}' is not a number of MiB")
-    return value
+    return amount
 
 
 class Rsync(RsyncCopy):
@@ -139,8 +139,8 @@ class Rsync(RsyncCopy):
 
     @property
     def label(self) -> str:
-        sources = ", ".join(self.options["src"])
-        return f"rsync {sources[:LABEL_SOURCES_MAX]} to {', '.join(self.options['target'])}"
+        sources_text = ", ".join(self.options["src"])
+        return f"rsync {sources_text[:LABEL_SOURCES_MAX]} to {', '.join(self.options['target'])}"
 
     @property
     def route(self) -> str:
@@ -148,14 +148,14 @@ class Rsync(RsyncCopy):
 
     @property
     def target_kinds(self) -> tuple[str, ...]:
-        kinds: tuple[str, ...] = self.options["target"]
-        return kinds
+        target_kinds: tuple[str, ...] = self.options["target"]
+        return target_kinds
 
     @property
     def schedule(self) -> synchronize.Schedule:
         """The section's own `schedule`, if it has one."""
-        own: synchronize.Schedule = self.options["schedule"]
-        return super().schedule if own is None else own
+        own_schedule: synchronize.Schedule = self.options["schedule"]
+        return super().schedule if own_schedule is None else own_schedule
 
     @property
     def transfer_limit_s(self) -> float:
@@ -168,21 +168,21 @@ class Rsync(RsyncCopy):
         if options["bwlimit"] is not None:
             extra.append(f"--bwlimit={options['bwlimit']}")
         extra += options["options"]
-        sources = self._sources()
+        source_paths = self._source_paths()
         if options["dstfs"]:
             self._require_mounted(peer, options["dstfs"])
-        backup_note = self._back_up_replaced(peer, extra, sources) if options["keep_replaced"] else ""
-        result = self.rsync(extra, sources, f"{peer.node}:{options['dst']}")
+        backup_note = self._back_up_replaced(peer, extra, source_paths) if options["keep_replaced"] else ""
+        result = self.rsync(extra, source_paths, f"{peer.node}:{options['dst']}")
         summary = transfer_summary(result)
-        if result.status == VANISHED:
+        if result.status == EXIT_VANISHED:
             summary += " (some went away meanwhile)"
         return f"{' '.join(options['src'])} sent to {peer.node}:{options['dst']}: {summary}{backup_note}"
 
-    def _back_up_replaced(self, peer: Peer, extra: Sequence[str], sources: Sequence[str]) -> str:
+    def _back_up_replaced(self, peer: Peer, extra_args: Sequence[str], source_paths: Sequence[str]) -> str:
         context, dst = self.context, self.options["dst"]
-        args = [arg for arg in extra if arg not in ("-q", "--quiet")]
+        args = [arg for arg in extra_args if arg not in ("-q", "--quiet")]
         args += ["--dry-run", "--existing", "--out-format=%i %n"]
-        dry_run = self.rsync(args, sources, f"{peer.node}:{dst}")
+        dry_run = self.rsync(args, source_paths, f"{peer.node}:{dst}")
         name = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime(self.wall_clock()))
         with contextlib.suppress(OSError):
             started_s = Path(f"{context.runtime}/{context.svcname}.started").stat().st_mtime
@@ -191,14 +191,14 @@ class Rsync(RsyncCopy):
         script_args = (dst, backup_root, name, str(1024 * self.options["keep_replaced"]))
         return back_up(context, peer.node, dry_run.stdout, script_args, self.transfer_limit_s)
 
-    def _sources(self) -> list[str]:
-        expanded: list[str] = []
+    def _source_paths(self) -> list[str]:
+        expanded_paths: list[str] = []
         for pattern in self.options["src"]:
             paths = sorted(glob.glob(pattern))  # noqa: PTH207  # a Path loses the / at the end
             if not paths:
                 raise ActionError(f"src {pattern} does not exist")
-            expanded += paths
-        return expanded
+            expanded_paths += paths
+        return expanded_paths
 
     def _require_mounted(self, peer: Peer, mount_point: str) -> None:
         argv = remote.ssh_argv(peer.node, ("mountpoint", "-q", mount_point))

@@ -39,7 +39,7 @@ SYSTEM_FILES = (
     "/etc/systemd/network",
 )
 
-RELATIVE = ("-R", "--no-implied-dirs", "--exclude=*.core")
+RELATIVE_FLAGS = ("-R", "--no-implied-dirs", "--exclude=*.core")
 
 
 class InternalSync(RsyncCopy):
@@ -80,16 +80,16 @@ class InternalSync(RsyncCopy):
 
     def held_back(self) -> str:
         """Return why not to send now: a peer has a newer file, or it is not due and no peer lacks it."""
-        newer = self._daemon_record().get("newer_copies")
-        if newer:
-            nodes = ", ".join(map(str, newer if isinstance(newer, list) else ()))
+        newer_copies = self._daemon_record().get("newer_copies")
+        if newer_copies:
+            nodes = ", ".join(map(str, newer_copies if isinstance(newer_copies, list) else ()))
             return f"skip sync: {nodes} has a newer file of this service (see hbmgr status)"
         return "" if "none" in self._file_states().values() else super().held_back()
 
     def _file_states(self) -> Mapping[str, object]:
         """Return the state of the service's file on each node, as the daemon knows it."""
-        copies = self._daemon_record().get("copies")
-        return copies if isinstance(copies, dict) else {}
+        file_states = self._daemon_record().get("copies")
+        return file_states if isinstance(file_states, dict) else {}
 
     def _daemon_record(self) -> Mapping[str, object]:
         """Return the daemon's record of the service; {} if its file is not all that this copy sends."""
@@ -102,12 +102,12 @@ class InternalSync(RsyncCopy):
 
     def send(self, peer: Peer) -> str:
         """Copy the files to a peer; return a message on those that were replaced there."""
-        opts = (*RELATIVE, *self.options["options"])
+        opts = (*RELATIVE_FLAGS, *self.options["options"])
         if self.rid != "sync#i0":
-            system = [f"/.{path}" for path in SYSTEM_FILES if os.path.lexists(path)]
+            system_files = [f"/.{path}" for path in SYSTEM_FILES if os.path.lexists(path)]
             destination = Path(peer.top) / "var/lib/opensvc" / self.context.node
             self._make_folder(peer, str(destination))
-            self.rsync(opts, system, f"{peer.node}:{destination}/")
+            self.rsync(opts, system_files, f"{peer.node}:{destination}/")
             return ""
         peer_top = peer.top.rstrip("/")
         backup = f"{peer_top}/{BACKUP_FOLDER}"
@@ -125,11 +125,11 @@ class InternalSync(RsyncCopy):
     def _own_files(self) -> list[str]:
         """Return the service's files as rsync sources; the part after `/./` is the peer's path."""
         folder = Path(self.context.etc)
-        names = [f"{self.context.svcname}{suffix}" for suffix in SUFFIXES]
-        existing = [name for name in names if os.path.lexists(folder / name)]
-        if not existing:
+        file_names = [f"{self.context.svcname}{suffix}" for suffix in SUFFIXES]
+        existing_names = [name for name in file_names if os.path.lexists(folder / name)]
+        if not existing_names:
             raise ActionError(f"no file of {self.context.svcname} in {folder}")
-        return [f"{self.top}/./etc/opensvc/{name}" for name in existing]
+        return [f"{self.top}/./etc/opensvc/{name}" for name in existing_names]
 
     def _driver_files(self) -> list[str]:
         resources = self.context.service_resources()
@@ -143,10 +143,10 @@ class InternalSync(RsyncCopy):
             raise ActionError(remote.reason_of(result.stderr, result.stdout, result.status))
 
 
-_REPLACED = re.compile(r"^<fc\S* (.+)$", re.MULTILINE)  # an existing file with other content
+_REPLACED_FILE = re.compile(r"^<fc\S* (.+)$", re.MULTILINE)  # an existing file with other content
 
 
 def _backup_note(node: str, dest: str, suffix: str, result: CommandResult) -> str:
     """Return a message on the files that a transfer has replaced, and their backup; "" for none."""
-    names = _REPLACED.findall(result.stdout)
+    names = _REPLACED_FILE.findall(result.stdout)
     return f"{node} had another {', '.join(names)}: kept there as {dest}/{names[0]}{suffix}" if names else ""

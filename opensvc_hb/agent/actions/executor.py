@@ -49,9 +49,9 @@ class ActionExecutor:
         self.log = log
         self.options = options
         self.progress = progress
-        verbs = (START, STOP) if options.by_hand else ()
-        limits = {verb: float(service.defaults[f"{verb}_timeout"]) for verb in verbs}
-        self._step = ResourceStep(log, options.dry_run, options.force, set(), set(), limits)
+        timed_verbs = (START, STOP) if options.by_hand else ()
+        timeouts_s = {verb: float(service.defaults[f"{verb}_timeout"]) for verb in timed_verbs}
+        self._step = ResourceStep(log, options.dry_run, options.force, set(), set(), timeouts_s)
         self._strays: Sequence[ServiceResource] = ()
         # The resources that a start is about to bring up, if the service does not run here.
         self._idle: Sequence[ServiceResource] = ()
@@ -63,9 +63,9 @@ class ActionExecutor:
         """Tell whether no resource vetoes the start; a resource may probe the network to decide."""
         members = [member for step in self._start_steps for member in step]
         for member in members if action in sequences.VETOED_ACTIONS else ():
-            reason = self._step.veto(member)
-            if reason is not None:
-                member.resource.context.error(reason)
+            veto_reason = self._step.veto(member)
+            if veto_reason is not None:
+                member.resource.context.error(veto_reason)
                 self.log.error(f"start aborted due to resource {member.rid} conflict")
                 return False
         return True
@@ -77,11 +77,11 @@ class ActionExecutor:
         """
         if action != START or self.options.dry_run:
             return
-        first = next(iter(self._start_steps), ())
-        triggers = ("pre_start", "blocking_pre_start")
-        if len(first) == 1 and not any(name in first[0].triggers for name in triggers):
-            with self.progress.step(f"{first[0].rid} start"):
-                self._step.probe_before_start(first[0])
+        first_step = next(iter(self._start_steps), ())
+        trigger_names = ("pre_start", "blocking_pre_start")
+        if len(first_step) == 1 and not any(name in first_step[0].triggers for name in trigger_names):
+            with self.progress.step(f"{first_step[0].rid} start"):
+                self._step.probe_before_start(first_step[0])
         if not self._has_remains():
             self._idle = [member for step in self._start_steps for member in step]
             was_killed = started_flag.was_killed_by_guardian(self.loader.root, self.service.name)
@@ -103,7 +103,7 @@ class ActionExecutor:
             return self._boot()
         if action == "shutdown":
             self._step = self._step._replace(forced=True)
-        for verb, groups in sequences.SEQUENCES[action]:
+        for verb, groups in sequences.ACTION_SEQUENCES[action]:
             if not self._run_sequence(action, verb, groups):
                 needs_person = any(member.resource.needs_person for member in self.service.members)
                 return NEEDS_A_PERSON if needs_person else 1
@@ -116,20 +116,20 @@ class ActionExecutor:
         if self.service.of_group("hb") or may_list(services_path(self.loader.root), self.service.name):
             self.log.warning("cluster nodes should not be in autostart_nodes for HA configuration")
             return self.run("startstandby")
-        status = 1
+        exit_code = 1
         if self.passes_prechecks("start"):
             self.probe_before_start("start")
-            status = self.run("start")
-        if status != 0:
+            exit_code = self.run("start")
+        if exit_code != 0:
             self.log.error("start failed. try to start standby")
             self.run("startstandby")
-        return status
+        return exit_code
 
     def _run_sequence(self, action: str, verb: str, groups: Sequence[str]) -> bool:
         root, svcname = self.loader.root, self.service.name
-        activated: list[ServiceResource] = []
-        full = not self.options.dry_run and self.options.selects_all and groups in (START_ORDER, STOP_ORDER)
-        is_full_start = full and verb == START and action != "startstandby"
+        to_roll_back: list[ServiceResource] = []
+        whole = not self.options.dry_run and self.options.selects_all and groups in (START_ORDER, STOP_ORDER)
+        is_full_start = whole and verb == START and action != "startstandby"
         if verb == START and self._has_remains():  # false at a takeover: no resource is here yet
             members = [res for group in self._groups(groups) for res in self._selected(action, verb, group)]
             refusal = early_processes.hidden_files_error(members, self.loader.started_version(svcname))
@@ -141,7 +141,7 @@ class ActionExecutor:
             process_tags.forget(str(root.run), svcname, rids, unless=self._has_remains)
         set_verb(verb)
         # These come first, because a start that is killed half way may have left something running.
-        if is_full_start or (full and self.options.at_once):
+        if is_full_start or (whole and self.options.at_once):
             started_flag.set_started(root, svcname)  # an adopted service too: only a good stop clears it
         if is_full_start:
             saved_config.save(root, svcname, self.service.path)
@@ -149,18 +149,18 @@ class ActionExecutor:
             if verb == START and not self.options.dry_run:
                 self._stop_strays()
             self._step = self._step._replace(stop_by=self._stop_deadline(action))
-            for group in self._groups(groups):
-                self._run_group(action, verb, group, activated)
+            for group_name in self._groups(groups):
+                self._run_group(action, verb, group_name, to_roll_back)
         except ActionAbortedError:
             self.log.error(f"'{action}' action stopped on execution error")
-            if verb == START and self._roll_back(activated) and full and action != "startstandby":
+            if verb == START and self._roll_back(to_roll_back) and whole and action != "startstandby":
                 started_flag.clear_started(root, svcname)
                 saved_config.discard(root, svcname)
             return False
         if verb == STOP and self._step.unstopped:
             self.log.error(f"not stopped: {', '.join(sorted(self._step.unstopped))}")
             return False
-        if full and verb == STOP:
+        if whole and verb == STOP:
             started_flag.clear_started(root, svcname)
         return True
 
@@ -170,17 +170,17 @@ class ActionExecutor:
 
     def _stop_strays(self) -> None:
         """Stop applications that were running before their data are mounted, so they start again."""
-        strays, self._strays = self._strays, ()
+        stray_members, self._strays = self._strays, ()
         early_processes.kill_hidden_data_users(self._idle)
-        if strays:
+        if stray_members:
             set_verb(STOP)
             self._step = self._step._replace(stop_by=None)  # a stray's data need no saving
             warning = "it runs already, and the data of the service are not here: it is started again"
-            for member in strays:
+            for member in stray_members:
                 member.resource.context.warning(warning)
                 self._act_on(STOP, [member], [])
             set_verb(START)
-            early_processes.set_idle(strays)
+            early_processes.set_idle(stray_members)
 
     def _stop_deadline(self, action: str) -> Optional[float]:
         """Return the deadline for stopped programs to exit; None if they get only a moment."""
@@ -189,70 +189,70 @@ class ActionExecutor:
         limit = "start_timeout" if action == START else "stop_timeout"
         return boottime() + min(STOP_SHARE * float(self.service.defaults[limit]), self.options.stop_within_s)
 
-    def _run_group(self, action: str, verb: str, group: str, activated: list[ServiceResource]) -> None:
+    def _run_group(self, action: str, verb: str, group: str, to_roll_back: list[ServiceResource]) -> None:
         """Act on a family, set by set in alphanumeric order, reversed for a stop.
 
         If a launcher fails to stop, the remaining resources are still stopped.
         """
         ignore_errors = group == "app" and verb == STOP
-        failed = False
+        has_failed = False
         for members in self._steps(action, verb, group):
             try:
-                self._act_on(verb, members, activated)
+                self._act_on(verb, members, to_roll_back)
             except ActionAbortedError:
                 if not ignore_errors:
                     raise
-                failed = True
-        if failed:
+                has_failed = True
+        if has_failed:
             self.log.error(APP_STOP_ERRORS)
 
     @functools.cached_property
     def _start_steps(self) -> list[Sequence[ServiceResource]]:
         return [step for group in self._groups(START_ORDER) for step in self._steps("start", START, group)]
 
-    def _steps(self, action: str, verb: str, group: str) -> list[Sequence[ServiceResource]]:
+    def _steps(self, action: str, verb: str, group_name: str) -> list[Sequence[ServiceResource]]:
         """Return a family's resources as ordered steps; the resources of one step run concurrently."""
-        steps = self._step_cache.get((action, verb, group))
+        steps = self._step_cache.get((action, verb, group_name))
         if steps is None:
-            steps = self._step_cache[action, verb, group] = []
-            members = self._selected(action, verb, group)
+            steps = self._step_cache[action, verb, group_name] = []
+            members = self._selected(action, verb, group_name)
             for name in sorted({member.set_name for member in members}, reverse=verb == STOP):
-                in_set = sorted_for([m for m in members if m.set_name == name], verb)
+                in_set = sorted_for([member for member in members if member.set_name == name], verb)
                 # reserve in order, so that competing nodes collide on the first disk and do not get one each
                 is_parallel = name in self.service.parallel_sets and name != RESERVATIONS
-                steps.extend([in_set] if is_parallel else _batches(in_set, verb))
+                steps.extend([in_set] if is_parallel else _split_batches(in_set, verb))
         return steps
 
-    def _act_on(self, verb: str, members: Sequence[ServiceResource], acted: list[ServiceResource]) -> None:
+    def _act_on(self, verb: str, members: Sequence[ServiceResource], acted_on: list[ServiceResource]) -> None:
         if len(members) > 1 and not self.options.dry_run:
             is_set = members[0].set_name in self.service.parallel_sets
             with self.progress.step(f"{members[0].set_name} {verb}"):
-                (self._parallel if is_set else self._batch)(verb, members, acted)
+                (self._parallel if is_set else self._batch)(verb, members, acted_on)
             return
         for member in members:
             with self.progress.step(f"{member.rid} {verb}"):
-                self._step.act(verb, member, acted)
+                self._step.act(verb, member, acted_on)
 
     def _groups(self, groups: Sequence[str]) -> list[str]:
         """Return the families or types that the service has, in dependency order."""
         return [group for group in sequences.order_for(groups, self._kinds) if group in self._kinds]
 
-    def _selected(self, action: str, verb: str, group: str) -> list[ServiceResource]:
-        members = [m for m in self.service.members if _belongs_to(m, group) and self.options.selects(m)]
-        wanted = members if action != "startstandby" else [m for m in members if m.standby]
-        return [member for member in wanted if not (member.removed and verb == START)]
+    def _selected(self, action: str, verb: str, group_name: str) -> list[ServiceResource]:
+        members = [m for m in self.service.members if _belongs_to(m, group_name) and self.options.selects(m)]
+        targets = members if action != "startstandby" else [member for member in members if member.standby]
+        return [member for member in targets if not (member.removed and verb == START)]
 
-    def _batch(self, verb: str, members: Sequence[ServiceResource], acted: list[ServiceResource]) -> None:
+    def _batch(self, verb: str, members: Sequence[ServiceResource], acted_on: list[ServiceResource]) -> None:
         """Begin all resources, then wait for each; a failure is raised after all have finished."""
         for member in members:
             self._step.begin(member)
-        failed = False
+        has_failed = False
         for member in members:
             try:
-                self._step.act(verb, member, acted)
+                self._step.act(verb, member, acted_on)
             except ActionAbortedError:
-                failed = True
-        if failed:
+                has_failed = True
+        if has_failed:
             raise ActionAbortedError
 
     def _parallel(self, verb: str, members: Sequence[ServiceResource], acted: list[ServiceResource]) -> None:
@@ -260,12 +260,12 @@ class ActionExecutor:
 
         def act(member: ServiceResource) -> tuple[bool, bool, bool]:
             """Return whether the resource has failed, was activated, and is left unstopped."""
-            started: list[ServiceResource] = []
+            activated_members: list[ServiceResource] = []
             try:
-                self._step.act(verb, member, started)
+                self._step.act(verb, member, activated_members)
             except ActionAbortedError:
-                return True, bool(started), verb == STOP
-            return False, bool(started), member.rid in self._step.unstopped
+                return True, bool(activated_members), verb == STOP
+            return False, bool(activated_members), member.rid in self._step.unstopped
 
         def log(index: int, pid: int) -> None:
             members[index].resource.context.info(f"action {verb} started in child process {pid}")
@@ -276,12 +276,12 @@ class ActionExecutor:
             self.log.error(os_error_text(error))
             raise ActionAbortedError from None
         failed = False
-        for member, result in zip(members, results):
-            if result.problem:
-                member.resource.context.error(result.problem)
-                self.log.trace(result.trace or result.problem)
+        for member, task_result in zip(members, results):
+            if task_result.problem:
+                member.resource.context.error(task_result.problem)
+                self.log.trace(task_result.trace or task_result.problem)
             after_crash = (not member.optional, False, verb == STOP)
-            has_failed, is_activated, is_unstopped = result.value or after_crash
+            has_failed, is_activated, is_unstopped = task_result.value or after_crash
             failed = failed or has_failed
             if is_activated:
                 acted.append(member)
@@ -290,16 +290,16 @@ class ActionExecutor:
         if failed:
             raise ActionAbortedError
 
-    def _roll_back(self, activated: list[ServiceResource]) -> bool:
+    def _roll_back(self, to_roll_back: list[ServiceResource]) -> bool:
         """Stop the resources that this run started, in reverse order; tell whether nothing is left."""
-        if not activated:
+        if not to_roll_back:
             self.log.info("skip rollback start: no resource activated")
             return True
         if self.options.disable_rollback:
             self.log.info("skip rollback start: as instructed by --disable-rollback")
             return False
-        self.log.info(f"trying to rollback start on {', '.join(member.rid for member in activated)}")
-        for member in reversed(activated):
+        self.log.info(f"trying to rollback start on {', '.join(member.rid for member in to_roll_back)}")
+        for member in reversed(to_roll_back):
             with contextlib.suppress(ActionAbortedError):
                 self._step.act(STOP, member, [])
             if member.rid in self._step.unstopped:
@@ -307,7 +307,7 @@ class ActionExecutor:
         return not self._step.unstopped
 
 
-def _batches(members: Sequence[ServiceResource], verb: str) -> list[Sequence[ServiceResource]]:
+def _split_batches(members: Sequence[ServiceResource], verb: str) -> list[Sequence[ServiceResource]]:
     """Group consecutive resources that are independent of each other, so they start concurrently.
 
     A resource with triggers stays alone, because its triggers may depend on the preceding resources.
@@ -316,7 +316,7 @@ def _batches(members: Sequence[ServiceResource], verb: str) -> list[Sequence[Ser
     folders: list[str] = []
     for member in members:
         folder = "" if verb == STOP or member.triggers else member.resource.ground()
-        if folder and batches and folders and not any(f"{folder}/".startswith(f"{g}/") for g in folders):
+        if folder and batches and folders and not any(f"{folder}/".startswith(f"{mnt}/") for mnt in folders):
             batches[-1] = [*batches[-1], member]
         else:
             batches.append([member])
@@ -325,9 +325,9 @@ def _batches(members: Sequence[ServiceResource], verb: str) -> list[Sequence[Ser
     return batches
 
 
-def _belongs_to(member: ServiceResource, group: str) -> bool:
+def _belongs_to(member: ServiceResource, group_name: str) -> bool:
     type_name = member.resource.type_name
-    return type_name == group or (member.group == group and type_name != RESERVATIONS)
+    return type_name == group_name or (member.group == group_name and type_name != RESERVATIONS)
 
 
 def sorted_for(members: Sequence[ServiceResource], verb: str) -> list[ServiceResource]:
@@ -338,10 +338,10 @@ def sorted_for(members: Sequence[ServiceResource], verb: str) -> list[ServiceRes
     """
     if verb == START:
         return list(members)
-    backwards = list(reversed(members))
+    reversed_members = list(reversed(members))
     if any(member.resource.stop_sort_key is None for member in members):
-        return backwards
-    return sorted(backwards, key=lambda member: member.resource.stop_sort_key or ())
+        return reversed_members
+    return sorted(reversed_members, key=lambda member: member.resource.stop_sort_key or ())
 
 
 def os_error_text(error: OSError) -> str:

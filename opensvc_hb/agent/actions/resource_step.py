@@ -30,7 +30,7 @@ class ResourceStep(NamedTuple):
     stop_by: Optional[float] = None
 
     def veto(self, member: ServiceResource) -> Optional[str]:
-        _tag(member)
+        _tag_processes(member)
         try:
             return member.resource.may_start()
         except ActionError as error:
@@ -41,9 +41,9 @@ class ResourceStep(NamedTuple):
 
     def probe_before_start(self, member: ServiceResource) -> None:
         """Probe a resource before its start; if the probe fails, the start repeats it."""
-        _tag(member)
+        _tag_processes(member)
         try:
-            self._probe(member)
+            self._probe_resource(member)
         except DRIVER_ERRORS:  # a driver may raise anything
             member.resource.before_start = None
 
@@ -53,13 +53,13 @@ class ResourceStep(NamedTuple):
             self.probe_before_start(member)
             member.resource.begin()
 
-    def act(self, verb: str, member: ServiceResource, activated: list[ServiceResource]) -> None:
+    def act(self, verb: str, member: ServiceResource, to_roll_back: list[ServiceResource]) -> None:
         """Run one verb on one resource, with its triggers.
 
-        A resource that a start brought up, or that failed and left something, is added to `activated`.
+        A resource that a start brought up, or that failed and left something, is added to `to_roll_back`.
         Raises ActionAbortedError if it failed and is not optional; the reason is logged.
         """
-        _tag(member)
+        _tag_processes(member)
         context = member.resource.context
         if verb == STOP and member.standby and not self.forced:
             context.info("skip 'stop' on standby resource (--force to override)")
@@ -73,7 +73,7 @@ class ResourceStep(NamedTuple):
             return
         if self.dry_run:
             context.info(f"{verb} {member.resource.label}")
-        elif not self._execute(verb, member, activated):
+        elif not self._execute(verb, member, to_roll_back):
             if not member.optional:
                 raise ActionAbortedError
             if member.resource.type_name == RESERVATIONS:
@@ -82,15 +82,15 @@ class ResourceStep(NamedTuple):
         self.unstopped.discard(member.rid)
         self._run_triggers("post", verb, member)
 
-    def _run_triggers(self, phase: str, verb: str, member: ServiceResource) -> bool:
+    def _run_triggers(self, trigger_phase: str, verb: str, member: ServiceResource) -> bool:
         """Run the triggers of a resource; tell whether the blocking one succeeded."""
-        if not member.triggers or run_triggers(member, phase, verb, self.dry_run):
+        if not member.triggers or run_triggers(member, trigger_phase, verb, self.dry_run):
             return True
         if not member.optional:
             raise ActionAbortedError
         return False
 
-    def _execute(self, verb: str, member: ServiceResource, activated: list[ServiceResource]) -> bool:
+    def _execute(self, verb: str, member: ServiceResource, to_roll_back: list[ServiceResource]) -> bool:
         resource = member.resource
         resource.activated = None
         resource.limit_s = self.limits_s.get(verb)
@@ -101,7 +101,7 @@ class ResourceStep(NamedTuple):
                 resource.stop()
                 return True
             if resource.before_start is None:
-                self._probe(member)
+                self._probe_resource(member)
             was_up = resource.before_start is Status.UP
             was_down = resource.before_start is Status.DOWN
             resource.start()
@@ -113,22 +113,22 @@ class ResourceStep(NamedTuple):
                 resource.context.error(str(error))
             resource.needs_person = isinstance(error, PersonNeededError)
             if (was_down or resource.activated) and _has_leftovers(member):
-                activated.append(member)
+                to_roll_back.append(member)
             return False
         finally:
             resource.before_start = None
         if resource.activated or (resource.activated is None and not was_up):
-            activated.append(member)
+            to_roll_back.append(member)
         return True
 
-    def _probe(self, member: ServiceResource) -> None:
+    def _probe_resource(self, member: ServiceResource) -> None:
         """Record whether the resource is already up; both the start and a rollback need to know."""
         resource = member.resource
         resource.before_start = Status.UP if member.group == "hb" else resource.ask_before_start()
         resource.messages.clear()
 
 
-def _tag(member: ServiceResource) -> None:
+def _tag_processes(member: ServiceResource) -> None:
     if member.group != "hb" or member.triggers:  # an hb resource without triggers starts no process
         set_resource(member.rid)
 

@@ -51,7 +51,7 @@ def run_action(
 def is_refused(loader: Loader, service: Service, action: str, options: Options, log: ServiceLog) -> bool:
     """Tell whether a freeze, the safety net or an unknown --rid or tag forbids an action; log why."""
     if frozen.is_frozen(loader.root, service.name) and not options.ignore_frozen:
-        log.info(frozen.REFUSAL)
+        log.info(frozen.REFUSAL_TEXT)
         return True
     refusal = safety_net.refusal_reason(service, action, options.cluster) or _bad_selection(service, options)
     if refusal:
@@ -63,5 +63,5 @@ def _bad_selection(service: Service, options: Options) -> str:
     rids = [rid for rid in options.rids if not any(member.is_named(rid) for member in service.members)]
     if rids:
         return f"no resource and no family {', '.join(rids)} in this service"
-    tags = [tag for tag in options.tags if not any(tag in member.tags for member in service.members)]
-    return f"no resource has the tag {', '.join(tags)} in this service" if tags else ""
+    unknown_tags = [tag for tag in options.tags if not any(tag in member.tags for member in service.members)]
+    return f"no resource has the tag {', '.join(unknown_tags)} in this service" if unknown_tags else ""

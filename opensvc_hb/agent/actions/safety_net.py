@@ -12,7 +12,7 @@ from opensvc_hb.agent.service.model import Service
 # Actions that need no --cluster.
 ALLOWED_ACTIONS = ("boot", "docker", "startstandby", "presync", "postsync", "syncdrp", "syncnodes", "syncall")
 
-REFUSAL = (
+REFUSAL_TEXT = (
     "this service is managed by a clusterware, thus direct service manipulation is disabled. "
     "the --cluster option circumvent this safety net."
 )
@@ -28,14 +28,14 @@ MAINTENANCE_REFUSAL = (
 def refusal_text(svcname: str, action: str) -> str:
     """Return the agents' refusal message, followed by the equivalent heartbeat command."""
     verb = _HBMGR_VERBS.get(action)
-    return f"{REFUSAL} the heartbeat does it by: hbmgr {verb} {svcname}" if verb else REFUSAL
+    return f"{REFUSAL_TEXT} the heartbeat does it by: hbmgr {verb} {svcname}" if verb else REFUSAL_TEXT
 
 
-def refusal_reason(service: Service, action: str, cluster: bool) -> str:
+def refusal_reason(service: Service, action: str, from_cluster: bool) -> str:
     """Return why an action is refused, "" if it is allowed."""
-    heartbeats = service.of_group("hb")
-    if not heartbeats or action in ALLOWED_ACTIONS:
+    hb_resources = service.of_group("hb")
+    if not hb_resources or action in ALLOWED_ACTIONS:
         return ""
-    if all(member.disable for member in heartbeats):
-        return MAINTENANCE_REFUSAL if cluster else ""
-    return "" if cluster else refusal_text(service.name, action)
+    if all(member.disable for member in hb_resources):
+        return MAINTENANCE_REFUSAL if from_cluster else ""
+    return "" if from_cluster else refusal_text(service.name, action)

@@ -24,7 +24,7 @@ _STOP_SHARING = ("hb", "app", "container", "ip", "share", "fs", "disk", RESERVAT
 _SHARING: Mapping[Sequence[str], Sequence[str]] = {START_ORDER: _START_SHARING, STOP_ORDER: _STOP_SHARING}
 
 # For each action: its verbs, each with the resource groups or types that it applies to, in order.
-SEQUENCES: Mapping[str, tuple[tuple[str, tuple[str, ...]], ...]] = {
+ACTION_SEQUENCES: Mapping[str, tuple[tuple[str, tuple[str, ...]], ...]] = {
     "start": ((START, START_ORDER),),
     "stop": ((STOP, STOP_ORDER),),
     "shutdown": ((STOP, STOP_ORDER),),
@@ -80,9 +80,9 @@ class Options:
         return is_named and is_tagged and not member.disable and "noaction" not in member.tags
 
 
-def order_for(groups: Sequence[str], kinds: Container[str]) -> Sequence[str]:
+def order_for(groups: Sequence[str], resource_kinds: Container[str]) -> Sequence[str]:
     """Return the families of a step in the order that a service needs.
 
     With shares, the address is up only while they are exported; otherwise clients would be denied access.
     """
-    return _SHARING.get(groups, groups) if "share" in kinds else groups
+    return _SHARING.get(groups, groups) if "share" in resource_kinds else groups

@@ -27,7 +27,7 @@ def run_trigger(member: ServiceResource, name: str, dry_run: bool = False) -> bo
     if dry_run:
         context.info(f"exec trigger {list(argv)}")
         return True
-    context.info(f"exec trigger {argv[0]}")  # its arguments may be passwords
+    context.info(f"exec trigger {argv[0]}")  # the trigger's arguments may be passwords
     verb = name.rpartition("_")[2]
     limit_s = context.limit_s(verb) if verb in ("start", "stop") else TRIGGER_LIMIT_S
     try:

@@ -33,26 +33,26 @@ LIMIT_S = 120.0
 RunScript = Callable[[str, str, Path, Callable[[str], None]], ScriptExit]  # the signature of `run_script`
 
 
-def check_of_agent_service(root: Root, node: str, svcname: str, fences: bool) -> str:
-    """Return a service's check script; "" if it has none, or the daemon `fences` instead of it."""
+def check_of_agent_service(root: Root, node: str, svcname: str, may_fence: bool) -> str:
+    """Return a service's check script; "" if it has none, or the daemon `may_fence` instead of it."""
     line = find_agent_service(services_path(root), svcname, lambda: _heartbeat_name(root, node, svcname))
-    return "" if line is None else check_of_line(line, fences)
+    return "" if line is None else check_of_line(line, may_fence)
 
 
-def check_of_line(line: ServiceLine, fences: bool) -> str:
-    if line.check_script in NO_OP_CHECKS or (fences and is_stonith_link(line.check_script)):
+def check_of_line(line: ServiceLine, may_fence: bool) -> str:
+    if line.check_script in NO_OP_CHECKS or (may_fence and is_stonith_link(line.check_script)):
         return ""
     return line.check_script
 
 
-def run_check(script: str, svcname: str, root: Root, log: ServiceLog, run: RunScript) -> int:
+def run_check(script: str, svcname: str, root: Root, log: ServiceLog, runner: RunScript) -> int:
     """Run the check script; return 0 if the service may start, otherwise the script's exit status."""
-    result = call_script(script, "start", svcname, root, log, run)
-    if result.status == 0:
+    script_result = call_script(script, "start", svcname, root, log, runner)
+    if script_result.status == 0:
         log.info("check script OK")
     else:  # a single line, because an alarm shows it
-        log.error(f"check script failed: {'; '.join(result.errors)}")
-    return result.status
+        log.error(f"check script failed: {'; '.join(script_result.errors)}")
+    return script_result.status
 
 
 def call_script(script: str, verb: str, name: str, root: Root, log: ServiceLog, run: RunScript) -> ScriptExit:
@@ -64,8 +64,8 @@ def call_script(script: str, verb: str, name: str, root: Root, log: ServiceLog, 
 
 def _heartbeat_name(root: Root, node: str, svcname: str) -> str:
     try:
-        file = read(service_file(root, svcname), known=KEYS)
-        declaration = read_declaration(ResolvedConfig(file, svcname, node, cluster_nodes(root)))
+        config_file = read(service_file(root, svcname), known=KEYS)
+        declaration = read_declaration(ResolvedConfig(config_file, svcname, node, cluster_nodes(root)))
     except HbError:
         return svcname
     return svcname if declaration is None else declaration.name

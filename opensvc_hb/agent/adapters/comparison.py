@@ -51,39 +51,39 @@ _NOT_COMPARED = re.compile(
 
 def _content(*paths: str) -> bytes:
     """Return the size and the first megabyte of each regular file."""
-    content = b""
-    for path in (Path(it) for it in paths if Path(it).is_file()):
+    file_bytes = b""
+    for path in (Path(name) for name in paths if Path(name).is_file()):
         with path.open("rb") as file:
-            content += b"%d " % path.stat().st_size + file.read(1 << 20)
-    return content
+            file_bytes += b"%d " % path.stat().st_size + file.read(1 << 20)
+    return file_bytes
 
 
 @cache
 def _package(path: str) -> tuple[str, list[str]]:
     """Return the name and version of the package that has installed a file, and its configuration files."""
-    real, text = os.path.realpath(path), ""
+    real, package_text = os.path.realpath(path), ""
     if re.match("/(opt|usr/(?!local/))", real) and Path("/var/lib/dpkg/status").exists():
         for name in re.findall(r"(?m)^([^\s,]+): /", run(("dpkg-query", "-S", real, real[4:])).stdout)[:1]:
-            text = run(("dpkg-query", "-Wf", "${Package} ${Version}\n${Conffiles}", name)).stdout
-    elif shutil.which("rpm") and (done := run(("rpm", "-qf", "--qf", "%{NVR}\n", real))).status == 0:
-        text = done.stdout + run(("rpm", "-qcf", real)).stdout
-    return text.partition("\n")[0], re.findall(r"(?m)^ ?(/\S+)(?: \w+)?$", text)
+            package_text = run(("dpkg-query", "-Wf", "${Package} ${Version}\n${Conffiles}", name)).stdout
+    elif shutil.which("rpm") and (result := run(("rpm", "-qf", "--qf", "%{NVR}\n", real))).status == 0:
+        package_text = result.stdout + run(("rpm", "-qcf", real)).stdout
+    return package_text.partition("\n")[0], re.findall(r"(?m)^ ?(/\S+)(?: \w+)?$", package_text)
 
 
-def _image(engine: str, name: str) -> str:
-    if (done := run((engine, "images", "--quiet", "--", name))).status != 0:
+def _image_id(engine: str, name: str) -> str:
+    if (result := run((engine, "images", "--quiet", "--", name))).status != 0:
         raise ActionError(f"{engine} does not answer: start it")
-    return done.stdout[:12]
+    return result.stdout[:12]
 
 
-def _permissions(path: str) -> str:
+def _permissions_text(path: str) -> str:
     """Return a file's owner, group and mode, as in "postgres:adm 640"; "" if the file is missing."""
     with contextlib.suppress(FileNotFoundError, NotADirectoryError):
-        info = Path(path).stat()
-        user, group = str(info.st_uid), str(info.st_gid)
+        file_stat = Path(path).stat()
+        user, group = str(file_stat.st_uid), str(file_stat.st_gid)
         with contextlib.suppress(KeyError):
-            user, group = pwd.getpwuid(info.st_uid).pw_name, grp.getgrgid(info.st_gid).gr_name
-        return f"{user}:{group} {info.st_mode & 0o7777:o}"
+            user, group = pwd.getpwuid(file_stat.st_uid).pw_name, grp.getgrgid(file_stat.st_gid).gr_name
+        return f"{user}:{group} {file_stat.st_mode & 0o7777:o}"
     return ""
 
 
@@ -94,19 +94,19 @@ def _groups_of(user: str) -> str:
 @lru_cache(maxsize=1)
 def _listeners() -> dict[str, str]:
     """Return the TCP ports on which this node listens, by the name that /proc/PID/fd gives each socket."""
-    lines = (text_of("/proc/net/tcp") + "\n" + text_of("/proc/net/tcp6")).splitlines()
-    listening = (fields for fields in map(str.split, lines) if fields[3:4] == ["0A"])
-    return {f"socket:[{fields[9]}]": fields[1] for fields in listening}
+    socket_lines = (text_of("/proc/net/tcp") + "\n" + text_of("/proc/net/tcp6")).splitlines()
+    listen_rows = (fields for fields in map(str.split, socket_lines) if fields[3:4] == ["0A"])
+    return {f"socket:[{fields[9]}]": fields[1] for fields in listen_rows}
 
 
-def _port(socket_address: str) -> str:
+def _port_of(socket_address: str) -> str:
     return str(int(socket_address[-4:], 16))
 
 
 def _port_state(port: str) -> str:
     """Tell whether a program listens on a TCP port of all addresses, so that no other one can bind it."""
     of_all_addresses = (address for address in _listeners().values() if address.strip("0")[0] == ":")
-    return "in use" if port in map(_port, of_all_addresses) else "free"
+    return "in use" if port in map(_port_of, of_all_addresses) else "free"
 
 
 # By kind: the probe, and the fix. If the object is missing, the probe's result is false, or a KeyError.
@@ -114,20 +114,20 @@ KINDS: dict[str, tuple[Callable[[str], object], str]] = {
     "file": (_content, "copy it from {owner}"),
     "directory": (os.path.isdir, "copy it from {owner}"),
     "unit": (lambda it: _content(*paths_of_unit(it, with_ours=False)), "unmask it, or see `systemctl cat`"),
-    "program": (lambda it: Path(it).is_file() and os.access(it, os.X_OK), "install it, or chmod +x"),
-    "permissions of": (_permissions, "chown and chmod it"),
+    "program": (lambda name: Path(name).is_file() and os.access(name, os.X_OK), "install it, or chmod +x"),
+    "permissions of": (_permissions_text, "chown and chmod it"),
     "groups of": (_groups_of, "usermod -aG GROUP {name}"),
     "port": (_port_state, "stop the program that `ss -ltnp sport = {name}` shows"),
-    "user": (lambda it: bool(pwd.getpwnam(it)), "useradd --system {name}"),
-    "group": (lambda it: bool(grp.getgrnam(it)), "groupadd --system {name}"),
+    "user": (lambda name: bool(pwd.getpwnam(name)), "useradd --system {name}"),
+    "group": (lambda name: bool(grp.getgrnam(name)), "groupadd --system {name}"),
     "uid of": (
-        lambda it: str(pwd.getpwnam(it).pw_uid),
+        lambda name: str(pwd.getpwnam(name).pw_uid),
         "usermod (or useradd) -u {value} {name}; chown its files",
     ),
-    "gid of": (lambda it: str(grp.getgrnam(it).gr_gid), "groupmod (or groupadd) -g {value} {name}"),
-    "package of": (lambda it: _package(it)[0], "install the same version"),
-    "docker image": (partial(_image, "docker"), "docker pull {name}, or docker save and docker load"),
-    "podman image": (partial(_image, "podman"), "podman pull {name}, or podman save and podman load"),
+    "gid of": (lambda name: str(grp.getgrnam(name).gr_gid), "groupmod (or groupadd) -g {value} {name}"),
+    "package of": (lambda name: _package(name)[0], "install the same version"),
+    "docker image": (partial(_image_id, "docker"), "docker pull {name}, or docker save and docker load"),
+    "podman image": (partial(_image_id, "podman"), "podman pull {name}, or podman save and podman load"),
 }
 
 
@@ -140,26 +140,26 @@ def probe(fact: Fact) -> object:
 def prerequisites(unit: str) -> Iterator[Fact]:
     """Yield the programs, files and accounts without which systemd cannot start a unit."""
     file = UnitFile(unit, paths_of_unit(unit))
-    lines = (*(it for it in file.values("ExecStartPre") if it[0] != "-"), *file.values("ExecStart"))
-    found = [("program", line.lstrip("-+!:@").partition(" ")[0]) for line in lines]
-    found += [("file", path) for path in file.values("EnvironmentFile")]
+    exec_lines = (*(cmd for cmd in file.values("ExecStartPre") if cmd[0] != "-"), *file.values("ExecStart"))
+    facts = [("program", line.lstrip("-+!:@").partition(" ")[0]) for line in exec_lines]
+    facts += [("file", path) for path in file.values("EnvironmentFile")]
     if not any(file.last(f"{key}Directory") for key in ("State", "Cache", "Logs")):  # systemd creates these
-        found.append(("directory", file.last("WorkingDirectory")))
+        facts.append(("directory", file.last("WorkingDirectory")))
     if not (file.last("RootDirectory") or file.last("RootImage")):
-        yield from (Fact(*it, must_exist=True) for it in found if re.fullmatch(r"/(?!run/)[^%$*\\]*", it[1]))
-    for key in () if file.last("DynamicUser") in ("yes", "true", "on", "1") else ("User", "Group"):
-        if re.fullmatch(r"[^\d%][^%]*", file.last(key)):
-            yield Fact(key.lower(), file.last(key), must_exist=True)
+        yield from (Fact(*it, must_exist=True) for it in facts if re.fullmatch(r"/(?!run/)[^%$*\\]*", it[1]))
+    for setting in () if file.last("DynamicUser") in ("yes", "true", "on", "1") else ("User", "Group"):
+        if re.fullmatch(r"[^\d%][^%]*", file.last(setting)):
+            yield Fact(setting.lower(), file.last(setting), must_exist=True)
 
 
-def _of_unit(unit: str, running: Iterable[str]) -> list[Fact]:
+def _of_unit(unit: str, running_programs: Iterable[str]) -> list[Fact]:
     """Return a unit's prerequisites, the packages of its file and programs, and its package's settings."""
     files = paths_of_unit(unit)[:1]
     is_installed = any(not path.startswith("/run/") for path in files)  # and not made by the start
-    found = [Fact("unit", unit, must_exist=is_installed), *prerequisites(unit)]
-    paths = (*files, *running, *(it.name for it in found if it.kind == "program"))
-    found += [Fact("package of", it) for it in paths if _package(it)[0] and not _SHELL.match(_package(it)[0])]
-    return found + [Fact("file", path) for file in files for path in _package(file)[1]]
+    facts = [Fact("unit", unit, must_exist=is_installed), *prerequisites(unit)]
+    paths = (*files, *running_programs, *(fact.name for fact in facts if fact.kind == "program"))
+    facts += [Fact("package of", it) for it in paths if _package(it)[0] and not _SHELL.match(_package(it)[0])]
+    return facts + [Fact("file", path) for file in files for path in _package(file)[1]]
 
 
 def _of_processes(pids: Sequence[int]) -> Iterator[Fact]:
@@ -168,42 +168,42 @@ def _of_processes(pids: Sequence[int]) -> Iterator[Fact]:
     for path in programs:
         if path.startswith("/") and os.access(path, os.X_OK):
             yield Fact("program", path, must_exist=True)
-    for link in (link for pid in pids for link in Path(f"/proc/{pid}/fd").glob("*")):
+    for fd_link in (fd_link for pid in pids for fd_link in Path(f"/proc/{pid}/fd").glob("*")):
         with contextlib.suppress(OSError):
-            target = str(link.readlink())
-            if target in _listeners() and int(_port(_listeners()[target])) < FIRST_RANDOM_PORT:
-                yield Fact("port", _port(_listeners()[target]), "free")
-            elif logs := re.match("(/var/log/(?!opensvc/)[^/]+)/", target):
-                yield Fact("directory", logs[1])
+            open_path = str(fd_link.readlink())
+            if open_path in _listeners() and int(_port_of(_listeners()[open_path])) < FIRST_RANDOM_PORT:
+                yield Fact("port", _port_of(_listeners()[open_path]), "free")
+            elif log_dir_match := re.match("(/var/log/(?!opensvc/)[^/]+)/", open_path):
+                yield Fact("directory", log_dir_match[1])
 
 
 def _permissions_of(facts: Iterable[Fact]) -> Iterator[Fact]:
     """Yield the permissions of each file, program and directory, and of the directories above them."""
     for path in (Path(fact.name) for fact in facts if fact.kind in ("file", "program", "directory")):
-        yield from (Fact("permissions of", str(each)) for each in (path, *path.parents) if each.name)
+        yield from (Fact("permissions of", str(entry)) for entry in (path, *path.parents) if entry.name)
 
 
 def guess_config_paths(units: Sequence[str], pids: Sequence[int]) -> list[str]:
     """Return the places in /etc that are named like a unit, or that the command line of a process names."""
     named = (path for pid in pids for path in re.findall(r"[ =](/etc/\S+)", " ".join(command_line(pid))))
-    found = {str(it if len(it.parts) < 5 else it.parent) for it in map(Path, named) if it.is_file()}
-    return sorted(found.union(filter(os.path.isdir, (f"/etc/{it.rpartition('.')[0]}" for it in units))))
+    paths = {str(file if len(file.parts) < 5 else file.parent) for file in map(Path, named) if file.is_file()}
+    return sorted(paths.union(filter(os.path.isdir, (f"/etc/{file.rpartition('.')[0]}" for file in units))))
 
 
 def _files_in(path: str) -> list[str]:
     """Return the first files of a tree, without backup copies and the keys that each node generates."""
-    found = (f"{folder}/{name}" for folder, _, names in os.walk(path) for name in names)
-    return list(islice((it for it in found if not _NOT_COMPARED.search(os.path.realpath(it))), FILES_MAX))
+    files = (f"{folder}/{name}" for folder, _, names in os.walk(path) for name in names)
+    return list(islice((it for it in files if not _NOT_COMPARED.search(os.path.realpath(it))), FILES_MAX))
 
 
-def _owners(top: Path, users: list[int], has_containers: bool) -> Iterator[Fact]:
+def _owner_facts(top_dir: Path, users: list[int], has_containers: bool) -> Iterator[Fact]:
     """Yield the owners of the first files of a file system. In a container, numbers have other names."""
-    for path in islice(paths := [top], FILES_MAX):  # the list grows, level by level
+    for path in islice(paths := [top_dir], FILES_MAX):  # the list grows, level by level
         with contextlib.suppress(FileNotFoundError, KeyError):  # a number without a name is equal everywhere
             info, is_folder = path.lstat(), path.is_dir() and not path.is_symlink()
             paths += map(Path, islice(glob.iglob(f"{glob.escape(str(path))}/*"), 30 * is_folder))  # noqa: PTH207 - lazy
             # A start script may become the owner of a private directory for a moment only.
-            is_private = is_folder and top in (path, path.parent) and not info.st_mode & 0o7
+            is_private = is_folder and top_dir in (path, path.parent) and not info.st_mode & 0o7
             is_used = info.st_uid in users or (is_private and not has_containers)
             if info.st_uid > 0 and info.st_uid not in range(61184, 65536) and (is_used or not has_containers):
                 yield Fact("uid of", pwd.getpwuid(info.st_uid).pw_name, must_match=is_used)
@@ -214,118 +214,118 @@ def _owners(top: Path, users: list[int], has_containers: bool) -> Iterator[Fact]
 
 def compare_round(loader: Loader, is_embedded: bool) -> dict[str, Any]:
     """Do the tasks that the daemon has left in a file. A service that hangs has no result."""
-    tasks, held, key = json.loads((loader.root.run / "hb.comparison").read_text())
+    tasks, held, secret_key = json.loads((loader.root.run / "hb.comparison").read_text())
     done: dict[str, Any] = {"running": {}, "described": {}, "local": []}
 
-    def work(part: str, name: str) -> Any:
-        holdings = [Holding(HoldingKind(kind), each) for kind, each in held.get(name, ())]
+    def run_task(task_kind: str, name: str) -> Any:
+        holdings = [Holding(HoldingKind(kind), holding_name) for kind, holding_name in held.get(name, ())]
         try:
             if script_line(loader.root, name) is not None:
                 return {}  # no file says what a service of scripts only needs
-            comparison = _Comparison(loader, name, holdings, is_embedded, bytes.fromhex(key))
-            if part == "described":
-                owner, rows = tasks[part][name]  # in place of the rows there may be a warning
-                return rows if isinstance(rows, dict) else comparison.compare(owner, rows)
-            texts = local_data_warnings(loader.root, comparison.reading, holdings, comparison.section)
-            done["local"] += [(name, text) for text in texts]
+            comparison = _Comparison(loader, name, holdings, is_embedded, bytes.fromhex(secret_key))
+            if task_kind == "described":
+                owner_node, rows = tasks[task_kind][name]  # in place of the rows there may be a warning
+                return rows if isinstance(rows, dict) else comparison.compare(owner_node, rows)
+            warnings = local_data_warnings(loader.root, comparison.reading, holdings, comparison.section)
+            done["local"] += [(name, text) for text in warnings]
             return comparison.describe()
         except DRIVER_ERRORS as error:  # the driver boundary
-            why = error if isinstance(error, ActionError) else fault_text(error)
-            return {"warnings": f"the nodes were not compared: {loader.node}: {why}"}
+            error_text = error if isinstance(error, ActionError) else fault_text(error)
+            return {"warnings": f"the nodes were not compared: {loader.node}: {error_text}"}
 
-    for part, names in tasks.items():
+    for task_kind, names in tasks.items():
         for name in names:
-            done[part].update(within_limit({name: partial(work, part, name)}, SERVICE_LIMIT_S))
+            done[task_kind].update(within_limit({name: partial(run_task, task_kind, name)}, SERVICE_LIMIT_S))
     return {**done, "cpu_s": sum(os.times()[:4])}
 
 
 class _Comparison:
     """One service on this node; `key` keeps others from guessing a file's content by its digest."""
 
-    def __init__(self, loader: Loader, name: str, held: Sequence[Holding], is_ours: bool, key: bytes) -> None:
-        self._loader, self._held, self._key, self.reading = loader, held, key, loader.resolved(name)
+    def __init__(self, loader: Loader, name: str, uses: Sequence[Holding], is_ours: bool, key: bytes) -> None:
+        self._loader, self._held, self._key, self.reading = loader, uses, key, loader.resolved(name)
         self.section = "DEFAULT" if is_ours else "env"
         members = loader.service(name).members if is_ours else ()
-        self._resources = [it.resource for it in members if not (it.disable or it.optional)]
-        self._scripts = [path for it in self._resources for _, path in it.programs() if path[0] == "/"]
-        self._of_drivers = {(it.rid, *fact[:2]): fact for it in self._resources for fact in it.facts()}
+        self._resources = [res.resource for res in members if not (res.disable or res.optional)]
+        self._scripts = [path for res in self._resources for _, path in res.programs() if path[0] == "/"]
+        self._of_drivers = {(res.rid, *fact[:2]): fact for res in self._resources for fact in res.facts()}
         self._accepted = paths_in(self.reading, self.section, "accept_differences")
-        self._mounts = [each.name for each in held if each.kind is HoldingKind.MOUNT_POINT]
+        self._mounts = [holding.name for holding in uses if holding.kind is HoldingKind.MOUNT_POINT]
         self._left_out = [*self._mounts, *listed_paths(self.reading), str(loader.root.etc)]
 
     def _is_compared(self, name: str) -> bool:
         return not name.startswith("/") or not is_below(os.path.realpath(name), self._left_out)
 
     def _is_accepted(self, name: str) -> bool:
-        return is_below(name, self._accepted) or any(fnmatch(name, each) for each in self._accepted)
+        return is_below(name, self._accepted) or any(fnmatch(name, pattern) for pattern in self._accepted)
 
-    def _value(self, fact: Fact) -> str:
-        value = probe(fact)
-        if value and isinstance(value, bytes):
-            return f"#{hashlib.blake2b(value, key=self._key, digest_size=8).hexdigest()}"
-        return "present" if value is True else str(value or "")[:200]
+    def _fact_value(self, fact: Fact) -> str:
+        fact_value = probe(fact)
+        if fact_value and isinstance(fact_value, bytes):
+            return f"#{hashlib.blake2b(fact_value, key=self._key, digest_size=8).hexdigest()}"
+        return "present" if fact_value is True else str(fact_value or "")[:200]
 
     def _of_settings(self, units: Sequence[str], pids: Sequence[int]) -> Iterator[Fact]:
         paths = paths_in(self.reading, self.section, "config_paths") or guess_config_paths(units, pids)
-        for path in filter(self._is_compared, (each.rstrip("/") for each in paths)):
+        for path in filter(self._is_compared, (file.rstrip("/") for file in paths)):
             files = _files_in(path)
-            yield from (Fact("file", each) for each in files or [path])
+            yield from (Fact("file", file) for file in files or [path])
             yield Fact("settings in" if len(files) < FILES_MAX else "too many files in", path, "")
 
     def _of_holdings(self) -> Iterator[tuple[str, Fact]]:
         """Yield each fact with its origin."""
-        containers = Containers([it for it in self._held if it.kind in CONTAINER_KINDS], run).existing()
+        containers = Containers([item for item in self._held if item.kind in CONTAINER_KINDS], run).existing()
         units, pids = units_of(self._held), own_pids(self._loader.root, self.reading.svcname, self._held)
         statuses = {pid: text_of(f"/proc/{pid}/status") for pid in pids}
         pids = [pid for pid in pids if not re.search(r"\nNSpid:\s+\d+\t", statuses[pid])]  # in no container
         users = [int(uid) for pid in pids for uid in re.findall(r"\nUid:\s+(\d+)", statuses[pid])]
-        facts = [fact for path in self._mounts for fact in _owners(Path(path), users, bool(containers))]
+        facts = [fact for path in self._mounts for fact in _owner_facts(Path(path), users, bool(containers))]
         facts += [Fact(f"{it.engine} image", it.image, must_exist=True) for it in containers if it.is_alive]
         facts += [*self._of_settings(units, pids), *_of_processes(pids)]
         programs = [fact.name for fact in facts if fact.kind == "program"]
         by_origin = {"": facts, **{unit: _of_unit(unit, programs) for unit in units}}
         by_origin.update({path: [Fact("file", path)] for path in self._scripts})
-        for origin, found in by_origin.items():
-            compared = [fact for fact in found if self._is_compared(fact.name)]
-            yield from ((origin, fact) for fact in (*compared, *_permissions_of(compared)))
-        addresses = [it.name.partition(" ")[0] for it in self._held if it.kind is HoldingKind.ADDRESS]
-        ports = [port for port in map(_port, _listeners().values()) if not self._is_accepted(port)]
+        for origin, origin_facts in by_origin.items():
+            compared_facts = [fact for fact in origin_facts if self._is_compared(fact.name)]
+            yield from ((origin, fact) for fact in (*compared_facts, *_permissions_of(compared_facts)))
+        addresses = [item.name.partition(" ")[0] for item in self._held if item.kind is HoldingKind.ADDRESS]
+        ports = [port for port in map(_port_of, _listeners().values()) if not self._is_accepted(port)]
         yield from (("drill", Fact(port, address, "")) for address in addresses for port in ports)
 
     def describe(self) -> list[Any]:
         """Return the facts, each after its origin; of two facts about one object, the stricter one counts."""
-        found = sorted(self._of_holdings(), key=lambda pair: (pair[1].must_exist, pair[1].must_match))
-        facts = {(fact.kind, fact.name): (origin, fact) for origin, fact in found}
+        pairs = sorted(self._of_holdings(), key=lambda pair: (pair[1].must_exist, pair[1].must_match))
+        facts = {(fact.kind, fact.name): (origin, fact) for origin, fact in pairs}
         rows = (*facts.values(), *((key[0], fact) for key, fact in self._of_drivers.items()))
-        return sorted([origin, *fact._replace(value=self._value(fact))] for origin, fact in rows)
+        return sorted([origin, *fact._replace(value=self._fact_value(fact))] for origin, fact in rows)
 
-    def _differences(self, owner: str, rows: Sequence[Any]) -> Iterator[tuple[bool, str, str]]:
+    def _differences(self, owner_node: str, rows: Sequence[Any]) -> Iterator[tuple[bool, str, str]]:
         """Yield each difference: whether it makes a start fail, the name that accepts it, and its text."""
-        origins = {"", *units_of(self._held), *self._scripts, *(it.rid for it in self._resources)}
+        origins = {"", *units_of(self._held), *self._scripts, *(val.rid for val in self._resources)}
         facts = [(row[0], Fact(*row[1:7])) for row in rows if row[0] in origins]
-        local = {path for _, fact in facts if fact.kind == "settings in" for path in _files_in(fact.name)}
-        only_here = filter(self._is_compared, sorted(local - {row[2] for row in rows}))
+        own_files = {path for _, fact in facts if fact.kind == "settings in" for path in _files_in(fact.name)}
+        only_here = filter(self._is_compared, sorted(own_files - {row[2] for row in rows}))
         for origin, fact in (*facts, *(("", Fact("file", path, "", "remove it")) for path in only_here)):
-            kind, name, there = fact.kind, fact.name, str(fact.value)
+            kind, name, remote = fact.kind, fact.name, str(fact.value)
             if kind not in (*KINDS, "settings in") and "#" not in origin:
                 yield False, name, f"{kind} {name}: not compared"
                 continue
             try:
-                here = self._value(self._of_drivers.get((origin, kind, name), Fact(kind, name)))
+                mine = self._fact_value(self._of_drivers.get((origin, kind, name), Fact(kind, name)))
             except ActionError as error:  # a start needs the same tool
                 yield fact.must_exist, name, f"{kind} {name}: {error}"
                 continue
-            if here == there or (kind == "permissions of" and not (here and there)):
+            if mine == remote or (kind == "permissions of" and not (mine and remote)):
                 continue  # another fact reports a missing file
-            fix = KINDS.get(kind, ("", "make it equal"))[1].format(name=name, value=there, owner=owner)
-            theirs, ours = ("present" if it.startswith("#") else it or "missing" for it in (there, here))
-            how = "differs" if theirs == ours else f"is {ours} ({owner}: {theirs})"
-            is_larger = kind == "sectors of" and int(here or 0) > int(there)
-            fails = there and not is_larger and (fact.must_match or (fact.must_exist and not here))
-            yield bool(fails), name, f"{kind} {name} {how}: {fact.fix or fix}"
+            fix = KINDS.get(kind, ("", "make it equal"))[1].format(name=name, value=remote, owner=owner_node)
+            theirs, ours = ("present" if val.startswith("#") else val or "missing" for val in (remote, mine))
+            difference = "differs" if theirs == ours else f"is {ours} ({owner_node}: {theirs})"
+            is_larger = kind == "sectors of" and int(mine or 0) > int(remote)
+            is_error = remote and not is_larger and (fact.must_match or (fact.must_exist and not mine))
+            yield bool(is_error), name, f"{kind} {name} {difference}: {fact.fix or fix}"
         # Only a container's driver knows its published ports.
-        for resource in (each for each in self._resources if rows and each.group == "container"):
-            concerns = (each for each in resource.concerns() if isinstance(each, Concern))
+        for resource in (item for item in self._resources if rows and item.group == "container"):
+            concerns = (item for item in resource.concerns() if isinstance(item, Concern))
             yield from (
                 (True, "", str(concern))
                 for concern in concerns
@@ -334,14 +334,14 @@ class _Comparison:
 
     def compare(self, owner: str, rows: Sequence[Any]) -> dict[str, str]:
         """Return an error for the differences that make a start fail here, and a warning for the others."""
-        found, node, texts = list(self._differences(owner, rows)), self._loader.node, {}
-        if errors := [text for fails, _, text in found if fails]:
-            texts["errors"] = f"a start on {node} would fail: {'; '.join(errors)}"
-        if others := [it[1:] for it in found if not (it[0] or self._is_accepted(it[1]))]:
+        differences, node, alarm_texts = list(self._differences(owner, rows)), self._loader.node, {}
+        if errors := [text for is_error, _, text in differences if is_error]:
+            alarm_texts["errors"] = f"a start on {node} would fail: {'; '.join(errors)}"
+        if others := [diff[1:] for diff in differences if not (diff[0] or self._is_accepted(diff[1]))]:
             names, lines = zip(*others[:SHOWN_MAX])
-            words = " ".join(dict.fromkeys((*self._accepted, *(it.replace(" ", "?") for it in names))))
-            texts["warnings"] = (
+            words = " ".join(dict.fromkeys((*self._accepted, *(diff.replace(" ", "?") for diff in names))))
+            alarm_texts["warnings"] = (
                 f"{node} differs from {owner}: {'; '.join(lines)}{'; and more' * (len(others) > SHOWN_MAX)}. "
                 f"To accept that, write  accept_differences = {words}  into [{self.section}]"
             )
-        return {kind: printable(text, 2000) for kind, text in texts.items()}
+        return {kind: printable(text, 2000) for kind, text in alarm_texts.items()}

@@ -16,7 +16,7 @@ from typing import Any, Optional
 
 from opensvc_hb.agent.config.keywords import Keyword
 from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.config.sections import BY_NAME, setting
+from opensvc_hb.agent.config.sections import BY_NAME, read_setting
 from opensvc_hb.agent.service.relations import read_relations
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.messages import FILE_DIGEST_CHARS
@@ -29,8 +29,8 @@ HEARTBEAT_TYPE = "openha"
 _A_MONTH_S = 30 * 86400
 
 _TYPE = Keyword("type", "", kind=Kind.WORD)
-_NAME = Keyword("name", "", kind=Kind.WORD)
-_FAILBACK = Keyword("failback", "", seconds)
+_NAME_KEYWORD = Keyword("name", "", kind=Kind.WORD)
+_FAILBACK_KEYWORD = Keyword("failback", "", seconds)
 
 
 @dataclass(frozen=True)
@@ -69,7 +69,7 @@ def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
                     limits_s.append(float(BY_NAME[keyword].default))
                     first_error = first_error or str(error)
             declaration = Declaration(
-                str(_value(config, section, _NAME) or config.svcname),
+                str(_value(config, section, _NAME_KEYWORD) or config.svcname),
                 config.svcname,
                 config.nodes,
                 limits_s[0],
@@ -77,7 +77,7 @@ def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
                 obstacle=first_error,
                 file=file_digest(config),
                 file_at=written_at(config),
-                failback_s=_value(config, section, _FAILBACK) or 0.0,  # `no` is not a number
+                failback_s=_value(config, section, _FAILBACK_KEYWORD) or 0.0,  # `no` is not a number
             )
             return with_relations(declaration, config)
     return None
@@ -86,7 +86,7 @@ def read_declaration(config: ResolvedConfig) -> Optional[Declaration]:
 def with_relations(service: Declaration, config: ResolvedConfig) -> Declaration:
     """Add the relations and the priority of a service's file; a wrong value prevents its start."""
     try:
-        priority = setting(config, DEFAULT, "priority")
+        priority = read_setting(config, DEFAULT, "priority")
         return replace(service, relations=read_relations(config), priority=priority)
     except ConfigurationError as error:
         return replace(service, obstacle=service.obstacle or str(error))
@@ -98,8 +98,8 @@ def file_digest(config: ResolvedConfig) -> str:
         [name, [[e.key, e.value] for e in entries.values() if (name, e.key) != (DEFAULT, "id")]]
         for name, entries in config.file.sections.items()
     ]
-    text = json.dumps(settings)
-    digest = hashlib.blake2b(text.encode("utf-8", "replace"), digest_size=FILE_DIGEST_CHARS).digest()
+    settings_json = json.dumps(settings)
+    digest = hashlib.blake2b(settings_json.encode("utf-8", "replace"), digest_size=FILE_DIGEST_CHARS).digest()
     return base64.urlsafe_b64encode(digest)[:FILE_DIGEST_CHARS].decode()
 
 
@@ -115,7 +115,7 @@ def written_at(config: ResolvedConfig) -> int:
 def is_disabled(conf: ResolvedConfig) -> bool:
     """Tell whether a file has an hb section of our type, and disables it here or everywhere."""
     sections = _openha_sections(conf)
-    return bool(sections) and conf.node in conf.nodes and not any(_is_active(conf, s) for s in sections)
+    return bool(sections) and conf.node in conf.nodes and not any(_is_active(conf, name) for name in sections)
 
 
 def _openha_sections(config: ResolvedConfig) -> list[str]:
@@ -129,18 +129,18 @@ def _is_active(config: ResolvedConfig, section: str) -> bool:
         return False
     if local_scopes & set(_value(config, section, BY_NAME["enable_on"]) or ()):
         return True
-    disabled = _value(config, section, BY_NAME["disable"])
-    return not disabled and not local_scopes & set(_value(config, section, BY_NAME["disable_on"]) or ())
+    is_off = _value(config, section, BY_NAME["disable"])
+    return not is_off and not local_scopes & set(_value(config, section, BY_NAME["disable_on"]) or ())
 
 
 def _value(config: ResolvedConfig, section: str, keyword: Keyword) -> Any:
     """Return a keyword's value; None if it is absent or invalid (validation reports the latter)."""
     try:
-        text = config.value(section, keyword)
-        return None if text is None else keyword.convert(text)
+        raw_value = config.value(section, keyword)
+        return None if raw_value is None else keyword.convert(raw_value)
     except ValueError:
         return None
 
 
 def limit_s(config: ResolvedConfig, name: str) -> float:
-    return float(setting(config, DEFAULT, name))
+    return float(read_setting(config, DEFAULT, name))

@@ -57,15 +57,15 @@ def declare(loader: Loader, lookup_s: float = LOOKUP_S) -> Declarations:
     errors = [str(error) for error in loader.node_configuration.errors]
     claimants: dict[str, Claimant] = {}
     without_hb: list[ResolvedConfig] = []
-    disabled: list[str] = []
-    built: dict[str, tuple[ResolvedConfig, Service]] = {}
+    disabled_svcnames: list[str] = []
+    loaded: dict[str, tuple[ResolvedConfig, Service]] = {}
     history = run_history.read(loader.root)
     svcnames = list_services(loader.root)
     errors.extend(map(str, duplicate_files(loader.root, svcnames)))
     for svcname in svcnames:
         try:
-            conf = loader.resolved(svcname)
-            declaration = read_declaration(conf)
+            config = loader.resolved(svcname)
+            declaration = read_declaration(config)
         except HbError as error:
             errors.extend(error.each_line())
             continue
@@ -73,37 +73,37 @@ def declare(loader: Loader, lookup_s: float = LOOKUP_S) -> Declarations:
             errors.append(f"{service_file(loader.root, svcname)}: cannot be read: {fault_text(error)}")
             continue
         if declaration is None:
-            errors.extend(_inactive_hb_errors(loader, conf))
-            without_hb.append(conf)
-            disabled.extend([svcname] if is_disabled(conf) else [])
+            errors.extend(_inactive_hb_errors(loader, config))
+            without_hb.append(config)
+            disabled_svcnames.extend([svcname] if is_disabled(config) else [])
             continue
-        validation = loader.check_file(conf.svcname, conf.file)
+        validation = loader.check_file(config.svcname, config.file)
         service, problems = validation.service, [str(error) for error in validation.errors]
-        standing = _standing(history, declaration)
+        run_standing = _standing(history, declaration)
         try:
-            claims = make_claimant(conf.file, svcname, service, declaration.name, standing)
+            claimant = make_claimant(config.file, svcname, service, declaration.name, run_standing)
             by_svcname[svcname] = _with_resources(declaration, service, problems)
-            built.update({svcname: (conf, service)} if service is not None else {})
+            loaded.update({svcname: (config, service)} if service is not None else {})
         except DRIVER_ERRORS as error:  # a driver may raise anything
-            problems.insert(0, f"{conf.file.path}: its drivers fail: {fault_text(error)}")
-            claims = make_claimant(conf.file, svcname, None, declaration.name, standing)
+            problems.insert(0, f"{config.file.path}: its drivers fail: {fault_text(error)}")
+            claimant = make_claimant(config.file, svcname, None, declaration.name, run_standing)
             by_svcname[svcname] = _with_resources(declaration, None, problems)
-        claimants[svcname] = claims
+        claimants[svcname] = claimant
         errors.extend(problems)
-    for svcname, (completed, extra_claims) in _with_belongings(loader, by_svcname, built, lookup_s).items():
-        by_svcname[svcname] = completed
+    for svcname, (full_decl, extra_claims) in _with_belongings(loader, by_svcname, loaded, lookup_s).items():
+        by_svcname[svcname] = full_decl
         claimants[svcname] = claimants[svcname]._replace(claims=(*claimants[svcname].claims, *extra_claims))
     # A service outside the heartbeat may use the same address, disk or name as a heartbeat service.
-    wanted = [claim for each in claimants.values() for claim in each.claims]
-    outside = [each for conf in without_hb for each in _rival(loader, conf, wanted, None, history)]
-    for clash in find_conflicts([*claimants.values(), *outside]):
-        errors.append(clash.text)
-        for svcname in clash.refused:
+    claims = [claim for claimant in claimants.values() for claim in claimant.claims]
+    rivals = [claimant for config in without_hb for claimant in _rival(loader, config, claims, None, history)]
+    for conflict in find_conflicts([*claimants.values(), *rivals]):
+        errors.append(conflict.text)
+        for svcname in conflict.refused:
             if svcname in by_svcname and not by_svcname[svcname].obstacle:
-                by_svcname[svcname] = replace(by_svcname[svcname], obstacle=clash.text)
+                by_svcname[svcname] = replace(by_svcname[svcname], obstacle=conflict.text)
     # an error in node.conf comes up for every service: report it once
     declarations = _unique_by_name(loader, by_svcname, history)
-    return Declarations(declarations, tuple(dict.fromkeys(errors)), tuple(disabled))
+    return Declarations(declarations, tuple(dict.fromkeys(errors)), tuple(disabled_svcnames))
 
 
 def _with_resources(declaration: Declaration, service: Optional[Service], problems: list[str]) -> Declaration:
@@ -128,33 +128,33 @@ def _with_resources(declaration: Declaration, service: Optional[Service], proble
 def _with_belongings(
     loader: Loader,
     decls: Mapping[str, Declaration],
-    built: Mapping[str, tuple[ResolvedConfig, Service]],
+    loaded: Mapping[str, tuple[ResolvedConfig, Service]],
     limit_s: float,
 ) -> dict[str, tuple[Declaration, tuple[ExclusiveUse, ...]]]:
     """Add what the managers report to the declarations, and return the claims on containers with each."""
-    applications = [app for _, service in built.values() for app in belongings_of(service).values()]
+    applications = [app for _, service in loaded.values() for app in belongings_of(service).values()]
     units = dict.fromkeys(unit for app in applications for unit in app.units)
-    graph = UnitGraph(loader.run, units)
+    unit_graph = UnitGraph(loader.run, units)
     for app in applications:
-        app.graph = graph
+        app.graph = unit_graph
 
     def look_up(svcname: str) -> tuple[Declaration, tuple[ExclusiveUse, ...]]:
-        declaration, (config, service) = decls[svcname], built[svcname]
+        declaration, (config, service) = decls[svcname], loaded[svcname]
         if belongings_of(service):
-            graph.fetch(units)  # one call for all services
-        started = loader.started_version(svcname)  # resources removed from the file are still running
-        running = service if started is None else with_former(service, started)
-        in_file = declaration.holds if started is None else file_holdings(running)
-        holds = all_holdings(in_file, belongings_of(running).values())
-        completed = replace(declaration, holds=holds, monitoring=monitoring_of(service, query_managers=True))
-        return completed, tuple(container_claims(config.file, service))
+            unit_graph.fetch(units)  # one call for all services
+        started_service = loader.started_version(svcname)  # resources removed from the file are still running
+        merged_service = service if started_service is None else with_former(service, started_service)
+        in_file = declaration.holds if started_service is None else file_holdings(merged_service)
+        holds = all_holdings(in_file, belongings_of(merged_service).values())
+        full_decl = replace(declaration, holds=holds, monitoring=monitoring_of(service, query_managers=True))
+        return full_decl, tuple(container_claims(config.file, service))
 
-    late = {name: (replace(decls[name], holds=(*decls[name].holds, NOT_LOOKED_UP)), ()) for name in built}
-    return {**late, **within_limit({name: functools.partial(look_up, name) for name in built}, limit_s)}
+    late = {name: (replace(decls[name], holds=(*decls[name].holds, NOT_LOOKED_UP)), ()) for name in loaded}
+    return {**late, **within_limit({name: functools.partial(look_up, name) for name in loaded}, limit_s)}
 
 
-def _standing(runs: Mapping[str, RunRecord], decl: Declaration) -> Standing:
-    return runs[decl.name].standing(decl.svcname, decl.file) if decl.name in runs else NEVER_RAN
+def _standing(history: Mapping[str, RunRecord], decl: Declaration) -> Standing:
+    return history[decl.name].standing(decl.svcname, decl.file) if decl.name in history else NEVER_RAN
 
 
 def _unique_by_name(
@@ -163,10 +163,10 @@ def _unique_by_name(
     """Keep one service per heartbeat name, preferring the one that has run, or may be running, here."""
     by_name: dict[str, Declaration] = {}
     for declaration in declarations.values():
-        known = by_name.setdefault(declaration.name, declaration)
-        if known is not declaration:
+        first_decl = by_name.setdefault(declaration.name, declaration)
+        if first_decl is not declaration:
             by_name[declaration.name] = max(
-                sorted((known, declaration), key=lambda d: d.svcname),
+                sorted((first_decl, declaration), key=lambda decl: decl.svcname),
                 key=lambda d: (_standing(runs, d), is_started(loader.root, d.svcname), d.svcname == d.name),
             )
     return tuple(by_name.values())
@@ -175,28 +175,28 @@ def _unique_by_name(
 def _rival(
     loader: Loader,
     config: ResolvedConfig,
-    wanted: Sequence[ExclusiveUse],
+    all_claims: Sequence[ExclusiveUse],
     declaration: Optional[Declaration],
-    history: Mapping[str, RunRecord],
+    run_records: Mapping[str, RunRecord],
 ) -> Iterator[Claimant]:
-    """Yield a service's claims if its file may use one of the `wanted` values on this node."""
-    file = config.file
-    values = [entry.value for section in file.sections for entry in file.entries(section)]
-    if config.node not in config.nodes or not may_conflict(values, wanted):
+    """Yield a service's claims if its file may use one of the `all_claims` values on this node."""
+    config_file = config.file
+    raw_values = [entry.value for section in config_file.sections for entry in config_file.entries(section)]
+    if config.node not in config.nodes or not may_conflict(raw_values, all_claims):
         return
     validation = loader.check_file(config.svcname, config.file)
     if validation.service is not None:
-        yield _claimant(config, validation.service, declaration, history)
+        yield _claimant_of(config, validation.service, declaration, run_records)
 
 
-def _claimant(
-    conf: ResolvedConfig, service: Service, decl: Optional[Declaration], history: Mapping[str, RunRecord]
+def _claimant_of(
+    conf: ResolvedConfig, service: Service, decl: Optional[Declaration], run_records: Mapping[str, RunRecord]
 ) -> Claimant:
     if decl is None:
-        standalone = history.get(f"{STANDALONE}{conf.svcname}")
+        standalone = run_records.get(f"{STANDALONE}{conf.svcname}")
         standing = NEVER_RAN if standalone is None else standalone.standing(conf.svcname, file_digest(conf))
     else:
-        standing = _standing(history, decl)
+        standing = _standing(run_records, decl)
     result = make_claimant(conf.file, conf.svcname, service, decl.name if decl else None, standing)
     with contextlib.suppress(HbError):  # the daemon finds a container conflict once systemd answers
         return result._replace(claims=(*result.claims, *container_claims(conf.file, service)))
@@ -205,22 +205,22 @@ def _claimant(
 
 def conflict_text(loader: Loader, service: Service, file: Optional[Configuration] = None) -> str:
     """Return how a service conflicts with another one here, "" if it does not; `file`: if it is new."""
-    clash = _conflict(loader, service, file)
-    return "" if clash is None else clash.text
+    conflict = _conflict(loader, service, file)
+    return "" if conflict is None else conflict.text
 
 
 def is_copy(loader: Loader, service: Service) -> bool:
     """Tell whether this service duplicates the resources of another one that takes precedence here."""
-    clash = _conflict(loader, service)
-    return clash is not None and clash.is_copy and clash.refused == (service.name,)
+    conflict = _conflict(loader, service)
+    return conflict is not None and conflict.is_copy and conflict.refused == (service.name,)
 
 
 def _conflict(loader: Loader, service: Service, file: Optional[Configuration] = None) -> Optional[Conflict]:
     file = file or loader.file(service.name)
     config = ResolvedConfig(file, service.name, loader.node, loader.cluster_nodes)
-    history = run_history.read(loader.root)
-    claimants = [_claimant(config, service, read_declaration(config), history)]
-    wanted = claimants[0].claims
+    run_records = run_history.read(loader.root)
+    claimants = [_claimant_of(config, service, read_declaration(config), run_records)]
+    all_claims = claimants[0].claims
     for svcname in list_services(loader.root):
         if svcname == service.name:
             continue
@@ -229,7 +229,7 @@ def _conflict(loader: Loader, service: Service, file: Optional[Configuration] = 
             declaration = read_declaration(config)
         except HbError:
             continue  # a service with an unreadable file cannot be started
-        claimants.extend(_rival(loader, config, wanted, declaration, history))
+        claimants.extend(_rival(loader, config, all_claims, declaration, run_records))
     return next((clash for clash in find_conflicts(claimants) if service.name in clash.refused), None)
 
 

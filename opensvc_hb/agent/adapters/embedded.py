@@ -110,18 +110,18 @@ class EmbeddedAgent:
         return self._for_service(svcname, lambda svc: run_prepare(svc.defaults[keyword], log, svcname, run))
 
     def announce(self, svcname: str) -> int:
-        def act(service: Service) -> int:
+        def run_action(service: Service) -> int:
             for member in service.enabled:
                 member.resource.announce()
             return 0
 
-        return self._for_service(svcname, act)
+        return self._for_service(svcname, run_action)
 
-    def _for_service(self, svcname: str, act: Callable[[Service], int]) -> int:
+    def _for_service(self, svcname: str, run_action: Callable[[Service], int]) -> int:
         """Call a function for a service; if it or the loading raises an HbError, log that and return 1."""
         self._refresh()
         try:
-            return act(self._loader.service(svcname, cluster=True))
+            return run_action(self._loader.service(svcname, cluster=True))
         except HbError as error:
             self._log_error(svcname, error)
             return 1
@@ -140,33 +140,33 @@ class EmbeddedAgent:
             was_killed = started_flag.was_killed_by_guardian(self._root, svcname)
             if was_killed and probe_leftovers(service, VERIFY_PROBE_S).avail is Avail.DOWN:
                 return ProbeResult(Avail.DOWN, "the guardian has ended it")
-            probed = service._replace(members=members)
-            status = evaluate(self._loader, probed, True, VERIFY_PROBE_S, run_in_threads)
+            probed_service = service._replace(members=members)
+            svc_status = evaluate(self._loader, probed_service, True, VERIFY_PROBE_S, run_in_threads)
         except HbError as error:
             self._log_error(svcname, error)
             return ProbeResult(Avail.UNKNOWN)
-        flagged = started_flag.is_started(self._root, svcname)
-        parts = probes_of(status_document(status, 0.0))
-        health = health_of(parts, flagged)
-        result = _probe_result(service, health, flagged, VERIFY_PROBE_S)
+        has_flag = started_flag.is_started(self._root, svcname)
+        probe_reports = probes_of(status_document(svc_status, 0.0))
+        health = health_of(probe_reports, has_flag)
+        result = _probe_result(service, health, has_flag, VERIFY_PROBE_S)
         if health.avail is Avail.MIXED:
-            down = f"; {result.because}" if flagged and not after_stop else ""  # else it is right to be down
-            result = replace(result, because=still_up(parts) + down)
-        if not flagged and result.avail is not Avail.DOWN and is_copy(self._loader, service):
+            down = f"; {result.because}" if has_flag and not after_stop else ""  # else it is right to be down
+            result = replace(result, because=still_up(probe_reports) + down)
+        if not has_flag and result.avail is not Avail.DOWN and is_copy(self._loader, service):
             reason = "what is up here is another service's, of which this one is a copy"
             return ProbeResult(Avail.DOWN, reason)
-        if flagged and result.avail is Avail.DOWN:
+        if has_flag and result.avail is Avail.DOWN:
             self._clear_started_flag(svcname, lock_state)
         for app in belongings_of(service).values() if result.avail is not Avail.DOWN else ():
             app.adopt(svcname)
         return result
 
-    def _clear_started_flag(self, svcname: str, since: LastUse) -> None:
-        """Remove the started flag, unless an action has taken the service's lock `since`."""
-        lock = take_unused(self._root, svcname, "verify", since)
-        if lock is not None:
+    def _clear_started_flag(self, svcname: str, last_lock_use: LastUse) -> None:
+        """Remove the started flag, unless an action has taken the service's lock `last_lock_use`."""
+        lock_fd = take_unused(self._root, svcname, "verify", last_lock_use)
+        if lock_fd is not None:
             started_flag.clear_started(self._root, svcname)
-            os.close(lock)
+            os.close(lock_fd)
 
     def held(self, svcname: str) -> ProbeResult:
         """Probe, after a stop, whether any part of the service is still active here."""
@@ -188,21 +188,21 @@ class EmbeddedAgent:
         started_at = time.time()
         try:
             service = self._loader.service(svcname)
-            status = evaluate(self._loader, service, True, run_probes=run_in_threads, probe_hb=False)
+            svc_status = evaluate(self._loader, service, True, run_probes=run_in_threads, probe_hb=False)
         except HbError as error:
             self._log_error(svcname, error)
             return ProbeResult(Avail.UNKNOWN)
-        document = {**status_document(status, started_at), **daemon_fields(service)}
-        flagged = was_started or started_flag.is_started(self._root, svcname)
-        health = health_of(probes_of(document), flagged)
+        status_doc = {**status_document(svc_status, started_at), **daemon_fields(service)}
+        has_started_flag = was_started or started_flag.is_started(self._root, svcname)
+        health = health_of(probes_of(status_doc), has_started_flag)
         limits_s = {member.rid: member.ready_limit_s for member in service.members}
-        result = replace(_probe_result(service, health, flagged), document=document)
+        probe_result = replace(_probe_result(service, health, has_started_flag), document=status_doc)
         if not was_started or not health.down:
-            return result
+            return probe_result
         # A down resource counts as down, even if it is unknown whether parts of it are still active.
-        avail = Avail.MIXED if result.avail is Avail.UNKNOWN else result.avail
-        awaits = tuple((report.rid, limits_s[report.rid]) for report in health.down)
-        return replace(result, avail=avail, because=summary(health.down), awaits=awaits)
+        avail = Avail.MIXED if probe_result.avail is Avail.UNKNOWN else probe_result.avail
+        awaited_rids = tuple((report.rid, limits_s[report.rid]) for report in health.down)
+        return replace(probe_result, avail=avail, because=summary(health.down), awaits=awaited_rids)
 
     def gather(self, svcnames: Sequence[str]) -> None:
         self._heartbeats = dict.fromkeys(svcnames, InstanceCache(self._loader.ask_daemon, svcnames))
@@ -225,8 +225,8 @@ class EmbeddedAgent:
             if action == "stop":
                 service = self._loader.running(svcname, cluster=True)
             else:
-                prefetched = self._read_ahead.take(self._loader, svcname)
-                service = prefetched or self._loader.service(svcname, cluster=True)
+                prefetched_service = self._read_ahead.take(self._loader, svcname)
+                service = prefetched_service or self._loader.service(svcname, cluster=True)
         except HbError as error:
             self._log_error(svcname, error)
             return 1

@@ -20,7 +20,7 @@ from opensvc_hb.agent.adapters import installed_commands
 from opensvc_hb.agent.adapters.installed_sections import monitoring_of, value_of
 from opensvc_hb.agent.adapters.installed_services import STATUS_S, AgentGone, InstalledServices
 from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.config.sections import setting
+from opensvc_hb.agent.config.sections import read_setting
 from opensvc_hb.agent.monitoring.resource_monitor import restart_until_up, run_prepare
 from opensvc_hb.agent.resource import ActionError, CommandResult
 from opensvc_hb.agent.run_tool import TimedOutError
@@ -52,7 +52,7 @@ RunProgram = Callable[[Sequence[str], Path, Callable[[str], None]], ScriptExit] 
 
 
 class InstalledAdapter(InstalledServices):
-    """The installed agent, for the daemon of one node; `run` is for actions, `query` for status requests."""
+    """The installed agent of one node; `run` is for actions, `run_query` for status requests."""
 
     is_kept = False  # see `EmbeddedAgent`
 
@@ -62,9 +62,9 @@ class InstalledAdapter(InstalledServices):
         node: str,
         agent: InstalledAgent,
         run: RunProgram = run_program,
-        query: Callable[..., CommandResult] = run_tool,
+        run_query: Callable[..., CommandResult] = run_tool,
     ) -> None:
-        super().__init__(root, node, agent, query)
+        super().__init__(root, node, agent, run_query)
         self._run = run
         self._errors: list[str] = []  # the error lines of the last action
 
@@ -82,10 +82,10 @@ class InstalledAdapter(InstalledServices):
         started_flag.clear_started(self._root, svcname)
         run_file.remove(self._unproven_flag(svcname))
         former_holdings.forget(str(self._root.run), [svcname])
-        status = self._act(svcname, "start")
-        if status == 0:
+        exit_code = self._act(svcname, "start")
+        if exit_code == 0:
             started_flag.set_started(self._root, svcname)
-        return status
+        return exit_code
 
     def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int:
         """Stop the service as with --cluster, even if the agent has frozen it."""
@@ -93,17 +93,17 @@ class InstalledAdapter(InstalledServices):
             with contextlib.suppress(OSError):  # the guardian does not rely on this flag
                 run_file.add(self._unproven_flag(svcname), b"")
         with self._unfrozen(svcname):
-            status = self._act(svcname, "stop")
+            exit_code = self._act(svcname, "stop")
         log = ServiceLog(svcname)
         try:
-            for app in self._applications(svcname).values():
+            for app in self._app_belongings(svcname).values():
                 if not app.units:  # a unit's launcher has stopped its own belongings
                     app.stop(boottime() + (GRACE_S if at_once else CONTAINER_STOP_S), log.warning)
         except HbError as error:
             log.error(str(error))
-            return status or 1
-        if status != 0 or self._errors:  # agent 1.5 exits with 0 after a launcher has failed
-            return status or 1
+            return exit_code or 1
+        if exit_code != 0 or self._errors:  # agent 1.5 exits with 0 after a launcher has failed
+            return exit_code or 1
         started_flag.clear_started(self._root, svcname)
         run_file.remove(self._unproven_flag(svcname))
         return 0
@@ -119,9 +119,9 @@ class InstalledAdapter(InstalledServices):
             yield
             return
         self._restore_flags(svcname)
-        for flag, hidden in self._freeze_flags(svcname):
-            if flag.exists():
-                flag.rename(hidden)
+        for flag_path, hidden_path in self._freeze_flags(svcname):
+            if flag_path.exists():
+                flag_path.rename(hidden_path)
         try:
             yield
         finally:
@@ -129,14 +129,14 @@ class InstalledAdapter(InstalledServices):
 
     def _freeze_flags(self, svcname: str) -> Iterator[tuple[Path, Path]]:
         """Yield the freeze flags of a service, each with its temporary place during a stop."""
-        for flag in (self._agent.service_flag(svcname), self._agent.node_flag):
-            yield flag, flag.with_name(f".{flag.name}.while-{svcname}-stops")
+        for flag_path in (self._agent.service_flag(svcname), self._agent.node_flag):
+            yield flag_path, flag_path.with_name(f".{flag_path.name}.while-{svcname}-stops")
 
     def _restore_flags(self, svcname: str) -> None:
         """Restore the flags that `_unfrozen` removed, also after a stop that was killed."""
-        for flag, hidden in self._freeze_flags(svcname):
+        for flag_path, hidden_path in self._freeze_flags(svcname):
             with contextlib.suppress(FileNotFoundError):
-                hidden.rename(flag)
+                hidden_path.rename(flag_path)
 
     def _act(self, svcname: str, verb: str, rid: str = "") -> int:
         log = ServiceLog(svcname)
@@ -168,14 +168,14 @@ class InstalledAdapter(InstalledServices):
     ) -> int:
         """Restart a resource; return 0 only if the agent shows it up in time."""
 
-        def act(verb: str) -> int:
+        def run_verb(verb: str) -> int:
             return 1 if self._agent.is_frozen(svcname) or not may_begin() else self._act(svcname, verb, rid)
 
         def is_up() -> bool:
             return bool(self._status(svcname)["resources"].get(rid, {}).get("status") == "up")
 
         try:
-            return restart_until_up(rid, act, is_up, READY_S, ServiceLog(svcname))
+            return restart_until_up(rid, run_verb, is_up, READY_S, ServiceLog(svcname))
         except HbError as error:
             ServiceLog(svcname).error(str(error))
             return 1
@@ -183,7 +183,7 @@ class InstalledAdapter(InstalledServices):
     def prepare(self, svcname: str) -> int:
         """Run `pre_monitor_action`; a failure is logged and otherwise ignored."""
         try:
-            argv = setting(self._config(svcname), DEFAULT, "pre_monitor_action")
+            argv = read_setting(self._read_config(svcname), DEFAULT, "pre_monitor_action")
         except HbError as error:
             ServiceLog(svcname).error(str(error))
             return 1
@@ -201,24 +201,24 @@ class InstalledAdapter(InstalledServices):
         Once the other resources are down, the agent skips a launcher that failed to stop, so we probe it.
         """
         _is_locked(self._agent.action_lock(svcname), waits=True)
-        flagged = started_flag.is_started(self._root, svcname)
-        result = self._probe(svcname, flagged)
-        for app in self._applications(svcname).values() if result.avail is not Avail.DOWN else ():
+        has_started_flag = started_flag.is_started(self._root, svcname)
+        probe_result = self._probe(svcname, has_started_flag)
+        for app in self._app_belongings(svcname).values() if probe_result.avail is not Avail.DOWN else ():
             app.adopt(svcname)
-        if result.avail is Avail.UP:  # adopted too: our driver reads the flag if the daemon is down
+        if probe_result.avail is Avail.UP:  # adopted too: our driver reads the flag if the daemon is down
             started_flag.set_started(self._root, svcname)
-        if result.avail is Avail.DOWN and os.access(self._unproven_flag(svcname), os.F_OK):
+        if probe_result.avail is Avail.DOWN and os.access(self._unproven_flag(svcname), os.F_OK):
             return ProbeResult(Avail.MIXED, "no stop through the agent has succeeded since the lease ended")
-        if result.avail is not Avail.DOWN or not flagged:
-            return result
+        if probe_result.avail is not Avail.DOWN or not has_started_flag:
+            return probe_result
         try:
-            running = tuple(self._running_scripts(self._config(svcname)))
+            running_scripts = tuple(self._running_scripts(self._read_config(svcname)))
         except HbError as error:
             return ProbeResult(Avail.UNKNOWN, str(error))
-        if running:
-            return ProbeResult(Avail.MIXED, "; ".join(running))
+        if running_scripts:
+            return ProbeResult(Avail.MIXED, "; ".join(running_scripts))
         started_flag.clear_started(self._root, svcname)
-        return result
+        return probe_result
 
     held = verify
 
@@ -231,68 +231,68 @@ class InstalledAdapter(InstalledServices):
             if not has_check or not script or not path.exists():
                 continue
             try:
-                status = self._query([str(path), "status"], SCRIPT_STATUS_S, {}).status
+                exit_code = self._query([str(path), "status"], SCRIPT_STATUS_S, {}).status
             except ActionError as error:
                 yield f"{section} cannot tell whether it is up ({error})"
                 continue
-            if status == 0:
+            if exit_code == 0:
                 yield f"{section} is up"
-            elif status not in NOT_RUNNING:
-                yield f"{section} cannot tell whether it is up ({status})"
+            elif exit_code not in NOT_RUNNING:
+                yield f"{section} cannot tell whether it is up ({exit_code})"
 
     def examine(self, svcname: str, was_started: bool) -> ProbeResult:
         """Return the result of a start, and which resources are not up yet."""
         return self._probe(svcname, was_started or started_flag.is_started(self._root, svcname), was_started)
 
-    def _probe(self, svcname: str, flagged: bool, awaits: bool = False) -> ProbeResult:
+    def _probe(self, svcname: str, has_started_flag: bool, awaits: bool = False) -> ProbeResult:
         try:
-            document, external = self._status(svcname), self.look_up(svcname)
+            status_doc, external_use = self._status(svcname), self.look_up(svcname)
         except HbError as error:
             ServiceLog(svcname).error(str(error))
             return ProbeResult(Avail.UNKNOWN, str(error))
-        document = self._extend(svcname, document, external)
-        health = health_of(probes_of(document), flagged)
+        status_doc = self._extend(svcname, status_doc, external_use)
+        health = health_of(probes_of(status_doc), has_started_flag)
         pending = tuple((report.rid, READY_S) for report in health.down) if awaits else ()
         # The agent's "down" is no proof: 1.5 and 1.6 report it for a mounted file system if `dev` is a link.
-        res = external.probe_leftovers() if health.avail is Avail.DOWN else ProbeResult(health.avail)
+        res = external_use.probe_leftovers() if health.avail is Avail.DOWN else ProbeResult(health.avail)
         if res.avail is Avail.DOWN:
             former_holdings.forget(str(self._root.run), [svcname])
-        up = f"{still_up(probes_of(document))}; " if health.avail is Avail.MIXED and not awaits else ""
-        return ProbeResult(res.avail, res.because or up + summary(health.failed), pending, document)
+        up_text = f"{still_up(probes_of(status_doc))}; " if health.avail is Avail.MIXED and not awaits else ""
+        return ProbeResult(res.avail, res.because or up_text + summary(health.failed), pending, status_doc)
 
     def gather(self, svcnames: Sequence[str]) -> None:
         """Do nothing: each service needs its own call of the agent."""
 
     def status(self, svcname: str) -> dict[str, Any]:
         """Return the agent's refreshed status, in the shape of our own document; raises HbError."""
-        lock = self._agent.action_lock(svcname)
-        busy = _is_locked(lock)
-        document = self._status(svcname)
-        document["in_hand"] = busy or _is_locked(lock)  # a resource in transition has not failed
-        return self._extend(svcname, document, self.look_up(svcname))
+        lock_path = self._agent.action_lock(svcname)
+        is_busy = _is_locked(lock_path)
+        status_doc = self._status(svcname)
+        status_doc["in_hand"] = is_busy or _is_locked(lock_path)  # a resource in transition has not failed
+        return self._extend(svcname, status_doc, self.look_up(svcname))
 
-    def _extend(self, svcname: str, document: dict[str, Any], extra: ExternalUse) -> dict[str, Any]:
+    def _extend(self, svcname: str, status_doc: dict[str, Any], external_use: ExternalUse) -> dict[str, Any]:
         """Add what the daemon watches, and note what a running service holds: its file may lose a section."""
         with contextlib.suppress(HbError):  # reported with the declarations
-            document["restarted"] = [app.rid for app in monitoring_of(self._config(svcname)).resources]
+            status_doc["restarted"] = [app.rid for app in monitoring_of(self._read_config(svcname)).resources]
         if started_flag.is_started(self._root, svcname):
-            saved = (holding for holding in extra.holdings if holding.kind in _SAVED_KINDS)
-            former_holdings.record(str(self._root.run), svcname, saved)
-        return extra.extend_status(document, self._root, svcname)
+            saved_holdings = (holding for holding in external_use.holdings if holding.kind in _SAVED_KINDS)
+            former_holdings.record(str(self._root.run), svcname, saved_holdings)
+        return external_use.extend_status(status_doc, self._root, svcname)
 
     def _status(self, svcname: str) -> dict[str, Any]:
         self._require_agent()
         argv = installed_commands.status_argv(self._agent, svcname)
         try:
-            reply = self._query(argv, STATUS_S, {installed_commands.CALLER_VARIABLE: "1"})
+            result = self._query(argv, STATUS_S, {installed_commands.CALLER_VARIABLE: "1"})
         except TimedOutError as error:
-            problem = f"{self._agent.name} {TOO_SLOW_TEXT} {STATUS_S:g} s to tell its status"
-            raise installed_commands.NoStatus(f"{svcname}: {problem}") from error
+            problem_text = f"{self._agent.name} {TOO_SLOW_TEXT} {STATUS_S:g} s to tell its status"
+            raise installed_commands.NoStatus(f"{svcname}: {problem_text}") from error
         except ActionError as error:
             raise installed_commands.NoStatus(f"{svcname}: {error}") from error
-        document = installed_commands.parse_status(svcname, reply.stdout, reply.stderr)
-        document["frozen"] = document["frozen"] or self._agent.is_frozen(svcname)
-        return document
+        status_doc = installed_commands.parse_status(svcname, result.stdout, result.stderr)
+        status_doc["frozen"] = status_doc["frozen"] or self._agent.is_frozen(svcname)
+        return status_doc
 
 
 @contextlib.contextmanager
@@ -305,16 +305,16 @@ def _caller_variable() -> Iterator[None]:
         os.environ.pop(installed_commands.CALLER_VARIABLE, None)
 
 
-def _is_locked(lock: Path, waits: bool = False) -> bool:
+def _is_locked(lock_path: Path, waits: bool = False) -> bool:
     """Tell whether an action of the agent holds this lock; with `waits`, return once it has released it."""
     try:
-        descriptor = os.open(lock, os.O_RDONLY | os.O_CLOEXEC)
+        lock_fd = os.open(lock_path, os.O_RDONLY | os.O_CLOEXEC)
     except FileNotFoundError:
         return False
     try:
-        is_held = not try_lock(descriptor, fcntl.LOCK_SH) and is_held_by_ours(descriptor)
+        is_held = not try_lock(lock_fd, fcntl.LOCK_SH) and is_held_by_ours(lock_fd)
         if is_held and waits:  # the runner enforces the time limit
-            fcntl.flock(descriptor, fcntl.LOCK_SH)
+            fcntl.flock(lock_fd, fcntl.LOCK_SH)
         return is_held
     finally:
-        os.close(descriptor)
+        os.close(lock_fd)

@@ -19,7 +19,7 @@ from opensvc_hb.node.installed_agent import Family, InstalledAgent, object_path
 CALLER_VARIABLE = "OPENSVC_HB_CALLER"  # set for the programs that we call: our hook in 2.1 lets them pass
 # Seconds that an action waits for another one of the same service; a start has waited already.
 WAIT_LOCK = {"start": "5", "stop": "300"}
-_ERROR = re.compile(r"(?:\d\d:\d\d:\d\d[,.\d]* +(?:\S+ +)?ERROR +|E )(.+)")
+_ERROR_LINE = re.compile(r"(?:\d\d:\d\d:\d\d[,.\d]* +(?:\S+ +)?ERROR +|E )(.+)")
 
 
 def action_argv(agent: InstalledAgent, svcname: str, verb: str, rid: str = "") -> list[str]:
@@ -28,8 +28,8 @@ def action_argv(agent: InstalledAgent, svcname: str, verb: str, rid: str = "") -
     if agent.family is Family.V2:
         return [command, object_path(svcname), verb, "--local", *options]
     # --force also stops the `always_on` resources
-    forced = ["--force"] if verb == "stop" and is_1_8(agent) and agent.is_frozen(svcname) else []
-    return [command, "-s", svcname, "--cluster", *options, *forced, verb]
+    force_args = ["--force"] if verb == "stop" and is_1_8(agent) and agent.is_frozen(svcname) else []
+    return [command, "-s", svcname, "--cluster", *options, *force_args, verb]
 
 
 def status_argv(agent: InstalledAgent, svcname: str) -> list[str]:
@@ -39,16 +39,16 @@ def status_argv(agent: InstalledAgent, svcname: str) -> list[str]:
         return [command, object_path(svcname), "print", "status", "--format", "json", "--refresh"]
     if is_1_8(agent):
         return [command, "-s", svcname, "print", "status", "--format", "json", "--refresh"]
-    refreshed = [] if is_1_5(agent) else ["--refresh"]
-    return [command, "-s", svcname, "json", "status", *refreshed]
+    refresh_args = [] if is_1_5(agent) else ["--refresh"]
+    return [command, "-s", svcname, "json", "status", *refresh_args]
 
 
 def eval_argv(agent: InstalledAgent, path: str, section: str, keyword: str) -> list[str]:
     """Return the command line that prints a keyword of a service or volume with its references resolved."""
-    command, key = str(agent.command), f"{section}.{keyword}"
+    command, keyword_path = str(agent.command), f"{section}.{keyword}"
     if agent.family is Family.V2:
-        return [command, object_path(path), "get", "--kw", key.removeprefix("DEFAULT."), "--eval"]
-    return [command, "-s", path, "get", "--param", key, "--eval"]
+        return [command, object_path(path), "get", "--kw", keyword_path.removeprefix("DEFAULT."), "--eval"]
+    return [command, "-s", path, "get", "--param", keyword_path, "--eval"]
 
 
 def suffix_of(agent: InstalledAgent) -> str:
@@ -68,8 +68,8 @@ def is_1_5(agent: InstalledAgent) -> bool:
 
 
 def parse_error_line(line: str) -> str:
-    match = _ERROR.match(line)
-    return match.group(1).strip() if match else ""
+    error_match = _ERROR_LINE.match(line)
+    return error_match.group(1).strip() if error_match else ""
 
 
 class NoStatus(HbError):
@@ -78,31 +78,31 @@ class NoStatus(HbError):
 
 def parse_status(svcname: str, stdout: str, stderr: str = "") -> dict[str, Any]:
     """Parse the status document in the agent's output, skipping earlier lines; raises NoStatus."""
-    start = stdout.find("{")
+    json_start = stdout.find("{")
     try:
-        data = json.loads(stdout[start:]) if start >= 0 else None
+        doc = json.loads(stdout[json_start:]) if json_start >= 0 else None
     except ValueError:
-        data = None
-    if isinstance(data, dict) and "resources" not in data:
-        data = data.get(object_path(svcname))
-    if not isinstance(data, dict) or not isinstance(data.get("resources"), dict):
+        doc = None
+    if isinstance(doc, dict) and "resources" not in doc:
+        doc = doc.get(object_path(svcname))
+    if not isinstance(doc, dict) or not isinstance(doc.get("resources"), dict):
         raise NoStatus(f"{svcname}: the agent did not tell its status: {_last_line(stderr + stdout)}")
-    resources = {str(rid): _resource(res) for rid, res in data["resources"].items() if isinstance(res, dict)}
-    groups = {name: value for name, value in data.items() if isinstance(value, str)}
-    return {**groups, "frozen": bool(data.get("frozen")), "resources": resources}
+    resources = {str(rid): _resource(res) for rid, res in doc["resources"].items() if isinstance(res, dict)}
+    group_statuses = {name: value for name, value in doc.items() if isinstance(value, str)}
+    return {**group_statuses, "frozen": bool(doc.get("frozen")), "resources": resources}
 
 
-def _resource(data: Mapping[str, Any]) -> dict[str, Any]:
-    log = data.get("log") or ""
-    lines: Sequence[str] = log if isinstance(log, list) else str(log).splitlines()
+def _resource(resource_json: Mapping[str, Any]) -> dict[str, Any]:
+    log = resource_json.get("log") or ""
+    raw_lines: Sequence[str] = log if isinstance(log, list) else str(log).splitlines()
     # Agent 1.5 and similar releases prefix a message with #, and have no levels.
-    texts = [f"info: {line[2:]}" if line.startswith("# ") else str(line) for line in lines]
+    log_lines = [f"info: {line[2:]}" if line.startswith("# ") else str(line) for line in raw_lines]
     return {
-        "status": str(data.get("status", "undef")),
-        "label": str(data.get("label", "")),
-        "log": "".join(f"{text}\n" for text in texts),
-        "optional": bool(data.get("optional")),
-        "disable": bool(data.get("disable")),
+        "status": str(resource_json.get("status", "undef")),
+        "label": str(resource_json.get("label", "")),
+        "log": "".join(f"{text}\n" for text in log_lines),
+        "optional": bool(resource_json.get("optional")),
+        "disable": bool(resource_json.get("disable")),
         "monitor": False,  # the document's key `restarted` lists the monitored resources
     }
 

@@ -12,7 +12,7 @@ from opensvc_hb.agent.adapters.installed_commands import is_1_8
 from opensvc_hb.agent.config.keywords import scoped
 from opensvc_hb.agent.config.names import list_services, service_file
 from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.config.sections import KEYS, setting
+from opensvc_hb.agent.config.sections import KEYS, read_setting
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.managers.systemd_unit import unit_and_triggered
@@ -29,7 +29,7 @@ _STANDBY_KEYWORDS = ("always_on", "standby", "disable", "disable_on")
 _NO = ("", "false", "no", "off", "0")
 HEARTBEAT = "openha"
 # The families of sections that can be monitored, in start order.
-_FAMILIES = ("ip", "volume", "loop", "drbd", "vg", "pool", "disk", "fs", "share", "container", "app")
+_SECTION_FAMILIES = ("ip", "volume", "loop", "drbd", "vg", "pool", "disk", "fs", "share", "container", "app")
 
 
 def edit_config_errors(root: Root, agent: InstalledAgent) -> Iterator[str]:
@@ -37,11 +37,11 @@ def edit_config_errors(root: Root, agent: InstalledAgent) -> Iterator[str]:
     for svcname in list_services(root) if is_1_8(agent) else ():
         path = service_file(root, svcname)
         try:
-            file = read(path)
+            config_file = read(path)
         except HbError:
             continue  # reported elsewhere
-        for section in file.sections:
-            entry = file.own(section, "type") if section.partition("#")[0] == "hb" else None
+        for section in config_file.sections:
+            entry = config_file.own(section, "type") if section.partition("#")[0] == "hb" else None
             if entry is not None and entry.value != HEARTBEAT == entry.value.lower():
                 problem = f"{agent.name} refuses every 'edit config' for '{entry.value}': write {HEARTBEAT}"
                 yield str(ConfigurationError(str(path), entry.line, f"{section}.type", problem))
@@ -55,45 +55,45 @@ def value_of(config: ResolvedConfig, section: str, keyword: str) -> str:
 
 
 def holdings_of(
-    conf: ResolvedConfig, evaluate: Optional[Evaluator] = None, path: str = ""
+    conf: ResolvedConfig, evaluator: Optional[Evaluator] = None, path: str = ""
 ) -> Iterator[Holding]:
     """Yield the mounts, addresses, volume groups and containers that a stop of the service releases.
 
-    Without `evaluate` nobody is asked: references that we cannot resolve, and host names, are left out.
+    Without `evaluator` nobody is asked: references that we cannot resolve, and host names, are left out.
     """
 
     def value(section: str, *keywords: str) -> str:
         for keyword in keywords:
             text, entry = value_of(conf, section, keyword), conf.entry(section, scoped(keyword, ""))
-            if evaluate is not None and entry is not None and (not text or "{" in text) and entry.value:
-                text = evaluate(path or conf.svcname, section, keyword)
+            if evaluator is not None and entry is not None and (not text or "{" in text) and entry.value:
+                text = evaluator(path or conf.svcname, section, keyword)
             if text:
                 return text
         return ""
 
-    short, at, namespace = conf.svcname.partition("@")
+    base, at_sign, namespace = conf.svcname.partition("@")
     for section in _stopped_sections(conf):
         family, _, number = section.partition("#")
         kind = value_of(conf, section, "type").lower()
         if family == "fs" and (mount_point := value(section, "mnt")).startswith("/"):
             yield Holding(HoldingKind.MOUNT_POINT, mount_point.rstrip("/") or "/")
         elif family == "ip":
-            addresses = _addresses(value(section, "ipname"), resolves=evaluate is not None)
+            addresses = _resolve_addresses(value(section, "ipname"), resolves=evaluator is not None)
             yield from (Holding(HoldingKind.ADDRESS, address) for address in addresses)
         elif family == "vg" or (family == "disk" and kind in ("lvm", "vg")):
             for name in value(section, "vgname", "name").split():
                 yield Holding(HoldingKind.VOLUME_GROUP, name)
-        elif family == "volume" and evaluate is not None:
-            name = value(section, "name") or f"{short}-vol-{number}"
+        elif family == "volume" and evaluator is not None:
+            name = value(section, "name") or f"{base}-vol-{number}"
             with contextlib.suppress(HbError):  # the agent reports a volume that does not exist
-                file = read(Path(conf.file.path).parents[bool(at)] / "vol" / f"{name}.conf", known=KEYS)
+                file = read(Path(conf.file.path).parents[bool(at_sign)] / "vol" / f"{name}.conf", known=KEYS)
                 volume = ResolvedConfig(file, name, conf.node)
                 if value_of(volume, DEFAULT, "topology") != "flex":  # a flex volume may be up on every node
-                    yield from holdings_of(volume, evaluate, object_path(name + at + namespace, "vol"))
+                    yield from holdings_of(volume, evaluator, object_path(name + at_sign + namespace, "vol"))
         elif family == "container" and kind == "kvm":
-            yield Holding(HoldingKind.MACHINE, value(section, "name") or short)
+            yield Holding(HoldingKind.MACHINE, value(section, "name") or base)
         elif family == "container" and kind in ("docker", "podman") and not value(DEFAULT, *_PRIVATE_ENGINE):
-            name = value(section, "name") or f"{namespace and f'{namespace}..'}{short}.container.{number}"
+            name = value(section, "name") or f"{namespace and f'{namespace}..'}{base}.container.{number}"
             yield Holding(HoldingKind.CONTAINER, f"{kind}:{name}")
 
 
@@ -110,21 +110,21 @@ def applications_of(config: ResolvedConfig) -> Iterator[tuple[str, Application]]
 
 def monitoring_of(config: ResolvedConfig) -> Monitoring:
     """Return what the daemon watches; as in the agents, `restart` without `monitor` never moves a service."""
-    monitored = []
-    sections = [each for each in _stopped_sections(config) if each.partition("#")[0] in _FAMILIES]
-    for section in sorted(sections, key=lambda each: _FAMILIES.index(each.partition("#")[0])):
-        on_this_node = {"nodes", config.node} & set(setting(config, section, "monitor_on"))
-        moves = bool(on_this_node or setting(config, section, "monitor"))
-        restarts = setting(config, section, "restart")
-        if moves or restarts:
-            monitored.append(Monitored(section, restarts, moves))
+    monitored_resources = []
+    sections = [name for name in _stopped_sections(config) if name.partition("#")[0] in _SECTION_FAMILIES]
+    for section in sorted(sections, key=lambda name: _SECTION_FAMILIES.index(name.partition("#")[0])):
+        on_this_node = {"nodes", config.node} & set(read_setting(config, section, "monitor_on"))
+        fails_over = bool(on_this_node or read_setting(config, section, "monitor"))
+        restart_count = read_setting(config, section, "restart")
+        if fails_over or restart_count:
+            monitored_resources.append(Monitored(section, restart_count, fails_over))
     return Monitoring(
-        tuple(monitored),
-        MonitorAction(setting(config, DEFAULT, "monitor_action")),
-        float(setting(config, DEFAULT, "restart_window")),
-        int(setting(config, DEFAULT, "max_moves")),
-        float(setting(config, DEFAULT, "move_window")),
-        bool(setting(config, DEFAULT, "pre_monitor_action")),
+        tuple(monitored_resources),
+        MonitorAction(read_setting(config, DEFAULT, "monitor_action")),
+        float(read_setting(config, DEFAULT, "restart_window")),
+        int(read_setting(config, DEFAULT, "max_moves")),
+        float(read_setting(config, DEFAULT, "move_window")),
+        bool(read_setting(config, DEFAULT, "pre_monitor_action")),
     )
 
 
@@ -144,10 +144,10 @@ def _units_of(path: str) -> tuple[str, ...]:
     return unit_and_triggered(name) if is_hbmgr else ()
 
 
-def _addresses(text: str, resolves: bool) -> list[str]:
+def _resolve_addresses(text: str, resolves: bool) -> list[str]:
     """Return the addresses of a literal address or, if `resolves`, of a host name."""
     try:
         infos = socket.getaddrinfo(text, None, flags=0 if resolves else socket.AI_NUMERICHOST) if text else []
     except (OSError, UnicodeError):
         return []
-    return sorted({str(each[4][0]) for each in infos})
+    return sorted({str(addr_info[4][0]) for addr_info in infos})

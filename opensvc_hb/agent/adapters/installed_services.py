@@ -44,15 +44,15 @@ class AgentGone(HbError):
 
 
 class InstalledServices:
-    """The services of the installed agent on one node; `query` runs the agent's read-only commands."""
+    """The services of the installed agent on one node; `run_query` runs the agent's read-only commands."""
 
     def __init__(
-        self, root: Root, node: str, agent: InstalledAgent, query: Callable[..., CommandResult]
+        self, root: Root, node: str, agent: InstalledAgent, run_query: Callable[..., CommandResult]
     ) -> None:
         self._root = root
         self._node = node
         self._agent = agent
-        self._query = query
+        self._query = run_query
 
     def declare(self, lookup_s: float = LOOKUP_S) -> Declarations:
         """Return this node's heartbeat services; on AgentGone the daemon keeps its known services."""
@@ -60,42 +60,42 @@ class InstalledServices:
         by_name: dict[str, Declaration] = {}
         errors: list[str] = []
         if self._agent.etc.resolve() != self._root.etc.resolve():
-            problem = f"has its services in {self._agent.etc}, where this daemon does not look"
-            errors.append(f"{self._agent.name} {problem}: make {self._root.etc} a link to it")
+            problem_text = f"has its services in {self._agent.etc}, where this daemon does not look"
+            errors.append(f"{self._agent.name} {problem_text}: make {self._root.etc} a link to it")
         # if two files have the same hb name, the one that has run here wins
-        has_run = {svc.svcname for svc in run_history.read(self._root).values()}
-        for svcname in sorted(self._services(), key=lambda svcname: svcname not in has_run):
+        has_run = {service.svcname for service in run_history.read(self._root).values()}
+        for svcname in sorted(self._list_svcnames(), key=lambda svcname: svcname not in has_run):
             try:
-                conf = self._config(svcname)
-                svc = read_declaration(conf)
-                if svc is None:
+                config = self._read_config(svcname)
+                service = read_declaration(config)
+                if service is None:
                     continue
-                self._refuse_orchestrate(conf)
+                self._refuse_orchestrate(config)
                 _, at, namespace = svcname.partition("@")
-                svc = replace(svc, name=svc.name.removesuffix(at + namespace) + at + namespace)
+                service = replace(service, name=service.name.removesuffix(at + namespace) + at + namespace)
             except HbError as error:
                 errors.extend(error.each_line())
                 continue
             except DRIVER_ERRORS as error:  # a bad file must not hide the other services
                 errors.append(f"{svcname}: its file cannot be read: {fault_text(error)}")
                 continue
-            if svc.name in by_name:
-                other = by_name[svc.name].svcname
-                errors.append(f"{svcname}: its hb name {svc.name} is already {other}'s")
+            if service.name in by_name:
+                rival_svcname = by_name[service.name].svcname
+                errors.append(f"{svcname}: its hb name {service.name} is already {rival_svcname}'s")
                 continue
-            obstacle = self._unknown_to_agent(conf) or svc.obstacle
-            errors.extend(filter(None, (obstacle, self._autostart_error(conf), *self._ignored(conf))))
-            by_name[svc.name] = replace(self._with_holdings(svc, conf), obstacle=obstacle)
+            obstacle = self._unknown_to_agent(config) or service.obstacle
+            errors.extend(filter(None, (obstacle, self._autostart_error(config), *self._ignored(config))))
+            by_name[service.name] = replace(self._with_holdings(service, config), obstacle=obstacle)
             try:
-                by_name[svc.name] = replace(by_name[svc.name], monitoring=monitoring_of(conf))
+                by_name[service.name] = replace(by_name[service.name], monitoring=monitoring_of(config))
             except ConfigurationError as error:
                 errors.append(f"{error}; no resource of {svcname} is watched")
-        tasks = {name: functools.partial(self.look_up, svc.svcname) for name, svc in by_name.items()}
-        for name, result in within_limit(tasks, lookup_s).items():
-            by_name[name] = replace(by_name[name], holds=result.holdings)
+        tasks = {name: functools.partial(self.look_up, service.svcname) for name, service in by_name.items()}
+        for name, external_use in within_limit(tasks, lookup_s).items():
+            by_name[name] = replace(by_name[name], holds=external_use.holdings)
         return Declarations(tuple(sorted(by_name.values(), key=lambda svc: svc.svcname)), tuple(errors))
 
-    def _services(self) -> list[str]:
+    def _list_svcnames(self) -> list[str]:
         """Return the names of all services; `test/svc/web` of agent 2.1 is `web@test`."""
         files = self._root.etc.glob("namespaces/*/svc/*.conf") if self._agent.family is Family.V2 else ()
         names = [(path.stem, path.parents[1].name) for path in sorted(files)]
@@ -103,23 +103,23 @@ class InstalledServices:
 
     def declare_as(self, svcname: str, name: str, nodes: tuple[str, ...]) -> Declaration:
         """Return the declaration of a service whose name and nodes come from the `services` file."""
-        config = self._config(svcname)
+        config = self._read_config(svcname)
         start_s, stop_s = limit_s(config, "start_timeout"), limit_s(config, "stop_timeout")
         digest, written_at = declaration.file_digest(config), declaration.written_at(config)
         service = Declaration(name, svcname, nodes, start_s, stop_s, file=digest, file_at=written_at)
         return self._with_holdings(declaration.with_relations(service, config), config)
 
     def _require_agent(self) -> None:
-        current = find_agent(self._root.top)
-        if current is None or not self._agent.command.exists():
+        current_agent = find_agent(self._root.top)
+        if current_agent is None or not self._agent.command.exists():
             problem = "is gone, and nobody else acts on its services: install it again, or see docs/agents.md"
-        elif current.library != self._agent.library:  # the new agent's package restarts this daemon
-            problem = f"was replaced by {current.name}: hbmgr agent install"
+        elif current_agent.library != self._agent.library:  # the new agent's package restarts this daemon
+            problem = f"was replaced by {current_agent.name}: hbmgr agent install"
         else:
             return
         raise AgentGone(f"{self._agent.name} {problem}")
 
-    def _config(self, svcname: str) -> ResolvedConfig:
+    def _read_config(self, svcname: str) -> ResolvedConfig:
         """Read a service's file; if `nodes` has references or wildcards, the agent evaluates them."""
         root = self._root
         path = Path(f"{root.service_stem(svcname)}.conf") if "@" in svcname else service_file(root, svcname)
@@ -127,34 +127,34 @@ class InstalledServices:
         entry = file.lookup(DEFAULT, "nodes")
         if entry is None or not set("{*$") & set(entry.value):
             return ResolvedConfig(file, svcname, self._node, cluster_nodes(root))
-        text = re.sub(r"[\[\],']", " ", self._evaluate(svcname, DEFAULT, "nodes").stdout)
+        nodes_text = re.sub(r"[\[\],']", " ", self._evaluate_keyword(svcname, DEFAULT, "nodes").stdout)
         sections = {name: dict(entries) for name, entries in file.sections.items()}
-        sections[DEFAULT]["nodes"] = entry._replace(value=" ".join(text.split()))
+        sections[DEFAULT]["nodes"] = entry._replace(value=" ".join(nodes_text.split()))
         file = Configuration(file.path, sections, file.section_lines, file.notices)
         return ResolvedConfig(file, svcname, self._node)
 
-    def _evaluate(self, path: str, section: str, keyword: str) -> CommandResult:
+    def _evaluate_keyword(self, path: str, section: str, keyword: str) -> CommandResult:
         argv = installed_commands.eval_argv(self._agent, path, section, keyword)
         return self._query(argv, STATUS_S, {installed_commands.CALLER_VARIABLE: "1"})
 
     def _unknown_to_agent(self, config: ResolvedConfig) -> str:
         """Return why the agent does not know a service whose file we can read; "" if it knows it."""
         path, suffix = Path(config.file.path), installed_commands.suffix_of(self._agent)
-        link = path.with_name(config.svcname)
+        link_path = path.with_name(config.svcname)
         if path.suffix != suffix:
-            problem = f"reads {config.svcname}{suffix} alone: mv {path} {link}{suffix}"
-        elif self._agent.family is Family.V1 and not link.exists():
-            problem = f"knows a service by its link alone: ln -s {self._agent.command} {link}"
+            problem_text = f"reads {config.svcname}{suffix} alone: mv {path} {link_path}{suffix}"
+        elif self._agent.family is Family.V1 and not link_path.exists():
+            problem_text = f"knows a service by its link alone: ln -s {self._agent.command} {link_path}"
         else:
             return ""
-        return str(ConfigurationError(str(path), 0, "", f"{self._agent.name} {problem}"))
+        return str(ConfigurationError(str(path), 0, "", f"{self._agent.name} {problem_text}"))
 
     def _refuse_orchestrate(self, config: ResolvedConfig) -> None:
-        file = config.file
-        entry = file.lookup(DEFAULT, "orchestrate")
+        config_file = config.file
+        entry = config_file.lookup(DEFAULT, "orchestrate")
         if self._agent.family is Family.V2 and entry is not None and entry.value.strip().lower() != "no":
-            why = f"{entry.value} has the agent's own daemon start it, next to the heartbeat: set it to no"
-            raise ConfigurationError(file.path, entry.line, f"{DEFAULT}.orchestrate", why)
+            reason = f"{entry.value} has the agent's own daemon start it, next to the heartbeat: set it to no"
+            raise ConfigurationError(config_file.path, entry.line, f"{DEFAULT}.orchestrate", reason)
 
     def _autostart_error(self, config: ResolvedConfig) -> str:
         """Return an error if agent 1.5 starts a service at boot in spite of the heartbeat."""
@@ -167,41 +167,41 @@ class InstalledServices:
     def _ignored(self, config: ResolvedConfig) -> Iterator[str]:
         """Report checks, and disk sections in the older syntax, which agent 2.1 ignores at a start."""
         for section, line in config.file.section_lines.items():
-            family, _, number = section.partition("#")
+            family, _, section_index = section.partition("#")
             kind = OLD_DISK_SECTIONS.get(family)
             if family == "check":
                 yield f"{config.file.path}:{line}: {section}: only the embedded agent runs checks: remove it"
             if self._agent.family is Family.V2 and kind:
-                problem = f"{self._agent.name} ignores it: write [disk#{number}] and type = {kind}"
+                problem = f"{self._agent.name} ignores it: write [disk#{section_index}] and type = {kind}"
                 yield str(ConfigurationError(config.file.path, line, section, problem))
 
     def _with_holdings(self, service: Declaration, config: ResolvedConfig) -> Declaration:
         """Add the service's holdings to a declaration, and time for address checks to its start limit."""
-        names = (name for _, each in applications_of(config) for name in each.units)
-        units = (Holding(HoldingKind.UNIT, name) for name in names)
-        holds = tuple(dict.fromkeys((*_AGENT_HOLDINGS, NOT_LOOKED_UP, *units, *holdings_of(config))))
+        unit_names = (name for _, app in applications_of(config) for name in app.units)
+        units = (Holding(HoldingKind.UNIT, name) for name in unit_names)
+        holdings = tuple(dict.fromkeys((*_AGENT_HOLDINGS, NOT_LOOKED_UP, *units, *holdings_of(config))))
         addresses = sum(section.partition("#")[0] == "ip" for section in config.file.sections)
-        return replace(service, holds=holds, start_limit_s=service.start_limit_s + PING_S * addresses)
+        return replace(service, holds=holdings, start_limit_s=service.start_limit_s + PING_S * addresses)
 
     def look_up(self, svcname: str) -> ExternalUse:
         """Return what a service holds, with the values that only the agent can resolve; raises HbError."""
 
         def evaluate(path: str, section: str, keyword: str) -> str:
-            reply = self._evaluate(path, section, keyword)
-            return reply.stdout.strip() if reply.status == 0 else ""
+            result = self._evaluate_keyword(path, section, keyword)
+            return result.stdout.strip() if result.status == 0 else ""
 
         try:
-            config = self._config(svcname)
+            config = self._read_config(svcname)
         except HbError:  # reported elsewhere; the agent may still read the file
             return ExternalUse((*_AGENT_HOLDINGS, NOT_LOOKED_UP), {})
-        former = former_holdings.read(str(self._root.run), svcname)  # holdings that left the file
-        in_file = dict.fromkeys((*_AGENT_HOLDINGS, *holdings_of(config, evaluate), *former))
-        return ExternalUse.lookup(tuple(in_file), self._applications(svcname))
+        removed_holdings = former_holdings.read(str(self._root.run), svcname)  # holdings that left the file
+        in_file = dict.fromkeys((*_AGENT_HOLDINGS, *holdings_of(config, evaluate), *removed_holdings))
+        return ExternalUse.lookup(tuple(in_file), self._app_belongings(svcname))
 
-    def _applications(self, svcname: str) -> dict[str, Belongings]:
-        query = functools.partial(self._query, environment={})
+    def _app_belongings(self, svcname: str) -> dict[str, Belongings]:
+        run_query = functools.partial(self._query, environment={})
         try:
-            config = self._config(svcname)
+            config = self._read_config(svcname)
         except HbError:  # reported elsewhere
             return {}
-        return {rid: Belongings(each, str(self._root.run), query) for rid, each in applications_of(config)}
+        return {rid: Belongings(app, str(self._root.run), run_query) for rid, app in applications_of(config)}

@@ -33,22 +33,22 @@ class NoAgent:
     def declare_as(self, svcname: str, name: str, nodes: tuple[str, ...]) -> Declaration:
         raise NoAgentError(f"{svcname}: {self._reason}")
 
-    def _refuse(self, svcname: str) -> int:
+    def _refuse_action(self, svcname: str) -> int:
         ServiceLog(svcname).error(self._reason)
         return 1
 
     def start(self, svcname: str, may_begin: Callable[[], bool] = lambda: True) -> int:
-        return self._refuse(svcname)
+        return self._refuse_action(svcname)
 
     def stop(self, svcname: str, at_once: bool = False, gives_notice: bool = False) -> int:
-        return self._refuse(svcname)
+        return self._refuse_action(svcname)
 
     def restart(
         self, svcname: str, rid: str, attempt: str, may_begin: Callable[[], bool] = lambda: True
     ) -> int:
-        return self._refuse(svcname)
+        return self._refuse_action(svcname)
 
-    prepare = announce = _refuse
+    prepare = announce = _refuse_action
 
     def verify(self, svcname: str) -> ProbeResult:
         return ProbeResult(Avail.UNKNOWN, self._reason)

@@ -42,17 +42,17 @@ from opensvc_hb.node.ownership import NOT_LOOKED_UP, UNIT_HOLDINGS, WHOLE_SCRIPT
 from opensvc_hb.node.paths import Root
 from opensvc_hb.node.services_table import ServiceLine, linked_service, read_checked, services_path
 
-_RID = "app#script"  # the only resource of a script-driven service
+_SCRIPT_RID = "app#script"  # the only resource of a script-driven service
 # The agent that starts and stops the services that have a file.
 Agent = Union[EmbeddedAgent, InstalledAdapter, NoAgent]
 
 
 def select_agent(root: Root, node: str, loader: Loader) -> Agent:
-    choice = choose_agent(root)
-    if choice.active is not None:
-        return InstalledAdapter(root, node, choice.active)
-    if choice.driver is Driver.NONE:
-        return NoAgent(choice.reason, choice.is_gone)
+    agent_choice = choose_agent(root)
+    if agent_choice.active is not None:
+        return InstalledAdapter(root, node, agent_choice.active)
+    if agent_choice.driver is Driver.NONE:
+        return NoAgent(agent_choice.reason, agent_choice.is_gone)
     return EmbeddedAgent(root, node, loader)
 
 
@@ -71,39 +71,39 @@ class NodeAdapter:
         lookup_s = QUICK_LOOKUP_S if at_once else LOOKUP_S
         choice = choose_agent(self._root)
         is_foreign = choice.driver is Driver.NONE and choice.agent is not None
-        errors = [str(res) for res in without_failover(self._root, choice.reason)] if is_foreign else []
+        errors = [str(notice) for notice in without_failover(self._root, choice.reason)] if is_foreign else []
         if errors and not isinstance(self._agent, NoAgent):  # a new agent has replaced the one in use
             raise NoAgentError("\n".join(errors))
         from_agent = self._agent.declare(lookup_s)
         errors += from_agent.errors
-        ordered: dict[str, Declaration] = {}
-        lines, line_errors, _ = read_checked(services_path(self._root))
+        by_order: dict[str, Declaration] = {}
+        table_lines, line_errors, _ = read_checked(services_path(self._root))
         errors.extend(str(error) for error in line_errors)
-        by_name = {declared.name: declared for declared in from_agent.services}
-        by_svcname = {declared.svcname: declared for declared in from_agent.services}
-        for line in lines:
+        by_name = {declaration.name: declaration for declaration in from_agent.services}
+        by_svcname = {declaration.svcname: declaration for declaration in from_agent.services}
+        for line in table_lines:
             try:
-                declared = self._declaration(line, by_name, by_svcname)
+                declaration = self._declare_line(line, by_name, by_svcname)
             except HbError as error:
                 errors.extend(error.each_line())
-                declared = by_name.get(line.name)
-            if declared is not None:
-                if declared.file and check_of_line(line, isinstance(self._agent, EmbeddedAgent)):
-                    declared = replace(declared, start_limit_s=declared.start_limit_s + LIMIT_S)
-                ordered[line.name] = declared
-                by_svcname[declared.svcname] = declared
-        ordered.update((name, declared) for name, declared in by_name.items() if name not in ordered)
-        scripts = [name for name, svc in ordered.items() if svc.holds == (WHOLE_SCRIPT, NOT_LOOKED_UP)]
-        results = within_limit({name: partial(self.outside_sections, name) for name in scripts}, lookup_s)
-        ordered.update((name, replace(ordered[name], holds=res.holdings)) for name, res in results.items())
-        return Declarations(tuple(ordered.values()), tuple(errors), from_agent.disabled)
+                declaration = by_name.get(line.name)
+            if declaration is not None:
+                if declaration.file and check_of_line(line, isinstance(self._agent, EmbeddedAgent)):
+                    declaration = replace(declaration, start_limit_s=declaration.start_limit_s + LIMIT_S)
+                by_order[line.name] = declaration
+                by_svcname[declaration.svcname] = declaration
+        by_order.update((name, declaration) for name, declaration in by_name.items() if name not in by_order)
+        scripted = [name for name, svc in by_order.items() if svc.holds == (WHOLE_SCRIPT, NOT_LOOKED_UP)]
+        results = within_limit({name: partial(self.outside_sections, name) for name in scripted}, lookup_s)
+        by_order.update((name, replace(by_order[name], holds=res.holdings)) for name, res in results.items())
+        return Declarations(tuple(by_order.values()), tuple(errors), from_agent.disabled)
 
     def outside_sections(self, svcname: str) -> ExternalUse:
         """Return what belongs to a service that the embedded agent does not drive; raises HbError."""
         line = script_line(self._root, svcname)
         if line is not None:
             belongings = script_services.script_belongings(self._root, line.script)
-            return ExternalUse.lookup((WHOLE_SCRIPT,), {_RID: belongings})
+            return ExternalUse.lookup((WHOLE_SCRIPT,), {_SCRIPT_RID: belongings})
         if isinstance(self._agent, InstalledAdapter):
             return self._agent.look_up(svcname)
         return ExternalUse((), {})
@@ -112,7 +112,7 @@ class NodeAdapter:
         """Write the drop-ins that let only the cluster start the services' units; return any error."""
         if self._root.top != Path("/") or not Path("/run/systemd/system").is_dir():
             return ()
-        services = {svc.svcname: svc for svc in declarations.services}
+        services = {service.svcname: service for service in declarations.services}
         wanted = {h: svc.svcname for svc in services.values() for h in svc.holds if h.kind in UNIT_HOLDINGS}
         named = {h.name for h in wanted if h.kind is HoldingKind.UNIT}
         wanted = {h: name for h, name in wanted.items() if h.kind is HoldingKind.UNIT or h.name not in named}
@@ -137,17 +137,17 @@ class NodeAdapter:
         line = script_line(self._root, svcname)
         if line is not None:
             return self._script_service(line).act("start", may_begin=may_begin)
-        fences = isinstance(self._agent, EmbeddedAgent)
-        check = check_of_agent_service(self._root, self._node, svcname, fences)
-        if check:
+        may_fence = isinstance(self._agent, EmbeddedAgent)
+        check_script = check_of_agent_service(self._root, self._node, svcname, may_fence)
+        if check_script:
             if not may_begin():
                 return 1
             # before the service's lock: a check script may be a command of the agent that takes it
-            status = run_check(check, svcname, self._root, self._loader.log(svcname), run_script)
-            if status != 0:
-                return status
+            exit_code = run_check(check_script, svcname, self._root, self._loader.log(svcname), run_script)
+            if exit_code != 0:
+                return exit_code
         exit_status = self._agent.start(svcname, may_begin)
-        self.is_kept = not check and self._agent.is_kept
+        self.is_kept = not check_script and self._agent.is_kept
         return exit_status
 
     def prefetch(self, svcname: str) -> None:
@@ -167,7 +167,7 @@ class NodeAdapter:
             if isinstance(self._agent, EmbeddedAgent):
                 return file_holdings(self._loader.renewed().running(svcname))
             return self.outside_sections(svcname).holdings
-        except HbError:  # the stop reports it
+        except HbError:  # the stop action reports this error
             return ()
 
     def stop_obstacles(self, svcname: str, wait_s: float = busy.THAW_WAIT_S) -> list[str]:
@@ -199,8 +199,8 @@ class NodeAdapter:
     def examine(self, svcname: str, was_started: bool) -> ProbeResult:
         if script_line(self._root, svcname) is None:
             return self._agent.examine(svcname, was_started)
-        result = ProbeResult(Avail.UP) if was_started else self._probe_by_flag(svcname)
-        return replace(result, document=self.status(svcname))
+        probe_result = ProbeResult(Avail.UP) if was_started else self._probe_by_flag(svcname)
+        return replace(probe_result, document=self.status(svcname))
 
     def gather(self, svcnames: Sequence[str]) -> None:
         self._agent.gather(svcnames)
@@ -210,10 +210,10 @@ class NodeAdapter:
         if line is None:
             return self._agent.status(svcname)
         status = Status.UP if started_flag.is_started(self._root, svcname) else Status.DOWN
-        resources = (ResourceStatus(_RID, "app", "app", "app", status, line.script),)
-        summary = ServiceStatus(svcname, self._node, "", "", "", False, resources, aggregate(resources))
-        external = self.outside_sections(svcname)
-        return external.extend_status(status_document(summary, time.time()), self._root, svcname)
+        resources = (ResourceStatus(_SCRIPT_RID, "app", "app", "app", status, line.script),)
+        svc_status = ServiceStatus(svcname, self._node, "", "", "", False, resources, aggregate(resources))
+        external_use = self.outside_sections(svcname)
+        return external_use.extend_status(status_document(svc_status, time.time()), self._root, svcname)
 
     def compare(self) -> dict[str, Any]:
         return compare_round(self._loader.renewed(), isinstance(self._agent, EmbeddedAgent))
@@ -226,38 +226,38 @@ class NodeAdapter:
     def _script_service(self, line: ServiceLine) -> ScriptService:
         return ScriptService(self._root, line, self._loader.log(line.name))
 
-    def _declaration(
+    def _declare_line(
         self, line: ServiceLine, by_name: Mapping[str, Declaration], by_svcname: Mapping[str, Declaration]
     ) -> Optional[Declaration]:
         """Return a line's declaration, None if not for this node; raises HbError if the files disagree."""
         linked_name = linked_service(line.script)
         svcname = linked_name or line.name
-        known = by_name.get(line.name)
-        if known is not None:
-            self._check_consistent(line, linked_name, known)
-            return known
+        agent_decl = by_name.get(line.name)
+        if agent_decl is not None:
+            self._check_consistent(line, linked_name, agent_decl)
+            return agent_decl
         if svcname in by_svcname:
             name = by_svcname[svcname].name
-            problem = f"{svcname} is {name} in the heartbeat: write {name} here, on every node"
-            raise self._error(line, "service", problem)
+            problem_text = f"{svcname} is {name} in the heartbeat: write {name} here, on every node"
+            raise self._line_error(line, "service", problem_text)
         if self._node not in line.nodes:
             return None
         if linked_name is None and not script_services.has_file(self._root, svcname):
             limits_s = (script_services.START_LIMIT_S, script_services.STOP_LIMIT_S)
-            holds = (WHOLE_SCRIPT, NOT_LOOKED_UP)
-            return Declaration(line.name, line.name, line.nodes, *limits_s, holds=holds)
+            holdings = (WHOLE_SCRIPT, NOT_LOOKED_UP)
+            return Declaration(line.name, line.name, line.nodes, *limits_s, holds=holdings)
         return self._agent.declare_as(svcname, line.name, line.nodes)
 
-    def _check_consistent(self, line: ServiceLine, linked_name: Optional[str], known: Declaration) -> None:
-        if linked_name is not None and linked_name != known.svcname:
-            problem = f"{line.script} is {linked_name}, but {line.name} is the hb name of {known.svcname}"
-            raise self._error(line, "script", problem)
-        if known.nodes[:2] != line.nodes:
+    def _check_consistent(self, line: ServiceLine, linked_name: Optional[str], declared: Declaration) -> None:
+        if linked_name is not None and linked_name != declared.svcname:
+            problem = f"{line.script} is {linked_name}, but {line.name} is the hb name of {declared.svcname}"
+            raise self._line_error(line, "script", problem)
+        if declared.nodes[:2] != line.nodes:
             problem = (
                 f"{line.primary}, {line.secondary}, but the service's own file, which counts, begins its "
-                f"nodes with {', '.join(known.nodes[:2])}: make them equal"
+                f"nodes with {', '.join(declared.nodes[:2])}: make them equal"
             )
-            raise self._error(line, "primary, secondary", problem)
+            raise self._line_error(line, "primary, secondary", problem)
 
-    def _error(self, line: ServiceLine, where: str, problem: str) -> ConfigurationError:
-        return ConfigurationError(str(services_path(self._root)), line.line, where, problem)
+    def _line_error(self, line: ServiceLine, column_name: str, problem_text: str) -> ConfigurationError:
+        return ConfigurationError(str(services_path(self._root)), line.line, column_name, problem_text)

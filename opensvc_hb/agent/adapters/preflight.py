@@ -65,16 +65,16 @@ def text_findings(loader: Loader, svcname: str, path: Path, text: str) -> tuple[
     return tuple(_service_findings(loader, service, parse(text, str(path), KEYS)))
 
 
-def _misspelt_node(node: str, file: Configuration) -> Iterator[Finding]:
+def _misspelt_node(node: str, config_file: Configuration) -> Iterator[Finding]:
     """Report a service whose `nodes` lists this node's name with a missing or different domain."""
-    entry = file.own(DEFAULT, "nodes")
-    names = node_list(entry.value) if entry is not None else ()
-    if entry is None or node in names:
+    entry = config_file.own(DEFAULT, "nodes")
+    node_names = node_list(entry.value) if entry is not None else ()
+    if entry is None or node in node_names:
         return
-    for name in names:
+    for name in node_names:
         if name.partition(".")[0] == node.partition(".")[0]:
-            problem = f"{name} is not {node}, as this node is called: it never runs here; write {node}"
-            error = ConfigurationError(file.path, entry.line, "DEFAULT.nodes", problem)
+            problem_text = f"{name} is not {node}, as this node is called: it never runs here; write {node}"
+            error = ConfigurationError(config_file.path, entry.line, "DEFAULT.nodes", problem_text)
             yield Finding(str(error), prevents=True)
 
 
@@ -85,8 +85,8 @@ def _service_findings(loader: Loader, service: Service, file: Configuration) -> 
             if not isinstance(text, Concern):
                 yield Finding(f"{service.name}: {member.rid}: {text}")
             elif text.keyword != "monitor":
-                prevents = text.prevents and not member.optional
-                yield Finding(_with_location(file, scopes, member.rid, text.keyword, text), prevents)
+                blocks_start = text.prevents and not member.optional
+                yield Finding(_with_location(file, scopes, member.rid, text.keyword, text), blocks_start)
             elif not member.monitor and service.of_group("hb"):
                 yield Finding(_with_location(file, scopes, member.rid, text.keyword, text), is_hint=True)
     for rid, status, detail in run_checks(service):
@@ -96,18 +96,18 @@ def _service_findings(loader: Loader, service: Service, file: Configuration) -> 
     yield from (Finding(str(notice)) for notice in permission_notices(service, file))
 
 
-def _with_location(file: Configuration, scopes: Sequence[str], rid: str, keyword: str, text: str) -> str:
+def _with_location(conf_file: Configuration, scopes: Sequence[str], rid: str, keyword: str, text: str) -> str:
     """Prefix a text with its file, line and keyword."""
-    section = rid if rid in file.section_lines else rid[: -len("pr")]  # RIDpr uses the section of RID
-    entry = file.lookup(section, keyword, tuple(scopes)) if keyword else None
-    line = file.section_lines.get(section, 0) if entry is None else entry.line
-    return str(ConfigurationError(file.path, line, f"{section}.{keyword}" if keyword else rid, text))
+    section = rid if rid in conf_file.section_lines else rid[: -len("pr")]  # RIDpr uses the section of RID
+    entry = conf_file.lookup(section, keyword, tuple(scopes)) if keyword else None
+    line = conf_file.section_lines.get(section, 0) if entry is None else entry.line
+    return str(ConfigurationError(conf_file.path, line, f"{section}.{keyword}" if keyword else rid, text))
 
 
 def _member_concerns(loader: Loader, svcname: str, member: ServiceResource) -> tuple[str, ...]:
     try:
-        dangers = () if member.standby else member.resource.dangers()
-        return (*member.resource.concerns(), *(Concern(danger, prevents=True) for danger in dangers))
+        danger_texts = () if member.standby else member.resource.dangers()
+        return (*member.resource.concerns(), *(Concern(danger, prevents=True) for danger in danger_texts))
     except DRIVER_ERRORS as error:  # a driver may raise anything
         loader.log(svcname).trace(traceback.format_exc())
         return (f"{type(error).__name__}: {error}",)
@@ -117,22 +117,22 @@ def _command_findings(service: Service, file: Configuration, scopes: Sequence[st
     """Report missing commands and what units need, except those on the service's own file systems."""
     holdings = (holding for member in service.enabled for holding in member.resource.holds())
     mount_points = [Path(holding.name) for holding in holdings if holding.kind is HoldingKind.MOUNT_POINT]
-    commands = [(DEFAULT, "pre_monitor_action", tuple(service.defaults["pre_monitor_action"]))]
+    keyword_commands = [(DEFAULT, "pre_monitor_action", tuple(service.defaults["pre_monitor_action"]))]
     for member in service.enabled:
-        commands.extend((member.rid, name, argv) for name, argv in member.triggers.items())
-        for fact in (it for unit in units_of(member.resource.holds()) for it in prerequisites(unit)):
+        keyword_commands.extend((member.rid, name, argv) for name, argv in member.triggers.items())
+        for fact in (need for unit in units_of(member.resource.holds()) for need in prerequisites(unit)):
             if not any(map(Path(fact.name).resolve().is_relative_to, mount_points)) and not probe(fact):
-                fix = KINDS[fact.kind][1].format(name=fact.name, owner="a node that has it")
-                text = f"{fact.kind} {fact.name} {UNIT_NEEDS}: {fix}"
+                fix_hint = KINDS[fact.kind][1].format(name=fact.name, owner="a node that has it")
+                text = f"{fact.kind} {fact.name} {UNIT_NEEDS}: {fix_hint}"
                 yield Finding(_with_location(file, scopes, member.rid, "unit", text), not member.optional)
-    for section, keyword, argv in commands:
-        if not argv or any(place in Path(argv[0]).parents for place in mount_points):
+    for section, keyword, argv in keyword_commands:
+        if not argv or any(mount_point in Path(argv[0]).parents for mount_point in mount_points):
             continue
         problem = program_problem(argv[0])
         if problem:
             # Only a blocking trigger's failure fails the action.
-            prevents = keyword.startswith("blocking_") and keyword.endswith("_start")
-            yield Finding(_with_location(file, scopes, section, keyword, f"{argv[0]} {problem}"), prevents)
+            is_fatal = keyword.startswith("blocking_") and keyword.endswith("_start")
+            yield Finding(_with_location(file, scopes, section, keyword, f"{argv[0]} {problem}"), is_fatal)
 
 
 def program_problem(program: str) -> str:

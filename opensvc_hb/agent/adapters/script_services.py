@@ -55,13 +55,13 @@ def has_file(root: Root, svcname: str) -> bool:
     except NoSuchServiceError:
         return False
     except ConfigurationError:
-        return True  # the service has two files: the agent reports that
+        return True  # the service has two files: the agent reports that error
     return True
 
 
-def declare_states(root: Root, states: Mapping[str, str]) -> None:
+def declare_states(root: Root, state_by_svc: Mapping[str, str]) -> None:
     """Record the states that an operator declared by force-start and force-stop, which run no script."""
-    for svcname, state in states.items():
+    for svcname, state in state_by_svc.items():
         if state in ("STARTED", "STOPPED") and script_line(root, svcname) is not None:
             (started_flag.set_started if state == "STARTED" else started_flag.clear_started)(root, svcname)
 
@@ -100,9 +100,9 @@ class ScriptService:
             return 1
         name = self._line.name
         if dry_run:
-            check = self._line.check_script
-            if action == "start" and check not in NO_OP_CHECKS:
-                self._log.info(f"spawn: {check} {action}")
+            check_script = self._line.check_script
+            if action == "start" and check_script not in NO_OP_CHECKS:
+                self._log.info(f"spawn: {check_script} {action}")
             self._log.info(f"spawn: {self._line.script} {action}")
             return 0
         try:
@@ -115,33 +115,33 @@ class ScriptService:
         return 1
 
     def _start(self, may_begin: Callable[[], bool]) -> int:
-        check = self._line.check_script
-        if check not in NO_OP_CHECKS:
+        check_script = self._line.check_script
+        if check_script not in NO_OP_CHECKS:
             if not may_begin():
                 return 1
-            status = run_check(check, self._line.name, self._root, self._log, self._run)
-            if status != 0:
-                return status
+            exit_code = run_check(check_script, self._line.name, self._root, self._log, self._run)
+            if exit_code != 0:
+                return exit_code
         if not may_begin():
             return 1
         # An earlier successful start proves nothing once a later start has failed halfway.
         started_flag.clear_started(self._root, self._line.name)
-        status = self._call("start")
+        exit_code = self._call_script("start")
         with contextlib.suppress(ActionError):  # the service's status reports the error
             self.belongings.protect(self._line.name)
-        if status == 0:
+        if exit_code == 0:
             started_flag.set_started(self._root, self._line.name)
             self._log.info("started")
         else:
             self._log.error("failed to start")
-        return status
+        return exit_code
 
     def _stop(self, at_once: bool) -> int:
         """Run the stop script; if it succeeds, end the service's remaining processes."""
-        status = self._call("stop")
-        if status != 0:
+        exit_code = self._call_script("stop")
+        if exit_code != 0:
             self._log.error("failed to stop")
-            return status
+            return exit_code
         find_leftovers = functools.partial(started_by, str(self._root.run), self._line.name)
         grace_s = GRACE_S if at_once else STOP_LIMIT_S / 2
         end_after(find_leftovers, EXIT_WAIT_S, grace_s, self._log.warning)
@@ -154,7 +154,7 @@ class ScriptService:
         self._log.info("stopped")
         return 0
 
-    def _call(self, verb: str) -> int:
+    def _call_script(self, verb: str) -> int:
         result = call_script(self._line.script, verb, self._line.name, self._root, self._log, self._run)
         for message in result.errors:
             self._log.error(message)

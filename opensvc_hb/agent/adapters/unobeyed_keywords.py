@@ -18,16 +18,16 @@ from opensvc_hb.node.paths import Root
 from opensvc_hb.parsing.ini import Configuration, Entry, Notice, read
 from opensvc_hb.parsing.values import Kind, parse_value
 
-_NO = ("", "false", "no", "off", "0", "n", "f")
-# The values that request the default behaviour; for other keywords these are `_NO`.
+_FALSE_WORDS = ("", "false", "no", "off", "0", "n", "f")
+# The values that request the default behaviour; for other keywords these are `_FALSE_WORDS`.
 _DEFAULT_VALUES = {
     "topology": ("", "failover"),
     "cluster_type": ("", "failover"),
     "placement": ("", "nodes order"),
     "rollback": ("", "true", "yes", "on", "1", "y", "t"),
 }
-_PLACEMENT = "the heartbeat starts, stops and moves the service without regard to it"
-_LIMITS = "no limit is set: write it into the application's systemd unit"
+_PLACEMENT_NOTICE = "the heartbeat starts, stops and moves the service without regard to it"
+_LIMITS_NOTICE = "no limit is set: write it into the application's systemd unit"
 # What happens instead, by keyword. An installed agent obeys the keywords of the first table itself.
 _AGENT_KEYWORDS = {
     "rollback": "a failed start is always rolled back",
@@ -36,7 +36,7 @@ _AGENT_KEYWORDS = {
 }
 _CLUSTER_KEYWORDS = {
     **dict.fromkeys(("topology", "cluster_type", "scale"), "the service runs on one node at a time"),
-    **dict.fromkeys(("slaves", "placement", "constraints"), _PLACEMENT),
+    **dict.fromkeys(("slaves", "placement", "constraints"), _PLACEMENT_NOTICE),
 }
 
 
@@ -46,7 +46,7 @@ def unused_keys(root: Root, agent: Optional[InstalledAgent]) -> Iterator[Notice]
         for section in file.sections if hb_section or agent is None else ():
             for entry in file.entries(section) if section != "env" else ():
                 behaviour, value = _behaviour(entry, agent), parse_value(entry.value, Kind.WORD).text.lower()
-                if behaviour and value not in _DEFAULT_VALUES.get(entry.keyword, _NO):
+                if behaviour and value not in _DEFAULT_VALUES.get(entry.keyword, _FALSE_WORDS):
                     yield Notice(file.path, entry.line, f"{section}.{entry.key}", f"not obeyed: {behaviour}")
 
 
@@ -54,13 +54,13 @@ def _behaviour(entry: Entry, agent: Optional[InstalledAgent]) -> str:
     """Return what happens instead of what a keyword asks for; "" if it is obeyed."""
     keyword = entry.keyword
     is_limit = keyword.startswith(("pg_", "container_cpu", "container_mem", "container_vmem"))
-    behaviour = _LIMITS if is_limit else _AGENT_KEYWORDS.get(keyword, "")
-    if behaviour and agent is not None and _supports(agent, keyword):
+    notice_text = _LIMITS_NOTICE if is_limit else _AGENT_KEYWORDS.get(keyword, "")
+    if notice_text and agent is not None and _supports_keyword(agent, keyword):
         return ""
-    return behaviour or _CLUSTER_KEYWORDS.get(keyword, "")
+    return notice_text or _CLUSTER_KEYWORDS.get(keyword, "")
 
 
-def _supports(agent: InstalledAgent, keyword: str) -> bool:
+def _supports_keyword(agent: InstalledAgent, keyword: str) -> bool:
     """Tell whether an agent has a keyword; 1.5 to 1.7 differ, so their reader of files is searched."""
     if suffix_of(agent) == ".conf":
         return not keyword.startswith("container_")
@@ -69,12 +69,12 @@ def _supports(agent: InstalledAgent, keyword: str) -> bool:
     return False
 
 
-def without_failover(root: Root, why: str) -> Iterator[Notice]:
-    """Yield the [hb#N] of each service that nobody moves, because no usable agent is there (`why`)."""
-    for svcname, file, hb_section in _service_files(root):
+def without_failover(root: Root, reason: str) -> Iterator[Notice]:
+    """Yield the [hb#N] of each service that nobody moves, because no usable agent is there (`reason`)."""
+    for svcname, config_file, hb_section in _service_files(root):
         if hb_section and script_line(root, svcname) is None:
-            problem = f"{svcname} has no failover: {why}; what to do: docs/agents.md, Version 3"
-            yield Notice(file.path, file.section_lines[hb_section], hb_section, problem)
+            problem_text = f"{svcname} has no failover: {reason}; what to do: docs/agents.md, Version 3"
+            yield Notice(config_file.path, config_file.section_lines[hb_section], hb_section, problem_text)
 
 
 def _service_files(root: Root) -> Iterator[tuple[str, Configuration, str]]:

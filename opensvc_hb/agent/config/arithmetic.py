@@ -23,24 +23,24 @@ _OPERATORS: Mapping[type[ast.operator], Callable[[float, float], float]] = {
 
 
 def expand_arithmetic(text: str) -> str:
-    return _EXPRESSION.sub(_substitute, text)
+    return _EXPRESSION.sub(_replace_expression, text)
 
 
-def _substitute(match: re.Match[str]) -> str:
+def _replace_expression(match: re.Match[str]) -> str:
     if len(match["sum"]) > _EXPRESSION_MAX:
         return match[0]
     try:
-        value = _evaluate(ast.parse(match["sum"].strip(), mode="eval").body)
-        return str(int(value)) if value == int(value) else f"{value:g}"
+        number = _evaluate_ast(ast.parse(match["sum"].strip(), mode="eval").body)
+        return str(int(number)) if number == int(number) else f"{number:g}"
     except (SyntaxError, ValueError, ArithmeticError, RecursionError):
         return match[0]
 
 
-def _evaluate(node: ast.expr) -> float:
+def _evaluate_ast(node: ast.expr) -> float:
     if isinstance(node, ast.Constant) and isinstance(node.value, (int, float)):
         return node.value
     if isinstance(node, ast.UnaryOp) and isinstance(node.op, ast.USub):
-        return -_evaluate(node.operand)
+        return -_evaluate_ast(node.operand)
     if isinstance(node, ast.BinOp) and type(node.op) in _OPERATORS:
-        return _OPERATORS[type(node.op)](_evaluate(node.left), _evaluate(node.right))
+        return _OPERATORS[type(node.op)](_evaluate_ast(node.left), _evaluate_ast(node.right))
     raise ValueError("no sum")

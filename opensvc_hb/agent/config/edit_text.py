@@ -60,88 +60,88 @@ def set_value(text: str, section: str, key: str, value: str, may_add_section: bo
 
     If the key is repeated, the last line is changed, since it takes effect. Raises an HbError on failure.
     """
-    lines = _lines(text)
+    lines = _split_lines(text)
     section, key = section_name(section), key.strip().lower()
     newline = "\r\n" if "\r\n" in text else "\n"
     value_text = _value_lines(value, newline)
-    indexes = [index for index, line in enumerate(lines) if (line.section, line.key) == (section, key)]
-    starts = [index for index in indexes if lines[index].is_key]
-    if starts:
-        match = _ASSIGNMENT.match(lines[starts[-1]].text)
-        assert match is not None, "a line that begins a value has a sign"
-        sign = match.group("sign")
+    key_indexes = [index for index, line in enumerate(lines) if (line.section, line.key) == (section, key)]
+    key_line_indexes = [index for index in key_indexes if lines[index].is_key]
+    if key_line_indexes:
+        key_match = _ASSIGNMENT.match(lines[key_line_indexes[-1]].text)
+        assert key_match is not None, "a line that begins a value has a sign"
+        sign = key_match.group("sign")
         sign = sign if sign.endswith((" ", "\t")) or not sign.startswith((" ", "\t")) else f"{sign} "
-        texts: list[str] = []
+        new_lines: list[str] = []
         for index, line in enumerate(lines):
-            if index == starts[-1]:
-                texts.append(match.group("key") + sign + value_text)
-            elif index < starts[-1] or index not in indexes:
-                texts.append(line.text)
-        return _verified(text, "".join(texts), {(section, key): value})
+            if index == key_line_indexes[-1]:
+                new_lines.append(key_match.group("key") + sign + value_text)
+            elif index < key_line_indexes[-1] or index not in key_indexes:
+                new_lines.append(line.text)
+        return _verify_edit(text, "".join(new_lines), {(section, key): value})
     section_lines = [index for index, line in enumerate(lines) if line.section == section and line.is_content]
     if not section_lines and not may_add_section:
         raise MissingSectionError(section)
-    texts = [line.text for line in lines]
-    index = section_lines[-1] + 1 if section_lines else len(texts)
-    if texts and index == len(texts) and not texts[-1].endswith("\n"):
-        texts[-1] += newline
-    gap = newline if texts and texts[-1].strip() else ""
-    header = "" if section_lines else f"{gap}[{section}]{newline}"
-    texts.insert(index, f"{header}{key} = {value_text}")
-    return _verified(text, "".join(texts), {(section, key): value})
+    new_lines = [line.text for line in lines]
+    index = section_lines[-1] + 1 if section_lines else len(new_lines)
+    if new_lines and index == len(new_lines) and not new_lines[-1].endswith("\n"):
+        new_lines[-1] += newline
+    blank_line = newline if new_lines and new_lines[-1].strip() else ""
+    header = "" if section_lines else f"{blank_line}[{section}]{newline}"
+    new_lines.insert(index, f"{header}{key} = {value_text}")
+    return _verify_edit(text, "".join(new_lines), {(section, key): value})
 
 
-def unset(text: str, section: str, key: str) -> str:
+def unset(file_text: str, section: str, key: str) -> str:
     """Return the text without a keyword; raises MissingSectionError, MissingKeyError, ConfigurationErrors."""
     section, key = section_name(section), key.strip().lower()
-    lines = _lines(text)
+    lines = _split_lines(file_text)
     if not any(line.section == section for line in lines):
         raise MissingSectionError(section)
-    kept = [line.text for line in lines if (line.section, line.key) != (section, key)]
-    if len(kept) == len(lines):
+    kept_lines = [line.text for line in lines if (line.section, line.key) != (section, key)]
+    if len(kept_lines) == len(lines):
         raise MissingKeyError(section, key)
-    return _verified(text, "".join(kept), {}, {(section, key)})
+    return _verify_edit(file_text, "".join(kept_lines), {}, {(section, key)})
 
 
-def delete_sections(text: str, sections: Sequence[str]) -> str:
+def delete_sections(file_text: str, sections: Sequence[str]) -> str:
     """Return the text without these sections; comments above a header are left."""
-    lines = _lines(text)
+    lines = _split_lines(file_text)
     for section in sections:
         if not any(line.section == section for line in lines):
             raise MissingSectionError(section)
-    kept: list[str] = []
-    deletes = False  # True from a deleted section's header to its last keyword
+    kept_lines: list[str] = []
+    in_gone = False  # True from a deleted section's header to its last keyword
     for i, line in enumerate(lines):
         if line.section not in sections:
-            kept.append(line.text)
+            kept_lines.append(line.text)
             continue
         if line.is_content:
-            deletes = True
-        elif deletes and not any(each.is_content for each in takewhile(lambda x: not x.is_header, lines[i:])):
-            deletes = False
-            if not line.text.strip() and (not kept or not kept[-1].strip()):
+            in_gone = True
+        elif in_gone and not any(each.is_content for each in takewhile(lambda x: not x.is_header, lines[i:])):
+            in_gone = False
+            if not line.text.strip() and (not kept_lines or not kept_lines[-1].strip()):
                 continue  # the blank line after the section: there is one already
-        if not deletes:
-            kept.append(line.text)
+        if not in_gone:
+            kept_lines.append(line.text)
     if [line.section for line in lines if line.is_content][-1] in sections:
-        while kept and not kept[-1].strip():
-            kept.pop()  # the blank line before the deleted last section
-    removed = {address for address in _values(parse(text, "", KEYS)) if address[0] in sections}
-    return _verified(text, "".join(kept), {}, removed)
+        while kept_lines and not kept_lines[-1].strip():
+            kept_lines.pop()  # the blank line before the deleted last section
+    removed_keys = {address for address in _values(parse(file_text, "", KEYS)) if address[0] in sections}
+    return _verify_edit(file_text, "".join(kept_lines), {}, removed_keys)
 
 
-def _lines(text: str) -> list[_Line]:
-    pieces = re.findall(r"[^\n]*\n|[^\n]+", text)
+def _split_lines(file_text: str) -> list[_Line]:
+    raw_lines = re.findall(r"[^\n]*\n|[^\n]+", file_text)
     return [
-        _Line(raw, line.section, line.key, line.kind is LineKind.KEY, line.kind is LineKind.HEADER)
-        for raw, line in zip(pieces, classify_lines(text, KEYS))
+        _Line(raw_line, line.section, line.key, line.kind is LineKind.KEY, line.kind is LineKind.HEADER)
+        for raw_line, line in zip(raw_lines, classify_lines(file_text, KEYS))
     ]
 
 
 def _value_lines(value: str, newline: str) -> str:
     """Format a value as it follows `=`, with its continuation lines indented."""
-    first, *others = [part.strip() for part in value.split("\n")]
-    return "".join([first, newline, *(f"{_INDENT}{other}{newline}" for other in others)])
+    first_line, *more_lines = [line.strip() for line in value.split("\n")]
+    return "".join([first_line, newline, *(f"{_INDENT}{line}{newline}" for line in more_lines)])
 
 
 def _values(file: Configuration) -> Values:
@@ -149,19 +149,19 @@ def _values(file: Configuration) -> Values:
     return {(name, key): entry.value for name in sections for key, entry in sections[name].items()}
 
 
-def _verified(
-    before: str, after: str, changed: Mapping[tuple[str, str], str], gone: Container[tuple[str, str]] = ()
+def _verify_edit(
+    before: str, after: str, changes: Mapping[tuple[str, str], str], gone: Container[tuple[str, str]] = ()
 ) -> str:
     """Return the new text; raises UnwritableError if it does not contain the requested change."""
     expected = {addr: value for addr, value in _values(parse(before, "", KEYS)).items() if addr not in gone}
-    stripped = {addr: "\n".join(part.strip() for part in v.split("\n")) for addr, v in changed.items()}
+    stripped = {addr: "\n".join(line.strip() for line in text.split("\n")) for addr, text in changes.items()}
     expected.update(stripped)
     try:
-        actual = _values(parse(after, "", KEYS))
+        actual_values = _values(parse(after, "", KEYS))
     except HbError:
-        actual = {}
-    if actual != expected:
-        section, key = next(iter(changed), ("", ""))
-        subject = f"'[{section}] {key} = {changed[section, key]}'" if changed else "the rest"
-        raise UnwritableError(f"{subject} cannot be written into a service's file")
+        actual_values = {}
+    if actual_values != expected:
+        section, key = next(iter(changes), ("", ""))
+        change_text = f"'[{section}] {key} = {changes[section, key]}'" if changes else "the rest"
+        raise UnwritableError(f"{change_text} cannot be written into a service's file")
     return after

@@ -20,10 +20,10 @@ FileStamp = tuple[int, int, int, int, int]
 def file_stamp(path: str) -> Optional[FileStamp]:
     """Return a value that changes with the file."""
     try:
-        info = os.stat(path)  # noqa: PTH116  # text: some of every start
+        file_stat = os.stat(path)  # noqa: PTH116  # text: some of every start
     except OSError:
         return None
-    return info.st_dev, info.st_ino, info.st_size, info.st_mtime_ns, info.st_ctime_ns
+    return file_stat.st_dev, file_stat.st_ino, file_stat.st_size, file_stat.st_mtime_ns, file_stat.st_ctime_ns
 
 
 class FileCache:
@@ -34,17 +34,17 @@ class FileCache:
         self._stamps: dict[str, tuple[Optional[FileStamp], float]] = {}
         self._results: dict[str, Any] = {}
 
-    def get(self, path: str, read: Callable[[], T]) -> T:
-        """Return the result of `read` for a file, cached while the file is unchanged."""
-        stamp, now = file_stamp(path), self._clock()
-        previous, since = self._stamps.get(path, (None, now))
-        if stamp != previous or path not in self._stamps:
-            self._stamps[path] = (stamp, now)
+    def get(self, path: str, read_file: Callable[[], T]) -> T:
+        """Return the result of `read_file` for a file, cached while the file is unchanged."""
+        current_stamp, now = file_stamp(path), self._clock()
+        last_stamp, unchanged_since = self._stamps.get(path, (None, now))
+        if current_stamp != last_stamp or path not in self._stamps:
+            self._stamps[path] = (current_stamp, now)
             self._results.pop(path, None)
-            return read()
+            return read_file()
         if path not in self._results:
-            result = read()
-            if now - since < SETTLED_S:
+            result = read_file()
+            if now - unchanged_since < SETTLED_S:
                 return result
             self._results[path] = result
         return cast(T, self._results[path])

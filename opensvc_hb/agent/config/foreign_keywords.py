@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import Mapping, NamedTuple, Optional
 
-ANY = "every resource"
+ANY_FAMILY = "every resource"
 
 
 class ForeignKeyword(NamedTuple):
@@ -44,7 +44,7 @@ WITHOUT_EFFECT: Mapping[str, frozenset[str]] = {
         lock_timeout rollback show_disabled presnap_trigger postsnap_trigger
         orchestrate placement vm_name mon_schedule"""
     ),
-    ANY: _word_set(
+    ANY_FAMILY: _word_set(
         """provision unprovision monitor_schedule
         pre_provision post_provision blocking_pre_provision blocking_post_provision
         pre_unprovision post_unprovision blocking_pre_unprovision blocking_post_unprovision
@@ -83,27 +83,27 @@ OTHER_TYPE_KEYWORDS: Mapping[str, frozenset[str]] = {
     ),
 }
 
-_ZONE = "zones are of Solaris, and not here"
-_REQUIRES = "conditions between resources are not available: use subset to order them"
-_BLOCKING = "not available: a copy would be sent although the command failed"
-_LIMIT = "not available: call ulimit in the launcher"
+_ZONE_REFUSAL = "zones are of Solaris, and not here"
+_REQUIRES_REFUSAL = "conditions between resources are not available: use subset to order them"
+_BLOCKING_REFUSAL = "not available: a copy would be sent although the command failed"
+_LIMIT_REFUSAL = "not available: call ulimit in the launcher"
 
 # By the family of the section: the agents' keywords that would be harmful to ignore, each with the reason.
 REFUSED: Mapping[str, Mapping[str, str]] = {
-    ANY: {
-        "zone": _ZONE,
+    ANY_FAMILY: {
+        "zone": _ZONE_REFUSAL,
         **dict.fromkeys(
-            ("start_requires", "stop_requires", "sync_nodes_requires", "sync_drp_requires"), _REQUIRES
+            ("start_requires", "stop_requires", "sync_nodes_requires", "sync_drp_requires"), _REQUIRES_REFUSAL
         ),
         **{
-            f"blocking_{moment}_{action}": _BLOCKING
-            for moment in ("pre", "post")
+            f"blocking_{phase}_{action}": _BLOCKING_REFUSAL
+            for phase in ("pre", "post")
             for action in ("sync_nodes", "sync_drp", "syncnodes", "syncdrp")
         },
     },
     "app": {
-        f"limit_{what}": _LIMIT
-        for what in _word_set("as core cpu data fsize memlock nofile nproc rss stack vmem")
+        f"limit_{limit_name}": _LIMIT_REFUSAL
+        for limit_name in _word_set("as core cpu data fsize memlock nofile nproc rss stack vmem")
     },
     "container": dict.fromkeys(
         ["docker_service", "run_swarm"], "swarm services are not available: use run_image"
@@ -116,7 +116,7 @@ NEWER: Mapping[str, frozenset[str]] = {
         """slaves scale scaler_slave constraints flex_min flex_max flex_target container_data_dir
         registry_creds stonith pool access aws aws_profile stat_timeout run_schedule"""
     ),
-    ANY: _word_set(
+    ANY_FAMILY: _word_set(
         """standby restart_delay shared encap stat_timeout promote_rw check_read create_options schedule
         pre_startstandby post_startstandby blocking_pre_startstandby blocking_post_startstandby"""
     ),
@@ -178,14 +178,14 @@ KNOWN_SECTIONS: Mapping[str, str] = {
 
 def classify_keyword(family: str, keyword: str) -> Optional[ForeignKeyword]:
     """Return how to treat a keyword that no driver declares; None if no agent knows the keyword."""
-    families = (family, ANY)  # [DEFAULT] gives every resource its keywords
-    for group in families:
-        reason = REFUSED.get(group, {}).get(keyword)
-        if reason:
-            return ForeignKeyword(True, reason)
-        if keyword in WITHOUT_EFFECT.get(group, ()):
+    families = (family, ANY_FAMILY)  # [DEFAULT] gives every resource its keywords
+    for family_name in families:
+        refusal_text = REFUSED.get(family_name, {}).get(keyword)
+        if refusal_text:
+            return ForeignKeyword(True, refusal_text)
+        if keyword in WITHOUT_EFFECT.get(family_name, ()):
             return ForeignKeyword(False, NO_EFFECT)
-    if any(keyword in NEWER.get(group, ()) for group in families):
+    if any(keyword in NEWER.get(family_name, ()) for family_name in families):
         return ForeignKeyword(True, _NEEDS_NEWER_AGENT)
     if keyword in OTHER_TYPE_KEYWORDS.get(family, ()):
         return ForeignKeyword(False, f"belongs to another type of {family}: without effect")

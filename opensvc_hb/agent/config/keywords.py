@@ -14,7 +14,7 @@ from opensvc_hb.parsing.values import Kind, parse_value, seconds
 
 PROSE = frozenset({"comment", "app"})  # keywords whose value is free text
 
-_QUOTED = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.""", re.DOTALL)
+_QUOTED_TEXT = re.compile(r"""'[^']*'|"(?:\\.|[^"\\])*"|\\.""", re.DOTALL)
 # Shell syntax: operators, redirections, expansions, and a leading variable assignment.
 _SHELL_SYNTAX = re.compile(r"[|;&<>$`*]|(\A|\s)~|\A\s*\w+=")
 _NODE_NAME = re.compile(r"[a-z0-9]([a-z0-9._-]*[a-z0-9])?\Z")
@@ -59,10 +59,10 @@ scoped = functools.partial(Keyword, scopable=True)
 
 def boolean(text: str) -> bool:
     """Parse a boolean as the agents spell it, ignoring case."""
-    word = text.strip().lower()
-    if word in ("1", "yes", "true", "on"):
+    lower_text = text.strip().lower()
+    if lower_text in ("1", "yes", "true", "on"):
         return True
-    if word in ("0", "no", "false", "off"):
+    if lower_text in ("0", "no", "false", "off"):
         return False
     raise ValueError(f"'{text}' is not a boolean (1 yes true on, 0 no false off)")
 
@@ -90,14 +90,14 @@ def arguments(text: str) -> tuple[str, ...]:
 
 def command(text: str) -> tuple[str, ...]:
     """Convert a command to arguments; a command with shell syntax is wrapped in `/bin/sh -c`."""
-    if _SHELL_SYNTAX.search(_QUOTED.sub(_expansion_marker, text)):
+    if _SHELL_SYNTAX.search(_QUOTED_TEXT.sub(_expansion_marker, text)):
         return ("/bin/sh", "-c", " ".join(text.split("\n")))
     return arguments(text)
 
 
-def _expansion_marker(quoted: re.Match[str]) -> str:
+def _expansion_marker(quoted_match: re.Match[str]) -> str:
     """Return `$` if a double-quoted string has a variable or command substitution, else ""."""
-    return "$" if quoted[0][0] == '"' and set("$`") & set(quoted[0]) else ""
+    return "$" if quoted_match[0][0] == '"' and set("$`") & set(quoted_match[0]) else ""
 
 
 def node_list(text: str) -> tuple[str, ...]:
@@ -106,11 +106,11 @@ def node_list(text: str) -> tuple[str, ...]:
 
 
 def known_nodes(text: str) -> tuple[str, ...]:
-    names = node_list(text)
-    for name in names:
+    node_names = node_list(text)
+    for name in node_names:
         if not _NODE_NAME.match(name):
             raise ValueError(f"'{name}' is not a node name, as `uname -n` prints it")
-    return names
+    return node_names
 
 
 def absolute_path(text: str) -> str:
@@ -125,10 +125,10 @@ def kind_of(keyword: Keyword) -> Optional[Kind]:
         return keyword.kind
     if keyword.candidates or keyword.convert is boolean:
         return Kind.WORD
-    return _KINDS.get(keyword.convert)
+    return _KIND_BY_CONVERTER.get(keyword.convert)
 
 
-_KINDS: dict[Callable[[str], Any], Kind] = {
+_KIND_BY_CONVERTER: dict[Callable[[str], Any], Kind] = {
     integer: Kind.NUMBER,
     seconds: Kind.NUMBER,
     absolute_path: Kind.PATH,

@@ -19,8 +19,8 @@ def find_merged_resources(file: Configuration, section: str, required: AbstractS
     is_full_copy = any(repeat.across_headers for repeat in repeats.values()) and required <= set(repeats)
     if not differing or (len(repeats) < 2 and not is_full_copy):
         return 0, ""
-    second = repeats[differing[0]]
-    return second.line, (
-        f"says another {' and '.join(differing)} than line {second.first_line}: these are two resources, "
+    duplicate = repeats[differing[0]]
+    return duplicate.line, (
+        f"says another {' and '.join(differing)} than line {duplicate.first_line}: these are two resources, "
         "and each needs a section of its own"
     )

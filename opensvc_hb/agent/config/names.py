@@ -42,17 +42,17 @@ class Invocation(NamedTuple):
 
 def is_service_name(name: str) -> bool:
     """Tell whether a name is valid for a service, and thus for its file, command and lock."""
-    allowed = all(letter.isalnum() or letter in ".-_" for letter in name)
-    suffixes = (*SUFFIXES, ".cluster", ".stonith", ".d", ".dir")
-    is_reserved = name in NOT_SERVICES or name.endswith(suffixes)
-    return allowed and name.isascii() and name[:1].isalnum() and not is_reserved
+    has_valid_chars = all(char.isalnum() or char in ".-_" for char in name)
+    reserved_suffixes = (*SUFFIXES, ".cluster", ".stonith", ".d", ".dir")
+    is_reserved = name in NOT_SERVICES or name.endswith(reserved_suffixes)
+    return has_valid_chars and name.isascii() and name[:1].isalnum() and not is_reserved
 
 
 def list_services(root: Root) -> list[str]:
     if not root.etc.is_dir():
         return []
-    names = {p.name[: -len(p.suffix)] for p in root.etc.iterdir() if p.suffix in SUFFIXES}
-    return sorted(name for name in names if is_service_name(name))
+    svcnames = {path.name[: -len(path.suffix)] for path in root.etc.iterdir() if path.suffix in SUFFIXES}
+    return sorted(name for name in svcnames if is_service_name(name))
 
 
 def misnamed_files(root: Root) -> list[ConfigurationError]:
@@ -62,18 +62,18 @@ def misnamed_files(root: Root) -> list[ConfigurationError]:
         name, suffix = path.name, path.suffix
         if not _SERVICE_SUFFIX.search(name) or name.startswith("."):
             continue
-        problem = ""
+        problem_text = ""
         if path.stem in NOT_SERVICES:
             if _has_resources(path):
-                problem = f"is no service: '{path.stem}' is the name of a file of the agents: rename it"
+                problem_text = f"is no service: '{path.stem}' is the name of a file of the agents: rename it"
         elif suffix not in SUFFIXES:
-            problem = f"is no service: its name does not end with {' or '.join(SUFFIXES)}"
+            problem_text = f"is no service: its name does not end with {' or '.join(SUFFIXES)}"
         elif not is_service_name(path.stem):
-            problem = _bad_name_text(path.stem)
+            problem_text = _bad_name_text(path.stem)
         elif not path.exists():
             errors.append(_broken_link_error(path))
-        if problem:
-            errors.append(ConfigurationError(printable(str(path)), 0, "", printable(problem)))
+        if problem_text:
+            errors.append(ConfigurationError(printable(str(path)), 0, "", printable(problem_text)))
     return errors
 
 
@@ -90,8 +90,8 @@ def _has_resources(path: Path) -> bool:
 
 
 def _broken_link_error(path: Path) -> ConfigurationError:
-    problem = f"is a link that leads nowhere ({path.readlink()}): there is no such service here"
-    return ConfigurationError(str(path), 0, "", printable(problem))
+    problem_text = f"is a link that leads nowhere ({path.readlink()}): there is no such service here"
+    return ConfigurationError(str(path), 0, "", printable(problem_text))
 
 
 _SERVICE_SUFFIX = re.compile(r"\.(env|conf)\b", re.IGNORECASE)
@@ -101,35 +101,35 @@ _RESOURCE_SECTION = re.compile(r"(?m)^\s*\[(app|container|disk|fs|ip|share|vg)#"
 
 def service_file(root: Root, svcname: str) -> Path:
     """Find a service's file; raises NoSuchServiceError, or ConfigurationError for two or a broken link."""
-    present: list[Path] = []
+    found: list[Path] = []
     if svcname and "/" not in svcname and svcname not in NOT_SERVICES:
         candidates = [f"{root.etc}/{svcname}{suffix}" for suffix in SUFFIXES]
-        present = [Path(name) for name in candidates if os.path.exists(name)]  # noqa: PTH110  # text: asked often
-        links = [] if present else [Path(name) for name in candidates if Path(name).is_symlink()]
-        if links:
-            raise _broken_link_error(links[0])
-    if not present:
+        found = [Path(name) for name in candidates if os.path.exists(name)]  # noqa: PTH110  # text: asked often
+        broken_links = [] if found else [Path(name) for name in candidates if Path(name).is_symlink()]
+        if broken_links:
+            raise _broken_link_error(broken_links[0])
+    if not found:
         raise NoSuchServiceError(f"{svcname}: service does not exist")
     if not is_service_name(svcname):
-        raise ConfigurationError(printable(str(present[0])), 0, "", _bad_name_text(svcname))
-    if len(present) > 1:
+        raise ConfigurationError(printable(str(found[0])), 0, "", _bad_name_text(svcname))
+    if len(found) > 1:
         has_run = {(record.svcname, record.suffix) for record in run_history.read(root).values()}
-        present = [path for path in present if (svcname, path.suffix) in has_run] or present
-    if len(present) > 1:
-        raise ConfigurationError(str(present[0]), 0, "", f"{present[1].name} exists too: keep one of them")
-    return present[0]
+        found = [path for path in found if (svcname, path.suffix) in has_run] or found
+    if len(found) > 1:
+        raise ConfigurationError(str(found[0]), 0, "", f"{found[1].name} exists too: keep one of them")
+    return found[0]
 
 
 def duplicate_files(root: Root, svcnames: Iterable[str]) -> Iterator[ConfigurationError]:
     """Report services that have both a .env and a .conf file, and have run from one of the two."""
     for svcname in svcnames:
-        both = [root.etc / f"{svcname}{suffix}" for suffix in SUFFIXES]
-        if all(path.exists() for path in both):
+        both_paths = [root.etc / f"{svcname}{suffix}" for suffix in SUFFIXES]
+        if all(path.exists() for path in both_paths):
             with contextlib.suppress(ConfigurationError):  # reported for the service
                 in_use = service_file(root, svcname)
-                other = next(path for path in both if path != in_use)
-                problem = f"{svcname} has run from {in_use.name}, and goes on with it: keep one of them"
-                yield ConfigurationError(str(other), 0, "", problem)
+                unused_path = next(path for path in both_paths if path != in_use)
+                problem_text = f"{svcname} has run from {in_use.name}, and goes on with it: keep one of them"
+                yield ConfigurationError(str(unused_path), 0, "", problem_text)
 
 
 def cluster_nodes(root: Root) -> tuple[str, ...]:
@@ -145,10 +145,10 @@ def make_heartbeat_command(root: Root, svcname: str) -> None:
 
     If the link cannot be created, the action that follows still runs.
     """
-    command, link = root.etc / svcname, root.etc / f"{svcname}.cluster"
-    if command.is_symlink() and not os.path.lexists(link):
+    command, cluster_link = root.etc / svcname, root.etc / f"{svcname}.cluster"
+    if command.is_symlink() and not os.path.lexists(cluster_link):
         with contextlib.suppress(OSError):
-            link.symlink_to(command.readlink())
+            cluster_link.symlink_to(command.readlink())
 
 
 def parse_command_name(command: str) -> Optional[Invocation]:

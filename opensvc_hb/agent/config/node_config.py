@@ -61,48 +61,48 @@ def read_node_configuration(root: Root) -> NodeConfiguration:
         return NodeConfiguration()
     from opensvc_hb.agent.config.sections import ENVIRONMENTS
 
-    file, parse_errors = read_tolerant(path)
-    values: dict[str, str] = {}
+    node_file, parse_errors = read_tolerant(path)
+    settings: dict[str, str] = {}
     our_keys = {f"{SECTION}.{keyword}" for keyword in ("host_mode", "env", "status_look", PRKEY)}
     # An error without a keyword concerns the whole file, or a line that may have been one of ours.
     errors: list[ConfigurationError] = [error for error in parse_errors if error.where in ("", *our_keys)]
-    for field, keyword, allowed in (
+    for field_name, keyword, allowed_values in (
         ("environment", "host_mode", ENVIRONMENTS),
         ("environment", "env", ENVIRONMENTS),
         ("status_look", "status_look", STATUS_STYLES),
     ):
-        entry = file.lookup(SECTION, keyword)
+        entry = node_file.lookup(SECTION, keyword)
         if entry is None or any(error.line == entry.line for error in errors):
             continue
         text = parse_value(entry.value, Kind.WORD).text
-        value = text if text in allowed else text.upper()
+        value = text if text in allowed_values else text.upper()
         value = _ENVIRONMENT_ALIASES.get(value.replace("-", ""), value)
-        if value in allowed:
-            values[field] = value
+        if value in allowed_values:
+            settings[field_name] = value
             continue
-        problem = f"'{text}' is not allowed (one of {', '.join(allowed)}){non_ascii_hint(text)}"
-        errors.append(ConfigurationError(file.path, entry.line, f"{SECTION}.{keyword}", problem))
+        problem_text = f"'{text}' is not allowed (one of {', '.join(allowed_values)}){non_ascii_hint(text)}"
+        errors.append(ConfigurationError(node_file.path, entry.line, f"{SECTION}.{keyword}", problem_text))
     key, key_err = None, next((error for error in errors if error.where in ("", f"{SECTION}.{PRKEY}")), None)
     if key_err is None:
         try:
-            key = _reservation_key(file)
+            key = _reservation_key(node_file)
         except ConfigurationError as error:
             key_err = error
             errors.append(error)
-    fields: dict[str, Any] = {**values, "is_environment_set": "environment" in values}
+    fields: dict[str, Any] = {**settings, "is_environment_set": "environment" in settings}
     return NodeConfiguration(**fields, reservation_key=key, errors=tuple(errors), key_error=key_err)
 
 
-def _reservation_key(file: Configuration) -> Optional[int]:
+def _reservation_key(node_file: Configuration) -> Optional[int]:
     """Return `prkey`, None if unset; raises ConfigurationError unless it is 1 to 8 bytes of hex, not 0."""
-    entry = file.lookup(SECTION, PRKEY)
+    entry = node_file.lookup(SECTION, PRKEY)
     if entry is None:
         return None
     try:
-        key = int(parse_value(entry.value, Kind.WORD).text, 16)
+        prkey = int(parse_value(entry.value, Kind.WORD).text, 16)
     except ValueError:
-        key = 0
-    if not 0 < key < 1 << 64:
-        problem = f"'{entry.value}' is no reservation key (1 to 16 hexadecimal digits, not all zero)"
-        raise ConfigurationError(file.path, entry.line, f"{SECTION}.{PRKEY}", problem)
-    return key
+        prkey = 0
+    if not 0 < prkey < 1 << 64:
+        problem_text = f"'{entry.value}' is no reservation key (1 to 16 hexadecimal digits, not all zero)"
+        raise ConfigurationError(node_file.path, entry.line, f"{SECTION}.{PRKEY}", problem_text)
+    return prkey

@@ -19,7 +19,7 @@ from opensvc_hb.parsing.values import SIMPLE, Kind, Parsed, parse_value, value_e
 
 # Scopes that name a group of nodes (`mnt@drpnodes`).
 SCOPE_GROUPS = ("nodes", "drpnodes", "encapnodes", "flex_primary")
-ENV = "env"  # the section of user-defined variables, for references
+ENV_SECTION = "env"  # the section of user-defined variables, for references
 
 ALL_NODES = ("*", "{clusternodes}")  # values of `nodes` that mean every node of the cluster
 
@@ -60,8 +60,8 @@ class ResolvedConfig:
         Without the keyword, this is only the local node, as with the agents. A heartbeat service defaults to
         all cluster nodes instead, or each node would consider itself the only one.
         """
-        written = self.file.value(DEFAULT, "nodes")
-        if written is None:
+        nodes_text = self.file.value(DEFAULT, "nodes")
+        if nodes_text is None:
             has_heartbeat = any(section.partition("#")[0] == "hb" for section in self.file.sections)
             return self.cluster_nodes if has_heartbeat and self.cluster_nodes else (self.node,)
         return self._node_list("nodes")
@@ -87,7 +87,7 @@ class ResolvedConfig:
         if entry.value.strip().strip("\"'") in ALL_NODES:
             return self.cluster_nodes or (self.node,)
         try:
-            return node_list(self._expand(entry.value, DEFAULT, Kind.NODES, (), 0))
+            return node_list(self._expand_references(entry.value, DEFAULT, Kind.NODES, (), 0))
         except (UnresolvedError, TooManyReferencesError):
             return ()  # reported when [DEFAULT] is validated
 
@@ -111,28 +111,28 @@ class ResolvedConfig:
             return Parsed(entry.value)
         if len(entry.value) > VALUE_MAX:
             raise ValueError(f"is longer than {VALUE_MAX >> 10} KiB, which no program takes")
-        kind = kind_of(keyword)
-        parsed = parse_value(entry.value, kind)
+        value_kind = kind_of(keyword)
+        parsed = parse_value(entry.value, value_kind)
         text = parsed.text
         if keyword.name == "nodes" and text in ALL_NODES:
             return Parsed(" ".join(self.nodes))
         if "{" in text or "$(" in text:
-            text = self._expand(text, entry.section, kind, self.scopes, 0)
-        reason = value_error(text, kind, parsed.is_quoted) or _leading_dash_error(text, kind)
-        if reason:
-            raise ValueError(reason)
+            text = self._expand_references(text, entry.section, value_kind, self.scopes, 0)
+        error_text = value_error(text, value_kind, parsed.is_quoted) or _leading_dash_error(text, value_kind)
+        if error_text:
+            raise ValueError(error_text)
         return parsed._replace(text=text)
 
-    def _expand(
-        self, text: str, section: str, kind: Optional[Kind], scopes: tuple[str, ...], depth: int
+    def _expand_references(
+        self, text: str, section: str, value_kind: Optional[Kind], scopes: tuple[str, ...], nesting_depth: int
     ) -> str:
-        is_free_text = kind in (Kind.COMMAND, Kind.CALL, Kind.TEXT, None)
+        is_free_text = value_kind in (Kind.COMMAND, Kind.CALL, Kind.TEXT, None)
 
         def substitute(match: re.Match[str]) -> str:
             if not is_free_text and text[: match.start()].endswith("$"):
                 raise UnresolvedError(f"${match[0]} is written without $ here: {match[0]}")
             try:
-                value = self._resolve_reference(match["name"], section, kind, scopes, depth)
+                value = self._resolve_reference(match["name"], section, value_kind, scopes, nesting_depth)
                 if match["item"] is None:
                     return value
                 return value.split()[int(match["item"])]
@@ -144,7 +144,7 @@ class ResolvedConfig:
                 raise UnresolvedError(reason if "{" in reason else f"{match[0]} {reason}") from None
 
         text = _REFERENCE.sub(substitute, text)
-        if len(text) > _EXPANDED_MAX and depth:
+        if len(text) > _EXPANDED_MAX and nesting_depth:
             raise UnresolvedError("refers to itself")
         if is_free_text or "$(" not in text:
             return text
@@ -153,37 +153,37 @@ class ResolvedConfig:
         return expand_arithmetic(text)
 
     def _resolve_reference(
-        self, name: str, section: str, kind: Optional[Kind], scopes: tuple[str, ...], depth: int
+        self, name: str, section: str, kind: Optional[Kind], scopes: tuple[str, ...], nesting_depth: int
     ) -> str:
-        if depth >= _DEPTH_MAX:
+        if nesting_depth >= _DEPTH_MAX:
             raise UnresolvedError(f"refers to itself, or to words in words, more than {_DEPTH_MAX} deep")
         ref_section, _, key = name.rpartition(".")
         wants_count = (key if ref_section else name).startswith("#")
         key = key.lstrip("#") if wants_count else key
         if not ref_section:
-            builtin = self._builtin_value(key)
-            if builtin is not None:
-                return str(len(builtin.split())) if wants_count else builtin
+            builtin_text = self._builtin_value(key)
+            if builtin_text is not None:
+                return str(len(builtin_text.split())) if wants_count else builtin_text
         sections = (ref_section,) if ref_section else (DEFAULT, section)
         entries = (self.file.lookup(candidate, key.lower(), scopes) for candidate in sections)
         entry = next(filter(None, entries), None)
         if ref_section and ref_section not in self.file.sections:
             raise UnresolvedError(f"cannot be put in: there is no section [{ref_section}]")
-        if entry is None or (ref_section == ENV and entry.section != ENV):
-            where = f"[{ref_section}]" if ref_section else f"[{DEFAULT}]"
-            raise UnresolvedError(f"cannot be put in: {where} has no keyword '{key}'")
+        if entry is None or (ref_section == ENV_SECTION and entry.section != ENV_SECTION):
+            section_label = f"[{ref_section}]" if ref_section else f"[{DEFAULT}]"
+            raise UnresolvedError(f"cannot be put in: {section_label} has no keyword '{key}'")
         self._expanded_chars += _REFERENCE_COST + len(entry.value)
         if self._expanded_chars > _EXPANSION_BUDGET:
             raise TooManyReferencesError("this file has too many references to references")
-        value_kind = kind if entry.section == ENV or entry.keyword in PROSE else Kind.WORD
+        value_kind = kind if entry.section == ENV_SECTION or entry.keyword in PROSE else Kind.WORD
         if entry.keyword in ("nodes", "drpnodes", "encapnodes"):
             value_kind = Kind.NODES
         written = parse_value(entry.value, value_kind).text
-        value = self._expand(written, entry.section, value_kind, scopes, depth + 1)
+        value = self._expand_references(written, entry.section, value_kind, scopes, nesting_depth + 1)
         return str(len(value.split())) if wants_count else value
 
     def _builtin_value(self, name: str) -> Optional[str]:
-        builtins = {
+        builtin_values = {
             "svcname": self.svcname.partition("@")[0],
             "short_svcname": self.svcname.partition("@")[0].partition(".")[0],
             "nodename": self.node,
@@ -192,18 +192,18 @@ class ResolvedConfig:
             "svcmgr": "svcmgr",
             "nodemgr": "nodemgr",
         }
-        return builtins.get(name.lower())
+        return builtin_values.get(name.lower())
 
 
 _NAME_KINDS = (Kind.WORD, Kind.WORDS, Kind.NODES, Kind.PATH, Kind.PATHS, Kind.DEVICE, Kind.ADDRESS)
 
 
-def _leading_dash_error(text: str, kind: Optional[Kind]) -> str:
+def _leading_dash_error(value_text: str, value_kind: Optional[Kind]) -> str:
     """Return an error for a name that a command would mistake for an option."""
-    if kind not in _NAME_KINDS or "-" not in text:
+    if value_kind not in _NAME_KINDS or "-" not in value_text:
         return ""
-    words = text.split()
-    if kind is Kind.PATH and len(words) > 1 and words[0].startswith("/"):
+    words = value_text.split()
+    if value_kind is Kind.PATH and len(words) > 1 and words[0].startswith("/"):
         return ""  # a command line: the keyword's own check reports that
     name = next((word for word in words if word.startswith("-")), "")
     return f"'{name}' begins with '-': the command that gets it would take it for an option" if name else ""

@@ -30,10 +30,10 @@ from opensvc_hb.errors import ConfigurationError
 from opensvc_hb.parsing.ini import Keywords
 from opensvc_hb.parsing.values import Kind, seconds
 
-# What `service_type` may be, in the order the agents name them.
+# The allowed values of `service_type`, in the order the agents name them.
 SERVICE_TYPES = ("PRD", "PPRD", "REC", "INT", "DEV", "TST", "TMP", "DRP", "FOR", "PRA")
 
-ENVIRONMENTS = (*SERVICE_TYPES, "PRJ", "STG", "UAT")  # what `env` may be: the later agents know three more
+ENVIRONMENTS = (*SERVICE_TYPES, "PRJ", "STG", "UAT")  # allowed values of `env`; later agents add three
 
 
 # The default time that a resource may take to be up after the start has finished.
@@ -47,13 +47,13 @@ def seconds_or_zero(text: str) -> float:
 
 def move_count(text: str) -> int:
     """Parse the maximum number of moves of a service, 0 to 100."""
-    value = integer(text)
-    if not 0 <= value <= 100:
+    number = integer(text)
+    if not 0 <= number <= 100:
         raise ValueError(f"'{text}' is not a number from 0 to 100")
-    return value
+    return number
 
 
-MONITOR_ACTIONS = ("freezestop", "switch", "reboot", "crash", "none")  # what `monitor_action` may be
+MONITOR_ACTIONS = ("freezestop", "switch", "reboot", "crash", "none")  # allowed values of `monitor_action`
 
 
 def data_directory(text: str) -> str:
@@ -85,9 +85,9 @@ def daemon_arguments(text: str) -> tuple[str, ...]:
     for argument in arguments:
         # a short option's value may stand in the same word: -g/srv
         name = argument.partition("=")[0] if argument.startswith("--") else argument[:2]
-        owner = _RESERVED_OPTIONS.get(name)
-        if owner is not None:
-            raise ValueError(f"option {argument} is set by {owner}")
+        reserved_for = _RESERVED_OPTIONS.get(name)
+        if reserved_for is not None:
+            raise ValueError(f"option {argument} is set by {reserved_for}")
     return arguments
 
 
@@ -210,23 +210,23 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
 _TRIGGER_ACTIONS = ("start", "stop", "syncnodes", "syncdrp", "syncresync")
 _NAMES_IN_1_8 = {"syncnodes": "sync_nodes", "syncdrp": "sync_drp", "syncresync": "sync_resync"}
 
-TRIGGERS: tuple[Keyword, ...] = tuple(
+TRIGGER_KEYWORDS: tuple[Keyword, ...] = tuple(
     _command(
-        f"{moment}_{action}",
-        f"Command run {when} this action on the resource; its exit code is ignored."
+        f"{phase}_{action}",
+        f"Command run {when_text} this action on the resource; its exit code is ignored."
         if action != "syncresync"
         else "Not used here.",
-        aliases=(f"{moment}_{_NAMES_IN_1_8[action]}",) if action in _NAMES_IN_1_8 else (),
+        aliases=(f"{phase}_{_NAMES_IN_1_8[action]}",) if action in _NAMES_IN_1_8 else (),
     )
-    for moment, when in (("pre", "before"), ("post", "after"))
+    for phase, when_text in (("pre", "before"), ("post", "after"))
     for action in _TRIGGER_ACTIONS
 ) + tuple(
     _command(
-        f"blocking_{moment}_{action}",
-        f"Command run {when} this action, after {moment}_ACTION; if it fails, the action fails.",
+        f"blocking_{phase}_{action}",
+        f"Command run {when_text} this action, after {phase}_ACTION; if it fails, the action fails.",
         since="1.8",
     )
-    for moment, when in (("pre", "before"), ("post", "after"))
+    for phase, when_text in (("pre", "before"), ("post", "after"))
     for action in ("start", "stop")
 )
 
@@ -258,7 +258,7 @@ RESOURCE_KEYWORDS: tuple[Keyword, ...] = (
     ),
     scoped("tags", "Words for the option --tags.", words, default=(), kind=Kind.WORDS),
     scoped("subset", "Name of its subset within the family.", default="", kind=Kind.WORD),
-    *TRIGGERS,
+    *TRIGGER_KEYWORDS,
 )
 
 # Keywords of every resource section whose resource is on disks; [DEFAULT] gives them to all.
@@ -332,7 +332,7 @@ KEYS = Keywords(all_names().union(*((keyword.name, *keyword.aliases) for keyword
 BY_NAME = {keyword.name: keyword for keyword in (*DEFAULT_KEYWORDS, *RESOURCE_KEYWORDS)}
 
 
-def setting(config: ResolvedConfig, section: str, name: str) -> Any:
+def read_setting(config: ResolvedConfig, section: str, name: str) -> Any:
     """Return the value or default of a keyword that all sections share; raises ConfigurationError."""
     keyword = BY_NAME[name]
     entry = config.entry(section, keyword)

@@ -28,7 +28,7 @@ INTERVAL_MIN = 121.0
 MAX_DELAY_MIN = 1500.0
 PERIOD = ("03:59", "05:59")
 
-_HOUR = re.compile(r"([01]?\d|2[0-3]):([0-5]\d)\Z")
+_HH_MM = re.compile(r"([01]?\d|2[0-3]):([0-5]\d)\Z")
 _WINDOW = re.compile(r"(?P<hours>[^@]*)(?:@(?P<interval>.+))?\Z")
 
 Period = tuple[str, str]  # begin and end as written, `HH:MM`; an end before the begin is on the next day
@@ -47,16 +47,16 @@ Schedule = tuple[Window, ...]  # a copy may be sent if any window allows it
 
 def held_back(schedule: Schedule, now_s: float, last_s: Optional[float]) -> str:
     """Return why a sync is not due, "" if it is; `last_s` is when all nodes last received a copy."""
-    local = time.localtime(now_s)
-    open_now = [window for window in schedule if _in_periods(window.periods, local)]
+    local_time = time.localtime(now_s)
+    open_now = [window for window in schedule if _in_periods(window.periods, local_time)]
     if not open_now:
         periods = [period for window in schedule for period in window.periods]
         return f"skip sync: not in allowed period ({_format_periods(periods)})"
-    today = [window for window in open_now if not window.days or local.tm_wday in window.days]
-    if not today:
-        days = sorted({day for window in open_now for day in window.days})
-        return f"skip sync: not in allowed days ({[DAY_NAMES[day] for day in days]})"
-    interval_min = min(window.interval_min for window in today)
+    todays_windows = [window for window in open_now if not window.days or local_time.tm_wday in window.days]
+    if not todays_windows:
+        allowed_days = sorted({day for window in open_now for day in window.days})
+        return f"skip sync: not in allowed days ({[DAY_NAMES[day] for day in allowed_days]})"
+    interval_min = min(window.interval_min for window in todays_windows)
     if last_s is not None and 0 <= now_s - last_s < interval_min * 60:
         return f"{TOO_SOON} ({interval_min:g})"
     return ""
@@ -74,15 +74,15 @@ def stamp_text(at_s: float) -> str:
 
 def stamp_time(text: str) -> Optional[float]:
     """Read a stamp, to the second; None if it is malformed. Without a zone it is in local time."""
-    moment, _, rest = text.partition(".")
-    zone = "".join(rest.split()[1:])
+    time_text, _, fraction_and_zone = text.partition(".")
+    utc_offset = "".join(fraction_and_zone.split()[1:])
     try:
-        parsed = time.strptime(moment.strip() + zone, STAMP_FORMAT + "%z" * bool(zone))
-        if not zone:
-            return time.mktime(parsed)
+        parsed_time = time.strptime(time_text.strip() + utc_offset, STAMP_FORMAT + "%z" * bool(utc_offset))
+        if not utc_offset:
+            return time.mktime(parsed_time)
         from calendar import timegm  # already imported by strptime
 
-        return timegm(parsed) - parsed.tm_gmtoff
+        return timegm(parsed_time) - parsed_time.tm_gmtoff
     except (ValueError, OverflowError):
         return None
 
@@ -100,41 +100,41 @@ def last_sent_name(svcname: str, rid: str) -> str:
 
 
 def minutes(text: str) -> float:
-    value = parse_number(text, "minutes")
-    if not 0 < value < 1e9:
+    minute_count = parse_number(text, "minutes")
+    if not 0 < minute_count < 1e9:
         raise ValueError(f"'{text}' is not a positive number of minutes")
-    return value
+    return minute_count
 
 
 def periods(text: str) -> tuple[Period, ...]:
     """Convert `sync_period`: a JSON list `["03:59", "05:59"]`, a list of such lists, or 03:59-05:59."""
-    reason = f'malformed parameter value \'{text}\' (write ["03:59", "05:59"], or a list of such lists)'
+    error_text = f'malformed parameter value \'{text}\' (write ["03:59", "05:59"], or a list of such lists)'
     if text.startswith("["):
-        value = _json_list(text, reason)
-        pairs = value if all(isinstance(item, list) for item in value) else [value]
+        json_value = _json_list(text, error_text)
+        hour_pairs = json_value if all(isinstance(pair, list) for pair in json_value) else [json_value]
     else:
-        pairs = [part.replace("-", " ").split() for part in text.split(",")]
-    if not all(len(item) == 2 and all(_is_hour(hour) for hour in item) for item in pairs):
-        raise ValueError(reason)
-    return tuple((begin, end) for begin, end in pairs)
+        hour_pairs = [period_text.replace("-", " ").split() for period_text in text.split(",")]
+    if not all(len(pair) == 2 and all(_is_hour(hour) for hour in pair) for pair in hour_pairs):
+        raise ValueError(error_text)
+    return tuple((begin, end) for begin, end in hour_pairs)
 
 
 def days(text: str) -> tuple[int, ...]:
     """Convert `sync_days`: a JSON list of names of days, or names separated by commas."""
-    reason = f'malformed parameter value \'{text}\' (write ["monday", "friday"])'
+    error_text = f'malformed parameter value \'{text}\' (write ["monday", "friday"])'
     try:
-        names = _json_list(text, reason) if text.startswith("[") else text.replace(",", " ").split()
-        return tuple(_day_index(name) for name in names)
+        day_names = _json_list(text, error_text) if text.startswith("[") else text.replace(",", " ").split()
+        return tuple(_day_index(name) for name in day_names)
     except (ValueError, AttributeError):
-        raise ValueError(reason) from None
+        raise ValueError(error_text) from None
 
 
 def schedule(text: str) -> Schedule:
     """Convert the later agents' `schedule`: `04:00-06:00@121 mon-fri`, or a JSON list of such texts."""
-    items = _json_list(text, f"'{text}' is no JSON list") if text.strip().startswith("[") else [text]
-    if not items or not all(isinstance(item, str) and item.strip() for item in items):
+    window_texts = _json_list(text, f"'{text}' is no JSON list") if text.strip().startswith("[") else [text]
+    if not window_texts or not all(isinstance(entry, str) and entry.strip() for entry in window_texts):
         raise ValueError("a schedule is HH:MM-HH:MM@MINUTES DAYS, or a JSON list of such texts")
-    return tuple(window for item in items for window in _parse_windows(item))
+    return tuple(window for entry in window_texts for window in _parse_windows(entry))
 
 
 _minutes = partial(Keyword, convert=minutes, kind=Kind.NUMBER)
@@ -168,64 +168,64 @@ KEYWORDS: tuple[Keyword, ...] = (
 
 
 def _parse_windows(text: str) -> list[Window]:
-    hours, _, rest = text.strip().partition(" ")
-    if len(rest.split()) > 1:
+    hours_text, _, days_text = text.strip().partition(" ")
+    if len(days_text.split()) > 1:
         raise ValueError(f"'{text}': weeks and months are not available, hours@minutes and days are")
-    allowed = _day_ranges(rest) if rest.strip() not in ("", "*") else ()
-    return [_parse_window(part)._replace(days=allowed) for part in hours.split(",")]
+    allowed_days = _day_ranges(days_text) if days_text.strip() not in ("", "*") else ()
+    return [_parse_window(window_text)._replace(days=allowed_days) for window_text in hours_text.split(",")]
 
 
 def _parse_window(text: str) -> Window:
     """Read `04:00-06:00@121`, `*@60`, `@60` or `04:00-06:00`."""
-    match = _WINDOW.match(text)
-    assert match is not None, "the pattern takes any text"
+    window_match = _WINDOW.match(text)
+    assert window_match is not None, "the pattern takes any text"
     interval_min = INTERVAL_MIN
-    if match["interval"] is not None:
+    if window_match["interval"] is not None:
         try:
-            interval_min = float(match["interval"])
+            interval_min = float(window_match["interval"])
         except ValueError:
             interval_min = 0.0
         if not 0 < interval_min < 1e9:
-            raise ValueError(f"'{match['interval']}' is not a positive number of minutes")
-    if match["hours"] in ("", "*"):
+            raise ValueError(f"'{window_match['interval']}' is not a positive number of minutes")
+    if window_match["hours"] in ("", "*"):
         return Window(interval_min=interval_min)
-    begin, dash, end = match["hours"].partition("-")
+    begin, dash, end = window_match["hours"].partition("-")
     if not dash or not _is_hour(begin) or not _is_hour(end):
-        raise ValueError(f"'{match['hours']}' is no range of hours (04:00-06:00)")
+        raise ValueError(f"'{window_match['hours']}' is no range of hours (04:00-06:00)")
     return Window(((begin, end),), (), interval_min)
 
 
 def _day_ranges(text: str) -> tuple[int, ...]:
     """Read `mon-fri,sunday`; a range may go over the end of the week."""
-    indexes: list[int] = []
-    for part in text.split(","):
-        first, dash, last = part.partition("-")
-        begin = _day_index(first)
-        length = (_day_index(last) - begin) % 7 if dash else 0
-        indexes += [(begin + step) % 7 for step in range(length + 1)]
-    return tuple(sorted(set(indexes)))
+    day_indexes: list[int] = []
+    for day_range in text.split(","):
+        first_day, dash, last_day = day_range.partition("-")
+        begin = _day_index(first_day)
+        span_days = (_day_index(last_day) - begin) % 7 if dash else 0
+        day_indexes += [(begin + day_offset) % 7 for day_offset in range(span_days + 1)]
+    return tuple(sorted(set(day_indexes)))
 
 
 def _day_index(name: str) -> int:
-    word = name.strip().lower()
-    for number, day in enumerate(DAY_NAMES):
-        if word in (day, day[:3]):
-            return number
+    day_prefix = name.strip().lower()
+    for day_index, day in enumerate(DAY_NAMES):
+        if day_prefix in (day, day[:3]):
+            return day_index
     raise ValueError(f"'{name}' is no day of the week")
 
 
-def _json_list(text: str, reason: str) -> list[Any]:
+def _json_list(text: str, error_text: str) -> list[Any]:
     try:
-        value = json.loads(text)
+        json_value = json.loads(text)
     except (ValueError, RecursionError):
-        raise ValueError(reason) from None
-    if not isinstance(value, list) or not value:
-        raise ValueError(reason)
-    return value
+        raise ValueError(error_text) from None
+    if not isinstance(json_value, list) or not json_value:
+        raise ValueError(error_text)
+    return json_value
 
 
 def _is_hour(value: object) -> bool:
-    return isinstance(value, str) and _HOUR.match(value) is not None
+    return isinstance(value, str) and _HH_MM.match(value) is not None
 
 
 def _minutes_of(hour: str) -> int:
@@ -233,8 +233,8 @@ def _minutes_of(hour: str) -> int:
     return int(hours) * 60 + int(minutes)
 
 
-def _in_periods(spans: Sequence[Period], local: time.struct_time) -> bool:
-    minute = local.tm_hour * 60 + local.tm_min
+def _in_periods(spans: Sequence[Period], local_time: time.struct_time) -> bool:
+    minute = local_time.tm_hour * 60 + local_time.tm_min
     return not spans or any(_in_period(_minutes_of(begin), _minutes_of(end), minute) for begin, end in spans)
 
 
@@ -243,6 +243,6 @@ def _in_period(begin: int, end: int, minute: int) -> bool:
     return begin <= minute <= end if begin <= end else minute >= begin or minute <= end
 
 
-def _format_periods(ranges: Sequence[Period]) -> list[Any]:
-    lists = [list(period) for period in ranges]
-    return lists[0] if len(lists) == 1 else lists
+def _format_periods(hour_ranges: Sequence[Period]) -> list[Any]:
+    period_lists = [list(period) for period in hour_ranges]
+    return period_lists[0] if len(period_lists) == 1 else period_lists

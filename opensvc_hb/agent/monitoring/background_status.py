@@ -24,31 +24,31 @@ from opensvc_hb.node.ownership import comparable_names
 
 
 def background_status(loader: Loader, svcname: str) -> dict[str, Any]:
-    """Return the status document of a service, with `busy` and `lacks`; raises HbError."""
+    """Return the status document of a service, with `is_locked` and `lacks`; raises HbError."""
     started_at = time.time()  # taken before the file is read, so a later edit outdates the document
     root = loader.root
     service = (loader.running if is_started(root, svcname) else loader.service)(svcname)
-    busy = is_busy(root, svcname)
-    if not busy and is_started(root, svcname):
+    is_locked = is_busy(root, svcname)
+    if not is_locked and is_started(root, svcname):
         protect(service)
-    status = evaluate(loader, service, run_probes=run_in_threads)
-    busy = busy or is_busy(root, svcname)
-    document = {**status_document(status, started_at), "in_hand": busy, **daemon_fields(service)}
-    if not busy and status.totals.avail not in (Status.UP, Status.WARN):
-        document["lacks"] = _missing_prerequisite(loader, service)
-    elif not busy and is_started(root, svcname):
+    svc_status = evaluate(loader, service, run_probes=run_in_threads)
+    is_locked = is_locked or is_busy(root, svcname)
+    status_doc = {**status_document(svc_status, started_at), "in_hand": is_locked, **daemon_fields(service)}
+    if not is_locked and svc_status.totals.avail not in (Status.UP, Status.WARN):
+        status_doc["lacks"] = _missing_prerequisite(loader, service)
+    elif not is_locked and is_started(root, svcname):
         _reannounce(loader, service)
     if service.checks:
-        target = loader.ask_daemon({"request": "instance", "service": svcname}).get("wish") or {}
-        document["checks"] = [] if target.get("word") == "off" else run_checks(service)
-    return document
+        target_record = loader.ask_daemon({"request": "instance", "service": svcname}).get("wish") or {}
+        status_doc["checks"] = [] if target_record.get("word") == "off" else run_checks(service)
+    return status_doc
 
 
 def daemon_fields(service: Service) -> dict[str, Any]:
     """Return what a status document tells the daemon of the service's holdings, if the managers answer."""
     with contextlib.suppress(*DRIVER_ERRORS):  # a driver's error; the status reports a silent manager
-        restarted = [member.rid for member in restarted_members(service)]
-        return {"holds": comparable_names(all_holds_of(service)), "restarted": restarted}
+        restarted_rids = [member.rid for member in restarted_members(service)]
+        return {"holds": comparable_names(all_holds_of(service)), "restarted": restarted_rids}
     return {}
 
 
@@ -66,10 +66,10 @@ def _missing_prerequisite(loader: Loader, service: Service) -> str:
         if member.disable or member.optional or member.group in ("hb", "sync"):
             continue
         try:
-            missing = member.resource.lacks()
+            missing_text = member.resource.lacks()
         except DRIVER_ERRORS as error:  # a driver may raise anything
             loader.log(service.name).trace(f"{member.rid}: {type(error).__name__}: {error}")
             continue
-        if missing:
-            return f"{member.rid}: {missing}"
+        if missing_text:
+            return f"{member.rid}: {missing_text}"
     return ""

@@ -18,18 +18,18 @@ from opensvc_hb.errors import HbError
 from opensvc_hb.node.paths import Root
 
 
-def is_fresh(root: Root, svcname: str, document: Mapping[str, Any], age_s: float, max_age_s: float) -> bool:
+def is_fresh(root: Root, svcname: str, status_doc: Mapping[str, Any], age_s: float, max_age_s: float) -> bool:
     """Tell whether a cached status is known, and newer than the service's file and the last action."""
-    if age_s > max_age_s or document.get("unknown"):
+    if age_s > max_age_s or status_doc.get("unknown"):
         return False
-    cached_at = float(document.get("mtime", 0.0))
+    cached_at = float(status_doc.get("mtime", 0.0))
     try:
         if service_file(root, svcname).stat().st_mtime > cached_at:
             return False
     except (HbError, OSError):
         return False
-    if document.get("in_hand") or _lock_used_at(root, svcname) > cached_at:
-        return _is_still_valid(root, svcname, document)
+    if status_doc.get("in_hand") or _lock_used_at(root, svcname) > cached_at:
+        return _is_still_valid(root, svcname, status_doc)
     return True
 
 
@@ -40,7 +40,7 @@ def _lock_used_at(root: Root, svcname: str) -> float:
         return 0.0
 
 
-def _is_still_valid(root: Root, svcname: str, document: Mapping[str, Any]) -> bool:
+def _is_still_valid(root: Root, svcname: str, status_doc: Mapping[str, Any]) -> bool:
     """Tell whether a cached status is still valid although the service's lock was used since.
 
     The imports are local, because svcmon must start fast and rarely gets here.
@@ -48,28 +48,28 @@ def _is_still_valid(root: Root, svcname: str, document: Mapping[str, Any]) -> bo
     from opensvc_hb.agent.monitoring.resource_monitor import is_busy
     from opensvc_hb.agent.support.lock import last_use_was_sync
 
-    return is_busy(root, svcname) or (not document.get("in_hand") and last_use_was_sync(root, svcname))
+    return is_busy(root, svcname) or (not status_doc.get("in_hand") and last_use_was_sync(root, svcname))
 
 
 def refresh_cached(
-    root: Root, svcname: str, document: Mapping[str, Any], instance: Mapping[str, Any]
+    root: Root, svcname: str, status_doc: Mapping[str, Any], instance_info: Mapping[str, Any]
 ) -> dict[str, Any]:
-    """Update a cached status with the current freeze flag, and the hb status from `instance`."""
-    heartbeats: dict[str, tuple[Status, tuple[str, ...]]] = {}
-    finder = DriverFinder(None)
-    for rid in heartbeat_rids(document):
-        kind = str(document["resources"][rid].get("type", "hb.openha")).partition(".")[2]
-        driver = finder.choose("hb", kind)
+    """Update a cached status with the current freeze flag, and the hb status from `instance_info`."""
+    hb_statuses: dict[str, tuple[Status, tuple[str, ...]]] = {}
+    driver_finder = DriverFinder(None)
+    for rid in heartbeat_rids(status_doc):
+        hb_type = str(status_doc["resources"][rid].get("type", "hb.openha")).partition(".")[2]
+        driver = driver_finder.choose("hb", hb_type)
         if isinstance(driver, NoDriver):
             continue  # a site's driver may need more context than we have: keep its cached status
-        resource = driver(rid, {}, _context(svcname, instance))
-        heartbeats[rid] = (resource.status(), tuple(resource.messages))
-    current = with_live_heartbeat(document, heartbeats)
-    current["frozen"] = is_frozen(root, svcname)
-    return current
+        resource = driver(rid, {}, _resource_context(svcname, instance_info))
+        hb_statuses[rid] = (resource.status(), tuple(resource.messages))
+    live_doc = with_live_heartbeat(status_doc, hb_statuses)
+    live_doc["frozen"] = is_frozen(root, svcname)
+    return live_doc
 
 
-def _context(svcname: str, instance: Mapping[str, Any]) -> ResourceContext:
+def _resource_context(svcname: str, instance_info: Mapping[str, Any]) -> ResourceContext:
     """Return a minimal context in which an hb driver gets the daemon's answer that is already known."""
 
     def run(*_arguments: Any, **_keywords: Any) -> CommandResult:
@@ -91,5 +91,5 @@ def _context(svcname: str, instance: Mapping[str, Any]) -> ResourceContext:
         info=ignore,
         warning=ignore,
         error=ignore,
-        ask_daemon=lambda _request: instance,
+        ask_daemon=lambda _request: instance_info,
     )

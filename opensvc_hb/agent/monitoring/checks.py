@@ -14,19 +14,19 @@ NOT_FOUND = 127  # a shell's exit status for a missing program
 def run_checks(service: Service) -> list[tuple[str, str, str]]:
     """Run all checks at once; return for each its ID, the value of a `ProbeStatus`, and its output."""
     limit_s = 2 * max((check.timeout_s for check in service.checks), default=0.0) + 5.0
-    answers = run_in_threads([partial(_call, check) for check in service.checks], limit_s)
-    results = (("unknown", answer.problem) if answer.problem else answer.value for answer in answers)
+    task_results = run_in_threads([partial(_run_check, check) for check in service.checks], limit_s)
+    results = (("unknown", task.problem) if task.problem else task.value for task in task_results)
     return [(check.rid, status, detail) for check, (status, detail) in zip(service.checks, results)]
 
 
-def _call(check: Check, is_repeated: bool = False) -> tuple[str, str]:
+def _run_check(check: Check, is_repeated: bool = False) -> tuple[str, str]:
     """Call a check; a failure counts only if a second call fails too. Raises if the program is missing."""
     try:
         result = run(check.argv, check.timeout_s)
     except TimedOutError:
-        status, detail = "down", f"no answer within {check.timeout_s:g} s"
+        check_status, detail = "down", f"no answer within {check.timeout_s:g} s"
     else:
-        status = {0: "up", NOT_FOUND: "unknown"}.get(result.status, "down")
+        check_status = {0: "up", NOT_FOUND: "unknown"}.get(result.status, "down")
         output = (result.stderr.strip() or result.stdout.strip()).rpartition("\n")[2][:100]
         detail = f"exit {result.status}{output and f': {output}'}"
-    return _call(check, True) if status == "down" and not is_repeated else (status, detail)
+    return _run_check(check, True) if check_status == "down" and not is_repeated else (check_status, detail)

@@ -20,7 +20,7 @@ from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus
 from opensvc_hb.agent.status.evaluate import evaluate
 from opensvc_hb.agent.support.daemon_link import ask_daemon
-from opensvc_hb.agent.support.frozen import REFUSAL, is_frozen
+from opensvc_hb.agent.support.frozen import REFUSAL_TEXT, is_frozen
 from opensvc_hb.agent.support.lock import PREEMPTIBLE
 from opensvc_hb.agent.support.log import ServiceLog
 from opensvc_hb.core.model.config import NO_MONITORING, MonitorAction, Monitored, Monitoring
@@ -51,10 +51,10 @@ def monitoring_of(service: Optional[Service], query_managers: bool = False) -> M
     defaults = service.defaults
     return Monitoring(
         resources=(
-            *(Monitored(m.rid, m.restart_count_max) for m in monitored_members(service)),
+            *(Monitored(member.rid, member.restart_count_max) for member in monitored_members(service)),
             *(
-                Monitored(m.rid, m.restart_count_max or CONTAINER_RESTARTS, moves=False)
-                for m in (restarted_members(service) if query_managers else ())
+                Monitored(member.rid, member.restart_count_max or CONTAINER_RESTARTS, moves=False)
+                for member in (restarted_members(service) if query_managers else ())
             ),
         ),
         action=MonitorAction(defaults["monitor_action"]),
@@ -66,9 +66,9 @@ def monitoring_of(service: Optional[Service], query_managers: bool = False) -> M
 
 
 def monitored_members(service: Service) -> tuple[ServiceResource, ...]:
-    order = order_for(START_ORDER, {member.group for member in service.members})
-    monitored = [m for m in service.members if m.monitor and not m.disable and m.group in order]
-    in_order = sorted(monitored, key=lambda member: order.index(member.group))
+    start_order = order_for(START_ORDER, {member.group for member in service.members})
+    to_monitor = [m for m in service.members if m.monitor and not m.disable and m.group in start_order]
+    in_order = sorted(to_monitor, key=lambda member: start_order.index(member.group))
     return tuple(member for member in in_order if member.group != "hb")
 
 
@@ -102,22 +102,22 @@ def restart_resource(
     if member.group == "ip":  # a start cannot bring a link back: wait, the switch may be rebooting
         _wait_until(lambda: not member.resource.lacks(), member.ready_limit_s, sleep)
 
-    def act(verb: str) -> int:
+    def run_verb(verb: str) -> int:
         return run_action(loader, service, verb, options, may_begin=may_begin)
 
     def is_up() -> bool:
         member.resource.messages.clear()
         return member.resource.status() is Status.UP
 
-    status = restart_until_up(rid, act, is_up, member.ready_limit_s, log, sleep)
-    if status == 0:
+    exit_code = restart_until_up(rid, run_verb, is_up, member.ready_limit_s, log, sleep)
+    if exit_code == 0:
         log.info(f"monitored resource {rid} restarted. abording TOC.")
-    return status
+    return exit_code
 
 
 def restart_until_up(
     rid: str,
-    act: Callable[[str], int],
+    run_verb: Callable[[str], int],
     is_up: Callable[[], bool],
     limit_s: float,
     log: ServiceLog,
@@ -127,18 +127,18 @@ def restart_until_up(
     # A program may run although its check says down. Other resources cannot exist twice, and the stop of a
     # file system would kill the applications on it.
     for verb in ("stop", "start") if rid.startswith(("app", "container")) else ("start",):
-        status = act(verb)
-        if status != 0:
-            return status
+        exit_code = run_verb(verb)
+        if exit_code != 0:
+            return exit_code
     if not _wait_until(is_up, limit_s, sleep):
         log.error(f"resource {rid} was started and is not up")
         return 1
     return 0
 
 
-def _wait_until(condition: Callable[[], bool], limit_s: float, sleep: Callable[[float], None]) -> bool:
+def _wait_until(is_done: Callable[[], bool], limit_s: float, sleep: Callable[[float], None]) -> bool:
     waited_s = 0.0
-    while not condition():
+    while not is_done():
         if waited_s >= limit_s:
             return False
         sleep(READY_POLL_S)
@@ -157,9 +157,9 @@ def run_prepare(argv: Sequence[str], log: ServiceLog, svcname: str, run: Callabl
     except ActionError as error:
         log.error(str(error))
         return 1
-    for text, write in ((result.stdout, log.info), (result.stderr, log.warning)):
-        if text.strip():
-            write(f"output:\n{text}")
+    for output, log_line in ((result.stdout, log.info), (result.stderr, log.warning)):
+        if output.strip():
+            log_line(f"output:\n{output}")
     if result.status != 0:
         log.error(f"pre_monitor_action failed with status {result.status}")
     return result.status
@@ -171,16 +171,16 @@ def is_busy(root: Root, svcname: str) -> bool:
 
 
 def _is_locked(path: str) -> bool:
-    descriptor = open_existing(path)
-    if descriptor is None:
+    lock_fd = open_existing(path)
+    if lock_fd is None:
         return False
     try:
-        if try_lock(descriptor, fcntl.LOCK_SH) or not is_held_by_ours(descriptor):
+        if try_lock(lock_fd, fcntl.LOCK_SH) or not is_held_by_ours(lock_fd):
             return False
-        fields = os.pread(descriptor, 64, 0).decode("ascii", "replace").split()
+        fields = os.pread(lock_fd, 64, 0).decode("ascii", "replace").split()
         return len(fields) < 2 or fields[1] not in PREEMPTIBLE
     finally:
-        os.close(descriptor)
+        os.close(lock_fd)
 
 
 class ResourceMonitorCommand:
@@ -195,36 +195,36 @@ class ResourceMonitorCommand:
         service = self._loader.service(svcname, cluster=True)
         log = self._loader.log(svcname)
         if is_frozen(self._loader.root, svcname):
-            log.info(REFUSAL)
+            log.info(REFUSAL_TEXT)
             return 1
-        status = evaluate(self._loader, service)
+        svc_status = evaluate(self._loader, service)
         has_heartbeat = any(not member.disable for member in service.of_group("hb"))
-        if not has_heartbeat or status.totals.groups["hb"] is not Status.UP:
+        if not has_heartbeat or svc_status.totals.groups["hb"] is not Status.UP:
             return 0
-        by_rid = {resource.rid: resource for resource in status.resources}
+        by_rid = {resource.rid: resource for resource in svc_status.resources}
         probes = ((member, by_rid[member.rid]) for member in monitored_members(service))
         down = next(((m, probe) for m, probe in probes if _status_of(probe) is ProbeStatus.DOWN), None)
         if down is None:
             return 0
-        member, probed = down
-        for number in range(1, member.restart_count_max + 1):
-            if number > 1 and not dry_run:
+        member, probed_status = down
+        for attempt_number in range(1, member.restart_count_max + 1):
+            if attempt_number > 1 and not dry_run:
                 self._sleep(RESTART_PAUSE_S)
-            attempt = f"{number}/{member.restart_count_max}"
+            attempt_text = f"{attempt_number}/{member.restart_count_max}"
             if dry_run:
-                log.info(f"restart resource {member.rid}. try number {attempt}")
+                log.info(f"restart resource {member.rid}. try number {attempt_text}")
                 continue
-            if restart_resource(self._loader, service, member.rid, attempt, self._sleep) == 0:
+            if restart_resource(self._loader, service, member.rid, attempt_text, self._sleep) == 0:
                 return 0
         action = MonitorAction(service.defaults["monitor_action"])
         if action is MonitorAction.NONE:
             log.info("Would TOC but no (or unknown) resource monitor action set.")
             return 0
-        detail = f" ({', '.join(probed.messages)})" if probed.messages else ""
-        log.info(f"monitored resource {member.rid} is in state {probed.status.text}{detail}")
+        message_text = f" ({', '.join(probed_status.messages)})" if probed_status.messages else ""
+        log.info(f"monitored resource {member.rid} is in state {probed_status.status.text}{message_text}")
         log.info(f"start monitor action '{action.value}'")
         if not dry_run:
-            self._report_to_daemon(service, status)
+            self._report_to_daemon(service, svc_status)
         return 0
 
     def _report_to_daemon(self, service: Service, status: ServiceStatus) -> None:
@@ -235,8 +235,8 @@ class ResourceMonitorCommand:
         ]
         request: dict[str, object] = {"request": "monitor", "service": service.name}
         request.update(avail=Avail.UNKNOWN.value, resources=reports)
-        send = self._loader.send
-        reply = ask_daemon(self._loader.root, request) if send is None else send(request)
+        send_request = self._loader.send
+        reply = ask_daemon(self._loader.root, request) if send_request is None else send_request(request)
         if not reply.get("ok"):
             raise ReportFailedError(str(reply.get("error", "it does not answer")))
 

@@ -14,7 +14,7 @@ from opensvc_hb.agent import drivers
 from opensvc_hb.agent.config import foreign_keywords, sections
 from opensvc_hb.agent.config.keywords import Keyword, boolean, kind_of, known_nodes, scoped
 from opensvc_hb.agent.config.merged_sections import find_merged_resources
-from opensvc_hb.agent.config.resolve import ENV, SCOPE_GROUPS, ResolvedConfig, scopes_of
+from opensvc_hb.agent.config.resolve import ENV_SECTION, SCOPE_GROUPS, ResolvedConfig, scopes_of
 from opensvc_hb.agent.config.sections import INTERNAL_SYNCS, RESERVATION_KEYWORDS, subset_name
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, DriverFinder, NoDriver, fault_text
 from opensvc_hb.agent.resource import Resource, ResourceContext
@@ -31,7 +31,7 @@ LONG_VALUE = 120  # the longest value that an error message quotes in full
 
 NODE_LISTS = ("nodes", "drpnodes", "drpnode", "encapnodes")  # keywords that list a service's nodes
 
-_TRIGGER_NAMES = tuple(trigger.name for trigger in sections.TRIGGERS)
+_TRIGGER_NAMES = tuple(trigger.name for trigger in sections.TRIGGER_KEYWORDS)
 _SCRIPT_TYPES = ("simple", "forking")
 _MOUNT_OPTIONS = scoped("mnt_opt", "")
 _SUBVOLUME = re.compile(r"\bsubvol(id)?=")
@@ -60,7 +60,7 @@ class ServiceBuilder:
         name: str,
         file: Configuration,
         node: str,
-        finder: DriverFinder,
+        driver_finder: DriverFinder,
         context: ContextFactory,
         is_conf: bool = False,  # a `.conf` file, in which `service_type` may be left out
         environment: str = "TST",  # the service type of a `.conf` file without `env`
@@ -69,7 +69,7 @@ class ServiceBuilder:
         self.name = name
         self.file = file
         self.node = node
-        self.finder = finder
+        self.finder = driver_finder
         self.make_context = context
         self.is_conf = is_conf
         self.environment = environment
@@ -93,26 +93,26 @@ class ServiceBuilder:
 
     def assemble(self) -> Service:
         """Build as much of the service as possible, for validation only; problems go to `errors`."""
-        defaults = self._read_section(DEFAULT, declared_keywords.DEFAULT_SECTION)
-        service_type = self._service_type(defaults)
+        default_values = self._read_section(DEFAULT, declared_keywords.DEFAULT_SECTION)
+        service_type = self._service_type(default_values)
         members: list[ServiceResource] = []
         parallel: set[str] = set()
-        fences: list[tuple[str, ...]] = []
-        checks = {name: self._check(name) for name in self.file.sections if name.startswith("check#")}
+        fence_commands: list[tuple[str, ...]] = []
+        checks = {name: self._build_check(name) for name in self.file.sections if name.startswith("check#")}
         for section in self.file.sections:
-            if section in (DEFAULT, ENV, *INTERNAL_SYNCS) or section in checks:
+            if section in (DEFAULT, ENV_SECTION, *INTERNAL_SYNCS) or section in checks:
                 continue
             if subset_name(section):
                 if self._read_section(section, declared_keywords.SUBSET_SECTION).get("parallel"):
                     parallel.add(subset_name(section))
                 continue
             if section.partition("#")[0] == sections.STONITH:
-                fences.extend(filter(None, [self._fence_command(section)]))
+                fence_commands.extend(filter(None, [self._fence_command(section)]))
                 continue
-            member = self._member(section)
+            member = self._build_member(section)
             if member is not None:
                 members.append(member)
-                members.extend(self._reservation(member))
+                members.extend(self._reservation_for(member))
         if not self.errors:
             members.extend(self._internal_syncs())
         self._check_default_keys()
@@ -129,23 +129,23 @@ class ServiceBuilder:
             service_type=service_type,
             members=tuple(members),
             parallel_sets=frozenset(m.set_name for m in members if not parallel.isdisjoint(subset_names(m))),
-            defaults=defaults,
+            defaults=default_values,
             notices=tuple(self.notices),
-            fences=tuple(fences),
+            fences=tuple(fence_commands),
             checks=tuple(filter(None, checks.values())),
         )
 
-    def _service_type(self, defaults: Mapping[str, Any]) -> str:
-        value = defaults.get("service_type") or defaults.get("env")
-        if value is not None:
-            return str(value)
+    def _service_type(self, default_values: Mapping[str, Any]) -> str:
+        service_type = default_values.get("service_type") or default_values.get("env")
+        if service_type is not None:
+            return str(service_type)
         if not self.is_conf and not (self.file.own(DEFAULT, "service_type") or self.file.own(DEFAULT, "env")):
             line = self.file.section_lines.get(DEFAULT, 1)
-            allowed = ", ".join(sections.SERVICE_TYPES)
-            self._error(line, f"{DEFAULT}.service_type", f"must be set, one of {allowed}")
+            allowed_text = ", ".join(sections.SERVICE_TYPES)
+            self._error(line, f"{DEFAULT}.service_type", f"must be set, one of {allowed_text}")
         return self.environment
 
-    def _member(self, section: str) -> Optional[ServiceResource]:
+    def _build_member(self, section: str) -> Optional[ServiceResource]:
         """Return the resource of a section; None if there is none, or if its driver fails."""
         try:
             member = self._member_with_driver(section)
@@ -164,32 +164,32 @@ class ServiceBuilder:
             return None
         entry = self.config.entry(section, TYPE)
         if entry is None and family == "disk" and not self.file.sections[section]:
-            problem = "says nothing, and makes no resource"
-            self.notices.append(Notice(self.file.path, line, section, problem))
+            problem_text = "says nothing, and makes no resource"
+            self.notices.append(Notice(self.file.path, line, section, problem_text))
             return None
-        type_name = self._convert(TYPE, entry) if entry else self._implied_type(section)
+        type_name = self._convert_value(TYPE, entry) if entry else self._implied_type(section)
         if type_name is None:
             return None  # the type is invalid, and already reported
-        written = self._written(section)
-        if type_name.lower() in _SCRIPT_TYPES and "unit" in written and "script" not in written:
+        written_keys = self._written(section)
+        if type_name.lower() in _SCRIPT_TYPES and "unit" in written_keys and "script" not in written_keys:
             type_name = ""  # the unit's own Type= applies
-        driver = self.finder.choose(family, type_name, written)
-        missing = foreign_keywords.missing_type_reason(family, type_name.lower())
+        driver = self.finder.choose(family, type_name, written_keys)
+        missing_reason = foreign_keywords.missing_type_reason(family, type_name.lower())
         if not isinstance(driver, NoDriver):
-            if type_name.lower() in driver.types or not missing:
+            if type_name.lower() in driver.types or not missing_reason:
                 return self._make_member(section, driver)
-            reason = missing
+            reason = missing_reason
         elif driver.is_broken:
             reason = driver.reason
         else:
-            reason = missing or foreign_keywords.missing_section_reason(family) or driver.reason
-        where = f"{section}.type" if entry else section
+            reason = missing_reason or foreign_keywords.missing_section_reason(family) or driver.reason
+        key_name = f"{section}.type" if entry else section
         if reason.startswith("type must be set"):
-            where, reason = f"{section}.type", f"type must be set in section {section}{reason[16:]}"
-        repeat = next((each for each in self.file.repeated_in.get(section, ()) if each.key == "type"), None)
+            key_name, reason = f"{section}.type", f"type must be set in section {section}{reason[16:]}"
+        repeat = next((key for key in self.file.repeated_in.get(section, ()) if key.key == "type"), None)
         if repeat is not None and repeat.differs:
             reason += f". It says type on line {repeat.first_line}, too: is a header missing between them?"
-        self._error(entry.line if entry else line, where, reason)
+        self._error(entry.line if entry else line, key_name, reason)
         return None
 
     def _written(self, section: str) -> list[str]:
@@ -203,35 +203,35 @@ class ServiceBuilder:
     def _make_member(self, section: str, driver: type[Resource]) -> Optional[ServiceResource]:
         errors_before = len(self.errors)
         keywords = declared_keywords.with_undeclared(driver, self._written(section))
-        values = self._read_section(section, keywords)
-        line, reason = find_merged_resources(self.file, section, keywords.required)
-        if reason:
-            self._error(line, section, reason)
-        if "encap" in (values.get("tags") or ()):
+        key_values = self._read_section(section, keywords)
+        line, error_text = find_merged_resources(self.file, section, keywords.required)
+        if error_text:
+            self._error(line, section, error_text)
+        if "encap" in (key_values.get("tags") or ()):
             line = self.file.section_lines.get(section, 0)
             self._error(line, f"{section}.tags", "guests (encap) are not available")
         if len(self.errors) > errors_before:
             return None
-        subset = str(values.get("subset") or "")
-        name = log_name(section, driver.type_name, subset)
+        subset_name = str(key_values.get("subset") or "")
+        name = log_name(section, driver.type_name, subset_name)
         context = self.make_context(name, self.nodes, self.drpnodes, self.default)
-        options = {name: values[name] for name in keywords.options}
+        options = {name: key_values[name] for name in keywords.options}
         resource = drivers.call_site_code(driver.__module__, lambda: driver(section, options, context))
         return ServiceResource(
             resource=resource,
-            set_name=f"{driver.type_name}:{subset}" if subset else driver.type_name,
-            subset=subset,
-            disable=self._is_disabled(values),
-            optional=bool(values.get("optional")) or self._lists_node(values.get("optional_on", ())),
-            monitor=bool(values.get("monitor")) or self._lists_node(values.get("monitor_on", ())),
-            standby=self._lists_node(values.get("always_on", ())) and not driver.replicates,
-            restart_count_max=int(values.get("restart") or 0),
-            ready_limit_s=float(values.get("ready_timeout", sections.READY_LIMIT_S)),
-            tags=tuple(values.get("tags") or ()),
-            triggers={name: values[name] for name in filter(values.get, _TRIGGER_NAMES)},
+            set_name=f"{driver.type_name}:{subset_name}" if subset_name else driver.type_name,
+            subset=subset_name,
+            disable=self._is_disabled(key_values),
+            optional=bool(key_values.get("optional")) or self._lists_node(key_values.get("optional_on", ())),
+            monitor=bool(key_values.get("monitor")) or self._lists_node(key_values.get("monitor_on", ())),
+            standby=self._lists_node(key_values.get("always_on", ())) and not driver.replicates,
+            restart_count_max=int(key_values.get("restart") or 0),
+            ready_limit_s=float(key_values.get("ready_timeout", sections.READY_LIMIT_S)),
+            tags=tuple(key_values.get("tags") or ()),
+            triggers={name: key_values[name] for name in filter(key_values.get, _TRIGGER_NAMES)},
         )
 
-    def _check(self, section: str) -> Optional[Check]:
+    def _build_check(self, section: str) -> Optional[Check]:
         """Return the check of a section; None if it is disabled here."""
         values = self._read_section(section, declared_keywords.CHECK_SECTION)
         problem = "timeout is at most 20" if values["timeout"] > 20 else sections.section_name_error(section)
@@ -242,19 +242,19 @@ class ServiceBuilder:
 
     def _fence_command(self, section: str) -> tuple[str, ...]:
         """Return the fence command of a stonith section; () if the section is invalid or disabled."""
-        kind = str(self._value(section, TYPE) or "").lower()
-        if kind == "ilo":
+        fence_type = str(self._value(section, TYPE) or "").lower()
+        if fence_type == "ilo":
             self._error(self.file.section_lines[section], f"{section}.type", foreign_keywords.ILO_REFUSAL)
             return ()
-        if not FENCE_AGENT_NAME.fullmatch(kind):
-            values = self._read_section(section, declared_keywords.STONITH_SECTION)
-            return () if self._is_disabled(values) else values["cmd"] or ()
+        if not FENCE_AGENT_NAME.fullmatch(fence_type):
+            key_values = self._read_section(section, declared_keywords.STONITH_SECTION)
+            return () if self._is_disabled(key_values) else key_values["cmd"] or ()
         keywords = declared_keywords.fence_agent_keywords(self._written(section))
-        values = self._read_section(section, keywords)
-        options = {name: str(values[name]) for name in keywords.options if values[name] is not None}
-        return () if self._is_disabled(values) else fence_agent_args(kind, options)
+        key_values = self._read_section(section, keywords)
+        options = {name: str(key_values[name]) for name in keywords.options if key_values[name] is not None}
+        return () if self._is_disabled(key_values) else fence_agent_args(fence_type, options)
 
-    def _reservation(self, member: ServiceResource) -> list[ServiceResource]:
+    def _reservation_for(self, member: ServiceResource) -> list[ServiceResource]:
         """Return the resource RIDpr that reserves a resource's disks, if `scsireserv` is set."""
         section = member.rid
         driver = type(member.resource)
@@ -269,35 +269,35 @@ class ServiceBuilder:
         context = self.make_context(rid.upper(), self.nodes, self.drpnodes, self.default)
         no_abort = self._value(section, RESERVATION_KEYWORDS[1])
         resource = reserve_driver(rid, {"protects": member.resource, "no_preempt_abort": no_abort}, context)
-        plain = member._replace(subset="", restart_count_max=0, triggers={})
-        return [plain._replace(resource=resource, set_name=resource.type_name)]
+        plain_member = member._replace(subset="", restart_count_max=0, triggers={})
+        return [plain_member._replace(resource=resource, set_name=resource.type_name)]
 
-    def _is_disabled(self, values: Mapping[str, Any]) -> bool:
+    def _is_disabled(self, key_values: Mapping[str, Any]) -> bool:
         """Tell whether a resource is disabled here; no section can override `disable` of [DEFAULT]."""
         if self.default("disable"):
             return True
-        if self._lists_node(values.get("enable_on", ())):
+        if self._lists_node(key_values.get("enable_on", ())):
             return False
-        return bool(values.get("disable")) or self._lists_node(values.get("disable_on", ()))
+        return bool(key_values.get("disable")) or self._lists_node(key_values.get("disable_on", ()))
 
-    def _lists_node(self, names: Sequence[str]) -> bool:
+    def _lists_node(self, node_names: Sequence[str]) -> bool:
         """Tell whether a list names this node, directly or through `nodes` or `drpnodes`."""
-        return not self._node_scopes.isdisjoint(names)
+        return not self._node_scopes.isdisjoint(node_names)
 
     def _internal_syncs(self) -> list[ServiceResource]:
         """Create the implicit syncs: sync#i0 for two nodes or more, sync#i1 for disaster recovery nodes."""
         driver = self.finder.internal("sync", "service_files")
-        wanted = [bool(len(self.nodes) + len(self.drpnodes) >= 2), bool(self.drpnodes)]
-        syncs = [self._make_member(rid, driver) for rid, exists in zip(INTERNAL_SYNCS, wanted) if exists]
+        is_needed = [bool(len(self.nodes) + len(self.drpnodes) >= 2), bool(self.drpnodes)]
+        syncs = [self._make_member(rid, driver) for rid, exists in zip(INTERNAL_SYNCS, is_needed) if exists]
         return [member for member in syncs if member is not None]
 
     def default(self, keyword: str) -> Any:
         """Return the value of a keyword of [DEFAULT]."""
-        declaration = COMMON_BY_NAME.get(keyword)
-        if declaration is None:
+        keyword_spec = COMMON_BY_NAME.get(keyword)
+        if keyword_spec is None:
             return self.file.value(DEFAULT, keyword, self.config.scopes)
-        entry = self.config.entry(DEFAULT, declaration)
-        return declaration.default if entry is None else self._convert(declaration, entry, quiet=True)
+        entry = self.config.entry(DEFAULT, keyword_spec)
+        return keyword_spec.default if entry is None else self._convert_value(keyword_spec, entry, quiet=True)
 
     def _read_section(self, section: str, keywords: SectionKeywords) -> dict[str, Any]:
         """Return the value of each keyword; report unknown, missing and malformed ones."""
@@ -306,54 +306,54 @@ class ServiceBuilder:
             for entry in self.file.entries(section):
                 self._check_key(entry, keywords.by_name)
         written = {keywords.by_name[name].name for name in self.file.keywords if name in keywords.by_name}
-        values = dict(keywords.defaults)
+        key_values = dict(keywords.defaults)
         for name in filter((written | keywords.required).__contains__, keywords.defaults):
-            values[name] = self._value(section, keywords.by_name[name])
-        return values
+            key_values[name] = self._value(section, keywords.by_name[name])
+        return key_values
 
     def _check_key(self, entry: Entry, by_name: Mapping[str, Keyword]) -> None:
-        where = f"{entry.section}.{entry.key}"
+        key_name = f"{entry.section}.{entry.key}"
         keyword = by_name.get(entry.keyword)
         if keyword is None:
             self._check_unknown(entry, by_name)
         elif entry.scope and not keyword.scopable:
-            self._error(entry.line, where, f"{keyword.name} cannot be scoped")
+            self._error(entry.line, key_name, f"{keyword.name} cannot be scoped")
         elif entry.scope and entry.scope not in self.known_scopes:
             self._add_notice(entry, f"'{entry.scope}' is no node of this service: never holds")
         elif entry.keyword != keyword.name:
             usual_key = entry.key.replace(entry.keyword, keyword.name, 1)
             if self.file.own(entry.section, usual_key):
-                problem = f"is the same as {keyword.name}, which stands there too: keep one"
-                self._error(entry.line, where, problem)
+                problem_text = f"is the same as {keyword.name}, which stands there too: keep one"
+                self._error(entry.line, key_name, problem_text)
 
-    def _check_unknown(self, entry: Entry, known: Iterable[str]) -> None:
+    def _check_unknown(self, entry: Entry, known_keys: Iterable[str]) -> None:
         """Report a keyword that no driver declares, according to its effect in the agents."""
-        where = f"{entry.section}.{entry.key}"
+        key_name = f"{entry.section}.{entry.key}"
         family = entry.section.partition("#")[0]
         if suggest_keyword(entry.keyword, _SCSIRESERV_NAMES) and not _is_false(entry.value):
             # the service would still run, and other nodes could write to its disks
-            remedy = f"write {_SCSIRESERV_NAMES[0]}" if _SCSIRESERV_NAMES[0] in known else "remove it"
-            self._error(entry.line, where, f"no disk would be reserved by this: {remedy}")
+            remedy = f"write {_SCSIRESERV_NAMES[0]}" if _SCSIRESERV_NAMES[0] in known_keys else "remove it"
+            self._error(entry.line, key_name, f"no disk would be reserved by this: {remedy}")
             return
         if family == "check" and entry.keyword in COMMON_BY_NAME:
-            self._error(entry.line, where, "a check runs on all nodes, and nothing starts or stops it")
+            self._error(entry.line, key_name, "a check runs on all nodes, and nothing starts or stops it")
             return
-        foreign = foreign_keywords.classify_keyword(drivers.group_of(family), entry.keyword)
-        if foreign is None:
-            suggestion = suggest_keyword(entry.keyword, known) if len(self.unknown) < SHOWN_MAX else ""
-            problem = f"unknown keyword{f': did you mean {suggestion}?' if suggestion else ''}"
-            self.unknown.append(ConfigurationError(self.file.path, entry.line, where, problem))
-        elif foreign.is_refused:
-            self._error(entry.line, where, foreign.reason)
+        foreign_kind = foreign_keywords.classify_keyword(drivers.group_of(family), entry.keyword)
+        if foreign_kind is None:
+            suggestion = suggest_keyword(entry.keyword, known_keys) if len(self.unknown) < SHOWN_MAX else ""
+            problem_text = f"unknown keyword{f': did you mean {suggestion}?' if suggestion else ''}"
+            self.unknown.append(ConfigurationError(self.file.path, entry.line, key_name, problem_text))
+        elif foreign_kind.is_refused:
+            self._error(entry.line, key_name, foreign_kind.reason)
         else:
-            self._add_notice(entry, foreign.reason)
+            self._add_notice(entry, foreign_kind.reason)
 
     def _check_default_keys(self) -> None:
         """Check the keys of [DEFAULT]: its own keywords, and those that sections inherit."""
         for entry in self.file.entries(DEFAULT):
             if entry.keyword in COMMON_BY_NAME:
                 self._check_key(entry, COMMON_BY_NAME)
-                self._convert(COMMON_BY_NAME[entry.keyword], entry)
+                self._convert_value(COMMON_BY_NAME[entry.keyword], entry)
             elif entry.keyword not in self.inherited:
                 self._check_unknown(entry, COMMON_BY_NAME)
 
@@ -362,54 +362,54 @@ class ServiceBuilder:
         if entry is None or (keyword.required and not parse_value(entry.value, kind_of(keyword)).text):
             if keyword.required and not self._has_substitute(section, keyword):
                 line = entry.line if entry else self.file.section_lines[section]
-                problem = keyword.missing.format(section=section)
-                problem = problem or f"{keyword.name} must be set in section {section}"
-                self._error(line, f"{section}.{keyword.name}", problem)
+                problem_text = keyword.missing.format(section=section)
+                problem_text = problem_text or f"{keyword.name} must be set in section {section}"
+                self._error(line, f"{section}.{keyword.name}", problem_text)
             return keyword.default
         if entry.section != section and entry.section == DEFAULT and keyword in declared_keywords.COMMON:
-            return self._convert(keyword, entry, quiet=True)  # reported once, with [DEFAULT]
-        return self._convert(keyword, entry)
+            return self._convert_value(keyword, entry, quiet=True)  # reported once, with [DEFAULT]
+        return self._convert_value(keyword, entry)
 
     def _has_substitute(self, section: str, keyword: Keyword) -> bool:
         """Tell whether another keyword of the section replaces a required one."""
         substitutes = (entry for entry in self.file.entries(section) if entry.keyword in keyword.unless)
         return any("/" in parse_value(entry.value, Kind.CALL).text for entry in substitutes)
 
-    def _convert(self, keyword: Keyword, entry: Entry, quiet: bool = False) -> Any:
+    def _convert_value(self, keyword: Keyword, entry: Entry, quiet: bool = False) -> Any:
         try:
-            text, notice, _ = self.config.text(entry, keyword)
+            value_text, notice, _ = self.config.text(entry, keyword)
             if notice and not quiet:
                 self._add_notice(entry, notice)
             if keyword.candidates is None:
-                value = keyword.convert(text)
+                value = keyword.convert(value_text)
                 if keyword.convert is known_nodes and not quiet:
                     self._check_nodes(entry, value)
                 return value
-            allowed = {name.lower(): name for name in keyword.candidates}
-            if text.lower() in allowed:
-                return keyword.convert(allowed[text.lower()])
-            reason = f"'{text}' is not allowed (one of {', '.join(keyword.candidates)})"
+            choices = {name.lower(): name for name in keyword.candidates}
+            if value_text.lower() in choices:
+                return keyword.convert(choices[value_text.lower()])
+            error_text = f"'{value_text}' is not allowed (one of {', '.join(keyword.candidates)})"
         except ValueError as error:
-            reason = str(error)
+            error_text = str(error)
             if len(entry.value) > LONG_VALUE:
-                reason = reason.replace(entry.value, f"{entry.value[:60]} ... {entry.value[-20:]}")
-        confusable = "" if entry.value.isascii() else lookalike(entry.value)
-        if confusable:
-            reason = f"{reason}: {confusable} is in it, and looks like another letter"
+                error_text = error_text.replace(entry.value, f"{entry.value[:60]} ... {entry.value[-20:]}")
+        lookalike_hint = "" if entry.value.isascii() else lookalike(entry.value)
+        if lookalike_hint:
+            error_text = f"{error_text}: {lookalike_hint} is in it, and looks like another letter"
         if not quiet:
-            self._error(entry.line, f"{entry.section}.{entry.key}", reason)
+            self._error(entry.line, f"{entry.section}.{entry.key}", error_text)
         return keyword.default
 
-    def _check_nodes(self, entry: Entry, names: Sequence[str]) -> None:
+    def _check_nodes(self, entry: Entry, node_names: Sequence[str]) -> None:
         """Report the names in a resource's node list that are not nodes of the service."""
         if entry.keyword not in NODE_LISTS:
-            for name in names:
+            for name in node_names:
                 if name not in self.known_scopes:
                     self._add_notice(entry, f"'{name}' is no node of this service: it changes nothing")
 
-    def _error(self, line: int, where: str, problem: str) -> None:
-        error = ConfigurationError(self.file.path, line, where, problem)
+    def _error(self, line: int, key_name: str, problem_text: str) -> None:
+        error = ConfigurationError(self.file.path, line, key_name, problem_text)
         self.errors.setdefault(str(error), error)
 
-    def _add_notice(self, entry: Entry, problem: str) -> None:
-        self.notices.append(Notice(self.file.path, entry.line, f"{entry.section}.{entry.key}", problem))
+    def _add_notice(self, entry: Entry, problem_text: str) -> None:
+        self.notices.append(Notice(self.file.path, entry.line, f"{entry.section}.{entry.key}", problem_text))

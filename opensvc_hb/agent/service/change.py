@@ -39,8 +39,8 @@ class RefusedTextError(HbError):
 
     def __init__(self, path: Path, errors: Sequence[ConfigurationError]) -> None:
         self.errors = tuple(errors)
-        outcome = "left as it is: the lines above are of what it would say"
-        super().__init__(f"{ConfigurationErrors(errors)}\n{path}: {outcome}")
+        outcome_text = "left as it is: the lines above are of what it would say"
+        super().__init__(f"{ConfigurationErrors(errors)}\n{path}: {outcome_text}")
 
 
 class ChangedMeanwhileError(HbError):
@@ -86,43 +86,43 @@ def read_text(loader: Loader, svcname: str) -> FileText:
         raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from None
 
 
-def change_file(loader: Loader, svcname: str, edit: Callable[[str], str], dry_run: bool = False) -> bool:
-    """Change a service's file by `edit` if the result is valid; tell whether it changed."""
-    with _lock(loader, svcname):
-        original = read_text(loader, svcname)
+def change_file(loader: Loader, svcname: str, edit_text: Callable[[str], str], dry_run: bool = False) -> bool:
+    """Change a service's file by `edit_text` if the result is valid; tell whether it changed."""
+    with _config_lock(loader, svcname):
+        old_file = read_text(loader, svcname)
         try:
-            text = edit(original.text)
+            new_text = edit_text(old_file.text)
         except ConfigurationErrors:
-            parse(original.text, str(original.path), KEYS)  # the same errors, under the file's name
+            parse(old_file.text, str(old_file.path), KEYS)  # the same errors, under the file's name
             raise
-        if text == original.text:
+        if new_text == old_file.text:
             return False
-        data = check_size(original.file.to_bytes(text), str(original.path))
-        require_valid(loader, svcname, original.path, text)
+        file_bytes = check_size(old_file.file.to_bytes(new_text), str(old_file.path))
+        require_valid(loader, svcname, old_file.path, new_text)
         if not dry_run:
-            info = original.path.stat()
-            mode = mode_for(text, original.path, stat.S_IMODE(info.st_mode))
-            replace_file(original.path, data, mode, (info.st_uid, info.st_gid))
+            file_stat = old_file.path.stat()
+            mode = mode_for(new_text, old_file.path, stat.S_IMODE(file_stat.st_mode))
+            replace_file(old_file.path, file_bytes, mode, (file_stat.st_uid, file_stat.st_gid))
         return True
 
 
-def replace_text(loader: Loader, svcname: str, original: FileText, text: str) -> bool:
+def replace_text(loader: Loader, svcname: str, old_file: FileText, new_text: str) -> bool:
     """Replace a service's file; raises ChangedMeanwhileError if it has changed since it was read."""
 
-    def edit(current: str) -> str:
-        if current != original.text:
-            problem = "was changed by somebody else meanwhile, left as it is"
-            raise ChangedMeanwhileError(f"{original.path}: {problem}")
-        return text
+    def edit_text(current_text: str) -> str:
+        if current_text != old_file.text:
+            problem_text = "was changed by somebody else meanwhile, left as it is"
+            raise ChangedMeanwhileError(f"{old_file.path}: {problem_text}")
+        return new_text
 
-    return change_file(loader, svcname, edit)
+    return change_file(loader, svcname, edit_text)
 
 
 def create_file(loader: Loader, svcname: str, text: str, suffix: str, dry_run: bool = False) -> Path:
     """Create a new service's file, with one of `names.SUFFIXES`; a dry run only validates the text."""
     assert suffix in SUFFIXES, "a service's file has one of two suffixes"
     require_new(loader, svcname)
-    with _lock(loader, svcname):
+    with _config_lock(loader, svcname):
         require_new(loader, svcname)
         path = loader.root.etc / f"{svcname}{suffix}"
         require_valid(loader, svcname, path, text)
@@ -142,16 +142,16 @@ def require_new(loader: Loader, svcname: str) -> None:
             raise ServiceExistsError(f"{path}: exists already; {remedy}")
 
 
-def mode_for(text: str, path: Path, mode: int) -> int:
+def mode_for(new_text: str, path: Path, mode: int) -> int:
     """Return a file's mode; a file with a password is not readable for everybody."""
-    has_password = bool(mode & stat.S_IROTH) and find_password(parse(text, str(path), KEYS)) is not None
+    has_password = bool(mode & stat.S_IROTH) and find_password(parse(new_text, str(path), KEYS)) is not None
     return SECRET_FILE_MODE if has_password else mode
 
 
-def require_valid(loader: Loader, svcname: str, path: Path, text: str) -> None:
-    errors = loader.check_text(svcname, path, text).errors
+def require_valid(loader: Loader, svcname: str, path: Path, new_text: str) -> None:
+    errors = loader.check_text(svcname, path, new_text).errors
     if not errors:
-        config = ResolvedConfig(parse(text, str(path), KEYS), svcname, loader.node, loader.cluster_nodes)
+        config = ResolvedConfig(parse(new_text, str(path), KEYS), svcname, loader.node, loader.cluster_nodes)
         errors = list(relation_errors(loader, config))
     if errors:
         raise RefusedTextError(path, errors)
@@ -162,10 +162,10 @@ def split_parameter(parameter: str) -> tuple[str, str]:
 
     Both may have dots: `subset#container.docker:app.parallel`, `fs#1.dev@n2.example.com`.
     """
-    head, at, scope = parameter.partition("@")
-    section, _, key = head.rpartition(".")
-    return section_name(section), f"{key}{at}{scope}".lower() if key else ""
+    section_and_key, at_sign, scope = parameter.partition("@")
+    section, _, key = section_and_key.rpartition(".")
+    return section_name(section), f"{key}{at_sign}{scope}".lower() if key else ""
 
 
-def _lock(loader: Loader, svcname: str) -> ContextManager[int]:
+def _config_lock(loader: Loader, svcname: str) -> ContextManager[int]:
     return service_lock(loader.root, f"{svcname}.config", LOCK_WAIT_S)

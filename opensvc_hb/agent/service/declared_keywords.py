@@ -7,7 +7,7 @@ from typing import Any, Iterable, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.agent.config import sections
 from opensvc_hb.agent.config.keywords import Keyword
-from opensvc_hb.agent.config.resolve import ENV, ResolvedConfig
+from opensvc_hb.agent.config.resolve import ENV_SECTION, ResolvedConfig
 from opensvc_hb.agent.config.sections import DEFAULT_KEYWORDS, RESERVATION_KEYWORDS, RESOURCE_KEYWORDS
 from opensvc_hb.agent.drivers import DriverFinder, NoDriver
 from opensvc_hb.agent.resource import Resource
@@ -34,11 +34,11 @@ def _index_keywords(keywords: Sequence[Keyword], options: tuple[str, ...] = ()) 
     )
 
 
-def fence_agent_keywords(names: Iterable[str]) -> SectionKeywords:
+def fence_agent_keywords(key_names: Iterable[str]) -> SectionKeywords:
     """Return the keywords of a [stonith#N] whose type is a fence agent with options of these names."""
-    known = {keyword.name: keyword for keyword in (TYPE, *RESOURCE_KEYWORDS)}
-    options = tuple(name for name in dict.fromkeys(names) if name not in known)
-    return _index_keywords((*known.values(), *map(_text_keyword, options)), options)
+    known_keywords = {keyword.name: keyword for keyword in (TYPE, *RESOURCE_KEYWORDS)}
+    options = tuple(name for name in dict.fromkeys(key_names) if name not in known_keywords)
+    return _index_keywords((*known_keywords.values(), *map(_text_keyword, options)), options)
 
 
 def _text_keyword(name: str) -> Keyword:
@@ -65,11 +65,11 @@ def _cached_keywords(driver: type[Resource]) -> SectionKeywords:
 def with_undeclared(driver: type[Resource], names: Iterable[str]) -> SectionKeywords:
     """Return a driver's keywords, plus the undeclared `names` if the driver `takes_more`."""
     known = keywords_of(driver)
-    rest = [name for name in dict.fromkeys(names) if name not in known.by_name] if driver.takes_more else []
-    if not rest:
+    extra = [name for name in dict.fromkeys(names) if name not in known.by_name] if driver.takes_more else []
+    if not extra:
         return known
-    keywords = (*known.by_name.values(), *map(_text_keyword, rest))
-    return _index_keywords(tuple(dict.fromkeys(keywords)), (*known.options, *rest))
+    keywords = (*known.by_name.values(), *map(_text_keyword, extra))
+    return _index_keywords(tuple(dict.fromkeys(keywords)), (*known.options, *extra))
 
 
 def is_on_disks(driver: type[Resource]) -> bool:
@@ -87,20 +87,20 @@ COMMON_BY_NAME = {
 }
 
 
-def find_keyword(finder: DriverFinder, config: ResolvedConfig, section: str, keyword: str) -> Keyword:
+def find_keyword(driver_finder: DriverFinder, config: ResolvedConfig, section: str, keyword: str) -> Keyword:
     """Return the declaration of a keyword in a section; an unknown keyword gets a minimal one."""
     family = section.partition("#")[0]
-    known = (CHECK_SECTION.by_name if family == "check" else COMMON_BY_NAME).get(keyword)
-    if section != DEFAULT and family != ENV:
+    declared_keyword = (CHECK_SECTION.by_name if family == "check" else COMMON_BY_NAME).get(keyword)
+    if section != DEFAULT and family != ENV_SECTION:
         try:
             type_name = config.value(section, TYPE) or ""
         except ValueError:
             type_name = ""
-        written = {keyword, *(entry.keyword for entry in config.file.entries(section))}
-        driver = finder.choose(family, type_name, written)
+        written_keys = {keyword, *(entry.keyword for entry in config.file.entries(section))}
+        driver = driver_finder.choose(family, type_name, written_keys)
         if not isinstance(driver, NoDriver):
-            known = keywords_of(driver).by_name.get(keyword, known)
-    return known or Keyword(keyword, "", scopable=True)
+            declared_keyword = keywords_of(driver).by_name.get(keyword, declared_keyword)
+    return declared_keyword or Keyword(keyword, "", scopable=True)
 
 
 # Other programs' names for our keywords. The first candidate that the section knows is suggested.
@@ -125,10 +125,10 @@ _SYNONYMS: Mapping[str, tuple[str, ...]] = {
 }
 
 
-def suggest_keyword(word: str, known: Iterable[str]) -> str:
+def suggest_keyword(unknown_key: str, known_names: Iterable[str]) -> str:
     import difflib
 
-    names = list(known)
-    synonyms = [name for name in _SYNONYMS.get(word, ()) if name in names]
-    matches = synonyms or difflib.get_close_matches(word, names, 1, 0.7)
-    return matches[0] if matches else ""
+    candidates = list(known_names)
+    synonyms = [name for name in _SYNONYMS.get(unknown_key, ()) if name in candidates]
+    close_names = synonyms or difflib.get_close_matches(unknown_key, candidates, 1, 0.7)
+    return close_names[0] if close_names else ""

@@ -46,11 +46,11 @@ def find_strays(members: Sequence[ServiceResource], was_killed: bool = False) ->
     workloads = [member for member in members if member.group in WORKLOAD_GROUPS]
     if not has_storage(members):
         return tuple(filter(_is_running, workloads)) if was_killed else ()
-    running = tuple(member for member in workloads if _is_running(member))
-    if running and all(_is_up(member) for member in members if _is_storage(member)):
+    running_members = tuple(member for member in workloads if _is_running(member))
+    if running_members and all(_is_up(member) for member in members if _is_storage(member)):
         return ()  # an operator has started the resources one by one
     set_idle(workloads)
-    return running
+    return running_members
 
 
 def kill_hidden_data_users(members: Sequence[ServiceResource]) -> None:
@@ -58,20 +58,21 @@ def kill_hidden_data_users(members: Sequence[ServiceResource]) -> None:
     for member in members:
         find_users = functools.partial(stale_users, _mount_points(member))
         if users := find_users():
-            text = f"{pid_list(users)} works on old data below its mount point: ended"
-            member.resource.context.warning(text)
+            message = f"{pid_list(users)} works on old data below its mount point: ended"
+            member.resource.context.warning(message)
             end_after(find_users, 0.0, GRACE_S, lambda _text: None)
 
 
-def hidden_files_error(members: Sequence[ServiceResource], started: Optional[Service]) -> str:
+def hidden_files_error(members: Sequence[ServiceResource], started_service: Optional[Service]) -> str:
     """Return why a running service must not mount these resources; "" if that hides none of its files.
 
-    `started`: the service as it was started, if its file has changed since. The service has seen the files
-    below a mount point that is new. Files below any other one are old data, unless a process has them open.
+    `started_service`: the service as it was started, if its file has changed since. The service has seen the
+    files below a mount point that is new. Files below any other one are old data, unless a process has them
+    open.
     """
     for member in members:
         for mnt in unmounted(_real_mount_points((member,))):
-            is_new = started is not None and mnt not in _real_mount_points(started.members)
+            is_new = started_service is not None and mnt not in _real_mount_points(started_service.members)
             users = stale_users((mnt,))
             if users or (is_new and any(files for _, _, files in os.walk(mnt))):
                 whose = f"that {pid_list(users)} has open" if users else "that the running service may use"
@@ -84,7 +85,7 @@ def hidden_files_error(members: Sequence[ServiceResource], started: Optional[Ser
 
 
 def _real_mount_points(members: Sequence[ServiceResource]) -> tuple[str, ...]:
-    held = (h for m in members if m.group == "fs" and not m.disable for h in m.resource.holds())
+    held = (holding for m in members if m.group == "fs" and not m.disable for holding in m.resource.holds())
     return tuple(os.path.realpath(h.name) for h in held if h.kind is HoldingKind.MOUNT_POINT)
 
 
@@ -93,8 +94,8 @@ def hidden_data_warning(member: ServiceResource) -> str:
     users = stale_users(_mount_points(member))
     if not users:
         return ""
-    text = f"{pid_list(users)} works below {_mount_points(member)[0]}, where its data are not mounted"
-    return f"{text}: on old data, and until a start of the service here ends it; stop it now"
+    message = f"{pid_list(users)} works below {_mount_points(member)[0]}, where its data are not mounted"
+    return f"{message}: on old data, and until a start of the service here ends it; stop it now"
 
 
 def _mount_points(member: ServiceResource) -> tuple[str, ...]:

@@ -27,34 +27,34 @@ class ExternalUse(NamedTuple):
     applications: Mapping[str, Belongings]
 
     @classmethod
-    def lookup(cls, in_file: Sequence[Holding], applications: Mapping[str, Belongings]) -> ExternalUse:
-        return cls(all_holdings(in_file, applications.values()), applications)
+    def lookup(cls, in_file: Sequence[Holding], app_belongings: Mapping[str, Belongings]) -> ExternalUse:
+        return cls(all_holdings(in_file, app_belongings.values()), app_belongings)
 
     def dangers(self) -> Iterator[tuple[str, str]]:
         """Yield each alarm with its rid."""
         for rid, app in self.applications.items():
-            yield from ((rid, text) for text in app.dangers(lambda: self.holdings))
+            yield from ((rid, warning) for warning in app.dangers(lambda: self.holdings))
 
-    def extend_status(self, document: dict[str, Any], root: Root, svcname: str) -> dict[str, Any]:
+    def extend_status(self, status_doc: dict[str, Any], root: Root, svcname: str) -> dict[str, Any]:
         """Protect a service that runs here, and add its holdings and alarms to its status document."""
         crashes = []
         for rid, app in self.applications.items() if is_started(root, svcname) else ():
             with contextlib.suppress(ActionError):  # the next status tries again
                 app.protect(svcname)
                 crashes.append((rid, "" if app.units else app.crash_report(svcname, must_run=False)[0]))
-        for rid, text in (*self.dangers(), *crashes):
-            if text and rid in document["resources"]:
-                document["resources"][rid]["log"] += f"warn: {ALARM_PREFIX}{text}\n"
-        return {**document, "holds": comparable_names(self.holdings)}
+        for rid, warning in (*self.dangers(), *crashes):
+            if warning and rid in status_doc["resources"]:
+                status_doc["resources"][rid]["log"] += f"warn: {ALARM_PREFIX}{warning}\n"
+        return {**status_doc, "holds": comparable_names(self.holdings)}
 
     def probe_leftovers(self) -> ProbeResult:
         """Return whether anything is still active of a service that should be down."""
-        watched = [h for h in self.holdings if h.kind.endangers and h.kind is not HoldingKind.PULLED_UNIT]
+        to_check = [h for h in self.holdings if h.kind.endangers and h.kind is not HoldingKind.PULLED_UNIT]
         try:
-            active = [str(holding) for holding in NodeHoldings().still_held(watched)]
-            active += (name for app in self.applications.values() for name in app.held())
+            still_active = [str(holding) for holding in NodeHoldings().still_held(to_check)]
+            still_active += (name for app in self.applications.values() for name in app.held())
         except ActionError as error:
             return ProbeResult(Avail.UNKNOWN, str(error))
-        if not active:
+        if not still_active:
             return ProbeResult(Avail.DOWN)
-        return ProbeResult(Avail.MIXED, f"still here: {', '.join(active)}")
+        return ProbeResult(Avail.MIXED, f"still here: {', '.join(still_active)}")

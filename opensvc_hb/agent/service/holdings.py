@@ -60,7 +60,7 @@ def _undeclared(member: ServiceResource) -> tuple[Holding, ...]:
 def belongings_of(service: Optional[Service]) -> dict[str, Belongings]:
     """Return the belongings of a service's applications, by rid."""
     members = (member for member in _movable_members(service) if "noaction" not in member.tags)
-    return {member.rid: items for member in members if (items := member.resource.belongings) is not None}
+    return {member.rid: belongs for member in members if (belongs := member.resource.belongings) is not None}
 
 
 def all_holdings(in_file: Sequence[Holding], applications: Iterable[Belongings]) -> tuple[Holding, ...]:
@@ -77,17 +77,17 @@ def all_holdings(in_file: Sequence[Holding], applications: Iterable[Belongings])
 
 def within_limit(tasks: Mapping[str, Callable[[], T]], limit_s: float) -> dict[str, T]:
     """Run tasks one after another, and return the results that are there in time; a file system may hang."""
-    results: dict[str, T] = {}
+    task_results: dict[str, T] = {}
 
-    def work() -> None:
+    def run_tasks() -> None:
         for name, task in tasks.items():
             with contextlib.suppress(*DRIVER_ERRORS):  # a driver's error: this task has no result
-                results[name] = task()
+                task_results[name] = task()
 
-    thread = threading.Thread(target=work, daemon=True)
+    thread = threading.Thread(target=run_tasks, daemon=True)
     thread.start()
     thread.join(limit_s)
-    return dict(results)
+    return dict(task_results)
 
 
 def all_holds_of(service: Service) -> tuple[Holding, ...]:

@@ -68,16 +68,16 @@ class Loader:
         loader._cache = cache
         return loader
 
-    def _cached(self, name: str, make: Callable[[], T]) -> T:
+    def _get_cached(self, name: str, make_value: Callable[[], T]) -> T:
         """Create a value at first use, and cache it for this loader and those derived from it."""
         if name not in self._cache:
-            self._cache[name] = make()
-        value: T = self._cache[name]
-        return value
+            self._cache[name] = make_value()
+        cached_value: T = self._cache[name]
+        return cached_value
 
     @property
     def finder(self) -> DriverFinder:
-        return self._cached("finder", lambda: DriverFinder(self.root.etc / "drivers"))
+        return self._get_cached("finder", lambda: DriverFinder(self.root.etc / "drivers"))
 
     def renewed(self) -> Loader:
         """Return a loader that shares the drivers, but rereads node.conf and `nodes` if they changed."""
@@ -86,20 +86,20 @@ class Loader:
 
     @property
     def _file_cache(self) -> FileCache:
-        return self._cached("unchanged", FileCache)
+        return self._get_cached("unchanged", FileCache)
 
     @property
     def node_configuration(self) -> NodeConfiguration:
         """The valid settings of node.conf, read at first use."""
-        make = functools.partial(read_node_configuration, self.root)
+        make_value = functools.partial(read_node_configuration, self.root)
         path = f"{self.root.etc}/node.conf"
-        return self._cached("node", lambda: self._file_cache.get(path, make))
+        return self._get_cached("node", lambda: self._file_cache.get(path, make_value))
 
     @property
     def cluster_nodes(self) -> tuple[str, ...]:
         """The cluster's nodes, read at first use; empty if the `nodes` file is missing or invalid."""
-        make = functools.partial(cluster_nodes, self.root)
-        return self._cached("cluster", lambda: self._file_cache.get(f"{self.root.hb}/nodes", make))
+        make_value = functools.partial(cluster_nodes, self.root)
+        return self._get_cached("cluster", lambda: self._file_cache.get(f"{self.root.hb}/nodes", make_value))
 
     def log(self, svcname: str) -> ServiceLog:
         return ServiceLog(svcname, self.root.log, self.write_log)
@@ -127,40 +127,40 @@ class Loader:
 
         `was_stopped` means that the service was stopped a moment ago, so its started flag may be gone.
         """
-        copy = saved_config.find(self.root, svcname)
-        if copy is None:
+        saved_path = saved_config.find(self.root, svcname)
+        if saved_path is None:
             return self.service(svcname, cluster, force)
         try:
-            current = self.service(svcname, cluster, force)
+            current_service = self.service(svcname, cluster, force)
         except HbError:
-            return self._build(svcname, copy, cluster, force)
+            return self._build(svcname, saved_path, cluster, force)
         may_run = was_stopped or is_started(self.root, svcname)
-        if not may_run or saved_config.has_same_content(copy, current.path):
-            return current
+        if not may_run or saved_config.has_same_content(saved_path, current_service.path):
+            return current_service
         try:
-            started = self._build(svcname, copy, cluster, force)
+            started_service = self._build(svcname, saved_path, cluster, force)
         except HbError:
-            return current
-        return with_former(current, started)
+            return current_service
+        return with_former(current_service, started_service)
 
     def started_version(self, svcname: str) -> Optional[Service]:
         """Build a service as it was started here, if its file has changed since."""
-        copy = saved_config.find(self.root, svcname) if is_started(self.root, svcname) else None
-        if copy is None or saved_config.has_same_content(copy, service_file(self.root, svcname)):
+        saved_path = saved_config.find(self.root, svcname) if is_started(self.root, svcname) else None
+        if saved_path is None or saved_config.has_same_content(saved_path, service_file(self.root, svcname)):
             return None
         try:
-            return self._build(svcname, copy, cluster=True, force=False)
+            return self._build(svcname, saved_path, cluster=True, force=False)
         except HbError:
             return None
 
     def _build(self, svcname: str, path: Path, cluster: bool, force: bool) -> Service:
-        builder = self._builder(svcname, read(path, known=KEYS), self.node, cluster, force)
+        builder = self._make_builder(svcname, read(path, known=KEYS), self.node, cluster, force)
         if self.node not in (*builder.nodes, *builder.drpnodes):
             raise NotManagedHereError(f"service {svcname} not managed here")
         service = builder.build()
         if self.node_configuration.environment == "PRD" and service.service_type != "PRD":
-            problem = f"service {svcname} type {service.service_type}"
-            raise NotAllowedHereError(f"{problem} is not allowed to run on this node (host mode PRD)")
+            problem_text = f"service {svcname} type {service.service_type}"
+            raise NotAllowedHereError(f"{problem_text} is not allowed to run on this node (host mode PRD)")
         return service
 
     def validate(self, svcname: str) -> tuple[list[ConfigurationError], list[Notice]]:
@@ -177,13 +177,13 @@ class Loader:
         path = service_file(self.root, svcname)
         return self._check_safely(svcname, path, lambda: read(path, known=KEYS) if file is None else file)
 
-    def check_text(self, svcname: str, path: Path, text: str) -> ValidationResult:
+    def check_text(self, svcname: str, path: Path, file_text: str) -> ValidationResult:
         """Validate a text as if it were the service's file at `path`, which need not exist yet."""
-        return self._check_safely(svcname, path, lambda: parse(text, str(path), KEYS))
+        return self._check_safely(svcname, path, lambda: parse(file_text, str(path), KEYS))
 
     def _check_safely(self, svcname: str, path: Path, file: Callable[[], Configuration]) -> ValidationResult:
         try:
-            return self._check(svcname, file())
+            return self._validate(svcname, file())
         except ConfigurationErrors as group:
             return ValidationResult([*group.errors], [])
         except ConfigurationError as single:  # for example, an error in node.conf
@@ -191,11 +191,11 @@ class Loader:
         except HbError:
             raise
         except DRIVER_ERRORS as error:  # a driver's error: the resources may be inconsistent with each other
-            problem = f"its drivers fail: {fault_text(error)}"
-            return ValidationResult([ConfigurationError(str(path), 0, "", problem)], [])
+            problem_text = f"its drivers fail: {fault_text(error)}"
+            return ValidationResult([ConfigurationError(str(path), 0, "", problem_text)], [])
 
-    def _check(self, svcname: str, file: Configuration) -> ValidationResult:
-        from opensvc_hb.agent.service.resource_conflicts import bad_nodes, conflicts, suspicions
+    def _validate(self, svcname: str, file: Configuration) -> ValidationResult:
+        from opensvc_hb.agent.service.resource_conflicts import bad_nodes, conflict_errors, suspicions
 
         services: list[Service] = []
         errors: dict[str, ConfigurationError] = {}
@@ -203,19 +203,19 @@ class Loader:
         nodes: dict[str, list[str]] = {}
         config = ResolvedConfig(file, svcname, self.node, self.cluster_nodes)
         for node in (*config.nodes, *config.drpnodes) or (self.node,):
-            builder = self._builder(svcname, file, node, cluster=False, force=False)
+            builder = self._make_builder(svcname, file, node, cluster=False, force=False)
             service = builder.assemble()
-            for error in (*builder.errors.values(), *builder.unknown, *conflicts(file, service)):
+            for error in (*builder.errors.values(), *builder.unknown, *conflict_errors(file, service)):
                 errors[str(error)] = error
                 nodes.setdefault(str(error), []).append(node)
             if not builder.errors:
                 notices.update((str(notice), notice) for notice in service.notices)
                 services.append(service)
-        for text, error_nodes in nodes.items():
+        for error_text, error_nodes in nodes.items():
             if self.node not in error_nodes and self.node in (*config.nodes, *config.drpnodes):
-                error = errors[text]
-                problem = f"{error.what} (on {', '.join(error_nodes)})"
-                errors[text] = ConfigurationError(error.path, error.line, error.where, problem)
+                error = errors[error_text]
+                problem_text = f"{error.what} (on {', '.join(error_nodes)})"
+                errors[error_text] = ConfigurationError(error.path, error.line, error.where, problem_text)
         if not config.nodes:
             line = file.section_lines.get("DEFAULT", 1)
             error = ConfigurationError(file.path, line, "DEFAULT.nodes", "must be set")
@@ -223,35 +223,35 @@ class Loader:
         errors.update((str(error), error) for error in bad_nodes(file, services, self.cluster_nodes))
         if services:
             notices.update((str(notice), notice) for notice in suspicions(file, services, self.cluster_nodes))
-        ordered = sorted(errors.values(), key=lambda error: error.line)
+        by_line = sorted(errors.values(), key=lambda error: error.line)
         local = next((service for service in services if service.node == self.node), None)
         wrong_key = self.node_configuration.key_error
         if wrong_key is not None and local is not None and local.reservations:
-            return ValidationResult([*ordered, wrong_key], [], None)
-        return ValidationResult(ordered, sorted(notices.values(), key=lambda notice: notice.line), local)
+            return ValidationResult([*by_line, wrong_key], [], None)
+        return ValidationResult(by_line, sorted(notices.values(), key=lambda notice: notice.line), local)
 
-    def _builder(
-        self, svcname: str, file: Configuration, node: str, cluster: bool, force: bool
+    def _make_builder(
+        self, svcname: str, config_file: Configuration, node: str, cluster: bool, force: bool
     ) -> ServiceBuilder:
-        log, is_conf = self.log(svcname), file.path.endswith(".conf")
-        directories = self._cached("directories", lambda: _directories_in(self.root))
+        log, is_conf = self.log(svcname), config_file.path.endswith(".conf")
+        known_dirs = self._get_cached("directories", lambda: _directories_in(self.root))
 
         def make_context(
-            name: str, nodes: tuple[str, ...], drpnodes: tuple[str, ...], default: Callable[[str], Any]
+            name: str, nodes: tuple[str, ...], drpnodes: tuple[str, ...], get_default: Callable[[str], Any]
         ) -> ResourceContext:
             return ResourceContext(
                 node=node,
                 svcname=svcname,
                 nodes=nodes,
                 drpnodes=drpnodes,
-                **directories,
+                **known_dirs,
                 run=self.run,
                 begin=run_tool.begin if self.run is run_tool.run else None,
                 info=lambda message: log.line(INFO, message, name),
                 info_lines=lambda messages: log.lines(INFO, messages, name),
                 warning=lambda message: log.line(WARNING, message, name),
                 error=lambda message: log.line(ERROR, message, name),
-                default=default,
+                default=get_default,
                 service_resources=lambda: tuple(builder.resources),
                 environment=environment,
                 cluster=cluster,
@@ -262,7 +262,7 @@ class Loader:
             )
 
         env, nodes = self.node_configuration.environment, self.cluster_nodes
-        builder = ServiceBuilder(svcname, file, node, self.finder, make_context, is_conf, env, nodes)
+        builder = ServiceBuilder(svcname, config_file, node, self.finder, make_context, is_conf, env, nodes)
         environment = _ScriptVariables(svcname, builder.resources)
         return builder
 
@@ -285,7 +285,7 @@ class _ScriptVariables(Mapping[str, str]):
         self._cache: Optional[dict[str, str]] = None
 
     @property
-    def _variables(self) -> dict[str, str]:
+    def _environment_vars(self) -> dict[str, str]:
         if self._cache is None:
             self._cache = {"OPENSVC_SVCNAME": self._svcname}
             for resource in self._resources:
@@ -293,10 +293,10 @@ class _ScriptVariables(Mapping[str, str]):
         return self._cache
 
     def __getitem__(self, name: str) -> str:
-        return self._variables[name]
+        return self._environment_vars[name]
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._variables)
+        return iter(self._environment_vars)
 
     def __len__(self) -> int:
-        return len(self._variables)
+        return len(self._environment_vars)

@@ -33,21 +33,21 @@ _PROCESS_CACHE_S = 5.0  # the services that one worker evaluates share one list 
 
 
 def unmoved_data(
-    root: Root, config: ResolvedConfig, holdings: Sequence[Holding], extra: Sequence[DataPlace] = ()
+    root: Root, config: ResolvedConfig, holdings: Sequence[Holding], extra_places: Sequence[DataPlace] = ()
 ) -> list[DataPlace]:
-    """Return the places with data that will not move, also those of `extra`; raises HbError."""
-    covered = [each.name for each in holdings if each.kind is HoldingKind.MOUNT_POINT]
-    covered += [str(root.outputs), str(root.log), *listed_paths(config)]
-    places = DataFinder(read_mounts(), covered)
+    """Return the places with data that will not move, also those of `extra_places`; raises HbError."""
+    mount_points = [entry.name for entry in holdings if entry.kind is HoldingKind.MOUNT_POINT]
+    mount_points += [str(root.outputs), str(root.log), *listed_paths(config)]
+    finder = DataFinder(read_mounts(), mount_points)
     declared = Containers([p for p in holdings if p.kind in CONTAINER_KINDS], run).existing()
-    ids = [*(each.id for each in declared), *names_in(str(container_notes(str(root.run), config.svcname)))]
+    ids = [*(entry.id for entry in declared), *names_in(str(container_notes(str(root.run), config.svcname)))]
     machines = (p.name for p in holdings if p.kind is HoldingKind.MACHINE)
     processes = [*(p for name in machines for p in machine_processes(name)), *processes_of(ids)]
-    pids = (*(each.pid for each in processes), *own_pids(root, config.svcname, holdings))
-    found = [p for pid in pids for p in places.of_process(pid)]
-    for each in (each for each in declared if not each.is_alive):
-        found += (p for inner, source in each.writable.items() for p in places.of_mount([source], inner))
-    return outermost([place for place in (*found, *extra) if not is_below(place.path, covered)])
+    pids = (*(entry.pid for entry in processes), *own_pids(root, config.svcname, holdings))
+    found = [p for pid in pids for p in finder.of_process(pid)]
+    for entry in (entry for entry in declared if not entry.is_alive):
+        found += (p for target, source in entry.writable.items() for p in finder.of_mount([source], target))
+    return outermost([place for place in (*found, *extra_places) if not is_below(place.path, mount_points)])
 
 
 def own_pids(root: Root, svcname: str, holdings: Sequence[Holding]) -> list[int]:
@@ -56,30 +56,30 @@ def own_pids(root: Root, svcname: str, holdings: Sequence[Holding]) -> list[int]
     return [*of_units, *_tagged_pids(str(root.run), int(boottime() / _PROCESS_CACHE_S)).get(svcname, ())]
 
 
-def outermost(found: Sequence[DataPlace]) -> list[DataPlace]:
+def outermost(places: Sequence[DataPlace]) -> list[DataPlace]:
     """Sort places, and drop those that lie in a directory which can move."""
     by_path: dict[str, DataPlace] = {}
-    for place in sorted(found, key=lambda each: each.path):
-        if not is_below(place.path, (each.path for each in by_path.values() if not each.obstacle)):
+    for place in sorted(places, key=lambda known: known.path):
+        if not is_below(place.path, (known.path for known in by_path.values() if not known.obstacle)):
             by_path.setdefault(place.path, place)
     return list(by_path.values())
 
 
 def local_data_warnings(root: Root, conf: ResolvedConfig, held: Sequence[Holding], section: str) -> list[str]:
     """Return the warning for a service that runs here and may move; `section` takes `node_paths`."""
-    found = unmoved_data(root, conf, held)
-    line = " ".join((*paths_in(conf, section, "node_paths"), *(place.path for place in found)))
+    unmoved_places = unmoved_data(root, conf, held)
+    line = " ".join((*paths_in(conf, section, "node_paths"), *(place.path for place in unmoved_places)))
     return [
-        f"data that will not move to another node: {', '.join(map(str, found))}. "
+        f"data that will not move to another node: {', '.join(map(str, unmoved_places))}. "
         "Put them on its disk (docs/applications.md); if each node keeps its own, "
         f"write  node_paths = {line}  into [{section}]"
-    ] * bool(found)
+    ] * bool(unmoved_places)
 
 
 def listed_paths(config: ResolvedConfig) -> Iterator[str]:
     """Yield the paths that the service syncs, and those that are the node's own."""
-    named = [(section, "src") for section in config.file.sections if section.startswith("sync#")]
-    for section, keyword in (*named, (DEFAULT, "node_paths"), ("env", "node_paths")):
+    path_keywords = [(section, "src") for section in config.file.sections if section.startswith("sync#")]
+    for section, keyword in (*path_keywords, (DEFAULT, "node_paths"), ("env", "node_paths")):
         for path in paths_in(config, section, keyword):
             yield from (path, *map(os.path.realpath, glob.glob(path)))  # noqa: PTH207 - an absolute pattern
 
@@ -91,12 +91,12 @@ def paths_in(config: ResolvedConfig, section: str, keyword: str) -> tuple[str, .
 
 
 @functools.lru_cache(maxsize=1)
-def _tagged_pids(runtime: str, _period: int) -> Mapping[str, list[int]]:
+def _tagged_pids(runtime_dir: str, _period: int) -> Mapping[str, list[int]]:
     """Return the processes that the services' starts have created, by service."""
-    tags = TagReader(runtime)
-    found: dict[str, list[int]] = {}
-    for pid in all_pids() if tags.reload() else ():
-        tag = tags.from_timer_slack(pid)
+    tag_reader = TagReader(runtime_dir)
+    pids_by_service: dict[str, list[int]] = {}
+    for pid in all_pids() if tag_reader.reload() else ():
+        tag = tag_reader.from_timer_slack(pid)
         if tag is not None and not tag.by_stop:
-            found.setdefault(tag.svcname, []).append(pid)
-    return found
+            pids_by_service.setdefault(tag.svcname, []).append(pid)
+    return pids_by_service

@@ -113,28 +113,28 @@ def has_prefetch(service: Optional[Service]) -> bool:
     return any(type(member.resource).ask_ahead is not Resource.ask_ahead for member in members)
 
 
-def with_former(latest: Service, started: Service) -> Service:
+def with_former(config: Service, started: Service) -> Service:
     """Return the service plus the started resources that were since removed from its file or changed."""
-    enabled = latest.enabled
+    enabled = config.enabled
     gone = [m._replace(removed=True) for m in started.enabled if not any(_covers_stop(e, m) for e in enabled)]
-    members = sorted([*latest.members, *gone], key=lambda member: (member.set_name, member.resource.sort_key))
-    return latest._replace(members=tuple(members)) if gone else latest
+    members = sorted([*config.members, *gone], key=lambda member: (member.set_name, member.resource.sort_key))
+    return config._replace(members=tuple(members)) if gone else config
 
 
-def _covers_stop(current: ServiceResource, started: ServiceResource) -> bool:
+def _covers_stop(new_member: ServiceResource, earlier: ServiceResource) -> bool:
     """Tell whether stopping one resource also stops everything that the other resource started."""
-    new, old = current.resource, started.resource
-    if (new.rid, new.type_name) != (old.rid, old.type_name):
+    new_resource, old = new_member.resource, earlier.resource
+    if (new_resource.rid, new_resource.type_name) != (old.rid, old.type_name):
         return False
-    if (current.standby, "noaction" in current.tags) != (started.standby, "noaction" in started.tags):
+    if (new_member.standby, "noaction" in new_member.tags) != (earlier.standby, "noaction" in earlier.tags):
         return False
     # the same start script or unit stops the same things, even if other options differ
-    is_launcher = new.group == "app" and not new.takes_more
-    is_same_program = is_launcher and new.programs() == old.programs() != ()
-    is_same_unit = is_launcher and new.options.get("unit") == old.options.get("unit") is not None
+    is_launcher = new_resource.group == "app" and not new_resource.takes_more
+    is_same_program = is_launcher and new_resource.programs() == old.programs() != ()
+    is_same_unit = is_launcher and new_resource.options.get("unit") == old.options.get("unit") is not None
     if is_same_program or is_same_unit:
-        return set(old.options.get("containers") or ()) <= set(new.options.get("containers") or ())
-    return new.options == old.options
+        return set(old.options.get("containers") or ()) <= set(new_resource.options.get("containers") or ())
+    return new_resource.options == old.options
 
 
 def log_name(rid: str, type_name: str, subset: str) -> str:

@@ -46,8 +46,8 @@ class PrefetchCache:
 def _files_version(loader: Loader, svcname: str) -> object:
     # The content is compared too, because timestamps are coarse.
     paths = (f"{loader.root.etc}/{svcname}{suffix}" for suffix in SUFFIXES)
-    versions = [(path, stamp, read_bytes(path)) for path in paths if (stamp := file_stamp(path))]
-    return versions, loader.node_configuration, loader.cluster_nodes
+    file_versions = [(path, stamp, read_bytes(path)) for path in paths if (stamp := file_stamp(path))]
+    return file_versions, loader.node_configuration, loader.cluster_nodes
 
 
 def _drivers_version(loader: Loader, service: Service) -> object:

@@ -7,7 +7,7 @@ from typing import Iterator
 
 from opensvc_hb.agent.config.names import list_services
 from opensvc_hb.agent.config.resolve import ResolvedConfig
-from opensvc_hb.agent.config.sections import setting
+from opensvc_hb.agent.config.sections import read_setting
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.core.model.relations import CIRCLE_TEXT, Relation, RelationKind, make_graph
 from opensvc_hb.errors import ConfigurationError, HbError
@@ -20,7 +20,7 @@ def read_relations(config: ResolvedConfig) -> tuple[Relation, ...]:
     relations = tuple(
         Relation(kind, name + at + namespace, node.lower())
         for kind in RelationKind
-        for name, _, node in (word.partition("@") for word in setting(config, DEFAULT, kind.value))
+        for name, _, node in (word.partition("@") for word in read_setting(config, DEFAULT, kind.value))
     )
     for kind, other, _ in relations:
         if kind is RelationKind.WITH and Relation(RelationKind.APART, other) in relations:

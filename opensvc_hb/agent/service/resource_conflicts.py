@@ -21,7 +21,7 @@ from opensvc_hb.parsing.ini import DEFAULT, Configuration, Notice
 SHARED_DEVICE_TYPES = ("tmpfs", "bind", "none", "nfs", "nfs4", "cifs", "btrfs", "proc", "sysfs")
 
 IPV4_BITS = 32
-_IPV4 = re.compile(r"[0-9.]+\Z")
+_IPV4_CHARS = re.compile(r"[0-9.]+\Z")
 
 
 # Keywords whose value belongs to one resource of a service: group, type, the keyword's names, its role.
@@ -62,42 +62,42 @@ class Locator:
         location = self.locate(section, keyword)
         return f"{self.file.path}:{location.line}: {location.where}"
 
-    def error(self, location: _Location, problem: str) -> ConfigurationError:
-        return ConfigurationError(self.file.path, location.line, location.where, problem)
+    def error(self, location: _Location, problem_text: str) -> ConfigurationError:
+        return ConfigurationError(self.file.path, location.line, location.where, problem_text)
 
 
-def conflicts(file: Configuration, service: Service) -> list[ConfigurationError]:
+def conflict_errors(config_file: Configuration, service: Service) -> list[ConfigurationError]:
     """Return contradictions in the file, on the node for which the service was built."""
-    locator, enabled = Locator(file, service), service.enabled
-    mounts = _Mounts(enabled)
+    locator, members = Locator(config_file, service), service.enabled
+    mounts = _Mounts(members)
     return [
         *_autostart_errors(locator, service),
-        *_netmask_errors(locator, enabled),
-        *_missing_containers(locator, enabled),
-        *_duplicates(locator, enabled),
+        *_netmask_errors(locator, members),
+        *_missing_containers(locator, members),
+        *_duplicate_errors(locator, members),
         *_hidden_mounts(locator, service, mounts),
         *_files_on_later_mounts(locator, service, mounts),
     ]
 
 
 def bad_nodes(
-    file: Configuration, services: Sequence[Service], cluster_nodes: Sequence[str]
+    config_file: Configuration, services: Sequence[Service], cluster_nodes: Sequence[str]
 ) -> Iterator[ConfigurationError]:
     """Yield an error for each node of a heartbeat service that is not a node of the cluster."""
     if any(service.of_group("hb") for service in services):
-        for line, problem in _unknown_nodes(file, services, cluster_nodes):
-            yield ConfigurationError(file.path, line, f"{DEFAULT}.nodes", problem)
+        for line, problem_text in _unknown_nodes(config_file, services, cluster_nodes):
+            yield ConfigurationError(config_file.path, line, f"{DEFAULT}.nodes", problem_text)
 
 
 def _unknown_nodes(
-    file: Configuration, services: Sequence[Service], cluster_nodes: Sequence[str]
+    config_file: Configuration, services: Sequence[Service], cluster_nodes: Sequence[str]
 ) -> Iterator[tuple[int, str]]:
-    entry = file.own(DEFAULT, "nodes")
+    entry = config_file.own(DEFAULT, "nodes")
     for name in services[0].nodes:
         if entry is None or not cluster_nodes or name in cluster_nodes:
             continue
-        similar = [owner for owner in cluster_nodes if owner.partition(".")[0] == name.partition(".")[0]]
-        hint = f": write {similar[0]}" if len(similar) == 1 else ""
+        same_host = [owner for owner in cluster_nodes if owner.partition(".")[0] == name.partition(".")[0]]
+        hint = f": write {same_host[0]}" if len(same_host) == 1 else ""
         yield entry.line, f"'{name}' is not in /etc/opensvc/hb/nodes (have {', '.join(cluster_nodes)}){hint}"
 
 
@@ -110,14 +110,14 @@ def suspicions(
         for line, problem in _unknown_nodes(file, services, cluster_nodes):
             notices.append(Notice(file.path, line, f"{DEFAULT}.nodes", problem))
     members = [member for service in services for member in service.members]
-    named = {name for member in members for name in subset_names(member)}
+    subset_names_used = {name for member in members for name in subset_names(member)}
     by_subset = {member.subset: member for member in members if member.subset}
     for section, line in file.section_lines.items():
         name = subset_name(section)
-        if name and name not in named:
-            example = by_subset.get(name)
+        if name and name not in subset_names_used:
+            example_member = by_subset.get(name)
             problem = "no resource is in this subset: it has no effect"
-            problem += f": write [subset#{example.group}:{name}]" if example is not None else ""
+            problem += f": write [subset#{example_member.group}:{name}]" if example_member is not None else ""
             notices.append(Notice(file.path, line, section, problem))
     entry = file.own(DEFAULT, "autostart_node")
     for name in services[0].autostart_nodes:
@@ -126,8 +126,8 @@ def suspicions(
             notices.append(Notice(file.path, entry.line, f"{DEFAULT}.autostart_node", problem))
     for key in ("scsireserv", "scsi_reserve"):
         entry = file.own(DEFAULT, key)
-        reserves = any(member.resource.type_name == "disk.scsireserv" for member in members)
-        if entry is not None and boolean(entry.value) and not reserves:
+        has_reservation = any(member.resource.type_name == "disk.scsireserv" for member in members)
+        if entry is not None and boolean(entry.value) and not has_reservation:
             problem = "no resource of this service is on disks: nothing is reserved"
             notices.append(Notice(file.path, entry.line, f"{DEFAULT}.{key}", problem))
     return notices
@@ -142,98 +142,98 @@ def _autostart_errors(locator: Locator, service: Service) -> Iterator[Configurat
         yield locator.error(location, text)
 
 
-def unique_values(enabled: Sequence[ServiceResource]) -> Iterator[tuple[str, str, ServiceResource, str]]:
+def unique_values(members: Sequence[ServiceResource]) -> Iterator[tuple[str, str, ServiceResource, str]]:
     """Yield values that only one resource can have: role, keyword, resource, value."""
-    for group, type_name, names, role in _UNIQUE_KEYWORDS:
-        for member in enabled:
+    for group, type_name, keywords, value_role in _UNIQUE_KEYWORDS:
+        for member in members:
             if member.group == group and member.resource.type_name == type_name:
-                keyword = next((name for name in names if _option_text(member, name)), "")
+                keyword = next((name for name in keywords if _option_text(member, name)), "")
                 value = _option_text(member, keyword)
                 if keyword and (keyword != "dev" or not _may_be_shared(member, value)):
-                    yield role, keyword, member, value
+                    yield value_role, keyword, member, value
 
 
-def _missing_containers(locator: Locator, enabled: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
+def _missing_containers(locator: Locator, members: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
     """Report references to a container that is missing or disabled in the service."""
-    rids = {member.rid for member in enabled}
-    for member in enabled if any(rid.startswith("container#") for rid in rids) else ():
+    rids = {member.rid for member in members}
+    for member in members if any(rid.startswith("container#") for rid in rids) else ():
         for keyword, value in member.resource.options.items():
             if str(value).startswith("container#") and value not in rids:
-                problem = f"there is no enabled {value} in this service"
-                yield locator.error(locator.locate(member.rid, keyword), problem)
+                problem_text = f"there is no enabled {value} in this service"
+                yield locator.error(locator.locate(member.rid, keyword), problem_text)
 
 
-def _netmask_errors(locate: Locator, enabled: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
-    for member in enabled:
-        bits = str(member.resource.options.get("netmask") or "")
-        is_ipv4 = _IPV4.match(str(member.resource.options.get("ipname") or "")) is not None
-        if member.group == "ip" and is_ipv4 and bits.isdigit() and int(bits) > IPV4_BITS:
-            problem = f"'{bits}' is no netmask of an IPv4 address, which has {IPV4_BITS} bits"
-            yield locate.error(locate.locate(member.rid, "netmask"), problem)
+def _netmask_errors(locator: Locator, members: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
+    for member in members:
+        netmask = str(member.resource.options.get("netmask") or "")
+        is_ipv4 = _IPV4_CHARS.match(str(member.resource.options.get("ipname") or "")) is not None
+        if member.group == "ip" and is_ipv4 and netmask.isdigit() and int(netmask) > IPV4_BITS:
+            problem_text = f"'{netmask}' is no netmask of an IPv4 address, which has {IPV4_BITS} bits"
+            yield locator.error(locator.locate(member.rid, "netmask"), problem_text)
 
 
-def _duplicates(locator: Locator, enabled: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
+def _duplicate_errors(locator: Locator, members: Sequence[ServiceResource]) -> Iterator[ConfigurationError]:
     """Report values that two resources claim, at the line of the later resource."""
-    owners: dict[tuple[str, str], tuple[str, _Location]] = {}
-    located = [
-        (locator.locate(member.rid, keyword), role, member, value)
-        for role, keyword, member, value in unique_values(enabled)
+    first_uses: dict[tuple[str, str], tuple[str, _Location]] = {}
+    located_values = [
+        (locator.locate(member.rid, keyword), value_role, member, value)
+        for value_role, keyword, member, value in unique_values(members)
     ]
-    for location, role, member, value in sorted(located, key=lambda item: item[0].line):
-        owner = owners.setdefault((role, value), (member.rid, location))
+    for location, role, member, value in sorted(located_values, key=lambda row: row[0].line):
+        owner = first_uses.setdefault((role, value), (member.rid, location))
         if owner[0] != member.rid:
             yield locator.error(location, f"'{value}' is {role} of {owner[0]} already (line {owner[1].line})")
 
 
 def _may_be_shared(member: ServiceResource, device: str) -> bool:
     """Tell whether several file systems may use a device: pseudo, network, or with subvolumes."""
-    kind = str(member.resource.options.get("type") or "").lower()
-    return kind in SHARED_DEVICE_TYPES or device == "none" or ":" in device or device.startswith("//")
+    fs_type = str(member.resource.options.get("type") or "").lower()
+    return fs_type in SHARED_DEVICE_TYPES or device == "none" or ":" in device or device.startswith("//")
 
 
-def _hidden_mounts(locate: Locator, service: Service, mounts: _Mounts) -> Iterator[ConfigurationError]:
+def _hidden_mounts(locator: Locator, service: Service, mounts: _Mounts) -> Iterator[ConfigurationError]:
     """Report file systems that would be mounted before, or in parallel with, their parent mount."""
-    for index, inner in enumerate(mounts.order):
-        for outer_index, outer in mounts.parents(_mount_point(inner)):
-            location = locate.locate(inner.rid, "mnt")
-            prefix = f"'{_mount_point(inner)}' lies on {_mount_point(outer)}, which {outer.rid} mounts"
+    for index, inner_fs in enumerate(mounts.order):
+        for outer_index, outer in mounts.parents(_mount_point(inner_fs)):
+            location = locator.locate(inner_fs.rid, "mnt")
+            prefix = f"'{_mount_point(inner_fs)}' lies on {_mount_point(outer)}, which {outer.rid} mounts"
             if outer_index > index:
-                problem = f"{prefix} later, over it: subset '{outer.subset}' comes after '{inner.subset}'"
-                yield locate.error(location, problem)
-            elif inner.set_name == outer.set_name and inner.set_name in service.parallel_sets:
-                problem = f"{prefix} at the same time: the subset '{inner.subset}' cannot be parallel"
-                yield locate.error(location, problem)
+                problem = f"{prefix} later, over it: subset '{outer.subset}' comes after '{inner_fs.subset}'"
+                yield locator.error(location, problem)
+            elif inner_fs.set_name == outer.set_name and inner_fs.set_name in service.parallel_sets:
+                problem = f"{prefix} at the same time: the subset '{inner_fs.subset}' cannot be parallel"
+                yield locator.error(location, problem)
 
 
-def _files_on_later_mounts(locate: Locator, svc: Service, mounts: _Mounts) -> Iterator[ConfigurationError]:
+def _files_on_later_mounts(locator: Locator, svc: Service, mounts: _Mounts) -> Iterator[ConfigurationError]:
     """Report image files and directories on a file system that is mounted after they are used."""
-    uses = [(index, member, "dev") for index, member in enumerate(mounts.order)]
-    uses += [(-1, member, "file") for member in svc.enabled if member.resource.type_name == "disk.loop"]
-    for index, member, keyword in uses:  # `index`: the place of the use in the mount order
+    path_uses = [(index, member, "dev") for index, member in enumerate(mounts.order)]
+    path_uses += [(-1, member, "file") for member in svc.enabled if member.resource.type_name == "disk.loop"]
+    for index, member, keyword in path_uses:  # `index`: the place of the use in the mount order
         path = str(member.resource.options.get(keyword) or "")
-        later = [position for position, _ in mounts.parents(path) if position > index]
-        if path.startswith("/") and later:
-            other = mounts.order[min(later)]
+        later_indexes = [position for position, _ in mounts.parents(path) if position > index]
+        if path.startswith("/") and later_indexes:
+            other = mounts.order[min(later_indexes)]
             text = f"lies on {_mount_point(other)}, which {other.rid} mounts after {member.rid} needs it"
-            yield locate.error(locate.locate(member.rid, keyword), f"'{path}' {text}")
+            yield locator.error(locator.locate(member.rid, keyword), f"'{path}' {text}")
 
 
 class _Mounts:
     """A service's file systems indexed by mount point, to find parent mounts without a full scan."""
 
-    def __init__(self, enabled: Sequence[ServiceResource]) -> None:
-        self.order = [member for member in enabled if member.group == "fs" and _mount_point(member)]
+    def __init__(self, members: Sequence[ServiceResource]) -> None:
+        self.order = [member for member in members if member.group == "fs" and _mount_point(member)]
         self._by_mount_point: dict[str, list[int]] = {}
         for index, member in enumerate(self.order):
             self._by_mount_point.setdefault(_mount_point(member), []).append(index)
 
     def parents(self, path: str) -> Iterator[tuple[int, ServiceResource]]:
         """Yield the file systems that contain a path, each with its position in the order."""
-        parent = path.rstrip("/").rpartition("/")[0]
-        while parent:
-            for index in self._by_mount_point.get(parent, ()):
+        parent_dir = path.rstrip("/").rpartition("/")[0]
+        while parent_dir:
+            for index in self._by_mount_point.get(parent_dir, ()):
                 yield index, self.order[index]
-            parent = parent.rpartition("/")[0]
+            parent_dir = parent_dir.rpartition("/")[0]
 
 
 def _mount_point(member: ServiceResource) -> str:
@@ -241,5 +241,5 @@ def _mount_point(member: ServiceResource) -> str:
 
 
 def _option_text(member: ServiceResource, keyword: str) -> str:
-    value = member.resource.options.get(keyword)
-    return "" if value is None else str(value)
+    option_value = member.resource.options.get(keyword)
+    return "" if option_value is None else str(option_value)

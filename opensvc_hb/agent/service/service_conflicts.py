@@ -20,7 +20,7 @@ from opensvc_hb.parsing.ini import Configuration
 
 SCRIPT, MOUNT_POINT = "the launcher", "the mount point"
 # By kind of holding: its role in messages, and the keyword that names it in its own section.
-_MANAGED = {
+_MANAGED_ROLES = {
     HoldingKind.CONTAINER: ("the container", "name"),
     HoldingKind.PROJECT: ("the compose project", "project"),
     HoldingKind.MACHINE: ("the virtual machine", "name"),
@@ -85,79 +85,79 @@ def make_claimant(
     return Claimant(svcname, tuple(claims), hb_name is not None or is_booted, standing)
 
 
-def container_claims(file: Configuration, service: Service) -> Iterator[ExclusiveUse]:
+def container_claims(config_file: Configuration, service: Service) -> Iterator[ExclusiveUse]:
     """Yield the claims on containers, compose projects and virtual machines; asks systemd about units."""
     for member in service.of_group("container", "app"):
         if member.disable or member.standby:
             continue
         belongings = member.resource.belongings
         for holding in member.resource.holds() if belongings is None else belongings.own_containers:
-            if holding.kind in _MANAGED:
-                role, keyword = _MANAGED[holding.kind]
+            if holding.kind in _MANAGED_ROLES:
+                role, keyword = _MANAGED_ROLES[holding.kind]
                 if belongings is not None:
                     keyword = "containers" if holding in member.resource.options["containers"] else "unit"
-                location = Locator(file, service).describe(member.rid, keyword)
+                location = Locator(config_file, service).describe(member.rid, keyword)
                 yield ExclusiveUse(role, identity_of(holding).name, location)
 
 
-def may_conflict(values: Sequence[str], claims: Sequence[ExclusiveUse]) -> bool:
+def may_conflict(raw_values: Sequence[str], claims: Sequence[ExclusiveUse]) -> bool:
     """Tell whether a file with these values may conflict with these claims; saves building the service."""
-    roles, wanted = {claim.role for claim in claims}, {claim.value for claim in claims}
-    return any(role in roles for role, _ in _MANAGED.values()) or any(
-        value in wanted or set("{\"'#;") & set(value) or (MOUNT_POINT in roles and value.startswith("/"))
-        for value in values
+    roles, claimed = {claim.role for claim in claims}, {claim.value for claim in claims}
+    return any(role in roles for role, _ in _MANAGED_ROLES.values()) or any(
+        value in claimed or set("{\"'#;") & set(value) or (MOUNT_POINT in roles and value.startswith("/"))
+        for value in raw_values
     )
 
 
 def find_conflicts(claimants: Sequence[Claimant]) -> tuple[Conflict, ...]:
-    claimants = sorted(claimants, key=lambda left: left.rank, reverse=True)
-    owners: dict[tuple[str, str], list[int]] = {}
-    for index, left in enumerate(claimants):
-        for claim in left.claims:
-            indexes = owners.setdefault((claim.role, claim.value), [])
+    claimants = sorted(claimants, key=lambda claimant: claimant.rank, reverse=True)
+    owner_indexes: dict[tuple[str, str], list[int]] = {}
+    for index, claimant in enumerate(claimants):
+        for claim in claimant.claims:
+            indexes = owner_indexes.setdefault((claim.role, claim.value), [])
             if index not in indexes[-1:]:
                 indexes.append(index)
     pairs: dict[tuple[int, int], None] = {}
-    for (role, _), indexes in owners.items():
+    for (role, _), indexes in owner_indexes.items():
         # pair each duplicate only with the first claimant: one message for each
-        for right in indexes[1:]:
-            if role != SCRIPT or not _are_distinct(claimants[indexes[0]], claimants[right]):
-                pairs[indexes[0], right] = None
-    conflicts = [_duplicate_conflict(claimants[left], claimants[right]) for left, right in pairs]
-    for index, inner in enumerate(claimants):
-        for claim in (claim for claim in inner.claims if claim.role == MOUNT_POINT):
-            parents = (str(path) for path in PurePath(claim.value).parents)
-            path = next((path for path in parents if (MOUNT_POINT, path) in owners), "")
-            indexes = owners[MOUNT_POINT, path] if path else [index]
+        for other_index in indexes[1:]:
+            if role != SCRIPT or not _are_distinct(claimants[indexes[0]], claimants[other_index]):
+                pairs[indexes[0], other_index] = None
+    conflicts = [_duplicate_conflict(claimants[claimant], claimants[right]) for claimant, right in pairs]
+    for index, inner_svc in enumerate(claimants):
+        for claim in (claim for claim in inner_svc.claims if claim.role == MOUNT_POINT):
+            parent_dirs = (str(path) for path in PurePath(claim.value).parents)
+            path = next((path for path in parent_dirs if (MOUNT_POINT, path) in owner_indexes), "")
+            indexes = owner_indexes[MOUNT_POINT, path] if path else [index]
             if index not in indexes:
-                outer = claimants[indexes[0]]
-                problem = f"lies in {path}, which {outer.svcname} unmounts when it stops"
-                first, second = (outer, inner) if indexes[0] < index else (inner, outer)
-                conflict = _refusal(f"{claim.location}: '{claim.value}' {problem}", first, second)
+                outer_svc = claimants[indexes[0]]
+                problem_text = f"lies in {path}, which {outer_svc.svcname} unmounts when it stops"
+                higher, lower = (outer_svc, inner_svc) if indexes[0] < index else (inner_svc, outer_svc)
+                conflict = _make_conflict(f"{claim.location}: '{claim.value}' {problem_text}", higher, lower)
                 conflicts.append(conflict._replace(is_copy=False))
     return tuple(conflicts)
 
 
-def _duplicate_conflict(first: Claimant, second: Claimant) -> Conflict:
-    others = {(claim.role, claim.value): claim for claim in second.claims}
-    shared = [(a, others[a.role, a.value]) for a in first.claims if (a.role, a.value) in others]
-    a, b = shared[0]
+def _duplicate_conflict(higher: Claimant, lower: Claimant) -> Conflict:
+    others = {(claim.role, claim.value): claim for claim in lower.claims}
+    shared = [(own, others[own.role, own.value]) for own in higher.claims if (own.role, own.value) in others]
+    own, b = shared[0]
     more = f", and {len(shared) - 1} more" if len(shared) > 1 else ""
-    text = f"{b.location}: '{b.value}' is {b.role} of {first.svcname}, too ({a.location}){more}"
-    return _refusal(text, first, second)
+    text = f"{b.location}: '{b.value}' is {b.role} of {higher.svcname}, too ({own.location}){more}"
+    return _make_conflict(text, higher, lower)
 
 
-def _refusal(text: str, first: Claimant, second: Claimant) -> Conflict:
-    if first.rank > second.rank:
-        outcome = f"{first.svcname} goes on as ever; {second.svcname} is not started again"
-        return Conflict(f"{text}: {outcome} before its file is changed or removed", (second.svcname,))
-    problem = "neither is started again before one of the two files is changed or removed"
-    return Conflict(f"{text}: {problem}", (first.svcname, second.svcname))
+def _make_conflict(text: str, higher: Claimant, lower: Claimant) -> Conflict:
+    if higher.rank > lower.rank:
+        outcome_text = f"{higher.svcname} goes on as ever; {lower.svcname} is not started again"
+        return Conflict(f"{text}: {outcome_text} before its file is changed or removed", (lower.svcname,))
+    problem_text = "neither is started again before one of the two files is changed or removed"
+    return Conflict(f"{text}: {problem_text}", (higher.svcname, lower.svcname))
 
 
-def _are_distinct(first: Claimant, second: Claimant) -> bool:
+def _are_distinct(higher: Claimant, lower: Claimant) -> bool:
     """Tell whether two services with one start script differ in something that each one owns."""
-    return all(any(claim.role in _DISTINGUISHING_ROLES for claim in each.claims) for each in (first, second))
+    return all(any(claim.role in _DISTINGUISHING_ROLES for claim in each.claims) for each in (higher, lower))
 
 
 _DISTINGUISHING_ROLES = (
@@ -168,5 +168,5 @@ _DISTINGUISHING_ROLES = (
     "the file",
     "the volume group",
     "the pool",
-    *(role for role, _ in _MANAGED.values()),
+    *(role for role, _ in _MANAGED_ROLES.values()),
 )

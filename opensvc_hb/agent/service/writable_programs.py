@@ -24,36 +24,36 @@ _SENSITIVE_KEY = r"(?<!by)(?:passw(?:or)?d|passphrase|pass|pwd|secret|token|api_
 _PASSWORD = re.compile(rf"{_SENSITIVE_KEY}=[^\s,;{{$]|--[\w-]*{_SENSITIVE_KEY}\s+[^\s{{$-]", re.IGNORECASE)
 
 
-def permission_notices(service: Service, file: Configuration) -> Iterator[Notice]:
+def permission_notices(service: Service, config_file: Configuration) -> Iterator[Notice]:
     """Yield a notice if other users can change a service's file or programs, or read a password in it."""
-    problem = writable_warning(file.path)
-    if problem:
-        yield Notice(file.path, 1, DEFAULT, problem)
-    password = find_password(file)
-    user = other_reader(file.path) if password is not None else ""
+    problem_text = writable_warning(config_file.path)
+    if problem_text:
+        yield Notice(config_file.path, 1, DEFAULT, problem_text)
+    password = find_password(config_file)
+    user = other_reader(config_file.path) if password is not None else ""
     if password is not None and user:
-        problem = f"{user} can read this password: chmod 600 {file.path}, on each node"
-        yield Notice(file.path, password.line, f"{password.section}.{password.keyword}", problem)
+        problem_text = f"{user} can read this password: chmod 600 {config_file.path}, on each node"
+        yield Notice(config_file.path, password.line, f"{password.section}.{password.keyword}", problem_text)
     scopes = scopes_of(service.node, service.nodes, service.drpnodes)
-    for section, keyword, program in _programs(service):
-        problem = writable_warning(program)
-        if problem:
-            entry = file.lookup(section, keyword, tuple(scopes))
-            line = file.section_lines.get(section, 0) if entry is None else entry.line
-            yield Notice(file.path, line, f"{section}.{keyword}", problem)
+    for section, keyword, program in _service_programs(service):
+        problem_text = writable_warning(program)
+        if problem_text:
+            entry = config_file.lookup(section, keyword, tuple(scopes))
+            line = config_file.section_lines.get(section, 0) if entry is None else entry.line
+            yield Notice(config_file.path, line, f"{section}.{keyword}", problem_text)
 
 
-def find_password(file: Configuration) -> Optional[Entry]:
-    entries = (entry for section in file.sections for entry in file.entries(section))
-    return next((item for item in entries if _PASSWORD.search(f"{item.keyword}={item.value}")), None)
+def find_password(config_file: Configuration) -> Optional[Entry]:
+    entries = (entry for section in config_file.sections for entry in config_file.entries(section))
+    return next((entry for entry in entries if _PASSWORD.search(f"{entry.keyword}={entry.value}")), None)
 
 
-def _programs(service: Service) -> Iterator[tuple[str, str, str]]:
+def _service_programs(service: Service) -> Iterator[tuple[str, str, str]]:
     """Yield the section, keyword and path of each program that runs as root for a service."""
     yield from ((check.rid, "check", check.argv[0]) for check in service.checks if "/" in check.argv[0])
-    commands: Sequence[str] = service.defaults["pre_monitor_action"]
-    if commands:
-        yield DEFAULT, "pre_monitor_action", commands[0]
+    pre_monitor_argv: Sequence[str] = service.defaults["pre_monitor_action"]
+    if pre_monitor_argv:
+        yield DEFAULT, "pre_monitor_action", pre_monitor_argv[0]
     for member in service.enabled:
         for keyword, program in member.resource.programs():
             yield member.rid, keyword, program
@@ -63,67 +63,67 @@ def _programs(service: Service) -> Iterator[tuple[str, str, str]]:
 
 def writable_warning(program: str) -> str:
     """Return which part of a path a user other than root can write, with a remedy; "" for none."""
-    part = Path("/")
-    remaining = list(reversed(Path(program).parts[1:])) if program.startswith("/") else []
-    links = 0
-    while remaining:
-        name = remaining.pop()
+    walked_path = Path("/")
+    pending_parts = list(reversed(Path(program).parts[1:])) if program.startswith("/") else []
+    link_count = 0
+    while pending_parts:
+        name = pending_parts.pop()
         if name == "..":
-            part = part.parent
+            walked_path = walked_path.parent
             continue
         try:
-            info = (part / name).lstat()
-            target = (part / name).readlink() if stat.S_ISLNK(info.st_mode) else None
+            file_stat = (walked_path / name).lstat()
+            target = (walked_path / name).readlink() if stat.S_ISLNK(file_stat.st_mode) else None
         except OSError:
             return ""
         if target is not None:
-            links += 1
-            if links > _LINKS_MAX:
+            link_count += 1
+            if link_count > _LINKS_MAX:
                 return ""
-            part = Path("/") if target.is_absolute() else part
-            remaining.extend(reversed(target.parts[1:] if target.is_absolute() else target.parts))
+            walked_path = Path("/") if target.is_absolute() else walked_path
+            pending_parts.extend(reversed(target.parts[1:] if target.is_absolute() else target.parts))
             continue
-        part /= name
-        user = _other_writer(info)
+        walked_path /= name
+        user = _other_writer(file_stat)
         if user:
-            remedy = f"chown root {part}; chmod go-w {part}"
-            return f"{part} can be written by {user}, who thus acts as root here: {remedy}"
+            remedy = f"chown root {walked_path}; chmod go-w {walked_path}"
+            return f"{walked_path} can be written by {user}, who thus acts as root here: {remedy}"
     return ""
 
 
-def other_reader(file: str) -> str:
+def other_reader(file_path: str) -> str:
     try:
-        path = Path(file).resolve()
-        info = path.stat()
+        path = Path(file_path).resolve()
+        file_stat = path.stat()
         if any(not folder.stat().st_mode & (stat.S_IXGRP | stat.S_IXOTH) for folder in path.parents):
             return ""
     except OSError:
         return ""
-    return _other_user(info, stat.S_IROTH, stat.S_IRGRP)
+    return _other_user(file_stat, stat.S_IROTH, stat.S_IRGRP)
 
 
-def _other_writer(info: os.stat_result) -> str:
-    if stat.S_ISDIR(info.st_mode) and info.st_mode & stat.S_ISVTX:
-        return _other_user(info, 0, 0)  # sticky, like /tmp: only root can move root's files
-    return _other_user(info, stat.S_IWOTH, stat.S_IWGRP)
+def _other_writer(file_stat: os.stat_result) -> str:
+    if stat.S_ISDIR(file_stat.st_mode) and file_stat.st_mode & stat.S_ISVTX:
+        return _other_user(file_stat, 0, 0)  # sticky, like /tmp: only root can move root's files
+    return _other_user(file_stat, stat.S_IWOTH, stat.S_IWGRP)
 
 
-def _other_user(info: os.stat_result, other_bit: int, group_bit: int) -> str:
+def _other_user(file_stat: os.stat_result, other_bit: int, group_bit: int) -> str:
     """Name who, other than root and the current user, owns a file or has these permissions; else ""."""
-    if info.st_uid not in (0, os.geteuid()):
-        return f"user {_owner_name(info.st_uid, is_group=False)}"
-    if info.st_mode & other_bit:
+    if file_stat.st_uid not in (0, os.geteuid()):
+        return f"user {_owner_name(file_stat.st_uid, is_group=False)}"
+    if file_stat.st_mode & other_bit:
         return "everybody"
-    if info.st_mode & group_bit and info.st_gid != 0:
-        return f"group {_owner_name(info.st_gid, is_group=True)}"
+    if file_stat.st_mode & group_bit and file_stat.st_gid != 0:
+        return f"group {_owner_name(file_stat.st_gid, is_group=True)}"
     return ""
 
 
-def _owner_name(number: int, is_group: bool) -> str:
+def _owner_name(owner_id: int, is_group: bool) -> str:
     import grp
     import pwd
 
     try:
-        return grp.getgrgid(number).gr_name if is_group else pwd.getpwuid(number).pw_name
+        return grp.getgrgid(owner_id).gr_name if is_group else pwd.getpwuid(owner_id).pw_name
     except KeyError:
-        return str(number)
+        return str(owner_id)

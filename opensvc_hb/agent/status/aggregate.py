@@ -31,18 +31,18 @@ class Merged(enum.IntEnum):
     @property
     def shown(self) -> Status:
         """The status to display: a combined status is shown as `up` or `stdby up`."""
-        return _SHOWN[self]
+        return _SHOWN_STATUSES[self]
 
 
-_SHOWN = (*(Status(int(merged)) for merged in Merged if merged < 8), Status.UP, Status.STDBY_UP)
+_SHOWN_STATUSES = (*(Status(int(merged)) for merged in Merged if merged < 8), Status.UP, Status.STDBY_UP)
 _BY_VALUE = tuple(Merged)
 
 _U, _D, _W, _T = Merged.UP, Merged.DOWN, Merged.WARN, Merged.TODO
 _SU, _SD, _8, _9 = Merged.STDBY_UP, Merged.STDBY_DOWN, Merged.STDBY_UP_WITH_UP, Merged.STDBY_UP_WITH_DOWN
 
-_ORDER = (_U, _D, _T, _SU, _SD, _8, _9)
-# The result of merging two statuses; rows and columns are in the order of `_ORDER`.
-_TABLE: Mapping[Merged, tuple[Merged, ...]] = {
+_TABLE_COLUMNS = (_U, _D, _T, _SU, _SD, _8, _9)
+# The result of merging two statuses; rows and columns are in the order of `_TABLE_COLUMNS`.
+_MERGE_TABLE: Mapping[Merged, tuple[Merged, ...]] = {
     _U: (_U, _W, _W, _8, _W, _8, _W),
     _D: (_W, _D, _W, _9, _SD, _W, _9),
     _T: (_W, _W, _T, _T, _T, _T, _T),
@@ -53,26 +53,26 @@ _TABLE: Mapping[Merged, tuple[Merged, ...]] = {
 }
 
 
-def merge(first: Merged, second: Merged) -> Merged:
-    return _MERGE_CACHE[first][second]
+def merge(left_status: Merged, right_status: Merged) -> Merged:
+    return _MERGE_CACHE[left_status][right_status]
 
 
-def _merge(first: Merged, second: Merged) -> Merged:
+def _merge(left_status: Merged, right_status: Merged) -> Merged:
     """Merge two statuses by the agents' table; undef and n/a are neutral, but n/a with todo is warn."""
-    if first is Merged.UNDEF:
-        return second
-    if second is Merged.UNDEF:
-        return first
-    if _W in (first, second):
+    if left_status is Merged.UNDEF:
+        return right_status
+    if right_status is Merged.UNDEF:
+        return left_status
+    if _W in (left_status, right_status):
         return _W
-    if Merged.NA in (first, second):
-        remaining = second if first is Merged.NA else first
-        return _W if remaining is _T else remaining
-    return _TABLE[first][_ORDER.index(second)]
+    if Merged.NA in (left_status, right_status):
+        other_status = right_status if left_status is Merged.NA else left_status
+        return _W if other_status is _T else other_status
+    return _MERGE_TABLE[left_status][_TABLE_COLUMNS.index(right_status)]
 
 
 # Precomputed: a service's status takes dozens of merges, and a poll of all services has many statuses.
-_MERGE_CACHE = tuple(tuple(_merge(first, second) for second in Merged) for first in Merged)
+_MERGE_CACHE = tuple(tuple(_merge(left, right) for right in Merged) for left in Merged)
 
 
 def merge_all(statuses: Iterable[Merged], start: Merged = Merged.UNDEF) -> Merged:
@@ -135,9 +135,9 @@ def aggregate(resources: Iterable[ResourceStatus]) -> Aggregate:
 @functools.lru_cache(maxsize=64)
 def _cached_aggregate(keys: tuple[_ResourceKey, ...]) -> Aggregate:
     """Compute `aggregate`; cached, because most services of a node have the same few inputs."""
-    merged = _merge_groups(keys)
-    avail = merge_all((merged[group] for group in AVAIL_GROUPS), start=Merged.NA)
-    shown = {group: status.shown for group, status in merged.items()}
+    by_group = _merge_groups(keys)
+    avail = merge_all((by_group[group] for group in AVAIL_GROUPS), start=Merged.NA)
+    shown = {group: status.shown for group, status in by_group.items()}
     if avail is Merged.STDBY_UP_WITH_UP:
         avail = Merged.UP
         shown = {g: Status.UP if s is Status.STDBY_UP and g in AVAIL_GROUPS else s for g, s in shown.items()}
@@ -145,27 +145,27 @@ def _cached_aggregate(keys: tuple[_ResourceKey, ...]) -> Aggregate:
     return Aggregate(avail.shown, overall_of(avail.shown, shown["hb"], syncs), shown)
 
 
-def overall_of(avail: Status, hb: Status, syncs: Iterable[Status]) -> Status:
+def overall_of(avail: Status, hb_status: Status, sync_statuses: Iterable[Status]) -> Status:
     """Return the overall status from avail, hb and syncs; a sync not up, n/a or undef counts as warn."""
-    result = merge(_BY_VALUE[avail], _BY_VALUE[hb])
-    for sync in syncs:
-        if sync in (Status.NA, Status.UNDEF):
-            result = merge(result, _BY_VALUE[sync])
-        elif sync is not Status.UP:
-            result = merge(result, Merged.WARN)
-    return result.shown
+    combined = merge(_BY_VALUE[avail], _BY_VALUE[hb_status])
+    for sync_status in sync_statuses:
+        if sync_status in (Status.NA, Status.UNDEF):
+            combined = merge(combined, _BY_VALUE[sync_status])
+        elif sync_status is not Status.UP:
+            combined = merge(combined, Merged.WARN)
+    return combined.shown
 
 
 def base_status(resources: Iterable[ResourceStatus]) -> Status:
     """Return the overall status without app, sync and hb, which all depend on the other resources."""
-    return aggregate(r for r in resources if r.group not in ("app", "sync", "hb")).avail
+    return aggregate(res for res in resources if res.group not in ("app", "sync", "hb")).avail
 
 
-def _merge_groups(keys: tuple[_ResourceKey, ...]) -> dict[str, Merged]:
+def _merge_groups(resource_keys: tuple[_ResourceKey, ...]) -> dict[str, Merged]:
     sets: dict[str, dict[str, Merged]] = {group: {} for group in GROUPS}
-    for group, set_name, status, is_disabled, is_in_guest in keys:
+    for group, set_name, status, is_disabled, is_in_guest in resource_keys:
         members = sets[group]
-        previous = members.setdefault(set_name, Merged.UNDEF)
+        merged_so_far = members.setdefault(set_name, Merged.UNDEF)
         if not is_disabled and not is_in_guest:
-            members[set_name] = merge(previous, _BY_VALUE[status])
+            members[set_name] = merge(merged_so_far, _BY_VALUE[status])
     return {group: merge_all(members.values(), start=Merged.NA) for group, members in sets.items()}

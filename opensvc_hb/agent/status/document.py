@@ -19,9 +19,9 @@ _STATUS_OF_TEXT = {status.text: status for status in Status}
 
 def status_document(status: ServiceStatus, wall_clock_s: float) -> dict[str, Any]:
     """Return the agents' status document; `mtime` is when the evaluation began."""
-    document: dict[str, Any] = {group: status.totals.groups[group].text for group in GROUPS}
+    status_doc: dict[str, Any] = {group: status.totals.groups[group].text for group in GROUPS}
     service = {"type": status.service_type, "mode": status.mode, "app": status.app_code, "node": status.node}
-    document.update(
+    status_doc.update(
         avail=status.totals.avail.text,
         overall=status.totals.overall.text,
         encap={},
@@ -34,7 +34,7 @@ def status_document(status: ServiceStatus, wall_clock_s: float) -> dict[str, Any
         unknown=list(status.unknown),
         updated=utc_text(wall_clock_s),
     )
-    return document
+    return status_doc
 
 
 def utc_text(wall_clock_s: float) -> str:
@@ -45,17 +45,17 @@ def utc_text(wall_clock_s: float) -> str:
 
 def message_level(resource: ResourceStatus) -> str:
     """Return the level that the later agents print before a resource's messages."""
-    late = resource.group == "sync" and resource.status is Status.DOWN
-    return "warn" if late or resource.status is Status.WARN else "info"
+    is_sync_late = resource.group == "sync" and resource.status is Status.DOWN
+    return "warn" if is_sync_late or resource.status is Status.WARN else "info"
 
 
 def _resource_document(resource: ResourceStatus) -> dict[str, Any]:
-    level = message_level(resource)
+    log_level = message_level(resource)
     return {
         "disable": resource.disable,
         "encap": resource.encap,
         "label": resource.label,
-        "log": "".join(f"{level}: {message}\n" for message in resource.messages),
+        "log": "".join(f"{log_level}: {message}\n" for message in resource.messages),
         "monitor": resource.monitor,
         "optional": resource.optional,
         "standby": resource.standby,
@@ -65,12 +65,12 @@ def _resource_document(resource: ResourceStatus) -> dict[str, Any]:
     }
 
 
-def json_status_document(status: ServiceStatus) -> dict[str, Any]:
+def json_status_document(svc_status: ServiceStatus) -> dict[str, Any]:
     """Return the document of `json status` in the format of June 2014: one raw `# text` line a message."""
-    document: dict[str, Any] = {group: status.totals.groups[group].text for group in GROUPS}
-    document["avail"] = status.totals.avail.text
-    document["overall"] = status.totals.overall.text
-    document["resources"] = {
+    status_doc: dict[str, Any] = {group: svc_status.totals.groups[group].text for group in GROUPS}
+    status_doc["avail"] = svc_status.totals.avail.text
+    status_doc["overall"] = svc_status.totals.overall.text
+    status_doc["resources"] = {
         resource.rid: {
             "status": resource.status.text,
             "monitor": resource.monitor,
@@ -80,9 +80,9 @@ def json_status_document(status: ServiceStatus) -> dict[str, Any]:
             "optional": resource.optional,
             "log": "".join(f"# {message}\n" for message in resource.messages),
         }
-        for resource in status.resources
+        for resource in svc_status.resources
     }
-    return document
+    return status_doc
 
 
 class ServiceRow(NamedTuple):
@@ -97,40 +97,40 @@ class ServiceRow(NamedTuple):
     frozen: bool
 
 
-def row_of_document(svcname: str, document: Mapping[str, Any]) -> ServiceRow:
+def row_of_document(svcname: str, status_doc: Mapping[str, Any]) -> ServiceRow:
     """Convert a status document to a row; a status missing in another release's document is undef."""
-    service = document.get("service", {})
+    service = status_doc.get("service", {})
     return ServiceRow(
         svcname=svcname,
         service_type=str(service.get("type", "")),
         mode=str(service.get("mode", "hosted")),
-        statuses={group: str(document.get(group, Status.UNDEF.text)) for group in GROUPS},
-        avail=str(document.get("avail", Status.UNDEF.text)),
-        overall=str(document.get("overall", Status.UNDEF.text)),
-        frozen=bool(document.get("frozen")),
+        statuses={group: str(status_doc.get(group, Status.UNDEF.text)) for group in GROUPS},
+        avail=str(status_doc.get("avail", Status.UNDEF.text)),
+        overall=str(status_doc.get("overall", Status.UNDEF.text)),
+        frozen=bool(status_doc.get("frozen")),
     )
 
 
 def with_live_heartbeat(
-    document: Mapping[str, Any], heartbeats: Mapping[str, tuple[Status, tuple[str, ...]]]
+    status_doc: Mapping[str, Any], hb_statuses: Mapping[str, tuple[Status, tuple[str, ...]]]
 ) -> dict[str, Any]:
     """Return the document with the hb resources' current statuses and messages, and a new overall."""
-    resources = {rid: dict(resource) for rid, resource in document.get("resources", {}).items()}
-    for rid, (status, messages) in heartbeats.items():
-        level = "warn" if status is Status.WARN else "info"
-        log = "".join(f"{level}: {message}\n" for message in messages)
-        resources[rid].update(status=status.text, log=log)
-    statuses = (status_of_text(str(resources[rid].get("status"))) for rid in heartbeat_rids(document))
-    hb = aggregate.merge_all((Merged(status) for status in statuses), start=Merged.NA).shown
-    enabled = (each for rid, each in resources.items() if rid.startswith("sync#") and not each.get("disable"))
-    syncs = [status_of_text(str(each.get("status"))) for each in enabled]
-    overall = aggregate.overall_of(status_of_text(str(document.get("avail"))), hb, syncs)
-    return {**document, "resources": resources, "hb": hb.text, "overall": overall.text}
+    resources = {rid: dict(resource) for rid, resource in status_doc.get("resources", {}).items()}
+    for rid, (hb_state, messages) in hb_statuses.items():
+        log_level = "warn" if hb_state is Status.WARN else "info"
+        log = "".join(f"{log_level}: {message}\n" for message in messages)
+        resources[rid].update(status=hb_state.text, log=log)
+    hb_values = (status_of_text(str(resources[rid].get("status"))) for rid in heartbeat_rids(status_doc))
+    hb_status = aggregate.merge_all((Merged(hb_state) for hb_state in hb_values), start=Merged.NA).shown
+    enabled = (res for rid, res in resources.items() if rid.startswith("sync#") and not res.get("disable"))
+    sync_statuses = [status_of_text(str(res.get("status"))) for res in enabled]
+    overall = aggregate.overall_of(status_of_text(str(status_doc.get("avail"))), hb_status, sync_statuses)
+    return {**status_doc, "resources": resources, "hb": hb_status.text, "overall": overall.text}
 
 
-def heartbeat_rids(document: Mapping[str, Any]) -> tuple[str, ...]:
-    resources = document.get("resources", {})
-    return tuple(rid for rid, each in resources.items() if rid.startswith("hb#") and not each.get("disable"))
+def heartbeat_rids(status_doc: Mapping[str, Any]) -> tuple[str, ...]:
+    resources = status_doc.get("resources", {})
+    return tuple(rid for rid, res in resources.items() if rid.startswith("hb#") and not res.get("disable"))
 
 
 def status_of_text(text: str) -> Status:

@@ -50,32 +50,32 @@ def evaluate(
     def probe(members: Sequence[ServiceResource]) -> None:
         by_rid.update(_probe_members(members, log, limit_s, run_probes))
 
-    basis = [m for m in service.members if m.group not in ("app", "sync")]
+    base_members = [member for member in service.members if member.group not in ("app", "sync")]
     if not probe_hb:
-        hb_members = [m for m in basis if m.group == "hb" and not m.disable]
+        hb_members = [member for member in base_members if member.group == "hb" and not member.disable]
         by_rid.update((member.rid, _result(member, Status.UNDEF, ())) for member in hb_members)
-    probe([member for member in basis if member.rid not in by_rid])
-    base = base_status(by_rid[member.rid] for member in basis)
+    probe([member for member in base_members if member.rid not in by_rid])
+    storage_status = base_status(by_rid[member.rid] for member in base_members)
     apps = service.of_group("app")
-    may_run = evaluate_apps or is_started(loader.root, service.name)  # it may have been started by hand
-    probe_apps = probes_apps(service, _base_status(by_rid[member.rid] for member in basis), may_run)
+    may_run = evaluate_apps or is_started(loader.root, service.name)  # an app may be started by hand
+    probe_apps = probes_apps(service, _base_status(by_rid[member.rid] for member in base_members), may_run)
     probe([member for member in apps if probe_apps or member.standby])  # standby apps run on every node
     apps = tuple(member for member in apps if member.rid not in by_rid)
     if not probe_apps and not evaluate_apps:
-        probed = [member for member in apps if member.resource.tells_elsewhere]
+        to_probe = [member for member in apps if member.resource.tells_elsewhere]
         # any other app may still be up from when the service ran here
         others = apps if has_storage(service.members) and is_probe_due(loader.root, service.name) else ()
-        stoppable = [m for m in others if m not in probed and m.resource.options.get("stop") is not None]
-        for member in (*probed, *stoppable):
+        stoppable = [m for m in others if m not in to_probe and m.resource.options.get("stop") is not None]
+        for member in (*to_probe, *stoppable):
             member.resource.is_elsewhere = True
-        probe([*probed, *stoppable])
-        strays = [member.rid for member in (*probed, *stoppable) if by_rid[member.rid].status is Status.UP]
+        probe([*to_probe, *stoppable])
+        strays = [member.rid for member in (*to_probe, *stoppable) if by_rid[member.rid].status is Status.UP]
         if stoppable:
             early_processes.record_probe(loader.root, service.name, any(m.rid in strays for m in stoppable))
         apps = tuple(member for member in apps if member.rid not in strays)
     if not probe_apps:
         by_rid.update((app.rid, _result(app, Status.NA, tuple(_alarms(by_rid.get(app.rid))))) for app in apps)
-    runs_here = _status_by_scripts(loader, service, by_rid) if base is Status.NA else base
+    runs_here = _status_by_scripts(loader, service, by_rid) if storage_status is Status.NA else storage_status
     for member in service.of_group("sync"):
         member.resource.rest = runs_here
         by_rid[member.rid] = _probe_in_process(member, log)
@@ -94,10 +94,10 @@ def evaluate(
 
 def _base_status(resources: Iterable[ResourceStatus]) -> Status:
     """Return the overall status of the resources that start scripts need."""
-    needed = [resource for resource in resources if not resource.optional and resource.group != "hb"]
-    needed = [r._replace(status=Status.UP) if _is_unreachable(r) else r for r in needed]
-    certain = [resource for resource in needed if resource.status is not Status.WARN or not resource.known]
-    return base_status(certain if any(r.status is Status.UP for r in certain) else needed)
+    required = [resource for resource in resources if not resource.optional and resource.group != "hb"]
+    required = [res._replace(status=Status.UP) if _is_unreachable(res) else res for res in required]
+    certain = [resource for resource in required if resource.status is not Status.WARN or not resource.known]
+    return base_status(certain if any(res.status is Status.UP for res in certain) else required)
 
 
 def _is_unreachable(resource: ResourceStatus) -> bool:
@@ -115,7 +115,7 @@ def _status_by_scripts(loader: Loader, service: Service, statuses: Mapping[str, 
     return app_status
 
 
-def probes_apps(service: Service, base: Status, evaluate_apps: bool) -> bool:
+def probes_apps(service: Service, base_state: Status, evaluate_apps: bool) -> bool:
     """Tell whether to run the launchers' status, given the status of the other resources.
 
     As with the agents, they are skipped if the service has several nodes and its other resources are not up.
@@ -123,34 +123,34 @@ def probes_apps(service: Service, base: Status, evaluate_apps: bool) -> bool:
     """
     if len(service.nodes) + len(service.drpnodes) < 2:
         return True
-    others = [m for m in service.members if m.group not in ("app", "sync", "hb")]
-    if base is not Status.NA and any(not m.disable and not m.optional for m in others):
-        return base is Status.UP
+    others = [member for member in service.members if member.group not in ("app", "sync", "hb")]
+    if base_state is not Status.NA and any(not member.disable and not member.optional for member in others):
+        return base_state is Status.UP
     if evaluate_apps:
         return True
-    return not any(m.resource.passive for m in service.of_group("hb") if not m.disable)
+    return not any(member.resource.passive for member in service.of_group("hb") if not member.disable)
 
 
 def _probe_members(
     members: Sequence[ServiceResource], log: ServiceLog, limit_s: float, run_probes: ProbeRunner
 ) -> Mapping[str, ResourceStatus]:
     """Probe slow resources, and those that may hang, in child processes; probe the rest in this one."""
-    local = [member for member in members if member.disable or member.group == "hb"]
-    forked = [member for member in members if not member.disable and member.group != "hb"]
-    driver_limit_s = forked[0].resource.status_limit_s if len(forked) == 1 else None
+    in_process = [member for member in members if member.disable or member.group == "hb"]
+    to_fork = [member for member in members if not member.disable and member.group != "hb"]
+    driver_limit_s = to_fork[0].resource.status_limit_s if len(to_fork) == 1 else None
     if driver_limit_s is not None and driver_limit_s <= limit_s:  # the only probe always ends in time
-        local, forked = local + forked, []
-    results = {member.rid: _probe_in_process(member, log) for member in local}
-    batches = _probe_batches(forked)
-    answers = run_probes([partial(_probe_batch, batch) for batch in batches], limit_s) if forked else []
-    for batch, answer in zip(batches, answers):
-        if answer.trace:
-            log.trace(answer.trace)
+        in_process, to_fork = in_process + to_fork, []
+    results = {member.rid: _probe_in_process(member, log) for member in in_process}
+    batches = _probe_batches(to_fork)
+    task_results = run_probes([partial(_probe_batch, batch) for batch in batches], limit_s) if to_fork else []
+    for batch, task_result in zip(batches, task_results):
+        if task_result.trace:
+            log.trace(task_result.trace)
         for index, member in enumerate(batch):
-            if answer.problem:
-                results[member.rid] = _unknown_status(member, answer.problem)
+            if task_result.problem:
+                results[member.rid] = _unknown_status(member, task_result.problem)
             else:
-                status, messages, label = answer.value[index]
+                status, messages, label = task_result.value[index]
                 results[member.rid] = _result(member, Status(status), tuple(messages))._replace(label=label)
     return results
 
@@ -159,8 +159,8 @@ def _probe_batches(members: Sequence[ServiceResource]) -> list[list[ServiceResou
     """Group the resources by the process that checks them: usually one each."""
     groups: dict[object, list[ServiceResource]] = {}
     for index, member in enumerate(members):
-        key = member.resource.type_name if member.resource.asked_together else index
-        groups.setdefault(key, []).append(member)
+        batch_key = member.resource.type_name if member.resource.asked_together else index
+        groups.setdefault(batch_key, []).append(member)
     return list(groups.values())
 
 
@@ -186,22 +186,22 @@ def _probe(member: ServiceResource) -> Status:
     resource = member.resource
     resource.messages.clear()  # left over from an earlier action
     status = resource.status()
-    for danger in () if member.standby else _dangers(member):
+    for danger in () if member.standby else _danger_texts(member):
         from opensvc_hb.core.queries.health import ALARM_PREFIX
 
         resource.say(f"{ALARM_PREFIX}{danger}")
     return status
 
 
-def _alarms(probed: Optional[ResourceStatus]) -> Iterator[str]:
+def _alarms(probed_status: Optional[ResourceStatus]) -> Iterator[str]:
     """Yield the alarms of an application that is shown as n/a, as its service does not run here."""
-    for message in probed.messages if probed is not None else ():
+    for message in probed_status.messages if probed_status is not None else ():
         from opensvc_hb.core.queries.health import ALARM_PREFIX
 
         yield from [message] if message.startswith(ALARM_PREFIX) else []
 
 
-def _dangers(member: ServiceResource) -> tuple[str, ...]:
+def _danger_texts(member: ServiceResource) -> tuple[str, ...]:
     warning = early_processes.hidden_data_warning(member)
     return (*member.resource.dangers(), *([warning] if warning else []))
 

@@ -22,20 +22,20 @@ def probe_leftovers(
     service: Service, limit_s: float = STATUS_LIMIT_S, is_unstopped: bool = False
 ) -> ProbeResult:
     """Return DOWN if no part of the service is active here; else name the active parts or failed checks."""
-    members = [m for m in service.members if _may_be_active(m)]
+    members = [member for member in service.members if _may_be_active(member)]
     for member in members:
         member.resource.is_unstopped = is_unstopped
-    answers = run_in_threads([partial(_active_objects, member) for member in members], limit_s)
-    active: list[str] = []
-    unknown: list[str] = []
-    for member, answer in zip(members, answers):
-        names, problem = ((), answer.problem) if answer.problem else answer.value
-        if problem:
-            unknown.append(f"{member.rid} cannot tell ({problem})")
-        elif names:
-            active.append(f"{member.rid} holds {', '.join(names)}")
-    avail = Avail.MIXED if active else Avail.UNKNOWN if unknown else Avail.DOWN
-    return ProbeResult(avail, "; ".join([*active, *unknown]))
+    task_results = run_in_threads([partial(_active_objects, member) for member in members], limit_s)
+    active_names: list[str] = []
+    probe_errors: list[str] = []
+    for member, task_result in zip(members, task_results):
+        object_names, problem_text = ((), task_result.problem) if task_result.problem else task_result.value
+        if problem_text:
+            probe_errors.append(f"{member.rid} cannot tell ({problem_text})")
+        elif object_names:
+            active_names.append(f"{member.rid} holds {', '.join(object_names)}")
+    avail = Avail.MIXED if active_names else Avail.UNKNOWN if probe_errors else Avail.DOWN
+    return ProbeResult(avail, "; ".join([*active_names, *probe_errors]))
 
 
 def _may_be_active(member: ServiceResource) -> bool:

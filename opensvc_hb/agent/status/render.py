@@ -33,30 +33,30 @@ TABLE_HEADS: tuple[tuple[str, str, str], ...] = (
 )
 
 
-def render_tree(status: ServiceStatus) -> str:
-    totals = status.totals
-    lines = [status.svcname, _group_line("overall", totals.overall)]
+def render_tree(svc_status: ServiceStatus) -> str:
+    aggregates = svc_status.totals
+    tree_lines = [svc_status.svcname, _group_line("overall", aggregates.overall)]
     groups = (
-        ("|- avail", totals.avail, AVAIL_GROUPS, "|  "),
-        ("|- sync", totals.groups["sync"], ("sync",), "|  "),
-        ("'- hb", totals.groups["hb"], ("hb",), "   "),
+        ("|- avail", aggregates.avail, AVAIL_GROUPS, "|  "),
+        ("|- sync", aggregates.groups["sync"], ("sync",), "|  "),
+        ("'- hb", aggregates.groups["hb"], ("hb",), "   "),
     )
-    for head, group_status, names, indent in groups:
-        lines.append(_group_line(head, group_status))
-        members = [resource for resource in status.resources if resource.group in names]
-        for number, resource in enumerate(members, start=1):
-            lines.extend(_resource_lines(resource, indent, number == len(members)))
-    return sanitize("".join(f"{line}\n" for line in lines))
+    for line_start, group_status, group_names, indent in groups:
+        tree_lines.append(_group_line(line_start, group_status))
+        members = [resource for resource in svc_status.resources if resource.group in group_names]
+        for position, resource in enumerate(members, start=1):
+            tree_lines.extend(_resource_lines(resource, indent, position == len(members)))
+    return sanitize("".join(f"{line}\n" for line in tree_lines))
 
 
-def _group_line(head: str, status: Status) -> str:
-    return f"{head:<{STATUS_AT}}{status.text:<{STATUS_WIDTH}} "
+def _group_line(line_start: str, status: Status) -> str:
+    return f"{line_start:<{STATUS_AT}}{status.text:<{STATUS_WIDTH}} "
 
 
 def flags(resource: ResourceStatus) -> str:
     """Return the four characters: monitored, disabled, optional, encap."""
-    values = (resource.monitor, resource.disable, resource.optional, resource.encap)
-    return "".join(letter if is_set else "." for letter, is_set in zip("MDOE", values))
+    flag_values = (resource.monitor, resource.disable, resource.optional, resource.encap)
+    return "".join(flag if is_set else "." for flag, is_set in zip("MDOE", flag_values))
 
 
 def _resource_lines(resource: ResourceStatus, indent: str, is_last: bool) -> list[str]:
@@ -76,15 +76,15 @@ def message_lines(messages: Sequence[str], prefix: str) -> list[str]:
 
     paragraph = " ".join(f"# {message}" for message in messages)
     width = TREE_COLUMNS - LABEL_AT
-    parts = textwrap.wrap(paragraph, width=width, break_on_hyphens=False, break_long_words=True)
-    return [f"{prefix:<{LABEL_AT}}{part}" for part in parts]
+    wrapped_lines = textwrap.wrap(paragraph, width=width, break_on_hyphens=False, break_long_words=True)
+    return [f"{prefix:<{LABEL_AT}}{line}" for line in wrapped_lines]
 
 
 def render_table(rows: Sequence[ServiceRow]) -> str:
     """Return svcmon's table, including its trailing blanks."""
     name_width = max([7, *(len(row.svcname) for row in rows)])
-    first = ("service", "name", "-------")
-    heads = [_table_line(name_width, name, cells) for name, cells in zip(first, zip(*TABLE_HEADS))]
+    first_column = ("service", "name", "-------")
+    heads = [_table_line(name_width, name, cells) for name, cells in zip(first_column, zip(*TABLE_HEADS))]
     return sanitize("".join(f"{line}\n" for line in [*heads, *(_table_row(name_width, row) for row in rows)]))
 
 

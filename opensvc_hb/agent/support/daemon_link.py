@@ -25,15 +25,15 @@ def ask_daemon(root: Root, request: Mapping[str, Any], timeout_s: float = REPLY_
     try:
         return dict(send(str(root.socket), {"version": VERSION, **request}, timeout_s))
     except HbError as error:
-        running = error.exit_code is not ExitCode.NOT_RUNNING
-        return {"ok": False, "running": running, "error": str(error)}
+        is_running = error.exit_code is not ExitCode.NOT_RUNNING
+        return {"ok": False, "running": is_running, "error": str(error)}
 
 
 def compare_nodes(root: Root) -> Mapping[str, Any]:
     """Have the daemons compare the nodes now; a comparison that is missing becomes a warning."""
-    found = ask_daemon(root, {"request": "compare"}, 6 * REPLY_S)
-    failed = [("the nodes were not compared", "", found["error"])] if found.get("running") else []
-    return {**found, "warnings": [*found.get("warnings", ()), *found.get("unknown", ()), *failed]}
+    reply = ask_daemon(root, {"request": "compare"}, 6 * REPLY_S)
+    error_rows = [("the nodes were not compared", "", reply["error"])] if reply.get("running") else []
+    return {**reply, "warnings": [*reply.get("warnings", ()), *reply.get("unknown", ()), *error_rows]}
 
 
 class InstanceCache:
@@ -44,11 +44,11 @@ class InstanceCache:
 
     def __init__(
         self,
-        send: Send,
+        send_request: Send,
         svcnames: Optional[Sequence[str]] = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self._send = send
+        self._send = send_request
         self._clock = clock
         self._request: dict[str, Any] = {"request": "instances"}
         if svcnames is not None:

@@ -12,7 +12,7 @@ from pathlib import Path
 from opensvc_hb.node.atomic_file import sync_directory
 from opensvc_hb.node.paths import Root
 
-REFUSAL = "Abort action for frozen service"
+REFUSAL_TEXT = "Abort action for frozen service"
 
 
 def service_flag(root: Root, svcname: str) -> Path:

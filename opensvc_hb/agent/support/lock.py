@@ -55,11 +55,11 @@ class Holder:
 class LockHeldError(HbError):
     """Another action holds the service's lock, and did not end in time."""
 
-    def __init__(self, svcname: str, holder: Holder, waited_s: float) -> None:
-        self.holder = holder
-        by = f" by {holder}" if holder.pid else ""
+    def __init__(self, svcname: str, lock_holder: Holder, waited_s: float) -> None:
+        self.holder = lock_holder
+        by_text = f" by {lock_holder}" if lock_holder.pid else ""
         super().__init__(
-            f"timed out waiting for lock: an action on {svcname} is already running{by} ({waited_s:g} s)"
+            f"timed out waiting for lock: an action on {svcname} is already running{by_text} ({waited_s:g} s)"
         )
 
 
@@ -76,15 +76,15 @@ def service_lock(root: Root, svcname: str, wait_s: float = WAIT_S, action: str =
     path = f"{root.locks}/{svcname}"
     started_at = time.monotonic()
     legacy_lock: Optional[int] = None
-    descriptor = open_lock_in_new_folder(path)
+    lock_fd = open_lock_in_new_folder(path)
     try:
-        _take(descriptor, path, svcname, wait_s, action)
+        _take_lock(lock_fd, path, svcname, wait_s, action)
         left_s = max(0.0, wait_s - (time.monotonic() - started_at))
         legacy_lock = _take_legacy_lock(f"{root.legacy_locks}/{svcname}", svcname, left_s, action)
-        _write_holder(descriptor, action)
-        yield descriptor
+        _write_holder(lock_fd, action)
+        yield lock_fd
     finally:
-        os.close(descriptor)
+        os.close(lock_fd)
         if legacy_lock is not None:
             os.close(legacy_lock)
 
@@ -96,104 +96,104 @@ LastUse = Optional[tuple[int, int, int, bytes]]
 def last_use(root: Root, svcname: str) -> LastUse:
     """Return a value that changes with each action on the service."""
     try:
-        with open(f"{root.locks}/{svcname}", "rb", buffering=0) as file:  # noqa: PTH123  # text
-            return _last_use(file.fileno())
+        with open(f"{root.locks}/{svcname}", "rb", buffering=0) as lock_file:  # noqa: PTH123  # text
+            return _last_use(lock_file.fileno())
     except OSError:
         return None
 
 
-def _last_use(descriptor: int) -> LastUse:
+def _last_use(lock_fd: int) -> LastUse:
     # The content is compared too, because timestamps are coarse.
-    stat = os.fstat(descriptor)
+    stat = os.fstat(lock_fd)
     if not stat.st_size:
         return None
-    return stat.st_ino, stat.st_mtime_ns, stat.st_ctime_ns, os.pread(descriptor, _LINE_BYTES_MAX, 0)
+    return stat.st_ino, stat.st_mtime_ns, stat.st_ctime_ns, os.pread(lock_fd, _LINE_BYTES_MAX, 0)
 
 
 def last_use_was_sync(root: Root, svcname: str) -> bool:
     """Tell whether the last action under the lock only sent copies, which changes nothing here."""
-    use = last_use(root, svcname)
-    return use is not None and _parse_holder(use[-1]).action in PREEMPTIBLE
+    lock_use = last_use(root, svcname)
+    return lock_use is not None and _parse_holder(lock_use[-1]).action in PREEMPTIBLE
 
 
-def take_unused(root: Root, svcname: str, action: str, since: LastUse) -> Optional[int]:
-    """Take the lock without waiting and return its descriptor; None if it is held or was used `since`."""
+def take_unused(root: Root, svcname: str, action: str, known_use: LastUse) -> Optional[int]:
+    """Take the lock without waiting and return its descriptor; None if it is held or was used `known_use`."""
     try:
-        descriptor = open_lock_in_new_folder(f"{root.locks}/{svcname}")
+        lock_fd = open_lock_in_new_folder(f"{root.locks}/{svcname}")
     except OSError:
         return None
-    with contextlib.ExitStack() as cleanup:
-        cleanup.callback(os.close, descriptor)
-        is_unused = try_lock(descriptor) and _last_use(descriptor) == since
+    with contextlib.ExitStack() as exit_stack:
+        exit_stack.callback(os.close, lock_fd)
+        is_unused = try_lock(lock_fd) and _last_use(lock_fd) == known_use
         if not is_unused or os.access(f"{root.legacy_locks}/{svcname}", os.F_OK):
             return None
-        _write_holder(descriptor, action)
-        cleanup.pop_all()
-    return descriptor
+        _write_holder(lock_fd, action)
+        exit_stack.pop_all()
+    return lock_fd
 
 
 def _take_legacy_lock(path: str, svcname: str, wait_s: float, action: str) -> Optional[int]:
     """Also take the lock of release 0.1.0, if it exists; a sync action only waits until it is free."""
-    descriptor = open_existing(path)
-    if descriptor is None:
+    lock_fd = open_existing(path)
+    if lock_fd is None:
         return None
-    with contextlib.ExitStack() as cleanup:
-        cleanup.callback(os.close, descriptor)
-        if try_lock(descriptor) or is_held_by_ours(descriptor):
-            _take(descriptor, path, svcname, wait_s, action)
+    with contextlib.ExitStack() as exit_stack:
+        exit_stack.callback(os.close, lock_fd)
+        if try_lock(lock_fd) or is_held_by_ours(lock_fd):
+            _take_lock(lock_fd, path, svcname, wait_s, action)
             if action not in PREEMPTIBLE:
-                cleanup.pop_all()
-                return descriptor
+                exit_stack.pop_all()
+                return lock_fd
     return None
 
 
-def _take(descriptor: int, path: str, svcname: str, wait_s: float, action: str) -> None:
+def _take_lock(lock_fd: int, path: str, svcname: str, wait_s: float, action: str) -> None:
     """Take the lock within `wait_s`, or raise LockHeldError."""
-    if not try_lock(descriptor) and not _lock_preempting(descriptor, path, wait_s, action):
-        raise LockHeldError(svcname, _read_holder(descriptor), wait_s)
+    if not try_lock(lock_fd) and not _lock_preempting(lock_fd, path, wait_s, action):
+        raise LockHeldError(svcname, _read_holder(lock_fd), wait_s)
 
 
-def _write_holder(descriptor: int, action: str) -> None:
+def _write_holder(lock_fd: int, action: str) -> None:
     """Write the lock's holder as a fixed-length line, because truncating may wait for the disk."""
     line = f"{os.getpid():<{_PID_WIDTH}} {action[:_ACTION_WIDTH]:<{_ACTION_WIDTH}}\n"
     with contextlib.suppress(OSError):  # on a full disk only the holder's pid is lost; the action continues
-        os.pwrite(descriptor, line.encode("ascii", "replace"), 0)
+        os.pwrite(lock_fd, line.encode("ascii", "replace"), 0)
 
 
-def _read_holder(descriptor: int) -> Holder:
+def _read_holder(lock_fd: int) -> Holder:
     """Read who holds the lock; this may be a former holder."""
-    return _parse_holder(os.pread(descriptor, _LINE_BYTES_MAX, 0))
+    return _parse_holder(os.pread(lock_fd, _LINE_BYTES_MAX, 0))
 
 
 def _parse_holder(line: bytes) -> Holder:
-    fields = line.decode("ascii", "replace").split()
-    if not fields or not fields[0].isdecimal():
+    holder_fields = line.decode("ascii", "replace").split()
+    if not holder_fields or not holder_fields[0].isdecimal():
         return Holder()
-    return Holder(int(fields[0]), fields[1] if len(fields) > 1 else "")
+    return Holder(int(holder_fields[0]), holder_fields[1] if len(holder_fields) > 1 else "")
 
 
-def _lock_preempting(descriptor: int, path: str, wait_s: float, action: str) -> bool:
+def _lock_preempting(lock_fd: int, path: str, wait_s: float, action: str) -> bool:
     """Wait for the lock, and ask a `PREEMPTIBLE` holder to end; ask twice, as it may only be starting."""
     if action in PREEMPTIBLE:
-        return _lock_within(descriptor, wait_s)
-    signalled = _preempt(path, _read_holder(descriptor))
-    first_s = PREEMPT_S if signalled else min(PREEMPT_S, wait_s)
-    if _lock_within(descriptor, first_s):
+        return _lock_within(lock_fd, wait_s)
+    was_signalled = _preempt_holder(path, _read_holder(lock_fd))
+    first_s = PREEMPT_S if was_signalled else min(PREEMPT_S, wait_s)
+    if _lock_within(lock_fd, first_s):
         return True
-    _preempt(path, _read_holder(descriptor))
-    return wait_s > first_s and _lock_within(descriptor, wait_s - first_s)
+    _preempt_holder(path, _read_holder(lock_fd))
+    return wait_s > first_s and _lock_within(lock_fd, wait_s - first_s)
 
 
-def _preempt(path: str, holder: Holder) -> bool:
+def _preempt_holder(path: str, lock_holder: Holder) -> bool:
     """Send SIGTERM to a `PREEMPTIBLE` holder if its pid still has the lock file open; tell if it was sent."""
-    if holder.action not in PREEMPTIBLE:
+    if lock_holder.action not in PREEMPTIBLE:
         return False
     try:
-        process = os.pidfd_open(holder.pid)
+        process = os.pidfd_open(lock_holder.pid)
     except OSError:
         return False  # the holder has exited
     try:
-        if not has_open(holder.pid, Path(path)):
+        if not has_open(lock_holder.pid, Path(path)):
             return False
         signal.pidfd_send_signal(process, signal.SIGTERM)
         return True
@@ -203,9 +203,9 @@ def _preempt(path: str, holder: Holder) -> bool:
         os.close(process)
 
 
-def _lock_within(descriptor: int, wait_s: float) -> bool:
+def _lock_within(lock_fd: int, wait_s: float) -> bool:
     if wait_s <= 0:
-        return try_lock(descriptor)
+        return try_lock(lock_fd)
 
     def on_alarm(_number: int, _frame: Optional[FrameType]) -> None:
         raise _AlarmError
@@ -213,7 +213,7 @@ def _lock_within(descriptor: int, wait_s: float) -> bool:
     old_handler = signal.signal(signal.SIGALRM, on_alarm)
     signal.setitimer(signal.ITIMER_REAL, wait_s)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        fcntl.flock(lock_fd, fcntl.LOCK_EX)
         return True
     except _AlarmError:
         return False

@@ -45,14 +45,14 @@ class ServiceLog(NamedTuple):
         self.lines(level, (message,), resource)
 
     def lines(self, level: str, messages: Sequence[str], resource: str = "") -> None:
-        printable = [sanitize(without_middle(message, ENTRY_CHARS_MAX)) for message in messages]
+        safe_lines = [sanitize(without_middle(message, ENTRY_CHARS_MAX)) for message in messages]
         name = f"{self.svcname.upper()}.{resource}" if resource else self.svcname.upper()
         now = time.time()
-        day, clock = _format_second(int(now))
+        date_text, clock = _format_second(int(now))
         width = len(self.svcname) + 8
-        self.write("".join([f"{clock} {level:<7} {name:<{width}} {message}\n" for message in printable]))
-        prefix = f"{day} {clock},{int(now * 1000) % 1000:03d} - {name} - {level} - "
-        self._append("".join([f"{prefix}{message}\n" for message in printable]))
+        self.write("".join([f"{clock} {level:<7} {name:<{width}} {message}\n" for message in safe_lines]))
+        prefix = f"{date_text} {clock},{int(now * 1000) % 1000:03d} - {name} - {level} - "
+        self._append_to_file("".join([f"{prefix}{message}\n" for message in safe_lines]))
 
     def info(self, message: str) -> None:
         self.line(INFO, message)
@@ -65,29 +65,29 @@ class ServiceLog(NamedTuple):
 
     def trace(self, text: str) -> None:
         """Write a traceback into the file, not to the terminal."""
-        self._append(text if text.endswith("\n") else text + "\n")
+        self._append_to_file(text if text.endswith("\n") else text + "\n")
 
-    def _append(self, text: str) -> None:
+    def _append_to_file(self, text: str) -> None:
         if self.folder is None:
             return
         path = f"{self.folder}/{self.svcname}.log"
         with contextlib.suppress(OSError):  # an unwritable log must not stop the action
-            descriptor = _open_log(path)
-            if os.fstat(descriptor).st_size >= ROTATE_BYTES:
-                os.close(descriptor)
-                _rotate(Path(path))
-                descriptor = _open_log(path)
+            log_fd = _open_log(path)
+            if os.fstat(log_fd).st_size >= ROTATE_BYTES:
+                os.close(log_fd)
+                _rotate_log(Path(path))
+                log_fd = _open_log(path)
             try:
-                os.write(descriptor, text.encode("utf-8", "backslashreplace"))
+                os.write(log_fd, text.encode("utf-8", "backslashreplace"))
             finally:
-                os.close(descriptor)
+                os.close(log_fd)
 
 
 @functools.lru_cache(maxsize=1)
 def _format_second(now: int) -> tuple[str, str]:
     """Return a second as text; cached, because many lines are written in one second."""
-    day, clock = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(now)).split()
-    return day, clock
+    date_text, time_text = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(now)).split()
+    return date_text, time_text
 
 
 def _open_log(path: str) -> int:
@@ -98,14 +98,14 @@ def _open_log(path: str) -> int:
         return open_output(path, os.O_WRONLY | os.O_APPEND)
 
 
-def _rotate(path: Path) -> None:
+def _rotate_log(path: Path) -> None:
     try:
         if path.stat().st_size < ROTATE_BYTES:
             return
     except FileNotFoundError:
         return
-    for number in range(KEPT_FILES - 1, 0, -1):
-        older = path.with_name(f"{path.name}.{number}")
-        if older.exists():
-            older.replace(path.with_name(f"{path.name}.{number + 1}"))
+    for generation in range(KEPT_FILES - 1, 0, -1):
+        rotated_path = path.with_name(f"{path.name}.{generation}")
+        if rotated_path.exists():
+            rotated_path.replace(path.with_name(f"{path.name}.{generation + 1}"))
     path.replace(path.with_name(f"{path.name}.1"))

@@ -85,31 +85,31 @@ class _ChildPool:
         if self._limit_s is not None:
             pool_size = min(pool_size, _CHILDREN_PER_PROCESSOR * len(os.sched_getaffinity(0)))
         try:
-            while self._pending or self._busy():
+            while self._pending or self._busy_children():
                 while self._pending and len(self._children) < pool_size:
                     if not self._fork():
                         break
                 if not self._children:
                     break  # no child exists, and none can be forked
-                events = self._selector.select(self._timeout_s())
-                for key, _ in events:
-                    self._receive(self._children[key.fd])
+                ready_events = self._selector.select(self._timeout_s())
+                for selector_key, _ in ready_events:
+                    self._receive_result(self._children[selector_key.fd])
                 self._kill_overdue()
-                if not events and self._pending:
+                if not ready_events and self._pending:
                     pool_size = min(self._children_max, len(self._children) + 1)
         finally:
             for child in list(self._children.values()):
-                self._reap(child, kill=child.index is not None)
+                self._reap_child(child, kill=child.index is not None)
             self._selector.close()
         return self._results
 
-    def _busy(self) -> list[_Child]:
+    def _busy_children(self) -> list[_Child]:
         return [child for child in self._children.values() if child.index is not None]
 
     def _timeout_s(self) -> Optional[float]:
         if self._limit_s is None:
             return None
-        until_deadline_s = min(child.deadline for child in self._busy()) - boottime()
+        until_deadline_s = min(child.deadline for child in self._busy_children()) - boottime()
         can_fork = self._pending and len(self._children) < self._children_max
         return max(0.0, min(until_deadline_s, _FORK_AFTER_S) if can_fork else until_deadline_s)
 
@@ -119,26 +119,26 @@ class _ChildPool:
         sys.stderr.flush()
         if self._limit_s is not None:
             gc.freeze()  # a child that collects garbage would write into every page that it shares with us
-        opened: list[int] = []
+        opened_fds: list[int] = []
         try:
-            opened += os.pipe()
-            opened += os.pipe()
+            opened_fds += os.pipe()
+            opened_fds += os.pipe()
             pid = os.fork()
         except OSError as error:
-            for descriptor in opened:
-                os.close(descriptor)
+            for pipe_fd in opened_fds:
+                os.close(pipe_fd)
             if not self._children:
                 for index in self._pending:
                     self._results[index] = TaskResult(problem=f"no child process: {error.strerror}")
             return False
-        child_in, request_fd, result_fd, child_out = opened
+        child_in, request_fd, result_fd, child_out = opened_fds
         if pid == 0:
             for child in self._children.values():  # a sibling must see EOF when the parent closes its pipe
                 os.close(child.request_fd)
                 os.close(child.result_fd)
             os.close(request_fd)
             os.close(result_fd)
-            _serve(self._tasks, self._limit_s, child_in, child_out)
+            _run_worker(self._tasks, self._limit_s, child_in, child_out)
         os.close(child_in)
         os.close(child_out)
         if self._limit_s is not None:
@@ -158,13 +158,13 @@ class _ChildPool:
                 os.write(child.request_fd, b"%d\n" % index)
             self._on_start(index, child.pid)
 
-    def _receive(self, child: _Child) -> None:
-        data = os.read(child.result_fd, _CHUNK_BYTES)
-        child.received += data
-        if data and not data.endswith(b"\n"):
+    def _receive_result(self, child: _Child) -> None:
+        chunk = os.read(child.result_fd, _CHUNK_BYTES)
+        child.received += chunk
+        if chunk and not chunk.endswith(b"\n"):
             return
-        if not data:
-            index, status = child.index, self._reap(child)
+        if not chunk:
+            index, status = child.index, self._reap_child(child)
             if index is not None:
                 self._results[index] = TaskResult(problem=f"ended without an answer (exit status {status})")
             return
@@ -173,59 +173,59 @@ class _ChildPool:
         self._results[child.index] = TaskResult(*message["answer"])
         child.index = None
         if message["hangs"]:
-            self._reap(child, kill=True)
+            self._reap_child(child, kill=True)
         elif self._limit_s is None:
-            self._reap(child)
+            self._reap_child(child)
         else:
             self._assign_next(child)
 
     def _kill_overdue(self) -> None:
         now = boottime()
-        for child in self._busy() if self._limit_s is not None else ():
+        for child in self._busy_children() if self._limit_s is not None else ():
             if child.deadline <= now and child.index is not None:
                 self._results[child.index] = TaskResult(problem=f"no answer within {self._limit_s:g} s")
-                self._reap(child, kill=True)
+                self._reap_child(child, kill=True)
 
-    def _reap(self, child: _Child, kill: bool = False) -> Optional[int]:
+    def _reap_child(self, child: _Child, kill: bool = False) -> Optional[int]:
         """Return the child's exit status, None if it did not end in time."""
         self._selector.unregister(child.result_fd)
         del self._children[child.result_fd]
         os.close(child.request_fd)
         os.close(child.result_fd)
         if kill:
-            for send in (os.kill,) if self._limit_s is None else (os.killpg, os.kill):
+            for send_signal in (os.kill,) if self._limit_s is None else (os.killpg, os.kill):
                 with contextlib.suppress(ProcessLookupError):
-                    send(child.pid, signal.SIGKILL)
+                    send_signal(child.pid, signal.SIGKILL)
         ended_within(child.pid, _KILL_WAIT_S)
-        ended, status = os.waitpid(child.pid, os.WNOHANG)
-        return os.waitstatus_to_exitcode(status) if ended else None
+        reaped_pid, wait_status = os.waitpid(child.pid, os.WNOHANG)
+        return os.waitstatus_to_exitcode(wait_status) if reaped_pid else None
 
 
-def _serve(tasks: Sequence[Task], limit_s: Optional[float], request_fd: int, result_fd: int) -> NoReturn:
+def _run_worker(tasks: Sequence[Task], limit_s: Optional[float], request_fd: int, result_fd: int) -> NoReturn:
     """In a child, run one task after another, until none is left or a thread hangs."""
-    status = 1
+    exit_code = 1
     try:
         if limit_s is not None:
             _new_process_group(0)
             signal.signal(signal.SIGALRM, signal.SIG_DFL)
             gc.disable()  # the child exits soon anyway
-        hangs = False
-        while not hangs:
+        has_hung = False
+        while not has_hung:
             request = os.read(request_fd, _CHUNK_BYTES)  # a single request, written atomically
             if not request:
                 break
             signal.setitimer(signal.ITIMER_REAL, 0 if limit_s is None else limit_s + _SELF_DESTRUCT_S)
-            result = run_task(tasks[int(request)])
+            task_result = run_task(tasks[int(request)])
             signal.setitimer(signal.ITIMER_REAL, 0)
             sys.stdout.flush()
             sys.stderr.flush()
-            hangs = threading.active_count() > 1
-            data = json.dumps({"answer": result, "hangs": hangs}).encode("utf-8") + b"\n"
-            while data:
-                data = data[os.write(result_fd, data) :]
-        status = 0
+            has_hung = threading.active_count() > 1
+            reply_line = json.dumps({"answer": task_result, "hangs": has_hung}).encode("utf-8") + b"\n"
+            while reply_line:
+                reply_line = reply_line[os.write(result_fd, reply_line) :]
+        exit_code = 0
     finally:
-        os._exit(status)
+        os._exit(exit_code)
 
 
 def run_task(task: Task) -> TaskResult:

@@ -25,25 +25,25 @@ def run_in_threads(
 ) -> list[TaskResult]:
     """Run each task in a thread; a thread that does not answer in time is abandoned."""
     results: list[TaskResult] = [TaskResult(problem="not asked")] * len(tasks)
-    pending = list(range(len(tasks)))
+    pending_indexes = list(range(len(tasks)))
     deadlines: dict[int, float] = {}
-    finished: TimedQueue[tuple[int, TaskResult]] = TimedQueue()
-    while pending or deadlines:
-        while pending and len(deadlines) < parallel_max:
-            index = pending.pop(0)
+    done_queue: TimedQueue[tuple[int, TaskResult]] = TimedQueue()
+    while pending_indexes or deadlines:
+        while pending_indexes and len(deadlines) < parallel_max:
+            index = pending_indexes.pop(0)
             deadlines[index] = boottime() + limit_s
-            threading.Thread(target=_run_one, args=(index, tasks[index], finished), daemon=True).start()
+            threading.Thread(target=_run_one, args=(index, tasks[index], done_queue), daemon=True).start()
         try:
-            index, result = finished.get(timeout=max(0.0, min(deadlines.values()) - boottime()))
+            index, task_result = done_queue.get(timeout=max(0.0, min(deadlines.values()) - boottime()))
         except queue.Empty:
             for index in [index for index, deadline in deadlines.items() if deadline <= boottime()]:
                 del deadlines[index]
                 results[index] = TaskResult(problem=f"no answer within {limit_s:g} s")
         else:
             if deadlines.pop(index, None) is not None:
-                results[index] = result
+                results[index] = task_result
     return results
 
 
-def _run_one(index: int, task: Task, finished: TimedQueue[tuple[int, TaskResult]]) -> None:
-    finished.put((index, run_task(task)))
+def _run_one(index: int, task: Task, done_queue: TimedQueue[tuple[int, TaskResult]]) -> None:
+    done_queue.put((index, run_task(task)))

@@ -59,23 +59,23 @@ class TerminalProgress(Progress):
 
     @contextlib.contextmanager
     def step(self, label: str) -> Iterator[None]:
-        previous = (self._label, self._started_at)
+        previous_step = (self._label, self._started_at)
         self._label, self._started_at = label, self._clock()
         try:
             yield
         finally:
-            self._label, self._started_at = previous
-            self._clear()
+            self._label, self._started_at = previous_step
+            self._clear_line()
 
-    def _clear(self) -> None:
+    def _clear_line(self) -> None:
         self._write(ERASE)
 
     def draw(self) -> None:
         """Draw the progress line, unless the work has just begun."""
         elapsed_s = self._clock() - self._started_at
         if self._label and elapsed_s >= FIRST_DRAW_S:
-            text = f"{self._label} {elapsed_s:.0f} s"
-            self._write(f"{ERASE}{text[: max(self._columns() - 1, 0)]}")
+            progress_line = f"{self._label} {elapsed_s:.0f} s"
+            self._write(f"{ERASE}{progress_line[: max(self._columns() - 1, 0)]}")
 
     def log(self, text: str) -> None:
         """Write a log line in place of the progress line, which is drawn again below it."""
@@ -93,7 +93,7 @@ class LinesProgress(TerminalProgress):
         with _redraw_timer(LINE_INTERVAL_S, LINE_INTERVAL_S, self.draw):
             yield
 
-    def _clear(self) -> None: ...
+    def _clear_line(self) -> None: ...
 
     def draw(self) -> None:
         if self._label:
@@ -104,8 +104,8 @@ class LinesProgress(TerminalProgress):
 
 
 @contextlib.contextmanager
-def _redraw_timer(first_s: float, step_s: float, draw: Callable[[], None]) -> Iterator[None]:
-    old_handler = signal.signal(signal.SIGALRM, lambda _number, _frame: draw())
+def _redraw_timer(first_s: float, step_s: float, redraw: Callable[[], None]) -> Iterator[None]:
+    old_handler = signal.signal(signal.SIGALRM, lambda _number, _frame: redraw())
     signal.setitimer(signal.ITIMER_REAL, first_s, step_s)
     try:
         yield
@@ -118,22 +118,22 @@ def is_terminal(stream: TextIO, environment: Mapping[str, str]) -> bool:
     return stream.isatty() and environment.get("TERM", "dumb") not in ("", "dumb")
 
 
-def raw_writer(descriptor: int) -> Callable[[str], None]:
+def raw_writer(output_fd: int) -> Callable[[str], None]:
     """Return a function that writes without a buffer, so a signal handler may call it."""
 
     def write(text: str) -> None:
-        data = text.encode("utf-8", "backslashreplace")
+        text_bytes = text.encode("utf-8", "backslashreplace")
         with contextlib.suppress(OSError):  # a closed terminal must not stop the action
-            while data:
-                data = data[os.write(descriptor, data) :]
+            while text_bytes:
+                text_bytes = text_bytes[os.write(output_fd, text_bytes) :]
 
     return write
 
 
-def width_getter(descriptor: int) -> Callable[[], int]:
+def width_getter(output_fd: int) -> Callable[[], int]:
     def columns() -> int:
         try:
-            return os.get_terminal_size(descriptor).columns or 80
+            return os.get_terminal_size(output_fd).columns or 80
         except OSError:
             return 80
 

@@ -53,24 +53,24 @@ def run_program(
         except OSError as error:
             errors = (f"Error: exec failed: {error.strerror}", f"{script} exited with {NOT_EXECUTED}")
             return ScriptExit(NOT_EXECUTED, errors)
-        reader = _OutputReader(output, log)
+        out_reader = _OutputReader(output, log)
         while not ended_within(pid, poll_s):
-            reader.forward()
+            out_reader.forward()
         status = exit_code(pid)
-        reader.forward()
-        reader.close()
+        out_reader.forward()
+        out_reader.close()
     finally:
         os.close(output)
     if status < 0:
-        number = -status
-        return ScriptExit(128 + number, (f"{script} was terminated by signal {number}{_name_of(number)}",))
-    detail = f", and said last: {reader.last_line[:LAST_LINE_CHARS]}" if reader.last_line else ""
-    return ScriptExit(status, (f"{script} exited with {status}{detail}",) if status else ())
+        signum = -status
+        return ScriptExit(128 + signum, (f"{script} was terminated by signal {signum}{_name_of(signum)}",))
+    last_output = f", and said last: {out_reader.last_line[:LAST_LINE_CHARS]}" if out_reader.last_line else ""
+    return ScriptExit(status, (f"{script} exited with {status}{last_output}",) if status else ())
 
 
-def _name_of(number: int) -> str:
+def _name_of(signum: int) -> str:
     try:
-        return f" ({signal.Signals(number).name})"
+        return f" ({signal.Signals(signum).name})"
     except ValueError:
         return ""  # a real-time signal
 
@@ -78,8 +78,8 @@ def _name_of(number: int) -> str:
 class _OutputReader:
     """Reads what a script has written so far, and passes on whole lines."""
 
-    def __init__(self, descriptor: int, log: Callable[[str], None]) -> None:
-        self._descriptor = descriptor
+    def __init__(self, output_fd: int, log: Callable[[str], None]) -> None:
+        self._descriptor = output_fd
         self._log = log
         self._offset = 0
         self._partial = b""
@@ -90,26 +90,26 @@ class _OutputReader:
             try:
                 if os.fstat(self._descriptor).st_size < self._offset:  # the daemon has shortened the file
                     self._offset = 0
-                data = os.pread(self._descriptor, _READ_BYTES, self._offset)
+                chunk = os.pread(self._descriptor, _READ_BYTES, self._offset)
             except OSError:
                 return  # an unseekable device or a failing disk: the lines are lost
-            if not data:
+            if not chunk:
                 return
-            self._offset += len(data)
-            *complete, self._partial = (self._partial + data).split(b"\n")
-            for line in complete:
+            self._offset += len(chunk)
+            *full_lines, self._partial = (self._partial + chunk).split(b"\n")
+            for line in full_lines:
                 self._log_line(line)
             if len(self._partial) >= LINE_MAX_BYTES:
                 self.close()
 
     def close(self) -> None:
         """Pass on the last line, even without a line end."""
-        partial, self._partial = self._partial, b""
-        self._log_line(partial)
+        partial_line, self._partial = self._partial, b""
+        self._log_line(partial_line)
 
     def _log_line(self, line: bytes) -> None:
         for offset in range(0, len(line), LINE_MAX_BYTES):
-            text = line[offset : offset + LINE_MAX_BYTES].decode("utf-8", "backslashreplace").rstrip()
-            if text:
-                self._log(text)
-                self.last_line = " ".join(text.split())
+            line_text = line[offset : offset + LINE_MAX_BYTES].decode("utf-8", "backslashreplace").rstrip()
+            if line_text:
+                self._log(line_text)
+                self.last_line = " ".join(line_text.split())

@@ -25,7 +25,7 @@ def _copy_path(root: Root, svcname: str, suffix: str) -> str:
 def save(root: Root, svcname: str, path: Union[str, Path]) -> None:
     """Save a copy of the file that the service is started from; a failure does not block the start."""
     suffix = os.path.splitext(path)[1]  # noqa: PTH122  # text
-    _remove(root, svcname, SUFFIXES[: SUFFIXES.index(suffix)])  # the copies that `find` would prefer
+    _remove_copies(root, svcname, SUFFIXES[: SUFFIXES.index(suffix)])  # the copies that `find` would prefer
     try:
         run_file.put(_copy_path(root, svcname, suffix), read_bytes(path), 0o600)
     except (OSError, ConfigurationError):
@@ -34,22 +34,22 @@ def save(root: Root, svcname: str, path: Union[str, Path]) -> None:
 
 def discard(root: Root, svcname: str) -> None:
     """Remove the saved copy; called when no resource of the service runs here."""
-    _remove(root, svcname, SUFFIXES)
+    _remove_copies(root, svcname, SUFFIXES)
 
 
-def _remove(root: Root, svcname: str, suffixes: Iterable[str]) -> None:
+def _remove_copies(root: Root, svcname: str, suffixes: Iterable[str]) -> None:
     for suffix in suffixes:
         with contextlib.suppress(OSError):
             run_file.remove(_copy_path(root, svcname, suffix))
 
 
-def has_same_content(copy: Path, path: Union[str, Path]) -> bool:
+def has_same_content(saved_path: Path, path: Union[str, Path]) -> bool:
     try:
-        return read_bytes(copy) == read_bytes(path)
+        return read_bytes(saved_path) == read_bytes(path)
     except (OSError, ConfigurationError):
         return False
 
 
 def find(root: Root, svcname: str) -> Optional[Path]:
-    copies = (_copy_path(root, svcname, suffix) for suffix in SUFFIXES)
-    return next((Path(copy) for copy in copies if os.path.exists(copy)), None)  # noqa: PTH110  # text
+    saved_paths = (_copy_path(root, svcname, suffix) for suffix in SUFFIXES)
+    return next((Path(saved) for saved in saved_paths if os.path.exists(saved)), None)  # noqa: PTH110  # text

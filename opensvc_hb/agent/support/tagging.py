@@ -14,8 +14,8 @@ from opensvc_hb.linux.tracking import process_tags
 from opensvc_hb.node.ownership import ACTION_TAG, RESOURCE_TAG, SERVICE_TAG, TAGS, TOKEN_TAG, action_tags
 from opensvc_hb.node.paths import Root
 
-_runtime = ""  # the run directory of the current action's root; "" before any action
-_rid = ""  # the resource that this action tagged last
+_runtime_dir = ""  # the run directory of the current action's root; "" before any action
+_tagged_rid = ""  # the resource that this action tagged last
 
 
 class tagged:  # noqa: N801  # stands behind `with`, and is part of every start: a generator takes longer
@@ -31,11 +31,11 @@ class tagged:  # noqa: N801  # stands behind `with`, and is part of every start:
         self._saved: dict[str, str] = {}
 
     def __enter__(self) -> None:
-        global _runtime, _rid  # process-wide, like the environment
+        global _runtime_dir, _tagged_rid  # process-wide, like the environment
         if os.getenv(SERVICE_TAG) is not None:
             self._saved = {name: os.environ[name] for name in TAGS if name in os.environ}
         os.environ.update(self._variables)
-        _runtime, _rid = self._runtime, ""
+        _runtime_dir, _tagged_rid = self._runtime, ""
         if not self._per_resource:
             _update_tag()
 
@@ -54,18 +54,18 @@ def set_verb(verb: str) -> None:
 
 def set_resource(rid: str) -> None:
     """Tag programs with this resource from now on."""
-    global _rid  # noqa: PLW0603  # as the environment is: of the whole process
-    if rid != _rid:
-        os.environ[RESOURCE_TAG] = _rid = rid
+    global _tagged_rid  # noqa: PLW0603  # as the environment is: of the whole process
+    if rid != _tagged_rid:
+        os.environ[RESOURCE_TAG] = _tagged_rid = rid
         _update_tag()
 
 
 def _update_tag() -> None:
-    if not _runtime:
+    if not _runtime_dir:
         return
-    names = (SERVICE_TAG, ACTION_TAG, RESOURCE_TAG)
-    token = process_tags.set_tag(_runtime, *(os.environ.get(name, "") for name in names))
-    if token:
-        os.environ[TOKEN_TAG] = token
+    tag_names = (SERVICE_TAG, ACTION_TAG, RESOURCE_TAG)
+    tag_value = process_tags.set_tag(_runtime_dir, *(os.environ.get(name, "") for name in tag_names))
+    if tag_value:
+        os.environ[TOKEN_TAG] = tag_value
     else:
         os.environ.pop(TOKEN_TAG, None)

@@ -63,26 +63,26 @@ def run_sync(
     service: Service,
     action: str,
     options: Options,  # `force` overrides only the schedule
-    quiet: bool = False,  # for a scheduler: do not log the syncs that are skipped
+    is_quiet: bool = False,  # for a scheduler: do not log the syncs that are skipped
     progress: Optional[Progress] = None,
 ) -> int:
     """Sync a service's files to the other nodes.
 
     Return 0 if all were sent, now or a moment ago. Return 1 if one failed, or if all were skipped because
-    they are not due or the service is not up here. With `quiet`, for a scheduler, skipping returns 0.
+    they are not due or the service is not up here. With `is_quiet`, for a scheduler, skipping returns 0.
     """
     log = loader.log(service.name)
     if is_refused(loader, service, action, options, log):
         return 1
-    display = Progress() if progress is None else progress
+    progress_display = Progress() if progress is None else progress
     try:
         with (
-            service_lock(loader.root, service.name, options.wait_lock_s, action) as lock,
+            service_lock(loader.root, service.name, options.wait_lock_s, action) as lock_fd,
             tagged(loader.root, service.name, START),
             _raise_on_sigterm(),
-            display.display(),
+            progress_display.display(),
         ):
-            return _SyncRun(loader, service, log, options, quiet, lock, display).run(action)
+            return _SyncRun(loader, service, log, options, is_quiet, lock_fd, progress_display).run(action)
     except LockHeldError as error:
         log.info(f"{action} action is already running")
         if error.holder.action not in ("", action):
@@ -133,63 +133,63 @@ class _SyncRun:
     _was_refused: bool = False
 
     def run(self, action: str) -> int:
-        kinds = KINDS_OF_ACTION[action]
+        target_kinds = KINDS_OF_ACTION[action]
         evaluate(self.loader, self.service)  # sets `rest` of each sync: is the service up here?
         for member in self.service.of_group("container"):
             if not (self.options.dry_run or member.disable):
                 member.resource.remind()  # a VM's firmware files are sent regardless of the schedule
-        syncs = (m for m in self.service.of_group("sync") if isinstance(m.resource, SyncResource))
-        selected = filter(self.options.selects, syncs)
-        due = [m for m in selected if any(map(_as_sync(m).targets, kinds)) and self._may_send(m)]
+        sync_members = (m for m in self.service.of_group("sync") if isinstance(m.resource, SyncResource))
+        selected_syncs = filter(self.options.selects, sync_members)
+        due = [m for m in selected_syncs if any(map(_as_sync(m).targets, target_kinds)) and self._may_send(m)]
         if self._was_refused and not due and not self.quiet:
             return 1
-        for kind in kinds:
-            self._sync_to(kind, [member for member in due if _as_sync(member).targets(kind)])
+        for target_kind in target_kinds:
+            self._sync_to(target_kind, [member for member in due if _as_sync(member).targets(target_kind)])
         return 1 if self.failed else 0
 
     def _may_send(self, member: ServiceResource) -> bool:
         """Tell whether a resource is due; if not, log the reason in the agents' words."""
         resource = _as_sync(member)
-        reasons: list[str] = []
+        skip_reasons: list[str] = []
         if not self.options.force:
             held_back = resource.held_back()
             if held_back and not held_back.startswith(TOO_SOON) and resource.rest is Status.UP:
                 held_back += ": --force sends it now"
-            reasons = [held_back]
-        if not any(reasons):
+            skip_reasons = [held_back]
+        if not any(skip_reasons):
             if resource.rest is Status.WARN:
-                reasons.append("won't sync this resource service in warn status")
+                skip_reasons.append("won't sync this resource service in warn status")
             if resource.rest is not Status.UP:
-                reasons.append("won't sync this resource for a service not up")
+                skip_reasons.append("won't sync this resource for a service not up")
             elif self.service.node in self.service.drpnodes:
-                reasons.append("service up on drp node, sync disabled")
-        skips = [reason for reason in reasons if reason]
+                skip_reasons.append("service up on drp node, sync disabled")
+        skips = [skip_reason for skip_reason in skip_reasons if skip_reason]
         self._was_refused = self._was_refused or any(not reason.startswith(TOO_SOON) for reason in skips)
-        for reason in skips if not self.quiet else ():
-            resource.context.info(reason)
+        for skip_reason in skips if not self.quiet else ():
+            resource.context.info(skip_reason)
         return not skips
 
-    def _sync_to(self, kind: str, members: Sequence[ServiceResource]) -> None:
+    def _sync_to(self, target_kind: str, members: Sequence[ServiceResource]) -> None:
         """Send resources to all `nodes` or all `drpnodes`, then write the stamps on both sides."""
-        nodes = sorted({node for member in members for node in _as_sync(member).targets(kind)})
+        nodes = sorted({node for member in members for node in _as_sync(member).targets(target_kind)})
         if self.options.dry_run:
             for member in members:
-                self._run_triggers("pre", kind, member)
-                for node in _as_sync(member).targets(kind):
+                self._run_triggers("pre", target_kind, member)
+                for node in _as_sync(member).targets(target_kind):
                     member.resource.context.info(f"send {member.resource.label} to {node}")
-                self._run_triggers("post", kind, member)
+                self._run_triggers("post", target_kind, member)
             return
         peers = self._identify_peers(nodes)
-        sent: dict[str, dict[str, str]] = {peer.node: {} for peer in peers}
+        sent_stamps: dict[str, dict[str, str]] = {peer.node: {} for peer in peers}
         for member in members:
-            for node, stamp in self._send(kind, member, peers).items():
-                sent[node][member.rid] = stamp
-        self._finish_on_peers([(peer, sent[peer.node]) for peer in peers if sent[peer.node]])
+            for node, sync_stamp in self._send(target_kind, member, peers).items():
+                sent_stamps[node][member.rid] = sync_stamp
+        self._finish_on_peers([(peer, sent_stamps[peer.node]) for peer in peers if sent_stamps[peer.node]])
         for member in members:
-            targets = _as_sync(member).targets(kind)
-            if all(member.rid in sent.get(node, ()) for node in targets):
+            target_nodes = _as_sync(member).targets(target_kind)
+            if all(member.rid in sent_stamps.get(node, ()) for node in target_nodes):
                 name = last_sent_name(self.service.name, member.rid)
-                self._write_stamp(self.loader.root.var / name, sent[targets[0]][member.rid])
+                self._write_stamp(self.loader.root.var / name, sent_stamps[target_nodes[0]][member.rid])
 
     # -- the three exchanges with other nodes -----------------------------------------------
 
@@ -198,86 +198,86 @@ class _SyncRun:
         peers: list[Peer] = []
         tasks = [partial(self._ssh, node, remote.WHO_ARE_YOU) for node in nodes]
         results = self._run_parallel(tasks, remote.ANSWER_LIMIT_S)
-        for node, result in zip(nodes, results):
-            peer = self._peer_of(node, result)
+        for node, task_result in zip(nodes, results):
+            peer = self._peer_of(node, task_result)
             if isinstance(peer, Peer):
                 peers.append(peer)
             else:
-                self._fail(peer)
+                self._report_failure(peer)
         return peers
 
-    def _peer_of(self, node: str, result: TaskResult) -> Union[Peer, str]:
+    def _peer_of(self, node: str, task_result: TaskResult) -> Union[Peer, str]:
         """Return the peer, or the reason why nothing is sent to it."""
-        facts = result.problem or remote.read_facts(str(result.value))
-        if isinstance(facts, str):
-            return _failure_text(node, facts)
-        if facts.node != node:
-            reason = f"it says that it is '{facts.node}': compare its name with `nodes`, and its address"
+        node_facts = task_result.problem or remote.read_facts(str(task_result.value))
+        if isinstance(node_facts, str):
+            return _failure_text(node, node_facts)
+        if node_facts.node != node:
+            reason = f"it says that it is '{node_facts.node}': compare its name with `nodes`, and its address"
             return _failure_text(node, reason)
-        kind = self.service.service_type
-        if facts.environment not in ("", kind):
-            expected = f"(expected in ['{kind}'])"
-            return f"incompatible remote node '{node}' host mode: '{facts.environment}' {expected}"
-        return Peer(node, facts.top)
+        service_type = self.service.service_type
+        if node_facts.environment not in ("", service_type):
+            expected_text = f"(expected in ['{service_type}'])"
+            return f"incompatible remote node '{node}' host mode: '{node_facts.environment}' {expected_text}"
+        return Peer(node, node_facts.top)
 
-    def _send(self, kind: str, member: ServiceResource, peers: Sequence[Peer]) -> dict[str, str]:
+    def _send(self, target_kind: str, member: ServiceResource, peers: Sequence[Peer]) -> dict[str, str]:
         """Send one resource to its nodes in parallel; return the stamp of each node that received it."""
         resource = _as_sync(member)
-        targets = [peer for peer in peers if peer.node in resource.targets(kind)]
-        if not targets or not self._run_triggers("pre", kind, member):
+        target_peers = [peer for peer in peers if peer.node in resource.targets(target_kind)]
+        if not target_peers or not self._run_triggers("pre", target_kind, member):
             return {}
-        stamp = resource.stamp()  # taken first: later changes may not be in the copy
+        sync_stamp = resource.stamp()  # taken first: later changes may not be in the copy
 
         limit_s = 2 * resource.transfer_limit_s + remote.ANSWER_LIMIT_S
-        arrived: dict[str, str] = {}
-        with self.progress.step(f"{member.rid} to {', '.join(peer.node for peer in targets)}"):
-            results = self._run_parallel([partial(resource.send, peer) for peer in targets], limit_s)
-        for peer, result in zip(targets, results):
-            if result.problem:
-                resource.context.error(_failure_text(peer.node, result.problem, resource.route))
+        stamp_by_node: dict[str, str] = {}
+        with self.progress.step(f"{member.rid} to {', '.join(peer.node for peer in target_peers)}"):
+            results = self._run_parallel([partial(resource.send, peer) for peer in target_peers], limit_s)
+        for peer, task_result in zip(target_peers, results):
+            if task_result.problem:
+                resource.context.error(_failure_text(peer.node, task_result.problem, resource.route))
                 self.failed = self.failed or not member.optional
                 continue
-            arrived[peer.node] = stamp
-            if result.value:
-                resource.context.info(str(result.value))
-        if len(arrived) == len(targets):
-            self._run_triggers("post", kind, member)
-        return arrived
+            stamp_by_node[peer.node] = sync_stamp
+            if task_result.value:
+                resource.context.info(str(task_result.value))
+        if len(stamp_by_node) == len(target_peers):
+            self._run_triggers("post", target_kind, member)
+        return stamp_by_node
 
-    def _finish_on_peers(self, reached: Sequence[tuple[Peer, Mapping[str, str]]]) -> None:
+    def _finish_on_peers(self, reached_peers: Sequence[tuple[Peer, Mapping[str, str]]]) -> None:
         """Write the stamps on both sides, and run `postsync` on each peer to validate the received file."""
         command = ("svcmgr", "-s", self.service.name, "--waitlock", "3600", "postsync")
 
-        def finish(peer: Peer, stamps: Mapping[str, str]) -> str:
-            self._push_stamps(peer, stamps)
+        def finish_on_peer(peer: Peer, sync_stamps: Mapping[str, str]) -> str:
+            self._push_stamps(peer, sync_stamps)
             try:
                 self._ssh(peer.node, command)
             except ActionError as error:
                 return str(error)  # the peer still has the files
             return ""
 
-        for peer, _ in reached:
+        for peer, _ in reached_peers:
             self.log.info(f"exec '{' '.join(command)}' on node {peer.node}")
-        tasks = [partial(finish, peer, stamps) for peer, stamps in reached]
+        tasks = [partial(finish_on_peer, peer, sync_stamps) for peer, sync_stamps in reached_peers]
         results = self._run_parallel(tasks, 3 * remote.ANSWER_LIMIT_S + GRACE_S)
-        for (peer, stamps), result in zip(reached, results):
-            if result.problem:
-                self._fail(_failure_text(peer.node, result.problem))
+        for (peer, sync_stamps), task_result in zip(reached_peers, results):
+            if task_result.problem:
+                self._report_failure(_failure_text(peer.node, task_result.problem))
                 continue
-            if result.value:
-                self._fail(f"postsync on node {peer.node} failed: {result.value}")
-            for rid, stamp in stamps.items():
+            if task_result.value:
+                self._report_failure(f"postsync on node {peer.node} failed: {task_result.value}")
+            for rid, sync_stamp in sync_stamps.items():
                 for node in (peer.node, self.service.node):
-                    self._write_stamp(self.loader.root.var / self._stamp_path(node, rid), stamp)
+                    self._write_stamp(self.loader.root.var / self._stamp_path(node, rid), sync_stamp)
 
-    def _push_stamps(self, peer: Peer, stamps: Mapping[str, str]) -> None:
+    def _push_stamps(self, peer: Peer, sync_stamps: Mapping[str, str]) -> None:
         self.loader.root.var.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=".sync-", dir=self.loader.root.var) as folder:
-            for rid, stamp in stamps.items():
+            for rid, sync_stamp in sync_stamps.items():
                 for node in (peer.node, self.service.node):
                     path = Path(folder) / VAR / self._stamp_path(node, rid)
                     path.parent.mkdir(parents=True, exist_ok=True)
-                    path.write_text(stamp, encoding="ascii")
+                    path.write_text(sync_stamp, encoding="ascii")
             destination = f"{peer.node}:{peer.top.rstrip('/')}/"
             flags = ["-rR", "--no-implied-dirs", "--protect-args", "-e", " ".join(remote.SSH)]
             self._run_tool(["rsync", *flags, "--", f"{folder}/./{VAR}/sync", destination])
@@ -308,15 +308,15 @@ class _SyncRun:
                 return None, str(error)
 
         results = run_forked([partial(guarded, task) for task in tasks], limit_s + GRACE_S) if tasks else []
-        for result in results:
-            if result.trace:
-                self.log.trace(result.trace)
+        for task_result in results:
+            if task_result.trace:
+                self.log.trace(task_result.trace)
         return [result if result.problem else TaskResult(*result.value) for result in results]
 
-    def _run_triggers(self, phase: str, kind: str, member: ServiceResource) -> bool:
+    def _run_triggers(self, phase: str, target_kind: str, member: ServiceResource) -> bool:
         if member.rid in INTERNAL_SYNCS:
             return True
-        if run_triggers(member, phase, TRIGGER_ACTIONS[kind], self.options.dry_run):
+        if run_triggers(member, phase, TRIGGER_ACTIONS[target_kind], self.options.dry_run):
             return True
         self.failed = self.failed or not member.optional
         return False
@@ -326,9 +326,9 @@ class _SyncRun:
             path.parent.mkdir(parents=True, exist_ok=True)
             replace_file(path, text.encode("ascii"), mode=0o644)
         except HbError as error:
-            self._fail(str(error))
+            self._report_failure(str(error))
 
-    def _fail(self, text: str) -> None:
+    def _report_failure(self, text: str) -> None:
         self.log.error(text)
         self.failed = True
 
@@ -338,6 +338,6 @@ def _as_sync(member: ServiceResource) -> SyncResource:
     return member.resource
 
 
-def _failure_text(node: str, reason: str, route: str = "") -> str:
+def _failure_text(node: str, reason: str, route_text: str = "") -> str:
     """Return the agents' message for a failed sync, extended with the reason."""
-    return f"node {node} synchronization failed{f' ({route})' if route else ''}: {reason}"
+    return f"node {node} synchronization failed{f' ({route_text})' if route_text else ''}: {reason}"

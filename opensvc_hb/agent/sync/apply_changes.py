@@ -47,34 +47,34 @@ def apply_changes(
 
     A replaced resource is restarted only if `options.rids` names it or `confirm` returns True.
     """
-    started = loader.started_version(service.name)
-    if started is None:
+    started_service = loader.started_version(service.name)
+    if started_service is None:
         return _catch_up(loader, service, options.dry_run, progress)
-    log, before, after = loader.log(service.name), _active_members(started), _active_members(service)
-    replaced = [rid for rid in before if rid in after and _identity(before[rid]) != _identity(after[rid])]
-    refusal = hidden_files_error(tuple(after.values()), started)
+    log, before, after = loader.log(service.name), _active_members(started_service), _active_members(service)
+    swap_rids = [rid for rid in before if rid in after and _identity(before[rid]) != _identity(after[rid])]
+    refusal = hidden_files_error(tuple(after.values()), started_service)
     if refusal:
         log.error(refusal)
         return 1
-    for rid in (rid for rid in before if rid in after and rid not in replaced):
+    for rid in (rid for rid in before if rid in after and rid not in swap_rids):
         if before[rid].resource.options != after[rid].resource.options:
             log.info(f"{rid} has changed: that holds from its next start on")
-    confirmed = {m.rid for m in service.members if any(m.is_named(rid) for rid in options.rids)}
-    for rid in replaced:
+    named_rids = {m.rid for m in service.members if any(m.is_named(rid) for rid in options.rids)}
+    for rid in swap_rids:
         change = f"{rid} runs as {before[rid].resource.label}, and is {after[rid].resource.label} in its file"
-        if rid not in confirmed and not confirm(change):
+        if rid not in named_rids and not confirm(change):
             command = f"svcmgr -s {service.name} syncnodes --force --rid {rid}"
             log.error(f"{change}: nothing was done; to have it stopped and started again: {command}")
             return 1
-    to_stop = (*(rid for rid in before if rid not in after), *replaced)
-    to_start = (*(rid for rid in after if rid not in before), *replaced)
+    to_stop = (*(rid for rid in before if rid not in after), *swap_rids)
+    to_start = (*(rid for rid in after if rid not in before), *swap_rids)
     still_runs = partial(is_started, loader.root, service.name)
-    for verb, svc, rids in ((STOP, started, to_stop), (START, service, to_start)):
+    for verb, svc, rids in ((STOP, started_service, to_stop), (START, service, to_start)):
         if not rids:
             continue
         log.info(f"its file has changed since its start: {verb} {', '.join(rids)}")
-        selection = Options(cluster=True, by_hand=True, dry_run=options.dry_run, rids=rids)
-        if run_action(loader, svc, verb, selection, progress, may_begin=still_runs) != 0:
+        rid_options = Options(cluster=True, by_hand=True, dry_run=options.dry_run, rids=rids)
+        if run_action(loader, svc, verb, rid_options, progress, may_begin=still_runs) != 0:
             log.error(f"'{verb}' of {', '.join(rids)} failed: the file is not sent before that is fixed")
             return 1
     if options.dry_run and (to_stop or to_start):
@@ -89,8 +89,8 @@ def _catch_up(loader: Loader, service: Service, dry_run: bool, progress: Optiona
     """Start the down resources of a service that another agent or an older release started."""
     if is_started(loader.root, service.name) or evaluate(loader, service).totals.avail is Status.UP:
         return None
-    instance = loader.ask_daemon({"request": "instance", "service": service.name})
-    if instance.get("state") != "STARTED":
+    instance_info = loader.ask_daemon({"request": "instance", "service": service.name})
+    if instance_info.get("state") != "STARTED":
         return None
     options = Options(cluster=True, by_hand=True, dry_run=dry_run)
     return run_action(loader, service, START, options, progress) or (0 if dry_run else None)

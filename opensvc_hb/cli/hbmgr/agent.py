@@ -31,11 +31,11 @@ def agent_text(document: dict[str, Any]) -> str:
     if document["drives"] == Driver.EMBEDDED.value:
         lines.append("services are started and stopped by the agent of this package (svcmgr)")
     elif document["drives"] == Driver.INSTALLED.value:
-        shown = "its outputs show the heartbeat: our driver is in it"
+        hb_note = "its outputs show the heartbeat: our driver is in it"
         lines += [
             f"services are started and stopped by {agent['command']}, {agent['actions_max']} at a time",
             "the embedded agent touches nothing",
-            shown if agent["shows_heartbeat"] else "it does not show the heartbeat: hbmgr agent install",
+            hb_note if agent["shows_heartbeat"] else "it does not show the heartbeat: hbmgr agent install",
         ]
     else:
         lines.append("nobody starts or stops services but those of scripts alone (the services file)")

@@ -30,7 +30,7 @@ from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.installed_agent import Family, InstalledAgent, find_agent, last_driver
 from opensvc_hb.node.paths import Root
 
-LEGACY = Path(opensvc_hb.__file__).parent / "drivers/legacy"
+LEGACY_DIR = Path(opensvc_hb.__file__).parent / "drivers/legacy"
 DRIVER = "resHbOpenHA.py"
 SITE_FILE = "opensvc-hb-agent.pth"
 BACKUP_SUFFIX = ".opensvc-hb-kept"  # appended to the name of the agent's own driver while ours replaces it
@@ -77,14 +77,14 @@ def install(root: Root) -> str:
     # Raises AgentRefused if this agent has no place for the driver, or does not load it; nothing is changed.
     agent = find_agent(root.top)
     try:
-        return _install(root, agent)
+        return _install_driver(root, agent)
     finally:
         if agent is not None and last_driver(root) not in ("", agent.name) and drop_in.has_systemd(root):
             _run(["systemctl", "try-restart", UNIT], limit_s=RESTART_LIMIT_S)
 
 
-def _install(root: Root, agent: Optional[InstalledAgent]) -> str:
-    previous = _read_record(root)
+def _install_driver(root: Root, agent: Optional[InstalledAgent]) -> str:
+    installed = _read_record(root)
     drop_in.remove(root, UNIT)  # earlier releases made our unit wait for the whole boot
     if agent is None:
         remove(root)
@@ -92,8 +92,8 @@ def _install(root: Root, agent: Optional[InstalledAgent]) -> str:
     if agent.family is Family.OTHER:
         raise AgentRefused(f"{agent.name} is not known here, and was left as it is: see docs/agents.md")
     changes = _replace_driver(agent) if agent.family is Family.V1 else _write_site_file(agent)
-    if previous is not None and previous.path != changes.path:  # an earlier agent had another place for it
-        _undo_changes(previous, agent)
+    if installed is not None and installed.path != changes.path:  # an earlier agent had another place for it
+        _undo_changes(installed, agent)
     root.var.mkdir(parents=True, exist_ok=True)
     replace_file(root.var / RECORD_NAME, json.dumps(asdict(changes)).encode() + b"\n", 0o644)
     problem = check(agent)
@@ -109,25 +109,25 @@ def remove(root: Root) -> str:
     agent = find_agent(root.top)
     if agent is not None and not agent.node_flag.exists():  # a later install must know who set the flag
         Path(f"{agent.node_flag}{installed_agent.AUTO_FROZEN}").unlink(missing_ok=True)
-    changes = _read_record(root) or _find_installed(root)
-    if changes is None:
+    driver_changes = _read_record(root) or _find_installed(root)
+    if driver_changes is None:
         return "our driver is in no OpenSVC agent"
-    _undo_changes(changes, agent)
+    _undo_changes(driver_changes, agent)
     (root.var / RECORD_NAME).unlink(missing_ok=True)
-    return f"{changes.path}: our driver is gone, and the agent is as it was"
+    return f"{driver_changes.path}: our driver is gone, and the agent is as it was"
 
 
-def _undo_changes(done: DriverChanges, agent: Optional[InstalledAgent]) -> None:
-    path = Path(done.path)
+def _undo_changes(edits: DriverChanges, agent: Optional[InstalledAgent]) -> None:
+    path = Path(edits.path)
     if path.is_symlink() or path.suffix == ".pth":
         path.unlink(missing_ok=True)
-    if done.diverted:
-        _run(["dpkg-divert", "--package", OWNER, "--rename", "--divert", done.kept, "--remove", done.path])
-    elif done.kept and Path(done.kept).exists():
+    if edits.diverted:
+        _run(["dpkg-divert", "--package", OWNER, "--rename", "--divert", edits.kept, "--remove", edits.path])
+    elif edits.kept and Path(edits.kept).exists():
         if agent is None or os.path.lexists(path):
-            Path(done.kept).unlink()  # the agent is gone, or an upgrade has put a newer one in place
+            Path(edits.kept).unlink()  # the agent is gone, or an upgrade has put a newer one in place
         else:
-            Path(done.kept).rename(path)
+            Path(edits.kept).rename(path)
     _remove_byte_code(path)
     _remove_empty(path.parent)
 
@@ -149,10 +149,10 @@ def check(agent: InstalledAgent) -> str:
     script = _DRIVER_TEST if agent.family is Family.V1 else _HOOK_TEST
     argv = [*_python(agent), "-W", "ignore", "-c", script, str(agent.library)]
     try:
-        result = _run(argv, {"PYTHONPATH": f"{agent.tree}:"})
+        process_result = _run(argv, {"PYTHONPATH": f"{agent.tree}:"})
     except AgentRefused as error:
         return str(error)
-    return result.stderr.strip().partition("\n")[0]
+    return process_result.stderr.strip().partition("\n")[0]
 
 
 def has_our_driver(agent: InstalledAgent, root: Root) -> bool:
@@ -169,40 +169,40 @@ def has_our_driver(agent: InstalledAgent, root: Root) -> bool:
 def _share_services(root: Root, agent: InstalledAgent) -> None:
     """If the agent keeps its services below /opt, replace `/etc/opensvc` with a link to them.
 
-    Skipped if `/etc/opensvc` has more than `hb`: `hbmgr check` reports that for the operator to resolve.
+    Skipped if `/etc/opensvc` has more than `hb_dir`: `hbmgr check` reports that for the operator to resolve.
     """
-    etc, hb = root.etc, root.etc / "hb"
-    if etc.is_symlink() or agent.etc == etc or not agent.etc.is_dir():
+    etc_dir, hb_dir = root.etc, root.etc / "hb"
+    if etc_dir.is_symlink() or agent.etc == etc_dir or not agent.etc.is_dir():
         return
-    if etc.is_dir():
-        if set(etc.iterdir()) - {hb} or os.path.lexists(agent.etc / hb.name):
+    if etc_dir.is_dir():
+        if set(etc_dir.iterdir()) - {hb_dir} or os.path.lexists(agent.etc / hb_dir.name):
             return
-        if hb.is_symlink():
-            hb.unlink()  # the daemon recreates the link if needed
-        elif hb.is_dir():
-            shutil.move(hb, agent.etc / hb.name)
-        etc.rmdir()
-    etc.symlink_to(os.path.relpath(agent.etc, etc.parent))
+        if hb_dir.is_symlink():
+            hb_dir.unlink()  # the daemon recreates the link if needed
+        elif hb_dir.is_dir():
+            shutil.move(hb_dir, agent.etc / hb_dir.name)
+        etc_dir.rmdir()
+    etc_dir.symlink_to(os.path.relpath(agent.etc, etc_dir.parent))
 
 
 def _replace_driver(agent: InstalledAgent) -> DriverChanges:
     path = agent.library / DRIVER
     backup = path.with_name(path.name + BACKUP_SUFFIX)
-    our_driver = LEGACY / DRIVER
+    our_driver = LEGACY_DIR / DRIVER
     if not os.path.lexists(path) and not backup.exists():
         raise AgentRefused(f"{agent.name} has no {DRIVER} in {agent.library}: it cannot show a heartbeat")
-    diverted = _is_packaged(path)
-    if diverted:
+    is_diverted = _is_packaged(path)
+    if is_diverted:
         _run(["dpkg-divert", "--package", OWNER, "--rename", "--divert", str(backup), "--add", str(path)])
     elif not path.is_symlink():
         path.replace(backup)
     if not path.is_symlink() or path.readlink() != our_driver:
-        new = path.with_name(f".{path.name}.new")
-        new.unlink(missing_ok=True)
-        new.symlink_to(our_driver)
-        new.replace(path)
+        temp_path = path.with_name(f".{path.name}.new")
+        temp_path.unlink(missing_ok=True)
+        temp_path.symlink_to(our_driver)
+        temp_path.replace(path)
     _remove_byte_code(path)
-    return DriverChanges(str(path), str(backup), diverted)
+    return DriverChanges(str(path), str(backup), is_diverted)
 
 
 def _is_packaged(path: Path) -> bool:
@@ -217,16 +217,16 @@ def _is_packaged(path: Path) -> bool:
 def _remove_byte_code(path: Path) -> None:
     """Remove the cached bytecode of the previous driver."""
     stem = path.name.partition(".")[0]
-    for compiled in (*path.parent.glob(f"{stem}.py[co]"), *path.parent.glob(f"__pycache__/{stem}.*.pyc")):
+    for pyc_file in (*path.parent.glob(f"{stem}.py[co]"), *path.parent.glob(f"__pycache__/{stem}.*.pyc")):
         with contextlib.suppress(OSError):
-            compiled.unlink()
+            pyc_file.unlink()
 
 
 def _remove_empty(directory: Path) -> None:
     """Remove the empty directories of an uninstalled agent, which remained because of our link."""
-    compiled = directory / "__pycache__"
-    if directory.is_dir() and list(directory.iterdir()) == [compiled]:
-        shutil.rmtree(compiled)
+    cache_dir = directory / "__pycache__"
+    if directory.is_dir() and list(directory.iterdir()) == [cache_dir]:
+        shutil.rmtree(cache_dir)
     for folder in (directory, directory.parent):
         if folder.name in ("lib", "opensvc"):
             with contextlib.suppress(OSError):
@@ -243,12 +243,12 @@ def _write_site_file(agent: InstalledAgent) -> DriverChanges:
     if version != "3":
         remedy = "OSVC_PYTHON=python3 in /etc/default/opensvc, then hbmgr agent install"
         raise AgentRefused(f"{agent.name} runs on Python {version}, and our driver in it needs 3: {remedy}")
-    directory = next((Path(d) for d in directories if d and Path(d).is_dir()), None)
+    directory = next((Path(folder) for folder in directories if folder and Path(folder).is_dir()), None)
     if directory is None:
         raise AgentRefused(f"{agent.name}: its Python has no site directory ({', '.join(directories)})")
     is_agent = f'os.environ.get("PYTHONPATH", "").startswith("{agent.tree}:")'
-    load = '(sys.path.append(hb), __import__("opensvc_hb_hook"))'
-    line = f'import os, sys; hb = "{LEGACY}"; {is_agent} and os.path.isdir(hb) and {load}\n'
+    import_code = '(sys.path.append(hb), __import__("opensvc_hb_hook"))'
+    line = f'import os, sys; hb = "{LEGACY_DIR}"; {is_agent} and os.path.isdir(hb) and {import_code}\n'
     replace_file(directory / SITE_FILE, line.encode(), 0o644)
     return DriverChanges(str(directory / SITE_FILE))
 
@@ -263,20 +263,20 @@ def _python(agent: InstalledAgent) -> list[str]:
 
 
 def _run(
-    argv: Sequence[str], variables: Optional[Mapping[str, str]] = None, limit_s: float = COMMAND_LIMIT_S
+    argv: Sequence[str], extra_env: Optional[Mapping[str, str]] = None, limit_s: float = COMMAND_LIMIT_S
 ) -> subprocess.CompletedProcess[str]:
     """Run a program; if it fails, raise AgentRefused with the last line of its output."""
-    environment = {**os.environ, "LC_ALL": "C", **(variables or {})}
+    environment = {**os.environ, "LC_ALL": "C", **(extra_env or {})}
     try:
-        result = run_bounded(argv, limit_s, env=environment, cwd="/")
+        process_result = run_bounded(argv, limit_s, env=environment, cwd="/")
     except subprocess.TimeoutExpired:
         raise AgentRefused(f"{argv[0]} did not end within {limit_s:g} s") from None
     except OSError as error:
         raise AgentRefused(f"{argv[0]}: {error}") from error
-    if result.returncode != 0:
-        lines = (result.stderr or result.stdout).strip().splitlines()
-        raise AgentRefused(lines[-1] if lines else f"{argv[0]} ended with status {result.returncode}")
-    return result
+    if process_result.returncode != 0:
+        lines = (process_result.stderr or process_result.stdout).strip().splitlines()
+        raise AgentRefused(lines[-1] if lines else f"{argv[0]} ended with status {process_result.returncode}")
+    return process_result
 
 
 def _read_record(root: Root) -> Optional[DriverChanges]:
@@ -288,11 +288,11 @@ def _read_record(root: Root) -> Optional[DriverChanges]:
 
 def _find_installed(root: Root) -> Optional[DriverChanges]:
     """Search for our installed driver if its record is missing because the agent was purged."""
-    for tree in installed_agent.AGENT_DIRS:
-        path = root.top / tree / "lib" / DRIVER
-        if path.is_symlink() and path.readlink().parts[-2:] == (LEGACY.name, DRIVER):
-            backup = path.with_name(path.name + BACKUP_SUFFIX)
-            return DriverChanges(str(path), str(backup), _is_diverted(path))
+    for agent_dir in installed_agent.AGENT_DIRS:
+        path = root.top / agent_dir / "lib" / DRIVER
+        if path.is_symlink() and path.readlink().parts[-2:] == (LEGACY_DIR.name, DRIVER):
+            backup_path = path.with_name(path.name + BACKUP_SUFFIX)
+            return DriverChanges(str(path), str(backup_path), _is_diverted(path))
     return None
 
 

@@ -38,7 +38,7 @@ VERBS: Mapping[str, str] = {
 # Verbs that apply to a service on all its nodes; only `off` has --force.
 TARGET_VERBS = ("on", "off", "hold", "retry")
 
-EPILOGUE = """\
+HELP_EPILOGUE = """\
 exit status:
   0 done  1 failed  2 wrong usage  3 daemon not running, or no such service
   4 state unknown  5 refused  6 configuration error  8 timed out  9 partly done
@@ -107,43 +107,43 @@ class HbmgrParser(argparse.ArgumentParser):
             "Show and control the services of the cluster from this node.",
         ]
         lines += [*self._grouped(DAILY), "", *textwrap.wrap(STOP_VERBS_HELP, WIDTH, break_on_hyphens=False)]
-        return "\n".join([*lines, *self._grouped(OTHER_GROUPS), "", EPILOGUE])
+        return "\n".join([*lines, *self._grouped(OTHER_GROUPS), "", HELP_EPILOGUE])
 
     def daily_help(self) -> str:
         return "\n".join(["usage: hbmgr COMMAND", *self._grouped(DAILY), "", "All commands: hbmgr help"])
 
-    def _grouped(self, groups: Sequence[tuple[str, Sequence[str]]]) -> list[str]:
+    def _grouped(self, command_groups: Sequence[tuple[str, Sequence[str]]]) -> list[str]:
         lines = []
-        for title, names in groups:
+        for title, names in command_groups:
             lines += ["", f"{title}:"]
             for name in names:
-                head = f"  {name:<13} "
+                prefix = f"  {name:<13} "
                 lines += textwrap.wrap(
-                    self.texts[name], WIDTH, initial_indent=head, subsequent_indent=" " * len(head)
+                    self.texts[name], WIDTH, initial_indent=prefix, subsequent_indent=" " * len(prefix)
                 )
         return lines
 
 
-def make_parser(runs: Mapping[str, Run]) -> HbmgrParser:
+def make_parser(handlers: Mapping[str, Run]) -> HbmgrParser:
     """Return the parser of the command line."""
-    # `runs`: the function for each command; the verbs on services share one, under the key `verb`.
+    # `handlers`: the function for each command; the verbs on services share one, under the key `verb`.
     parser = HbmgrParser(prog="hbmgr")
     parser.add_argument("--version", action="version", version=f"hbmgr {__version__}")
-    commands = parser.add_subparsers(
+    subparsers = parser.add_subparsers(
         dest="command", metavar="COMMAND", required=True, parser_class=argparse.ArgumentParser
     )
-    texts = {}
+    help_texts = {}
 
-    def add(name: str, text: str) -> Any:
-        command = commands.add_parser(name, help=text, description=text[0].upper() + text[1:] + ".")
+    def add_command(name: str, text: str) -> Any:
+        command = subparsers.add_parser(name, help=text, description=text[0].upper() + text[1:] + ".")
         command.add_argument("--format", choices=("text", "json"), default="text", help="default text")
-        command.set_defaults(run=runs["verb" if name in VERBS else name])
-        texts[name] = text
+        command.set_defaults(run=handlers["verb" if name in VERBS else name])
+        help_texts[name] = text
         return command
 
-    for add_group in _GROUPS:
-        add_group(add)
-    parser.texts = texts
+    for add_group in _COMMAND_GROUPS:
+        add_group(add_command)
+    parser.texts = help_texts
     return parser
 
 
@@ -163,22 +163,22 @@ def _repeated(command: Any, option: str, metavar: str, text: str) -> None:
     _value(command, option, metavar, text, action="append", default=[])
 
 
-def _add_display(add: AddCommandParser) -> None:
-    add("daemon", "run this node's daemon in the foreground")
-    status = add("status", "show alarms, peers, links and services")
+def _add_display(add_command: AddCommandParser) -> None:
+    add_command("daemon", "run this node's daemon in the foreground")
+    status = add_command("status", "show alarms, peers, links and services")
     _value(status, "services", "SVC[,SVC...]", "only these, with their alarms", nargs="?")
     _flag(status, "--all", "also the lease, each link, and each rule")
     _flag(status, "--exit-code", "0 no alarm, 1 alarms")
     _flag(status, "--watch", "draw it again and again, until Ctrl-C", "-w")
     _value(status, "--interval", "SECONDS", "with --watch: between two looks (1)", type=_seconds, default=1.0)
-    add("links", "show each line of the monitor file, with counters")
-    add("metrics", "print what Prometheus reads of this node")
-    add("health", "answer as a check of Nagios, Icinga or Checkmk")
-    add("notify", "send a test through the command of notify").add_argument("what", choices=("test",))
-    support = add("support", "pack files, status and logs of all nodes, without secrets")
+    add_command("links", "show each line of the monitor file, with counters")
+    add_command("metrics", "print what Prometheus reads of this node")
+    add_command("health", "answer as a check of Nagios, Icinga or Checkmk")
+    add_command("notify", "send a test through the command of notify").add_argument("what", choices=("test",))
+    support = add_command("support", "pack files, status and logs of all nodes, without secrets")
     _file(support, "--output", "(hbmgr-support-NODE-TIME.tar.gz)")
     _flag(support, "--told", argparse.SUPPRESS)
-    events = add("events", "show when a service moved, and why; without SVC, all decisions")
+    events = add_command("events", "show when a service moved, and why; without SVC, all decisions")
     _value(events, "service", "SVC", "only this service", nargs="?")
     _flag(events, "--all", "every entry, not only each move of SVC")
     _value(events, "--last", "N", "so many entries (50; 0: all)", type=_count)
@@ -186,45 +186,45 @@ def _add_display(add: AddCommandParser) -> None:
     _flag(events, "--follow", "then each new one as it comes, until Ctrl-C", "-f")
     _flag(events, "--explain", "how SVC last came from another node")
     _file(events, "--journal", "with --explain: another node's journal", action="append")
-    report = add("report", "write a page for a browser: where services ran, their outages")
+    report = add_command("report", "write a page for a browser: where services ran, their outages")
     _value(report, "--since", "WHEN", "from then on: 12h, 2026-06-01 (30d)", default="30d")
     _file(report, "--journal", "another node's journal, if ssh gets none", action="append")
-    web = add("web", "show the cluster as a page in a browser; it only reads")
+    web = add_command("web", "show the cluster as a page in a browser; it only reads")
     _value(web, "--listen", "ADDRESS:PORT", "(127.0.0.1:8480)", default="127.0.0.1:8480")
     _file(web, "--password-file", "needed for an address that others reach")
     _file(web, "--certificate", "PEM; the page is served by TLS")
     _file(web, "--certificate-key", "if it has a file of its own")
 
 
-def _add_service(add: AddCommandParser) -> None:
-    new = add("add", "write the file of a new service on all nodes; asks for what no option says")
-    _value(new, "service", "SVC")
-    _value(new, "--unit", "UNIT", "a systemd unit")
-    _value(new, "--container", "NAME", "a container that podman or docker has here")
-    _value(new, "--image", "IMAGE", "for a new container of podman's")
-    _value(new, "--compose", "FILE", "a compose file")
-    _value(new, "--script", "FILE", "called with start, stop or status")
-    _value(new, "--vm", "NAME", "a virtual machine of libvirt's")
-    _value(new, "--disk", "DEVICE", "with its data; all nodes see it")
-    _value(new, "--mount", "DIRECTORY", "where the disk is mounted")
-    _flag(new, "--mkfs", "make an ext4 if the disk is blank")
-    _flag(new, "--move-data", "move its volumes and other data there, too")
-    _value(new, "--data-from", "NODE|disk", "whose data count if several have some")
-    _repeated(new, "--ip", "ADDRESS", "that moves with it")
-    _repeated(new, "--kw", "SECTION.KEYWORD=TEXT", "what else it says")
-    _repeated(new, "--check", "COMMAND", "exits with 0 on a fit node")
-    _value(new, "--failback", "SECONDS", "after which it returns to its first node")
-    _repeated(new, "--after", "SVC", "start it after that one")
-    _flag(new, "--start", "start it, too")
-    _flag(new, "--dry-run", "show the file and the steps; write nothing")
-    remove = add("remove", "stop a service on all nodes and remove its file; its data stay")
-    _value(remove, "service", "SVC")
-    drill = add("drill", "move a service to another node and back, and tell how long it was away")
+def _add_service(add_command: AddCommandParser) -> None:
+    parser = add_command("add", "write the file of a new service on all nodes; asks for what no option says")
+    _value(parser, "service", "SVC")
+    _value(parser, "--unit", "UNIT", "a systemd unit")
+    _value(parser, "--container", "NAME", "a container that podman or docker has here")
+    _value(parser, "--image", "IMAGE", "for a new container of podman's")
+    _value(parser, "--compose", "FILE", "a compose file")
+    _value(parser, "--script", "FILE", "called with start, stop or status")
+    _value(parser, "--vm", "NAME", "a virtual machine of libvirt's")
+    _value(parser, "--disk", "DEVICE", "with its data; all nodes see it")
+    _value(parser, "--mount", "DIRECTORY", "where the disk is mounted")
+    _flag(parser, "--mkfs", "make an ext4 if the disk is blank")
+    _flag(parser, "--move-data", "move its volumes and other data there, too")
+    _value(parser, "--data-from", "NODE|disk", "whose data count if several have some")
+    _repeated(parser, "--ip", "ADDRESS", "that moves with it")
+    _repeated(parser, "--kw", "SECTION.KEYWORD=TEXT", "what else it says")
+    _repeated(parser, "--check", "COMMAND", "exits with 0 on a fit node")
+    _value(parser, "--failback", "SECONDS", "after which it returns to its first node")
+    _repeated(parser, "--after", "SVC", "start it after that one")
+    _flag(parser, "--start", "start it, too")
+    _flag(parser, "--dry-run", "show the file and the steps; write nothing")
+    remove_parser = add_command("remove", "stop a service on all nodes and remove its file; its data stay")
+    _value(remove_parser, "service", "SVC")
+    drill = add_command("drill", "move a service to another node and back, and tell how long it was away")
     _value(drill, "service", "SVC[,SVC...]", nargs="?")
     _flag(drill, "--all", "each service that runs, one after the other")
     _flag(drill, "--yes", "begin without a question")
     for name, text in VERBS.items():
-        verb = add(name, text)
+        verb = add_command(name, text)
         _value(verb, "services", "SVC[,SVC...]", "service names or hb names", nargs="?")
         _flag(verb, "--all", "every service of this node")
         if name in TARGET_VERBS and name != "off":
@@ -236,74 +236,74 @@ def _add_service(add: AddCommandParser) -> None:
         verb.add_argument("--reason", default="", help="why, for the journal and the next colleague")
 
 
-def _add_node(add: AddCommandParser) -> None:
-    sub = add("confirm-dead", "confirm that a silent node is dead: takeovers go on")
-    _value(sub, "node", "NODE")
-    sub.add_argument("--reason", required=True, help="how you know; it is kept in the journal")
-    _flag(sub, "--force", "although beats arrive that our key does not open")
-    standby = add("standby", "move a node's services away; it starts none until online")
-    _flag(standby, "--force", "stop the services that cannot move")
-    for command in (standby, add("online", "end a node's standby")):
+def _add_node(add_command: AddCommandParser) -> None:
+    cmd = add_command("confirm-dead", "confirm that a silent node is dead: takeovers go on")
+    _value(cmd, "node", "NODE")
+    cmd.add_argument("--reason", required=True, help="how you know; it is kept in the journal")
+    _flag(cmd, "--force", "although beats arrive that our key does not open")
+    standby_parser = add_command("standby", "move a node's services away; it starts none until online")
+    _flag(standby_parser, "--force", "stop the services that cannot move")
+    for command in (standby_parser, add_command("online", "end a node's standby")):
         _value(command, "node", "NODE", "(this node)", nargs="?")
         command.add_argument("--reason", default="", help="why, for the journal and the next colleague")
-    leave = add("leave", "hand the services to the other nodes, and end the daemon")
-    _flag(leave, "--force", "although a service does not stop")
-    reload = add("reload", "have the daemon read its files again")
-    _flag(reload, "--force", "take it although protection is lost, or a service is forgotten")
+    leave_parser = add_command("leave", "hand the services to the other nodes, and end the daemon")
+    _flag(leave_parser, "--force", "although a service does not stop")
+    reload_parser = add_command("reload", "have the daemon read its files again")
+    _flag(reload_parser, "--force", "take it although protection is lost, or a service is forgotten")
 
 
-def _add_check(add: AddCommandParser) -> None:
-    config = add("config", "check nodes, monitor, key, hb.conf and the services' files")
+def _add_check(add_command: AddCommandParser) -> None:
+    config = add_command("config", "check nodes, monitor, key, hb.conf and the services' files")
     config.add_argument("what", choices=("check",))
-    check = add("check", "report problems, and how to fix them")
-    for command in (config, check):
+    check_parser = add_command("check", "report problems, and how to fix them")
+    for command in (config, check_parser):
         _flag(command, "--all", "notes, too, and what would happen in a failure")
-    decode = add("decode", "show the content of a captured beat or disk slot")
-    _file(decode, "file")
-    simulation = add("simulate", "test the rules on simulated clusters with random faults")
-    _value(simulation, "--seed", "N", "same seed, same trace", type=_count, default=1)
-    _value(simulation, "--steps", "N", "events given to a node (%(default)s)", type=_count, default=20_000)
-    profiles = "quiet lossy partition disk chaos resources reload"
-    profiles += " wishes ears fences reserved silences suspended twins copies placement"
-    simulation.add_argument(
-        "--faults", choices=profiles.split(), default="chaos", help="what goes wrong (chaos)"
+    decode_parser = add_command("decode", "show the content of a captured beat or disk slot")
+    _file(decode_parser, "file")
+    sim_parser = add_command("simulate", "test the rules on simulated clusters with random faults")
+    _value(sim_parser, "--seed", "N", "same seed, same trace", type=_count, default=1)
+    _value(sim_parser, "--steps", "N", "events given to a node (%(default)s)", type=_count, default=20_000)
+    fault_profiles = "quiet lossy partition disk chaos resources reload"
+    fault_profiles += " wishes ears fences reserved silences suspended twins copies placement"
+    sim_parser.add_argument(
+        "--faults", choices=fault_profiles.split(), default="chaos", help="what goes wrong (chaos)"
     )
-    simulation.add_argument("--nodes", type=int, choices=range(2, 9), default=2, help="in each cluster (2)")
-    _file(simulation, "--save", "write a failing schedule there")
+    sim_parser.add_argument("--nodes", type=int, choices=range(2, 9), default=2, help="in each cluster (2)")
+    _file(sim_parser, "--save", "write a failing schedule there")
 
 
-def _add_openha(add: AddCommandParser) -> None:
-    importing = add("import", "take over the configuration and states of an OpenHA installation")
+def _add_openha(add_command: AddCommandParser) -> None:
+    importing = add_command("import", "take over the configuration and states of an OpenHA installation")
     _value(importing, "directory", "DIR", "/usr/local/cluster, or /", nargs="?", type=Path)
     _flag(importing, "--dry-run", "show what would be written; write nothing")
     _flag(importing, "--unfreeze", "later, with the daemon: unfreeze what was not frozen there")
-    migrate = add("migrate", "move this node from OpenHA to here, or back; services run on")
+    migrate = add_command("migrate", "move this node from OpenHA to here, or back; services run on")
     _value(migrate, "directory", "DIR", "OpenHA's: /usr/local/cluster, or /", type=Path)
     _flag(migrate, "--back", "from our daemon to OpenHA")
-    compat = add("compat", "create or remove a directory with OpenHA's layout and commands")
-    compat.add_argument("what", choices=("install", "remove"))
-    _value(compat, "--prefix", "DIR", "where (/usr/local/cluster)", type=Path)
-    agent = add("agent", "tell which OpenSVC agent starts and stops the services")
+    compat_parser = add_command("compat", "create or remove a directory with OpenHA's layout and commands")
+    compat_parser.add_argument("what", choices=("install", "remove"))
+    _value(compat_parser, "--prefix", "DIR", "where (/usr/local/cluster)", type=Path)
+    agent = add_command("agent", "tell which OpenSVC agent starts and stops the services")
     agent.add_argument(
         "what", nargs="?", choices=("install", "remove", "check"), help="our driver in the OpenSVC agent"
     )
 
 
-def _add_fence(add: AddCommandParser) -> None:
-    fence = add("fence", "show and test the devices that switch other nodes off")
-    fence.add_argument("what", choices=("list", "describe", "test"))
-    _value(fence, "name", "AGENT|NODE", "describe AGENT, test NODE", nargs="?")
-    _flag(fence, "--off", "with test: really switch the node off")
-    guard = add("guard", "test everything that can prove a silent node dead")
+def _add_fence(add_command: AddCommandParser) -> None:
+    fence_parser = add_command("fence", "show and test the devices that switch other nodes off")
+    fence_parser.add_argument("what", choices=("list", "describe", "test"))
+    _value(fence_parser, "name", "AGENT|NODE", "describe AGENT, test NODE", nargs="?")
+    _flag(fence_parser, "--off", "with test: really switch the node off")
+    guard = add_command("guard", "test everything that can prove a silent node dead")
     _value(guard, "what", "test", choices=("test",))
     _value(guard, "services", "SVC[,SVC...]", "only these services' reserved disks", nargs="?")
 
 
-def _add_setup(add: AddCommandParser) -> None:
-    clear = add("clear-disk", "erase a disk that the heartbeat will use")
-    _value(clear, "device", "DEVICE", "as the monitor file names it")
-    _flag(clear, "--force", "do not ask: what is on the disk is lost")
-    setup = add("setup", "make two nodes a cluster, or add a node to one")
+def _add_setup(add_command: AddCommandParser) -> None:
+    clear_parser = add_command("clear-disk", "erase a disk that the heartbeat will use")
+    _value(clear_parser, "device", "DEVICE", "as the monitor file names it")
+    _flag(clear_parser, "--force", "do not ask: what is on the disk is lost")
+    setup = add_command("setup", "make two nodes a cluster, or add a node to one")
     _value(setup, "node", "NODE", "the other node, as ssh reaches it", nargs="?")
     _value(setup, "--networks", "IF[,IF]", "interfaces here that carry beats (all that fit)")
     _value(setup, "--disk", "DEVICE", "an empty disk that all nodes see")
@@ -327,14 +327,14 @@ def _add_setup(add: AddCommandParser) -> None:
     )
     _flag(setup, "--dry-run", "show what would be written; write nothing")
     _flag(setup, "--told", argparse.SUPPRESS)
-    replica = add("replica", "tell DRBD whether this node may write without the other copy")
+    replica = add_command("replica", "tell DRBD whether this node may write without the other copy")
     replica.add_argument("handler", choices=("fence-peer", "split-brain"), help="as in DRBD's configuration")
-    keygen = add("keygen", "make the cluster's key, or take the next step of its rotation")
+    keygen = add_command("keygen", "make the cluster's key, or take the next step of its rotation")
     _flag(keygen, "--rotate", "add a new key, then use it, then drop the old")
     _flag(keygen, "--force", "rotate although a node may have missed a step")
 
 
-_GROUPS = (_add_display, _add_service, _add_node, _add_check, _add_openha, _add_fence, _add_setup)
+_COMMAND_GROUPS = (_add_display, _add_service, _add_node, _add_check, _add_openha, _add_fence, _add_setup)
 
 
 def _count(text: str) -> int:
@@ -360,7 +360,7 @@ _seconds.__name__ = "number of seconds"
 _WITH_VALUE = frozenset({"--format", "--reason", "--last", "--since", "--interval", "--journal", "--prefix"})
 
 
-def reorder_arguments(argv: Sequence[str], commands: Collection[str]) -> list[str]:
+def reorder_arguments(argv: Sequence[str], command_names: Collection[str]) -> list[str]:
     """Return the arguments in the order that the parser expects: first the command."""
     # Raises WrongInvocation, with a suggestion, if there is no such command.
     i = 0
@@ -368,17 +368,17 @@ def reorder_arguments(argv: Sequence[str], commands: Collection[str]) -> list[st
         i += 2 if argv[i] in _WITH_VALUE else 1
     if i >= len(argv) or argv[i].startswith("-"):
         return list(argv)
-    command, before, after = argv[i], argv[:i], argv[i + 1 :]
+    command, args_before, args_after = argv[i], argv[:i], argv[i + 1 :]
     if command == "help":
-        return [*(reorder_arguments(after[:1], commands) if after else ()), "--help"]
-    if command not in commands:
-        raise WrongInvocation(_suggestion(command, after, commands))
-    return [command, *before, *after]
+        return [*(reorder_arguments(args_after[:1], command_names) if args_after else ()), "--help"]
+    if command not in command_names:
+        raise WrongInvocation(_suggest_command(command, args_after, command_names))
+    return [command, *args_before, *args_after]
 
 
-def _suggestion(word: str, after: Sequence[str], commands: Collection[str]) -> str:
-    if after and after[0] in commands:
-        return f"'{word}' is no command; did you mean: hbmgr {after[0]} {word}"
+def _suggest_command(word: str, args_after: Sequence[str], commands: Collection[str]) -> str:
+    if args_after and args_after[0] in commands:
+        return f"'{word}' is no command; did you mean: hbmgr {args_after[0]} {word}"
     near = [SYNONYMS[word]] if word in SYNONYMS else difflib.get_close_matches(word, sorted(commands), 3, 0.6)
     hint = f"; did you mean {' or '.join(near)}?" if near else ";"
     return f"'{word}' is no command{hint} All commands: hbmgr help"

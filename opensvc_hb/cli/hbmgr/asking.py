@@ -72,13 +72,13 @@ def print_json(value: object) -> None:
 def send_order(options: argparse.Namespace, root: Root, message: Mapping[str, object]) -> ExitCode:
     """Send an order, wait for its end, and print the result."""
     answer = query_daemon(root, message, COMMAND_LIMIT_S)
-    code = ExitCode(int(answer.get("code", 0 if answer.get("ok") else 1)))
+    exit_code = ExitCode(int(answer.get("code", 0 if answer.get("ok") else 1)))
     text = str(answer.get("text") or answer.get("error") or "")
     if options.format == "json":
-        print_json({"ok": code is ExitCode.DONE, "code": int(code), "text": text})
+        print_json({"ok": exit_code is ExitCode.DONE, "code": int(exit_code), "text": text})
     elif text:
-        print_text(text, sys.stdout if code is ExitCode.DONE else sys.stderr)
-    return code
+        print_text(text, sys.stdout if exit_code is ExitCode.DONE else sys.stderr)
+    return exit_code
 
 
 def print_text(text: str, stream: TextIO) -> None:
@@ -99,11 +99,11 @@ def wrap_text(text: str, width: int = WIDTH) -> str:
     """Return lines wrapped for a terminal; the text after the first column stays aligned."""
     import textwrap
 
-    wrapper, lines = textwrap.TextWrapper(width, break_on_hyphens=False, break_long_words=False), []
+    text_wrapper, lines = textwrap.TextWrapper(width, break_on_hyphens=False, break_long_words=False), []
     for line in text.split("\n"):
-        column = re.match(r"  \S.*?  +(?=\S)", line)
-        wrapper.subsequent_indent = " " * (column.end() if column else 4)
-        lines.append(wrapper.fill(line))
+        column_match = re.match(r"  \S.*?  +(?=\S)", line)
+        text_wrapper.subsequent_indent = " " * (column_match.end() if column_match else 4)
+        lines.append(text_wrapper.fill(line))
     return "\n".join(lines)
 
 

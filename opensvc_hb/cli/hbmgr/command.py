@@ -37,7 +37,7 @@ from opensvc_hb.node.paths import Root, node_name, root
 
 # Commands that would complain of each missing file on a new node; the others query the daemon first.
 _NEED_A_CLUSTER = ("add", "check", "guard", "remove")
-_STOPS = ("off", "stop", "freeze-stop")
+_STOP_VERBS = ("off", "stop", "freeze-stop")
 
 
 def main(argv: Optional[Sequence[str]] = None) -> NoReturn:
@@ -56,10 +56,10 @@ def run(argv: Sequence[str]) -> ExitCode:
     node_root = root()
     if options.command in _NEED_A_CLUSTER and options.format != "json" and is_unconfigured(node_root):
         raise NoCluster
-    if options.run in (_run_verb, _leave, _standby):
+    if options.run in (_run_verb, _run_leave, _run_standby):
         os.chdir("/")  # the working directory would keep a service's file system busy
-    code: ExitCode = options.run(options, node_root)
-    return code
+    exit_code: ExitCode = options.run(options, node_root)
+    return exit_code
 
 
 @contextlib.contextmanager
@@ -84,7 +84,7 @@ def run_lazily(module: str, function: str, options: argparse.Namespace, node_roo
 # -- the commands ---------------------------------------------------------------------------
 
 
-def _daemon(_options: argparse.Namespace, node_root: Root) -> ExitCode:
+def _run_daemon(_options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.daemon import run_daemon
 
     return run_daemon(node_root)
@@ -100,17 +100,17 @@ def _run_verb(options: argparse.Namespace, node_root: Root) -> ExitCode:
         if not options.to.strip():
             raise WrongInvocation("switch: the name of the node after --to is empty")
         message["to"] = options.to.strip()
-    if options.command in ("switch", "giveback") or (options.command in _STOPS and sys.stdin.isatty()):
+    if options.command in ("switch", "giveback") or (options.command in _STOP_VERBS and sys.stdin.isatty()):
         _check_stop(options, node_root, services)
     if options.command in ("stop", "freeze-stop"):
         _warn_of_downtime(options, node_root, services)
     with _show_progress(options, node_root, services):
-        code = send_order(options, node_root, message)
-    if code in (ExitCode.DONE, ExitCode.PARTLY):
+        exit_code = send_order(options, node_root, message)
+    if exit_code in (ExitCode.DONE, ExitCode.PARTLY):
         from opensvc_hb.cli.hbmgr.forced import persist_forced_state
 
         persist_forced_state(node_root, options.command, services)
-    return code
+    return exit_code
 
 
 def _check_stop(options: argparse.Namespace, node_root: Root, names: Optional[list[str]]) -> list[str]:
@@ -119,8 +119,8 @@ def _check_stop(options: argparse.Namespace, node_root: Root, names: Optional[li
 
     if options.force:
         return []
-    results = query_daemon(node_root, {"request": "instances", "services": names}).get("instances", {})
-    svcnames = [one["service"] for one in results.values() if one["state"] in ("STARTED", "FROZEN_START")]
+    by_name = query_daemon(node_root, {"request": "instances", "services": names}).get("instances", {})
+    svcnames = [one["service"] for one in by_name.values() if one["state"] in ("STARTED", "FROZEN_START")]
     return check_stop(node_root, svcnames, by_daemon=True, obstacles=options.command in ("leave", "standby"))
 
 
@@ -168,7 +168,7 @@ def _switch_first(root: Root, doubtful: Sequence[str]) -> None:
             raise HbError(f"{answer['text']}\nThis node has not left. Repair that, or: hbmgr leave --force")
 
 
-def _leave(options: argparse.Namespace, node_root: Root) -> ExitCode:
+def _run_leave(options: argparse.Namespace, node_root: Root) -> ExitCode:
     if not options.force:
         _switch_first(node_root, _check_stop(options, node_root, None))
     _warn_of_downtime(options, node_root, None)
@@ -176,7 +176,7 @@ def _leave(options: argparse.Namespace, node_root: Root) -> ExitCode:
         return send_order(options, node_root, {"request": "leave", "may_stay": not options.force})
 
 
-def _standby(options: argparse.Namespace, node_root: Root) -> ExitCode:
+def _run_standby(options: argparse.Namespace, node_root: Root) -> ExitCode:
     if options.node is not None and not options.node.strip():
         raise WrongInvocation(f"{options.command}: the name of the node is empty")
     if options.command == "standby" and options.node in (None, node_name()):
@@ -186,11 +186,11 @@ def _standby(options: argparse.Namespace, node_root: Root) -> ExitCode:
         return send_order(options, node_root, {"request": options.command, **message})
 
 
-def _reload(options: argparse.Namespace, node_root: Root) -> ExitCode:
+def _run_reload(options: argparse.Namespace, node_root: Root) -> ExitCode:
     return send_order(options, node_root, {"request": "reload", "force": options.force})
 
 
-def _check(options: argparse.Namespace, node_root: Root) -> ExitCode:
+def _run_check(options: argparse.Namespace, node_root: Root) -> ExitCode:
     """Run `check`, or `config check`, which leaves this machine out."""
     from opensvc_hb.cli.hbmgr.check.command import check_files
 
@@ -198,25 +198,25 @@ def _check(options: argparse.Namespace, node_root: Root) -> ExitCode:
     return _show_check(options, result, "hbmgr check" if options.command == "check" else "hbmgr config check")
 
 
-def _show_check(options: argparse.Namespace, result: Any, command: str) -> ExitCode:
+def _show_check(options: argparse.Namespace, report: Any, command: str) -> ExitCode:
     from opensvc_hb.cli.hbmgr.check.verdict import detail_lines, verdict_lines
 
-    errors = [*result.errors, *result.obstacles]
-    code = ExitCode.CONFIGURATION if result.errors else ExitCode.FAILED if errors else ExitCode.DONE
+    errors = [*report.errors, *report.obstacles]
+    exit_code = ExitCode.CONFIGURATION if report.errors else ExitCode.FAILED if errors else ExitCode.DONE
     if options.format == "json":
-        document = {"ok": not errors, "errors": errors, "notes": result.notes, "warnings": result.warnings}
-        print_json({**document, **({} if result.forecast is None else {"grade": result.forecast.as_json()})})
-        return code
-    for line in verdict_lines(result):
+        document = {"ok": not errors, "errors": errors, "notes": report.notes, "warnings": report.warnings}
+        print_json({**document, **({} if report.forecast is None else {"grade": report.forecast.as_json()})})
+        return exit_code
+    for line in verdict_lines(report):
         print_text(line, sys.stdout)
     for line in errors:
         print_text(line, sys.stderr)
-    for line in detail_lines(result, command, options.all):
+    for line in detail_lines(report, command, options.all):
         print_text(line, sys.stdout)
-    return code
+    return exit_code
 
 
-def _decode(options: argparse.Namespace, node_root: Root) -> ExitCode:
+def _run_decode(options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.decode import decode_file, decoded_text
 
     document = decode_file(options.file, node_root.hb / "key")
@@ -224,18 +224,18 @@ def _decode(options: argparse.Namespace, node_root: Root) -> ExitCode:
     return ExitCode.DONE
 
 
-def _simulate(options: argparse.Namespace, node_root: Root) -> ExitCode:
+def _run_simulate(options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.simulate import simulate, simulated_text
     from opensvc_hb.sim.scenarios.profiles import Profile
 
     report = None if options.format == "json" else lambda text: print(text, file=sys.stderr)
-    faults = Profile(options.faults)
-    document = simulate(faults, options.seed, options.steps, options.save, report, nodes=options.nodes)
+    fault_profile = Profile(options.faults)
+    document = simulate(fault_profile, options.seed, options.steps, options.save, report, nodes=options.nodes)
     print_result(options, document, simulated_text(document))
     return ExitCode.DONE if document["ok"] else ExitCode.FAILED
 
 
-def _import(options: argparse.Namespace, node_root: Root) -> ExitCode:
+def _run_import(options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.importing import command as hb_import
     from opensvc_hb.daemon.openha.beside import running_programs
 
@@ -252,34 +252,34 @@ def _import(options: argparse.Namespace, node_root: Root) -> ExitCode:
     return hb_import.run_import(directory, node_root, node_name(), running_programs, options.dry_run, is_json)
 
 
-def _migrate(options: argparse.Namespace, root: Root) -> ExitCode:
+def _run_migrate(options: argparse.Namespace, root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.importing.migrate import MigrateFailed, Migration, migrate_from_openha
     from opensvc_hb.cli.hbmgr.importing.migrate_back import migrate_to_openha
     from opensvc_hb.cli.hbmgr.importing.source import find_source
 
     is_json = options.format == "json"
-    done: list[str] = []
+    finished_steps: list[str] = []
 
     def report(line: str) -> None:
-        done.append(line)
+        finished_steps.append(line)
         if not is_json:
             print(line, flush=True)
 
-    source = find_source(options.directory.absolute(), root, os.environ)
-    migration = Migration(source, root, node_name(), lambda message: query_daemon(root, message), report)
+    openha = find_source(options.directory.absolute(), root, os.environ)
+    migration = Migration(openha, root, node_name(), lambda message: query_daemon(root, message), report)
     try:
         steps = migrate_to_openha(migration) if options.back else migrate_from_openha(migration)
     except KeyboardInterrupt:
         cmd = f"{migration.command}{' --back' if options.back else ''}"
         raise MigrateFailed(f"interrupted: the services run on. To go on where this was: {cmd}") from None
     if is_json:
-        print_json({"ok": True, "done": done, "next": list(steps)})
+        print_json({"ok": True, "done": finished_steps, "next": list(steps)})
     else:
         print("\n".join(("next:" if steps else "nothing is left to do", *(f"    {step}" for step in steps))))
     return ExitCode.DONE
 
 
-def _compat(options: argparse.Namespace, node_root: Root) -> ExitCode:
+def _run_compat(options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.openha import compat as openha_compat
 
     if options.what == "install":
@@ -295,7 +295,7 @@ def _compat(options: argparse.Namespace, node_root: Root) -> ExitCode:
     return ExitCode.DONE
 
 
-def _agent(options: argparse.Namespace, node_root: Root) -> ExitCode:
+def _run_agent(options: argparse.Namespace, node_root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr import agent, agent_driver
 
     if options.what is None:
@@ -321,19 +321,19 @@ def _reload_if_running(node_root: Root) -> None:
 
 
 HANDLERS: Mapping[str, Run] = {
-    "daemon": _daemon,
+    "daemon": _run_daemon,
     "status": show_status,
     "links": show_links,
     "metrics": show_metrics,
     "events": show_events,
     "verb": _run_verb,
     "confirm-dead": _confirm_dead,
-    "leave": _leave,
-    "standby": _standby,
-    "online": _standby,
-    "reload": _reload,
-    "config": _check,
-    "check": _check,
+    "leave": _run_leave,
+    "standby": _run_standby,
+    "online": _run_standby,
+    "reload": _run_reload,
+    "config": _run_check,
+    "check": _run_check,
     "report": partial(run_lazily, "report.command", "show_report"),
     "drill": partial(run_lazily, "drill", "drill"),
     "add": partial(run_lazily, "add.command", "add"),
@@ -342,12 +342,12 @@ HANDLERS: Mapping[str, Run] = {
     "health": partial(run_lazily, "monitoring", "show_health"),
     "notify": partial(run_lazily, "monitoring", "send_test"),
     "support": partial(run_lazily, "support", "write_archive"),
-    "decode": _decode,
-    "simulate": _simulate,
-    "import": _import,
-    "migrate": _migrate,
-    "compat": _compat,
-    "agent": _agent,
+    "decode": _run_decode,
+    "simulate": _run_simulate,
+    "import": _run_import,
+    "migrate": _run_migrate,
+    "compat": _run_compat,
+    "agent": _run_agent,
     "fence": partial(run_lazily, "fence", "run"),
     "guard": partial(run_lazily, "check.guard_test", "run"),
     "clear-disk": partial(run_lazily, "provisioning.heartbeat_disks", "clear_disk"),

@@ -1,8 +1,8 @@
 """What does a captured beat or disk slot say, in either format? For people, and as JSON.
 
 Needs no configuration and no daemon. The clear part of a native beat is shown without proof; the cluster's
-key opens the rest. With both formats in one datagram or slot, the native beat is under `native`. Further
-slots of a disk are under `slots`.
+key opens the rest. With both formats in one datagram or slot, the native beat is under `native_bytes`.
+Further slots of a disk are under `slots`.
 """
 
 from __future__ import annotations
@@ -36,52 +36,52 @@ def decode_file(path: Path, key_path: Path) -> dict[str, Any]:
     # Raises CannotDecode, with the reason, if the bytes are none of these.
     try:
         with path.open("rb") as file:
-            data = file.read(READ_MAX_BYTES)
+            captured = file.read(READ_MAX_BYTES)
     except OSError as error:
         raise CannotDecode(f"{path}: cannot be read: {error.strerror}") from error
-    if data.startswith(_PACKET_CAPTURES):
+    if captured.startswith(_PACKET_CAPTURES):
         raise CannotDecode(
             f"{path}: a capture of packets: decode takes what one datagram carried; have wireshark put its "
             'fragments together and export the UDP payload ("Export Packet Bytes")'
         )
     keyring = keys.read(key_path) if key_path.exists() else None
-    is_disk = data.startswith(SLOT_MAGIC) and len(data) > SLOT_BYTES
-    decoded = None if is_disk else _decode(data, key_path, keyring)
-    if decoded is None or isinstance(decoded, Rejected):
-        slots = _find_slots(data, key_path, keyring)
-        if not slots:
-            reason = "no slot in it is whole" if decoded is None else decoded.text
+    is_disk = captured.startswith(SLOT_MAGIC) and len(captured) > SLOT_BYTES
+    decoded_beat = None if is_disk else _decode(captured, key_path, keyring)
+    if decoded_beat is None or isinstance(decoded_beat, Rejected):
+        slot_docs = _find_slots(captured, key_path, keyring)
+        if not slot_docs:
+            reason = "no slot in it is whole" if decoded_beat is None else decoded_beat.text
             raise CannotDecode(
-                f"{path}: {len(data)} bytes, not a native beat or slot, nor OpenHA's structure: {reason}"
+                f"{path}: {len(captured)} bytes, not a native beat or slot, nor OpenHA's structure: {reason}"
             )
-        decoded = {**slots[0], "slots": slots[1:]} if slots[1:] else slots[0]
-    return {"file": str(path), **decoded}
+        decoded_beat = {**slot_docs[0], "slots": slot_docs[1:]} if slot_docs[1:] else slot_docs[0]
+    return {"file": str(path), **decoded_beat}
 
 
-def _decode(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> Decoded:
+def _decode(captured: bytes, key_path: Path, keyring: Optional[Keyring]) -> Decoded:
     """Decode bytes that are exactly one beat or slot; on failure return the most likely reason."""
-    if data.startswith((MAGIC, SLOT_MAGIC)):
-        return _decode_native(data, key_path, keyring)
-    packet_bytes, native = openha_packet.split(data)
-    is_slot = len(data) in (openha_packet.SLOT_BYTES, openha_packet.SLOT_BYTES + SLOT_BYTES)
+    if captured.startswith((MAGIC, SLOT_MAGIC)):
+        return _decode_native(captured, key_path, keyring)
+    packet_bytes, native_bytes = openha_packet.split(captured)
+    is_slot = len(captured) in (openha_packet.SLOT_BYTES, openha_packet.SLOT_BYTES + SLOT_BYTES)
     if is_slot:
-        packet_bytes, native = data[:PACKET_BYTES], data[openha_packet.SLOT_BYTES :] or None
+        packet_bytes, native_bytes = captured[:PACKET_BYTES], captured[openha_packet.SLOT_BYTES :] or None
     packet = openha_packet.decode(packet_bytes)
     if isinstance(packet, Rejected):
         return packet
-    document = _packet_document(packet, is_slot, len(data))
-    if native is not None:
-        payload = _decode_native(native, key_path, keyring)
+    document = _packet_document(packet, is_slot, len(captured))
+    if native_bytes is not None:
+        payload = _decode_native(native_bytes, key_path, keyring)
         document["native"] = {"problem": payload.text} if isinstance(payload, Rejected) else payload
     return document
 
 
-def _packet_document(packet: OpenHaPacket, is_slot: bool, length: int) -> dict[str, Any]:
+def _packet_document(packet: OpenHaPacket, is_slot: bool, size_bytes: int) -> dict[str, Any]:
     port = packet.port
     return {
         "kind": "slot" if is_slot else "beat",
         "codec": "openha",
-        "bytes": length,
+        "bytes": size_bytes,
         "node": packet.node,
         "services": {name: state.name for name, state in packet.services},
         "hostid": packet.hostid,
@@ -93,41 +93,41 @@ def _packet_document(packet: OpenHaPacket, is_slot: bool, length: int) -> dict[s
     }
 
 
-def _find_slots(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> list[dict[str, Any]]:
+def _find_slots(captured: bytes, key_path: Path, keyring: Optional[Keyring]) -> list[dict[str, Any]]:
     """Return every slot in a piece of a disk, each with the block at which it begins."""
-    slots: list[dict[str, Any]] = []
+    slot_documents: list[dict[str, Any]] = []
     offset = 0
-    while offset + SLOT_BYTES <= len(data):
-        decoded: Optional[Decoded] = None
-        length = BLOCK_BYTES
-        if data.startswith(SLOT_MAGIC, offset):
-            length = SLOT_BYTES
-            decoded = _decode_native(data[offset : offset + length], key_path, keyring)
-        elif data[offset] and offset + openha_packet.SLOT_BYTES <= len(data):
-            decoded = _decode(data[offset : offset + openha_packet.SLOT_BYTES], key_path, keyring)
+    while offset + SLOT_BYTES <= len(captured):
+        decoded_beat: Optional[Decoded] = None
+        size_bytes = BLOCK_BYTES
+        if captured.startswith(SLOT_MAGIC, offset):
+            size_bytes = SLOT_BYTES
+            decoded_beat = _decode_native(captured[offset : offset + size_bytes], key_path, keyring)
+        elif captured[offset] and offset + openha_packet.SLOT_BYTES <= len(captured):
+            decoded_beat = _decode(captured[offset : offset + openha_packet.SLOT_BYTES], key_path, keyring)
             # Any text may pass for a node's name, so also require a time and a pid.
-            if isinstance(decoded, dict) and decoded["elapsed"] and decoded["pid"] > 0:
-                length = openha_packet.SLOT_BYTES
+            if isinstance(decoded_beat, dict) and decoded_beat["elapsed"] and decoded_beat["pid"] > 0:
+                size_bytes = openha_packet.SLOT_BYTES
             else:
-                decoded = None
-        if isinstance(decoded, dict):
-            slots.append({"block": offset // BLOCK_BYTES, **decoded})
-        offset += length
-    return slots
+                decoded_beat = None
+        if isinstance(decoded_beat, dict):
+            slot_documents.append({"block": offset // BLOCK_BYTES, **decoded_beat})
+        offset += size_bytes
+    return slot_documents
 
 
-def _decode_native(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> Decoded:
-    padded = data[:SLOT_BYTES].ljust(SLOT_BYTES, b"\0") if data.startswith(SLOT_MAGIC) else data
-    slot = decode_slot(padded, None)  # etcd stores a slot without its trailing zeros
-    if isinstance(slot, SlotBeat):
-        data = slot.datagram
-    header = read_clear_header(data)
+def _decode_native(captured: bytes, key_path: Path, keyring: Optional[Keyring]) -> Decoded:
+    slot_buf = captured[:SLOT_BYTES].ljust(SLOT_BYTES, b"\0") if captured.startswith(SLOT_MAGIC) else captured
+    disk_slot = decode_slot(slot_buf, None)  # etcd stores a slot without its trailing zeros
+    if isinstance(disk_slot, SlotBeat):
+        captured = disk_slot.datagram
+    header = read_clear_header(captured)
     if isinstance(header, Rejected):
         return header
     document: dict[str, Any] = {
-        "kind": "slot" if isinstance(slot, SlotBeat) else "beat",
+        "kind": "slot" if isinstance(disk_slot, SlotBeat) else "beat",
         "codec": "native",
-        "bytes": len(data),
+        "bytes": len(captured),
         "node": header.sender,
         "key_id": header.key_id,
         "cluster": header.cluster_tag.hex(),
@@ -136,11 +136,11 @@ def _decode_native(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> D
         "counter": header.counter,
         "opened": False,
     }
-    if isinstance(slot, SlotBeat):
-        document["lease"] = _lease_document(slot, header, keyring)
+    if isinstance(disk_slot, SlotBeat):
+        document["lease"] = _lease_document(disk_slot, header, keyring)
     if keyring is None:
         return {**document, "sealed": f"no key at {key_path}: only what stands in clear is shown"}
-    beat = open_captured(data, keyring)
+    beat = open_captured(captured, keyring)
     if isinstance(beat, Rejected):
         return {**document, "sealed": beat.text}
     return {
@@ -169,20 +169,20 @@ def _decode_native(data: bytes, key_path: Path, keyring: Optional[Keyring]) -> D
 
 def _lease_document(slot: SlotBeat, header: ClearHeader, keyring: Optional[Keyring]) -> dict[str, Any]:
     """Return the fields of the slot's lease block; `problem` says why they are missing or unverified."""
-    clear = parse_unverified(slot.lease)
-    if isinstance(clear, NoLease):
-        return {"problem": clear.reason}
-    block, problem = clear.block, "not checked, for want of the key"
+    unverified = parse_unverified(slot.lease)
+    if isinstance(unverified, NoLease):
+        return {"problem": unverified.reason}
+    lease_block, problem = unverified.block, "not checked, for want of the key"
     if keyring is not None:
-        checked = LeaseSeal(keyring, header.sender, header.link_tag).decode(slot.lease, slot.datagram)
-        problem = checked.reason if isinstance(checked, NoLease) else ""
+        verified_block = LeaseSeal(keyring, header.sender, header.link_tag).decode(slot.lease, slot.datagram)
+        problem = verified_block.reason if isinstance(verified_block, NoLease) else ""
     return {
-        "node": block.node,
-        "incarnation": block.incarnation,
-        "sequence": block.sequence,
-        "writes": block.write_count,
-        "longest_timeout_s": block.longest_timeout_s,
-        "claims": block.claimed_node,
+        "node": lease_block.node,
+        "incarnation": lease_block.incarnation,
+        "sequence": lease_block.sequence,
+        "writes": lease_block.write_count,
+        "longest_timeout_s": lease_block.longest_timeout_s,
+        "claims": lease_block.claimed_node,
         "problem": problem,
     }
 

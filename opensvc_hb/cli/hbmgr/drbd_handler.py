@@ -39,8 +39,8 @@ UNKNOWN_DISK_LIMIT_S = 10.0
 def run(options: argparse.Namespace, root: Root) -> ExitCode:
     resource = os.environ.get("DRBD_RESOURCE", "")
     if not resource and options.handler == "split-brain":
-        commands = query(root, {"request": "replica"})["ways_out"]
-        print("\n".join(commands) or "no disk of a service here has two copies that are apart for good")
+        recovery_cmds = query(root, {"request": "replica"})["ways_out"]
+        print("\n".join(recovery_cmds) or "no disk of a service here has two copies that are apart for good")
         return ExitCode.DONE
     if not resource:
         raise WrongInvocation("replica: DRBD calls this, with the name of its resource in DRBD_RESOURCE")
@@ -52,7 +52,7 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
 
 def fence_peer(
     resource: str,
-    query: Callable[[dict[str, Any]], dict[str, Any]],
+    ask_daemon: Callable[[dict[str, Any]], dict[str, Any]],
     clock: Callable[[], float] = boottime,
     sleep: Callable[[float], None] = time.sleep,
 ) -> int:
@@ -60,15 +60,15 @@ def fence_peer(
     answered_at = known_at = clock()
     while True:
         try:
-            answer = query({"request": "replica", "resource": resource})
+            answer = ask_daemon({"request": "replica", "resource": resource})
         except DaemonError as error:
             if clock() >= answered_at + NO_DAEMON_LIMIT_S:
                 print(f"hbmgr: {resource}: {error}", file=sys.stderr)
                 return int(ExitCode.FAILED)
         else:
             answered_at = clock()
-            is_unknown = answer.get("code") == ExitCode.NOT_RUNNING
-            known_at = known_at if is_unknown else answered_at
+            no_daemon = answer.get("code") == ExitCode.NOT_RUNNING
+            known_at = known_at if no_daemon else answered_at
             if answered_at >= known_at + UNKNOWN_DISK_LIMIT_S:
                 print(f"hbmgr: {answer.get('error')}", file=sys.stderr)
                 return int(ExitCode.FAILED)

@@ -51,7 +51,7 @@ def drill(options: argparse.Namespace, root: Root) -> ExitCode:
                 run_drill(name, options.yes, root, procedure)
             return ExitCode.DONE
         for name, service in query(root, {"request": "status"})["status"]["services"].items():
-            if service["nodes"][1:] and "STARTED" in _states(root, name).values():
+            if service["nodes"][1:] and "STARTED" in _instance_states(root, name).values():
                 run_drill(name, options.yes, root, procedure)
             else:
                 procedure.report(f"{name} is left out: it has one node, or is not STARTED")
@@ -68,18 +68,18 @@ def _answers(port: str, address: str) -> bool:
 
 def _await_ports(ports: Ports, node: str, left: str, procedure: Procedure) -> None:
     """Wait until these TCP ports answer again. A port that stays on the node `left` is not the service's."""
-    deadline, stayed = time.monotonic() + PORTS_LIMIT_S, []
+    deadline, stale_ports = time.monotonic() + PORTS_LIMIT_S, []
     for port, address in ports:
         text = f"port {port} of {address} answered before the move, and does not answer on {node}"
         while not _answers(port, address):
             if int(port) >= FIRST_RANDOM_PORT or _answers(port, left):
-                stayed.append(port)
+                stale_ports.append(port)
                 break
             if time.monotonic() >= deadline:
                 raise SetupRefused(f"{text}; if the node owns it, add {port} to accept_differences")
             time.sleep(0.2)
-    if stayed:
-        numbers = " ".join(dict.fromkeys(stayed))
+    if stale_ports:
+        numbers = " ".join(dict.fromkeys(stale_ports))
         procedure.report(f"ports that stay with other programs on {left}, or change at each start: {numbers}")
 
 
@@ -87,24 +87,24 @@ def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> Exi
     """Do the drill; this node's daemon asks the others, so no ssh is needed."""
     node_steps.must_be_root()
     status: NodeStatus = query(root, {"request": "status"})["status"]
-    origin, other = _choose_nodes(status, name)
-    ports = _check_target(root, status["node"], other, service_status(status, name)["service"], proc)
+    source, peer = _choose_nodes(status, name)
+    ports = _check_target(root, status["node"], peer, service_status(status, name)["service"], proc)
 
-    def switch(node: str) -> None:
+    def switch_to(node: str) -> None:
         message = {"request": "command", "verb": "switch", "services": [name], "to": node, "reason": REASON}
         query(root, message, COMMAND_LIMIT_S)
-        _await_ports(ports, node, other if node == origin else origin, proc)
+        _await_ports(ports, node, peer if node == source else source, proc)
 
     def move_back() -> None:
         # The daemon finishes a move that this command no longer waits for.
         deadline = time.monotonic() + COMMAND_LIMIT_S
-        while _UNDER_WAY.intersection(_states(root, name).values()) and time.monotonic() < deadline:
+        while _UNDER_WAY.intersection(_instance_states(root, name).values()) and time.monotonic() < deadline:
             time.sleep(0.2)
-        switch(origin)
+        switch_to(source)
 
     steps = [
-        Step(f"move {name} from {origin} to {other}", lambda: switch(other), move_back),
-        Step(f"move it back to {origin}", lambda: switch(origin)),
+        Step(f"move {name} from {source} to {peer}", lambda: switch_to(peer), move_back),
+        Step(f"move it back to {source}", lambda: switch_to(source)),
     ]
     proc.show_plan(steps)
     if not is_confirmed:
@@ -116,39 +116,39 @@ def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> Exi
     try:
         proc.run_steps(steps)
     except Incomplete as error:
-        error.args = (f"{error}\n{name} is {_states_text(_states(root, name))}",)
+        error.args = (f"{error}\n{name} is {_states_text(_instance_states(root, name))}",)
         raise
     flush_journal(root)
     outages = drill_outages(root, name)
     moves = [outage for outage in outages if outage.begin.at_s >= began_s - 1]
-    proc.result.update(nodes=[origin, other, origin], away_s=[round(m.away_s(time.time()), 3) for m in moves])
-    earlier = [outage for outage in outages if outage not in moves and outage.source != outage.target]
-    lines = [*map(_outage_line, moves), "before:" if earlier else "this was the first drill"]
-    for outage in earlier[-2 * DRILLS_SHOWN :]:
-        began = datetime.fromtimestamp(outage.begin.at_s).astimezone()
-        lines.append(f"  {began:%Y-%m-%d %H:%M}  {_outage_line(outage)}")
+    proc.result.update(nodes=[source, peer, source], away_s=[round(m.away_s(time.time()), 3) for m in moves])
+    earlier_moves = [outage for outage in outages if outage not in moves and outage.source != outage.target]
+    lines = [*map(_outage_line, moves), "before:" if earlier_moves else "this was the first drill"]
+    for outage in earlier_moves[-2 * DRILLS_SHOWN :]:
+        start_time = datetime.fromtimestamp(outage.begin.at_s).astimezone()
+        lines.append(f"  {start_time:%Y-%m-%d %H:%M}  {_outage_line(outage)}")
     proc.report("\n".join(lines))
     return ExitCode.DONE
 
 
-def _check_target(root: Root, own_node: str, other: str, svcname: str, proc: Procedure) -> Ports:
+def _check_target(root: Root, own_node: str, target: str, svcname: str, proc: Procedure) -> Ports:
     """Refuse a drill whose stop or start would fail; return the ports that answer."""
     check_stop(root, [svcname])
-    found = compare_nodes(root)
-    errors = [text for name, node, text in found.get("errors", ()) if (name, node) == (svcname, other)]
-    client = node_steps.local_client(root, own_node) if other == own_node else node_steps.ssh_client(other)
+    comparison = compare_nodes(root)
+    errors = [text for name, node, text in comparison.get("errors", ()) if (name, node) == (svcname, target)]
+    client = node_steps.local_client(root, own_node) if target == own_node else node_steps.ssh_client(target)
     try:
         errors += client({"do": "service obstacles", "service": svcname})["errors"]
     except SetupRefused:
-        proc.report(f"{other} was not asked what a start there would lack: see hbmgr check on {other}")
+        proc.report(f"{target} was not asked what a start there would lack: see hbmgr check on {target}")
     if errors:
-        raise SetupRefused(f"{other} could not start {svcname}, so nothing was moved: {'; '.join(errors)}")
-    for name, _node, text in found["warnings"]:
-        if name == svcname or "ports" not in found:
+        raise SetupRefused(f"{target} could not start {svcname}, so nothing was moved: {'; '.join(errors)}")
+    for name, _node, text in comparison["warnings"]:
+        if name == svcname or "ports" not in comparison:
             proc.report(f"warning: {name}: {text}")
-    ports = [port for port in found.get("ports", {}).get(svcname, ()) if _answers(*port)]
-    numbers = " ".join(number for number, _address in ports)
-    proc.report(f"TCP ports that must answer after each move: {numbers or 'none known'}")
+    ports = [port for port in comparison.get("ports", {}).get(svcname, ()) if _answers(*port)]
+    port_numbers = " ".join(number for number, _address in ports)
+    proc.report(f"TCP ports that must answer after each move: {port_numbers or 'none known'}")
     return ports
 
 
@@ -158,19 +158,19 @@ def _choose_nodes(status: NodeStatus, name: str) -> tuple[str, str]:
     if not service:
         raise SetupRefused(f"{name}: no such service here (have {', '.join(status['services']) or 'none'})")
     states = states_of(service)
-    running = [node for node, state in states.items() if state == "STARTED"]
-    if len(running) != 1:
+    up_nodes = [node for node, state in states.items() if state == "STARTED"]
+    if len(up_nodes) != 1:
         raise SetupRefused(f"{name} must run on one node for this, and is {_states_text(states)}")
-    blockers = {node: service.get("cannot_start", {}).get(node) for node in states if node not in running}
-    ready = [node for node in blockers if states[node] == "STOPPED" and not blockers[node]]
-    if not ready:
+    blockers = {node: service.get("cannot_start", {}).get(node) for node in states if node not in up_nodes}
+    ready_nodes = [node for node in blockers if states[node] == "STOPPED" and not blockers[node]]
+    if not ready_nodes:
         why = "; ".join(text or f"it is {states[node]} on {node}" for node, text in blockers.items())
         raise SetupRefused(f"no other node can take {name}, so nothing was moved: {why or 'it has one node'}")
     # Prefer this node: its journal has the times, and the reason if it gives up the service itself.
-    return running[0], status["node"] if status["node"] in ready else ready[0]
+    return up_nodes[0], status["node"] if status["node"] in ready_nodes else ready_nodes[0]
 
 
-def _states(root: Root, name: str) -> dict[str, str]:
+def _instance_states(root: Root, name: str) -> dict[str, str]:
     return states_of(service_status(query(root, {"request": "status"})["status"], name))
 
 
@@ -185,33 +185,33 @@ def drill_outages(root: Root, name: str) -> Sequence[Outage]:
     """
     history = local_histories(root.log / "hb.journal").get(name)
     outages = history.outages if history is not None else ()
-    indexes = {index for index, outage in enumerate(outages) if REASON in outage.cause.why}
-    for index, (out, back) in enumerate(zip(outages, outages[1:])):
-        is_ordered = all(move.cause.is_planned or not move.cause.why for move in (out, back))
-        is_reverse = (out.source, out.target) == (back.target, back.source)
-        is_next = out.end is not None and back.begin.at_s - out.end.at_s <= BACK_WITHIN_S
-        if is_reverse and is_next and is_ordered and REASON in out.cause.why + back.cause.why:
-            indexes |= {index, index + 1}
-    return [outages[index] for index in sorted(indexes)]
+    drill_indexes = {index for index, outage in enumerate(outages) if REASON in outage.cause.why}
+    for index, (move_out, move_back) in enumerate(zip(outages, outages[1:])):
+        is_ordered = all(move.cause.is_planned or not move.cause.why for move in (move_out, move_back))
+        is_way_back = (move_out.source, move_out.target) == (move_back.target, move_back.source)
+        follows_soon = move_out.end is not None and move_back.begin.at_s - move_out.end.at_s <= BACK_WITHIN_S
+        if is_way_back and follows_soon and is_ordered and REASON in move_out.cause.why + move_back.cause.why:
+            drill_indexes |= {index, index + 1}
+    return [outages[index] for index in sorted(drill_indexes)]
 
 
 def last_moves(root: Root, services: Mapping[str, Service]) -> list[str]:
     """Tell when each service last moved to another node, and which never did; for `hbmgr check`."""
-    movable = [name for name, service in services.items() if len(service.nodes) > 1]
+    movable_names = [name for name, service in services.items() if len(service.nodes) > 1]
     by_service = local_histories(root.log / "hb.journal")
-    moved: dict[str, float] = {}
-    for name in set(movable) & set(by_service):
-        moves = [o.begin.at_s for o in by_service[name].outages if o.target not in ("", o.source)]
-        moved.update({name: max(moves)} if moves else {})
+    last_move_s: dict[str, float] = {}
+    for name in set(movable_names) & set(by_service):
+        move_times = [o.begin.at_s for o in by_service[name].outages if o.target not in ("", o.source)]
+        last_move_s.update({name: max(move_times)} if move_times else {})
     lines = []
-    if moved:
-        oldest = sorted(moved, key=lambda name: moved[name])[:NAMES_MAX]
-        ages = [f"{name} {duration_text(max(0.0, time.time() - moved[name]))} ago" for name in oldest]
+    if last_move_s:
+        oldest = sorted(last_move_s, key=lambda name: last_move_s[name])[:NAMES_MAX]
+        ages = [f"{name} {duration_text(max(0.0, time.time() - last_move_s[name]))} ago" for name in oldest]
         lines.append(f"last moved to another node: {', '.join(ages)}; try it again: hbmgr drill SVC")
-    never = sorted(set(movable) - set(moved))
-    if never:
-        more = [f"{len(never) - NAMES_MAX} more"] if len(never) > NAMES_MAX else []
-        names = ", ".join([*never[:NAMES_MAX], *more])
+    never_moved = sorted(set(movable_names) - set(last_move_s))
+    if never_moved:
+        more_note = [f"{len(never_moved) - NAMES_MAX} more"] if len(never_moved) > NAMES_MAX else []
+        names = ", ".join([*never_moved[:NAMES_MAX], *more_note])
         lines.append(f"never moved to another node: {names}; try it: hbmgr drill SVC")
     return lines
 

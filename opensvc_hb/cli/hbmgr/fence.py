@@ -16,7 +16,7 @@ from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_text
 from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.errors import ExitCode, HbError
-from opensvc_hb.fencing.agent_metadata import INSTALL, RESERVED, Description, describe, installed_agents
+from opensvc_hb.fencing.agent_metadata import INSTALL_HINT, RESERVED, Description, describe, installed_agents
 from opensvc_hb.fencing.device import Device
 from opensvc_hb.fencing.power import PowerState, with_limits
 from opensvc_hb.fencing.tried import HEARD_WITHIN_S, FenceLog, is_still_heard
@@ -35,28 +35,28 @@ class NoDevice(HbError):
 
 def run(options: argparse.Namespace, root: Root) -> ExitCode:
     if options.what == "list":
-        return _list(options, root)
+        return _list_devices(options, root)
     if not options.name:
-        expected = "an agent (hbmgr fence list has them)" if options.what == "describe" else "a node"
-        raise WrongInvocation(f"fence {options.what}: name {expected}")
+        expected_arg = "an agent (hbmgr fence list has them)" if options.what == "describe" else "a node"
+        raise WrongInvocation(f"fence {options.what}: name {expected_arg}")
     if options.what != "describe":
-        return _test(options, root)
-    description = describe(options.name)
-    print(json.dumps(asdict(description)) if options.format == "json" else _help_text(description))
+        return _test_devices(options, root)
+    agent_info = describe(options.name)
+    print(json.dumps(asdict(agent_info)) if options.format == "json" else _help_text(agent_info))
     return ExitCode.DONE
 
 
-def _list(options: argparse.Namespace, root: Root) -> ExitCode:
+def _list_devices(options: argparse.Namespace, root: Root) -> ExitCode:
     agents, status = installed_agents(), ask_daemon(root, {"request": "status"}).get("status", {})
     try:
-        configured, problem = _configured_devices(root), ""
+        site_devices, problem = _configured_devices(root), ""
     except HbError as error:  # the list of agents helps to fix the error
-        configured, problem = (), str(error).splitlines()[0]
-    devices = known_devices(configured, node_name(), status)
+        site_devices, problem = (), str(error).splitlines()[0]
+    devices = known_devices(site_devices, node_name(), status)
     if options.format == "json":
         print(json.dumps({"agents": agents, "devices": devices}))
         return ExitCode.DONE
-    lines = [*(agents or [f"no fence agent is installed: {INSTALL}"]), ""]
+    lines = [*(agents or [f"no fence agent is installed: {INSTALL_HINT}"]), ""]
     print_text("\n".join(lines + ([problem] if problem else device_lines(devices))), sys.stdout)
     return ExitCode.DONE
 
@@ -65,14 +65,14 @@ def known_devices(devices: Sequence[Device], own_node: str, status: NodeStatus) 
     """Return each node's fence devices and their last test result; this node comes last."""
     # `own_node`: this node, whose devices are used by the other nodes.
     nodes = sorted({*status.get("peers", ()), *(device.node for device in devices), own_node})
-    answers: Mapping[str, Mapping[str, object]] = status.get("fences", {})
+    fence_answers: Mapping[str, Mapping[str, object]] = status.get("fences", {})
     return [
         {
             "node": node,
             "devices": [dev.name for dev in sorted(devices, key=lambda dev: dev.level) if dev.node == node],
-            "ok": answers.get(node, {}).get("ok"),
-            "text": answers.get(node, {}).get("text", ""),
-            "asked_s_ago": answers.get(node, {}).get("asked_s_ago"),
+            "ok": fence_answers.get(node, {}).get("ok"),
+            "text": fence_answers.get(node, {}).get("text", ""),
+            "asked_s_ago": fence_answers.get(node, {}).get("asked_s_ago"),
             "is_own": node == own_node,
         }
         for node in sorted(nodes, key=lambda node: node == own_node)
@@ -97,16 +97,16 @@ def device_lines(entries: Sequence[Mapping[str, Any]]) -> list[str]:
     return lines
 
 
-def _help_text(description: Description) -> str:
+def _help_text(agent_info: Description) -> str:
     """Return the help text of a fence agent's options, the required ones first."""
-    lines = [f"{description.name}: {description.text}".rstrip(": "), ""]
-    shown = [opt for opt in description.parameters.values() if not opt.is_old and opt.name not in RESERVED]
-    for parameter in sorted(shown, key=lambda opt: (not opt.is_required, opt.name)):
+    lines = [f"{agent_info.name}: {agent_info.text}".rstrip(": "), ""]
+    options = [opt for opt in agent_info.parameters.values() if not opt.is_old and opt.name not in RESERVED]
+    for parameter in sorted(options, key=lambda opt: (not opt.is_required, opt.name)):
         facts = ["needed"] if parameter.is_required else []
         facts += ["one of " + ", ".join(parameter.choices)] if parameter.choices else []
         facts += [f"default {parameter.default}"] if parameter.default else []
-        details = f" ({'; '.join(facts)})" if facts else ""
-        lines += [f"{parameter.name}{details}", f"    {parameter.text}"]
+        facts_text = f" ({'; '.join(facts)})" if facts else ""
+        lines += [f"{parameter.name}{facts_text}", f"    {parameter.text}"]
     return "\n".join(lines)
 
 
@@ -128,48 +128,48 @@ def _configured_devices(root: Root) -> Sequence[Device]:
     return (*read_settings(root.hb, under_root=str(root.top) != "/").fences, *service_devices(root))
 
 
-def _test(options: argparse.Namespace, root: Root) -> ExitCode:
-    fences = _configured_devices(root)
+def _test_devices(options: argparse.Namespace, root: Root) -> ExitCode:
+    all_devices = _configured_devices(root)
     node = options.name.lower()
-    devices: Sequence[Device] = [device for device in fences if device.node == node]
+    devices: Sequence[Device] = [device for device in all_devices if device.node == node]
     if not devices:
-        nodes = ", ".join(sorted({device.node for device in fences})) or "none"
+        nodes = ", ".join(sorted({device.node for device in all_devices})) or "none"
         raise NoDevice(f"{node}: no [fence#N] section of {root.hb}/hb.conf powers it off (have {nodes})")
-    power = perform("check", devices)
+    power_info = perform("check", devices)
     history, heard_at = FenceLog(root.var), partial(last_heard_at, root, node)
     if options.off:
-        power = _power_off(with_limits(devices, power.needs_s), history, heard_at, power.is_on)
+        power_info = _power_off(with_limits(devices, power_info.needs_s), history, heard_at, power_info.is_on)
     else:
-        history.record(devices, power, partial(is_still_heard, heard_at))
+        history.record(devices, power_info, partial(is_still_heard, heard_at))
     false_reports = history.false_reports(devices)
     if false_reports:
-        power = replace(power, is_off=False, is_known=False, detail=false_reports)
+        power_info = replace(power_info, is_off=False, is_known=False, detail=false_reports)
     if options.format == "json":
-        fields = ("is_off", "detail", "is_known", "is_on")
-        print(json.dumps({"node": node, **{name: getattr(power, name) for name in fields}}))
+        field_names = ("is_off", "detail", "is_known", "is_on")
+        print(json.dumps({"node": node, **{name: getattr(power_info, name) for name in field_names}}))
     else:
-        print(f"{node}: {power.detail}")
-    return ExitCode.DONE if (power.is_off if options.off else power.is_known) else ExitCode.FAILED
+        print(f"{node}: {power_info.detail}")
+    return ExitCode.DONE if (power_info.is_off if options.off else power_info.is_known) else ExitCode.FAILED
 
 
 def _power_off(
-    devices: Sequence[Device], history: FenceLog, heard_at: Callable[[], Optional[float]], was_on: bool
+    devices: Sequence[Device], fence_log: FenceLog, heard_at: Callable[[], Optional[float]], was_on: bool
 ) -> PowerState:
     """Power a node off, and record whether that proved that its fence devices work."""
     began_at, last_heard = boottime(), heard_at()
     was_on = was_on or (last_heard is not None and began_at - last_heard < HEARD_WITHIN_S)
-    power = perform("off", devices)
+    power_state = perform("off", devices)
     took_s = boottime() - began_at
-    if not power.is_off:
-        return power
+    if not power_state.is_off:
+        return power_state
     if is_still_heard(heard_at):
-        history.record_failure(devices, power)
-        return power
+        fence_log.record_failure(devices, power_state)
+        return power_state
     if not was_on:
-        remark = "it was off before, so that says nothing of the device"
-        return replace(power, detail=f"{power.detail}; {remark}")
-    history.record_success(devices, power, took_s)
-    return replace(power, detail=f"{power.detail}, after {took_s:.1f} s")
+        off_note = "it was off before, so that says nothing of the device"
+        return replace(power_state, detail=f"{power_state.detail}; {off_note}")
+    fence_log.record_success(devices, power_state, took_s)
+    return replace(power_state, detail=f"{power_state.detail}, after {took_s:.1f} s")
 
 
 def last_heard_at(root: Root, node: str) -> Optional[float]:

@@ -27,10 +27,10 @@ def persist_forced_state(root: Root, verb: str, services: Optional[Sequence[str]
     from opensvc_hb.agent.adapters.script_services import declare_states, script_line
     from opensvc_hb.agent.support.lock import LockHeldError, service_lock
 
-    def query(message: dict[str, Any]) -> dict[str, Any]:
+    def query_once(message: dict[str, Any]) -> dict[str, Any]:
         return request(str(root.socket), message, lock_path=str(root.lock))
 
-    for name, instance in query({"request": "instances"}).get("instances", {}).items():
+    for name, instance in query_once({"request": "instances"}).get("instances", {}).items():
         svcname = str(instance["service"])
         if services is not None and name not in services and svcname not in services:
             continue
@@ -39,7 +39,7 @@ def persist_forced_state(root: Root, verb: str, services: Optional[Sequence[str]
         try:
             # The rules may restart the service at once; while we hold the lock, no action changes the flag.
             with service_lock(root, svcname, 0.0):
-                state = str(query({"request": "instance", "service": name}).get("state"))
+                state = str(query_once({"request": "instance", "service": name}).get("state"))
                 declare_states(root, {svcname: state})
         except LockHeldError:
             continue  # the running action will leave the right flag

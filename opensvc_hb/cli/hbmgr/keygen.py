@@ -27,21 +27,21 @@ def make_key(options: argparse.Namespace, root: Root) -> ExitCode:
         old_ring = keys.read(path)
         if not options.force:
             _refuse_if_node_lags(root, path, old_ring)
-        ring = keys.rotate(old_ring)
-        keys.write(path, ring, replace=True)
-        text = f"{path}: {ring.rotation.value}: copy it to every node, and run hbmgr reload on each"
-        if ring.rotation is not keys.Rotation.ONE_KEY:
+        keyring = keys.rotate(old_ring)
+        keys.write(path, keyring, replace=True)
+        text = f"{path}: {keyring.rotation.value}: copy it to every node, and run hbmgr reload on each"
+        if keyring.rotation is not keys.Rotation.ONE_KEY:
             text += "; after that, the next step: hbmgr keygen --rotate"
     else:
-        ring = keys.generate()
-        keys.write(path, ring)
+        keyring = keys.generate()
+        keys.write(path, keyring)
         text = f"{path}: written, mode 0600: copy this one file to every node"
-    document = {"ok": True, "path": str(path), "key_ids": list(ring.key_ids), "text": text}
+    document = {"ok": True, "path": str(path), "key_ids": list(keyring.key_ids), "text": text}
     print_result(options, document, f"{text}\n")
     return ExitCode.DONE
 
 
-def _refuse_if_node_lags(root: Root, path: Path, ring: Any) -> None:
+def _refuse_if_node_lags(root: Root, path: Path, keyring: Any) -> None:
     """Refuse a step of a rotation if a node is known to have missed the previous one."""
     # Such a node would no longer understand the others, or be understood. Its beats list its keys; an older
     # release shows only the key with which it seals.
@@ -52,7 +52,7 @@ def _refuse_if_node_lags(root: Root, path: Path, ring: Any) -> None:
         status: NodeStatus = query(root, {"request": "status"})["status"]
     except DaemonDown:
         return  # no beat depends on this file now
-    if status["key_ids"] != list(ring.key_ids):
+    if status["key_ids"] != list(keyring.key_ids):
         raise KeyRefused(f"the daemon of {status['node']} does not use {path} yet: hbmgr reload, then again")
     for name, peer in status["peers"].items():
         if peer["liveness"] != "alive":
@@ -61,10 +61,10 @@ def _refuse_if_node_lags(root: Root, path: Path, ring: Any) -> None:
                 "back: wait for it; or --force, and copy the key there before its daemon starts"
             )
     peer_keys = {name: peer.get("opens_key_ids") for name, peer in status["peers"].items()}
-    late = {name for name, key_ids in peer_keys.items() if key_ids not in (None, list(ring.key_ids))}
-    if ring.rotation is Rotation.SWITCHED:
+    late = {name for name, key_ids in peer_keys.items() if key_ids not in (None, list(keyring.key_ids))}
+    if keyring.rotation is Rotation.SWITCHED:
         links = [link for link in status["links"] if peer_keys.get(link["node"]) is None]
-        late |= {link["node"] for link in links if link["key_id"] not in (None, ring.sealing_key.id)}
+        late |= {link["node"] for link in links if link["key_id"] not in (None, keyring.sealing_key.id)}
     if late:
         raise KeyRefused(
             f"{', '.join(sorted(late))} has not taken the last step: copy {path} there, hbmgr reload there, "

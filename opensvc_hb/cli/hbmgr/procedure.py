@@ -17,7 +17,7 @@ from opensvc_hb.cli.hbmgr.asking import print_json, print_text
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.parsing.printable import sanitize
 
-_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_ABORT_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 
 
 class Step(NamedTuple):
@@ -43,26 +43,26 @@ class Procedure:
         self.result: dict[str, object] = {}  # further keys of the JSON document
         self.changed = False
 
-    def run(self, work: Callable[[], ExitCode]) -> ExitCode:
+    def run(self, run_task: Callable[[], ExitCode]) -> ExitCode:
         """Run the whole command; with --format json, print one document, also for an error."""
 
         def run_work() -> ExitCode:
             try:
-                return work()
+                return run_task()
             except KeyboardInterrupt:  # not during a step
                 raise Incomplete(f"interrupted{'' if self.changed else ': nothing was changed'}") from None
 
         if not self._is_json:
             return run_work()
         try:
-            code = run_work()
+            exit_code = run_work()
         except (HbError, OSError) as error:
-            code = error.exit_code if isinstance(error, HbError) else ExitCode.FAILED
+            exit_code = error.exit_code if isinstance(error, HbError) else ExitCode.FAILED
             self.result["error"] = _reason(error)
             print(f"hbmgr: {_reason(error)}", file=sys.stderr)
-        outcome = {"ok": code is ExitCode.DONE, "code": int(code), "changed": self.changed}
-        print_json({"text": "\n".join(self.output), **self.result, **outcome})
-        return code
+        json_result = {"ok": exit_code is ExitCode.DONE, "code": int(exit_code), "changed": self.changed}
+        print_json({"text": "\n".join(self.output), **self.result, **json_result})
+        return exit_code
 
     def report(self, text: str) -> None:
         """Print a line, or keep it for the JSON document."""
@@ -78,33 +78,33 @@ class Procedure:
 
     def run_steps(self, steps: Sequence[Step]) -> None:
         """Do the steps in their order; raise Incomplete if one fails or a signal arrives."""
-        started = 0
+        started_count = 0
         try:
             with _handle_signals(signal.default_int_handler):
                 for step in steps:
-                    self.report(f"[{started + 1}/{len(steps)}] {step.text}")
-                    started, self.changed = started + 1, True
+                    self.report(f"[{started_count + 1}/{len(steps)}] {step.text}")
+                    started_count, self.changed = started_count + 1, True
                     step.do()
         except (HbError, OSError, KeyboardInterrupt) as error:
             with _handle_signals(lambda _number, _frame: self.report("wait: the steps are being undone")):
-                state_text = self._undo(steps[:started], len(steps))
+                state_text = self._undo_steps(steps[:started_count], len(steps))
             text = "was interrupted" if isinstance(error, KeyboardInterrupt) else f"failed: {_reason(error)}"
-            failure = Incomplete(f"step {max(started, 1)} {text}\n{state_text}")
+            failure = Incomplete(f"step {max(started_count, 1)} {text}\n{state_text}")
             failure.exit_code = error.exit_code if isinstance(error, HbError) else ExitCode.FAILED
             raise failure from error
 
-    def _undo(self, started: Sequence[Step], planned: int) -> str:
+    def _undo_steps(self, started_steps: Sequence[Step], planned_count: int) -> str:
         """Undo the steps that were begun, if that is possible; return where things stand."""
         hint = "The same command continues from there"
-        if any(step.is_final for step in started):
-            return f"{len(started) - 1} of {planned} steps are done, and stay so. {hint}"
-        for number, step in reversed(list(enumerate(started, 1))):
+        if any(step.is_final for step in started_steps):
+            return f"{len(started_steps) - 1} of {planned_count} steps are done, and stay so. {hint}"
+        for step_number, step in reversed(list(enumerate(started_steps, 1))):
             if step.undo is not None:
-                self.report(f"undoing step {number}: {step.text}")
+                self.report(f"undoing step {step_number}: {step.text}")
                 try:
                     step.undo()
                 except (HbError, OSError) as error:  # an earlier step may rely on this one
-                    return f"step {number} was not undone, nor any before it: {_reason(error)}. {hint}"
+                    return f"step {step_number} was not undone, nor any before it: {_reason(error)}. {hint}"
         self.changed = False
         return "all steps were undone"
 
@@ -112,14 +112,14 @@ class Procedure:
 @contextlib.contextmanager
 def _handle_signals(handler: Callable[..., object]) -> Iterator[None]:
     """Handle the signals that would end the command; one that is ignored, as under nohup, stays so."""
-    old_handlers = {number: signal.getsignal(number) for number in _SIGNALS}
-    for number in (number for number in _SIGNALS if old_handlers[number] is not signal.SIG_IGN):
-        signal.signal(number, handler)
+    old_handlers = {signum: signal.getsignal(signum) for signum in _ABORT_SIGNALS}
+    for signum in (signum for signum in _ABORT_SIGNALS if old_handlers[signum] is not signal.SIG_IGN):
+        signal.signal(signum, handler)
     try:
         yield
     finally:
-        for number, old in old_handlers.items():
-            signal.signal(number, old)
+        for signum, old_handler in old_handlers.items():
+            signal.signal(signum, old_handler)
 
 
 def _reason(error: BaseException) -> str:

@@ -26,10 +26,10 @@ class CannotSave(HbError):
 
 
 def simulate(
-    profile: Profile,
+    fault_profile: Profile,
     seed: int,
     steps: int,
-    save: Optional[Path] = None,
+    save_path: Optional[Path] = None,
     report: Optional[Callable[[str], None]] = None,
     run_trials: Callable[..., Run] = run,
     nodes: int = 2,
@@ -37,45 +37,45 @@ def simulate(
     """Run trials for `steps` steps, or until an invariant is violated; return the result document."""
     # `report`: gets a message before a failing schedule is shortened, which is slow.
     began_at = time.monotonic()
-    campaign = run_trials(profile, seed, steps, nodes=nodes)
+    trials = run_trials(fault_profile, seed, steps, nodes=nodes)
     took_s = time.monotonic() - began_at
     document: dict[str, Any] = {
         "seed": seed,
-        "faults": profile.value,
+        "faults": fault_profile.value,
         "nodes": nodes,
-        "trace": campaign.trace,
-        "ok": campaign.failure is None,
-        "steps_per_second": round(campaign.tally.steps / took_s) if took_s > 0 else 0,
-        **asdict(campaign.tally),
-        "simulated_s": round(campaign.tally.simulated_s, 3),
+        "trace": trials.trace,
+        "ok": trials.failure is None,
+        "steps_per_second": round(trials.tally.steps / took_s) if took_s > 0 else 0,
+        **asdict(trials.tally),
+        "simulated_s": round(trials.tally.simulated_s, 3),
     }
-    if campaign.failure is not None:
+    if trials.failure is not None:
         if report is not None:
-            report(f"trial {campaign.failed_trial} failed; making its schedule shorter")
-        document["violation"] = _violation(campaign, save)
+            report(f"trial {trials.failed_trial} failed; making its schedule shorter")
+        document["violation"] = _violation(trials, save_path)
     return document
 
 
-def _violation(campaign: Run, save: Optional[Path]) -> dict[str, Any]:
-    assert campaign.failure is not None, "there is a failure to show"
-    shortest: TrialResult = Shrinker(campaign.failure, SHRINK_ATTEMPTS_MAX).shrink()
-    violation = shortest.violation
+def _violation(trials: Run, save_path: Optional[Path]) -> dict[str, Any]:
+    assert trials.failure is not None, "there is a failure to show"
+    shortest_trial: TrialResult = Shrinker(trials.failure, SHRINK_ATTEMPTS_MAX).shrink()
+    violation = shortest_trial.violation
     assert violation is not None, "what is made shorter still fails"
-    name = f"faults {campaign.profile.value}, seed {campaign.seed}, trial {campaign.failed_trial}"
-    if save is not None:
+    name = f"faults {trials.profile.value}, seed {trials.seed}, trial {trials.failed_trial}"
+    if save_path is not None:
         try:
-            save.write_text(conversation(shortest, name), encoding="utf-8")
+            save_path.write_text(conversation(shortest_trial, name), encoding="utf-8")
         except OSError as error:
-            raise CannotSave(f"{save}: {error.strerror}") from error
+            raise CannotSave(f"{save_path}: {error.strerror}") from error
     return {
-        "trial": campaign.failed_trial,
+        "trial": trials.failed_trial,
         "invariant": violation.invariant,
         "sentence": violation.sentence,
         "at_s": round(violation.at, 6),
-        "scene": shortest.spec.line(),
-        "schedule": [{"at_s": round(step.at, 6), "deed": step.line} for step in shortest.schedule],
+        "scene": shortest_trial.spec.line(),
+        "schedule": [{"at_s": round(step.at, 6), "deed": step.line} for step in shortest_trial.schedule],
         "log": list(violation.lines),
-        "saved": str(save) if save is not None else "",
+        "saved": str(save_path) if save_path is not None else "",
     }
 
 

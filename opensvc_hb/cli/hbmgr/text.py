@@ -48,7 +48,7 @@ def status_text(
     """Return the status page; it is short if there is no alarm, and all nodes and links are up."""
     document = escape_document(document)
     text, notes = verdict(document, zone)
-    lines = [_paint(text, _RED if document["alarms"] else _YELLOW if notes else _GREEN, colours)]
+    lines = [_colourize(text, _RED if document["alarms"] else _YELLOW if notes else _GREEN, colours)]
     lines += [line for note in notes for line in wrapped("note  ", 6, note)]
     links, peers = document["links"], document["peers"]
     are_up = all(link["status"] == "UP" for link in links) and all(p["hears_us"] for p in peers.values())
@@ -65,18 +65,18 @@ def status_text(
     return "\n".join(lines) + "\n"
 
 
-def verdict(document: st.NodeStatus, zone: Optional[tzinfo] = None) -> tuple[str, list[str]]:
+def verdict(document: st.NodeStatus, time_zone: Optional[tzinfo] = None) -> tuple[str, list[str]]:
     """Return the status in a few words; also notes on standby and, without an alarm, on takeovers."""
-    if count := len(grouped_alarms(document)):
-        return "1 alarm" if count == 1 else f"{count} alarms", standby_notes(document, zone)
-    notes, standby = takeover_notes(document), standby_notes(document, zone)
-    text = "no alarm, but a node is in standby" if standby else "all is well"
-    return "no alarm, but not every service is protected" if notes else text, [*standby, *notes]
+    if alarm_count := len(grouped_alarms(document)):
+        return "1 alarm" if alarm_count == 1 else f"{alarm_count} alarms", standby_notes(document, time_zone)
+    notes, standby_texts = takeover_notes(document), standby_notes(document, time_zone)
+    text = "no alarm, but a node is in standby" if standby_texts else "all is well"
+    return "no alarm, but not every service is protected" if notes else text, [*standby_texts, *notes]
 
 
-def standby_notes(document: st.NodeStatus, zone: Optional[tzinfo] = None) -> list[str]:
+def standby_notes(document: st.NodeStatus, time_zone: Optional[tzinfo] = None) -> list[str]:
     return [
-        f"{node} is in standby{attribution(order, zone)}; to end that: hbmgr online {node}"
+        f"{node} is in standby{attribution(order, time_zone)}; to end that: hbmgr online {node}"
         for node, order in document.get("standby", {}).items()
     ]
 
@@ -93,32 +93,32 @@ def takeover_notes(document: st.NodeStatus) -> list[str]:
     return [text for text, _commands in grouped_alarms({"alarms": notes})]
 
 
-def _why_unprotected(here: str, name: str, service: st.ServiceStatus) -> str:
-    states, running, target = st.states_of(service), st.runs_on(service), service.get("wish") or {}
-    if not running:
-        return "" if target.get("word") == "off" else "it runs on no node"
-    if states[running[0]] == "FROZEN_START":
-        return f"it is frozen on {running[0]} (maintenance mode), so no node would take it over"
+def _why_unprotected(own_node: str, name: str, service: st.ServiceStatus) -> str:
+    states, up_nodes, target_order = st.states_of(service), st.runs_on(service), service.get("wish") or {}
+    if not up_nodes:
+        return "" if target_order.get("word") == "off" else "it runs on no node"
+    if states[up_nodes[0]] == "FROZEN_START":
+        return f"it is frozen on {up_nodes[0]} (maintenance mode), so no node would take it over"
     why = {node: f"it is {state} on {node}" for node, state in states.items() if state != "STOPPED"}
-    if states[here] == "FROZEN_STOP":
-        why[here] = f"it is frozen on {here}; there: hbmgr unfreeze {name}"
-    reasons = [service.get("cannot_start", {}).get(n) or why.get(n, "") for n in states if n not in running]
+    if states[own_node] == "FROZEN_STOP":
+        why[own_node] = f"it is frozen on {own_node}; there: hbmgr unfreeze {name}"
+    reasons = [service.get("cannot_start", {}).get(n) or why.get(n, "") for n in states if n not in up_nodes]
     return f"no node could take it over: {'; '.join(reasons)}" if reasons and all(reasons) else ""
 
 
 def alarm_lines(document: st.NodeStatus, colours: bool = False) -> list[str]:
     """Return the alarms; each command has its own line, to be copied."""
     lines: list[str] = []
-    for text, commands in grouped_alarms(document):
-        lines += wrapped(_paint("ALARM ", _RED, colours), 6, text)
-        lines += [f"          {_paint(command, _BOLD, colours)}" for command in commands]
+    for text, fix_commands in grouped_alarms(document):
+        lines += wrapped(_colourize("ALARM ", _RED, colours), 6, text)
+        lines += [f"          {_colourize(command, _BOLD, colours)}" for command in fix_commands]
     return lines
 
 
 def grouped_alarms(document: st.NodeStatus) -> list[tuple[str, list[str]]]:
     """Return the text of each alarm, with its commands; an alarm that services share is returned once."""
     # in text and command, `_NAME_SLOT` replaces the service
-    groups: dict[tuple[bool, str, str], list[str]] = {}
+    alarm_groups: dict[tuple[bool, str, str], list[str]] = {}
     for alarm in document["alarms"]:
         service, command = alarm["service"], alarm.get("command", "")  # an older daemon sends none
         text = alarm["text"].removesuffix(command).rstrip()
@@ -127,16 +127,16 @@ def grouped_alarms(document: st.NodeStatus) -> list[tuple[str, list[str]]]:
         if service:
             pattern = re.compile(rf"(?<![\w.-]){re.escape(service)}(?![\w-])")
             text, command = pattern.sub(_NAME_SLOT, text), pattern.sub(_NAME_SLOT, command)
-        services = groups.setdefault((bool(service), text, command), [])
+        services = alarm_groups.setdefault((bool(service), text, command), [])
         if service and service not in services:
             services.append(service)
     lines = []
-    for (_is_of_service, text, command), services in groups.items():
-        subject = f"{', '.join(services)}: " if services else ""
+    for (_is_of_service, text, command), services in alarm_groups.items():
+        name_prefix = f"{', '.join(services)}: " if services else ""
         names = services if _NAME_SLOT in command and not _MULTI_SVC.match(command) else [",".join(services)]
         commands = [command.replace(_NAME_SLOT, name) for name in names if command]
         lines.append(
-            (subject + text.replace(_NAME_SLOT, services[0] if len(services) == 1 else "SVC"), commands)
+            (name_prefix + text.replace(_NAME_SLOT, services[0] if len(services) == 1 else "SVC"), commands)
         )
     return lines
 
@@ -153,19 +153,19 @@ def node_lines(document: st.NodeStatus) -> list[str]:
     return lines
 
 
-def _paint(text: str, colour: str, colours: bool) -> str:
+def _colourize(text: str, colour: str, colours: bool) -> str:
     return f"{colour}{text}{_PLAIN}" if colours and colour else text
 
 
-def wrapped(head: str, indent: int, text: str) -> list[str]:
-    """Return `head` and `text` wrapped, later lines indented; `head` may hold colour codes."""
+def wrapped(line_prefix: str, indent: int, text: str) -> list[str]:
+    """Return `line_prefix` and `text` wrapped, later lines indented; `line_prefix` may hold colour codes."""
     lines = textwrap.wrap(text, WIDTH - indent, break_on_hyphens=False) or [""]
-    return [head + lines[0], *(" " * indent + line for line in lines[1:])]
+    return [line_prefix + lines[0], *(" " * indent + line for line in lines[1:])]
 
 
-def state_colour(padded: str, colours: bool) -> str:
+def state_colour(padded_state: str, colours: bool) -> str:
     by_status = {"up": _GREEN, "stdby up": _GREEN, "down": _RED, "warn": _YELLOW}
-    return _paint(padded, by_status.get(padded.strip(), ""), colours)
+    return _colourize(padded_state, by_status.get(padded_state.strip(), ""), colours)
 
 
 def duration_text(seconds: Optional[float]) -> str:
@@ -224,21 +224,21 @@ def links_lines(document: st.NodeStatus, colours: bool = False) -> list[str]:
 def _link_line(link: st.LinkStatus, colours: bool) -> list[str]:
     """Return a link's line; nodes that do not hear it follow below if they do not fit."""
     port = f":{link['port']}" if link["port"] else ""
-    where = f"{link['device']}:{link['address']}{port}"
-    age = duration_text(link["age_s"])
-    plain = f"{link['type']:<8}{link['role']:<9} {where:<34} "
-    status = _paint(f"{link['status']:<8}", _STATE_COLOURS.get(link["status"], ""), colours)
-    line = f"{plain}{status}{age:>7}".rstrip()
+    endpoint = f"{link['device']}:{link['address']}{port}"
+    age_text = duration_text(link["age_s"])
+    plain_text = f"{link['type']:<8}{link['role']:<9} {endpoint:<34} "
+    status = _colourize(f"{link['status']:<8}", _STATE_COLOURS.get(link["status"], ""), colours)
+    line = f"{plain_text}{status}{age_text:>7}".rstrip()
     if not link["not_heard_by"]:
         return [line]
-    deaf = f"not heard by {', '.join(link['not_heard_by'])}"
-    if len(plain) + 8 + 7 + 2 + len(deaf) <= WIDTH:
-        return [f"{line}  {deaf}"]
-    return [line, f"        {deaf}"]
+    unheard_text = f"not heard by {', '.join(link['not_heard_by'])}"
+    if len(plain_text) + 8 + 7 + 2 + len(unheard_text) <= WIDTH:
+        return [f"{line}  {unheard_text}"]
+    return [line, f"        {unheard_text}"]
 
 
 def _rejected_text(link: st.LinkStatus) -> str:
-    return ", ".join(f"{count} ({reason})" for reason, count in sorted(link["rejected"].items()))
+    return ", ".join(f"{alarm_count} ({reason})" for reason, alarm_count in sorted(link["rejected"].items()))
 
 
 def services_lines(
@@ -246,25 +246,25 @@ def services_lines(
 ) -> list[str]:
     """Return the table of services, with details below each service."""
     # the same columns on each node, whichever service comes first
-    nodes = sorted({n for s in document["services"].values() for n in s["nodes"]})
+    nodes = sorted({n for svc in document["services"].values() for n in svc["nodes"]})
     if not nodes:
         return ["services  none with [hb#N] type = OpenHA names this node"]
     width = max([len(name) for name in document["services"]] + [8])
     columns = {node: max(len(node), 12) for node in nodes}
-    head = "  ".join(f"{node:<{columns[node]}}" for node in nodes)
-    is_wide = len(head) + width + 2 > WIDTH
-    lines = ["services" if is_wide else f"{'services':<{width}}  {head}".rstrip()]
+    header_line = "  ".join(f"{node:<{columns[node]}}" for node in nodes)
+    is_too_wide = len(header_line) + width + 2 > WIDTH
+    lines = ["services" if is_too_wide else f"{'services':<{width}}  {header_line}".rstrip()]
     for name, service in document["services"].items():
-        if is_wide:
+        if is_too_wide:
             states = {node: service["instances"].get(node, {}).get("state", "") for node in _nodes(service)}
             rows = wrapped(f"{name:<{width}}  ", width + 2, ", ".join(map("\0".join, states.items())))
             lines += [line.replace("\0", " ") for line in rows]
         else:
             cells = []
             for node in nodes:
-                shown = service["instances"].get(node, {}).get("state", "")
-                padding = "" if node == nodes[-1] else " " * (columns[node] - len(shown))
-                cells.append(_paint(shown, _STATE_COLOURS.get(shown, ""), colours) + padding)
+                state_text = service["instances"].get(node, {}).get("state", "")
+                padding = "" if node == nodes[-1] else " " * (columns[node] - len(state_text))
+                cells.append(_colourize(state_text, _STATE_COLOURS.get(state_text, ""), colours) + padding)
             lines.append(f"{name:<{width}}  {'  '.join(cells)}".rstrip())
         if details != "none":
             for text in detail_texts(document["node"], service, zone, details == "all"):
@@ -275,16 +275,16 @@ def services_lines(
 def _nodes(service: st.ServiceStatus) -> list[str]:
     """Return a service's nodes, rotated so that the node that runs the service comes first."""
     nodes, states = service["nodes"], st.states_of(service)
-    first = next((index for index, node in enumerate(nodes) if states.get(node) in _OWNING_STATES), 0)
-    return [*nodes[first:], *nodes[:first]]
+    owner_index = next((index for index, node in enumerate(nodes) if states.get(node) in _OWNING_STATES), 0)
+    return [*nodes[owner_index:], *nodes[:owner_index]]
 
 
 def _successors_text(service: st.ServiceStatus) -> str:
     """Return which nodes could take a service now, in order, and why others could not."""
     why = service["cannot_start"]
-    others = _nodes(service)[1:]
-    ready = ", ".join(node for node in others if not why.get(node)) or "nobody"
-    return "; ".join([f"next: {ready}", *(f"not {node}: {why[node]}" for node in others if why.get(node))])
+    standbys = _nodes(service)[1:]
+    ready = ", ".join(node for node in standbys if not why.get(node)) or "nobody"
+    return "; ".join([f"next: {ready}", *(f"not {node}: {why[node]}" for node in standbys if why.get(node))])
 
 
 def detail_texts(
@@ -316,9 +316,9 @@ def detail_texts(
     return texts
 
 
-def _origin_text(origin: st.Origin, zone: Optional[tzinfo]) -> str:
+def _origin_text(origin: st.Origin, time_zone: Optional[tzinfo]) -> str:
     """Return since when a service runs here: `here since ..., taken over from n1: it was silent (U12)`."""
-    text = f"here since {local_text(origin['since'], zone)}"
+    text = f"here since {local_text(origin['since'], time_zone)}"
     if not origin["source"]:
         return text
     if not origin["is_lost"]:
@@ -326,11 +326,11 @@ def _origin_text(origin: st.Origin, zone: Optional[tzinfo]) -> str:
     return f"{text}, taken over from {origin['source']}: {origin['why']} ({origin['rule']})"
 
 
-def attribution(order: st.Order, zone: Optional[tzinfo]) -> str:
+def attribution(order: st.Order, time_zone: Optional[tzinfo]) -> str:
     """Return who gave an order, and why: ` by root on n1 at ..: maintenance`."""
-    when = order["when"] and local_text(order["when"], zone)
-    parts = (("by", order["who"]), ("on", order.get("node")), ("at", when))
-    prefix = "".join(f" {name} {value}" for name, value in parts if value)
+    time_text = order["when"] and local_text(order["when"], time_zone)
+    labelled_values = (("by", order["who"]), ("on", order.get("node")), ("at", time_text))
+    prefix = "".join(f" {name} {value}" for name, value in labelled_values if value)
     return f"{prefix}: {order['why']}" if order["why"] else prefix
 
 
@@ -343,8 +343,8 @@ def _action_text(action: st.ActionStatus) -> str:
     text = f"{action['verb']} action running for {duration_text(action['running_for_s'])}"
     if not action.get("awaits"):
         return text
-    left = duration_text(action["awaits_for_s"])
-    return f"{text}: it has ended well, and {action['awaits']} has another {left} to be up"
+    time_left = duration_text(action["awaits_for_s"])
+    return f"{text}: it has ended well, and {action['awaits']} has another {time_left} to be up"
 
 
 def links_text(links: Sequence[st.LinkStatus], colours: bool = False) -> str:
@@ -352,14 +352,14 @@ def links_text(links: Sequence[st.LinkStatus], colours: bool = False) -> str:
     lines: list[str] = []
     for link in escape_document(links):
         lines += _link_line(link, colours)
-        parts = [f"sent {link['sent']}" if link["role"] == "sender" else f"received {link['received']}"]
+        stat_texts = [f"sent {link['sent']}" if link["role"] == "sender" else f"received {link['received']}"]
         if link["rejected"]:
-            parts.append(f"rejected {_rejected_text(link)}")
+            stat_texts.append(f"rejected {_rejected_text(link)}")
         if link["errors"]:
-            parts.append(f"errors {link['errors']}, last: {link['last_error']}")
+            stat_texts.append(f"errors {link['errors']}, last: {link['last_error']}")
         if link["note"]:
-            parts.append(str(link["note"]))
-        lines += wrapped("    ", 4, ", ".join(parts))
+            stat_texts.append(str(link["note"]))
+        lines += wrapped("    ", 4, ", ".join(stat_texts))
     return "\n".join(lines) + "\n" if lines else ""
 
 
@@ -370,7 +370,7 @@ def events_text(entries: Sequence[JournalRecord], zone: Optional[tzinfo] = None)
         rule = f" [{entry.rule}]" if entry.rule else ""
         subject = f"{entry.service}: " if entry.service else ""
         lines += wrapped(
-            "", 4, f"{local_text(entry.wall, zone, exact=True)} {entry.node} {subject}{entry.text}{rule}"
+            "", 4, f"{local_text(entry.wall, zone, is_exact=True)} {entry.node} {subject}{entry.text}{rule}"
         )
         if entry.reason:
             lines += wrapped("    ", 4, entry.reason)

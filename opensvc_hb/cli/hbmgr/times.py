@@ -6,30 +6,30 @@ import re
 from datetime import datetime, timedelta, timezone, tzinfo
 from typing import Optional
 
-_DURATION = re.compile(r"(\d+(?:\.\d+)?) ?(s|min|m|h|d)")
+_DURATION_PATTERN = re.compile(r"(\d+(?:\.\d+)?) ?(s|min|m|h|d)")
 _UNITS_S = {"s": 1, "min": 60, "m": 60, "h": 3600, "d": 86400}
 _TIME_FORMATS = ("%Y-%m-%d %H:%M:%S", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%H:%M:%S", "%H:%M")
 
 
-def parse_timestamp(wall: str) -> Optional[datetime]:
+def parse_timestamp(wall_text: str) -> Optional[datetime]:
     """Parse a timestamp such as `2014-06-12T08:01:02.123Z`; None if it is invalid or has no zone."""
-    text = re.sub(r"Z\Z", "+00:00", wall.strip())
+    text = re.sub(r"Z\Z", "+00:00", wall_text.strip())
     try:
-        moment = datetime.fromisoformat(text)
+        parsed_time = datetime.fromisoformat(text)
     except ValueError:
         return None
-    return moment if moment.tzinfo is not None else None
+    return parsed_time if parsed_time.tzinfo is not None else None
 
 
-def local_text(wall: str, zone: Optional[tzinfo] = None, exact: bool = False) -> str:
+def local_text(wall_text: str, time_zone: Optional[tzinfo] = None, is_exact: bool = False) -> str:
     """Convert a timestamp to local time with its offset, such as `2014-06-12 10:01:02 +02:00`."""
-    # `wall`: the timestamp; an invalid one is returned unchanged.
-    moment = parse_timestamp(wall)
-    if moment is None:
-        return wall
-    local = moment.astimezone(zone)
-    clock = f"{local:%Y-%m-%d %H:%M:%S}" + (f".{local.microsecond // 1000:03d}" if exact else "")
-    offset = f"{local:%z}"
+    # `wall_text`: the timestamp; an invalid one is returned unchanged.
+    parsed_time = parse_timestamp(wall_text)
+    if parsed_time is None:
+        return wall_text
+    local_time = parsed_time.astimezone(time_zone)
+    clock = f"{local_time:%Y-%m-%d %H:%M:%S}" + (f".{local_time.microsecond // 1000:03d}" if is_exact else "")
+    offset = f"{local_time:%z}"
     return f"{clock} {offset[:3]}:{offset[3:5]}"
 
 
@@ -45,9 +45,9 @@ def parse_since(text: str, now: datetime) -> datetime:
 
 def _parse_since(text: str, now: datetime) -> datetime:
     normalized = " ".join(text.split())
-    duration = _DURATION.fullmatch(normalized)
-    if duration is not None:
-        return now - timedelta(seconds=float(duration[1]) * _UNITS_S[duration[2]])
+    duration_match = _DURATION_PATTERN.fullmatch(normalized)
+    if duration_match is not None:
+        return now - timedelta(seconds=float(duration_match[1]) * _UNITS_S[duration_match[2]])
     timestamp = parse_timestamp(normalized)
     if timestamp is not None:
         return timestamp
@@ -58,12 +58,12 @@ def _parse_since(text: str, now: datetime) -> datetime:
             continue
         if "%Y" in time_format:
             return _in_zone_of(parsed, now)
-        today = datetime.combine(now.date(), parsed.time())
-        moment = _in_zone_of(today, now)
-        return moment if moment <= now else _in_zone_of(today - timedelta(days=1), now)
+        time_today = datetime.combine(now.date(), parsed.time())
+        parsed_time = _in_zone_of(time_today, now)
+        return parsed_time if parsed_time <= now else _in_zone_of(time_today - timedelta(days=1), now)
     raise ValueError(f"'{text}' is no time: write 2h, 30min, 03:12, or 2014-06-12 03:12")
 
 
-def _in_zone_of(naive: datetime, now: datetime) -> datetime:
+def _in_zone_of(naive_time: datetime, now: datetime) -> datetime:
     """Attach a zone to a naive local time, with the UTC offset that applied on that day."""
-    return naive.replace(tzinfo=timezone.utc) if now.tzinfo is timezone.utc else naive.astimezone()
+    return naive_time.replace(tzinfo=timezone.utc) if now.tzinfo is timezone.utc else naive_time.astimezone()

@@ -56,61 +56,61 @@ class ActionTarget:
 
 def refusal_text(action: Action, target: ActionTarget) -> str:
     """Return OpenHA's error message if the current states forbid the action, else ""."""
-    own = target.own
+    own_state = target.own
     name, peer, own_name = target.names
     we_are, may_start = f"we are {own_name}", target.peer in _PEER_ALLOWS_START
     refusal = f"Cannot {action.value} {name}: service not in correct state (partner node is {peer}, {we_are})"
     if action is Action.START:
-        is_allowed = own in (State.STOPPED, State.UNKNOWN) and may_start
+        is_allowed = own_state in (State.STOPPED, State.UNKNOWN) and may_start
     elif action is Action.STOP:
-        is_allowed = own in (State.STARTED, State.UNKNOWN)
+        is_allowed = own_state in (State.STARTED, State.UNKNOWN)
     elif action is Action.FREEZE_STOP:
-        is_allowed = own in (State.STOPPED, State.STARTED, State.START_FAILED, State.STOP_FAILED)
+        is_allowed = own_state in (State.STOPPED, State.STARTED, State.START_FAILED, State.STOP_FAILED)
         refusal = f"Cannot FREEZE-STOP {name}: service not in STARTED/STOPPED state ({we_are})"
     elif action is Action.FREEZE_START:
-        is_allowed = own is State.STARTED or (own is State.STOPPED and may_start)
+        is_allowed = own_state is State.STARTED or (own_state is State.STOPPED and may_start)
         refusal = f"Cannot FREEZE-START {name}: service not in STARTED/STOPPED state ({we_are}),"
     else:
         # A START_READY that is an offer to start is not frozen, which OpenHA cannot tell.
-        is_allowed = action is not Action.UNFREEZE or own in (State.FROZEN_STOP, State.FROZEN_START)
+        is_allowed = action is not Action.UNFREEZE or own_state in (State.FROZEN_STOP, State.FROZEN_START)
         refusal = f"Cannot UNFREEZE {name}: not in FREEZE state ({we_are})"
     return "" if is_allowed else refusal
 
 
 def opening_lines(action: Action, target: ActionTarget) -> list[str]:
-    name, peer, own = target.names
+    name, peer, own_state = target.names
     if action is Action.FORCE_STOP:
-        return [f"Ready to force stop {name}: partner node is {peer}, we are {own}"]
+        return [f"Ready to force stop {name}: partner node is {peer}, we are {own_state}"]
     if action is Action.FORCE_START:
-        return [f"Ready to force start {name}: partner node is  {peer}, we are {own}"]
+        return [f"Ready to force start {name}: partner node is  {peer}, we are {own_state}"]
     if action is Action.UNFREEZE:
-        return [f"Ready to UNFREEZE {name}: we are ({own})"]
+        return [f"Ready to UNFREEZE {name}: we are ({own_state})"]
     lines = []
     if action is Action.FREEZE_STOP:
-        lines.append(f"Ready to FREEZE, we are {own}")
+        lines.append(f"Ready to FREEZE, we are {own_state}")
     if action is Action.FREEZE_START:
-        lines.append(f"Ready to FREEZE {name}: we are {own}")
-    if _stops(action, target):
-        lines.append(f"Ready to stop {name}: partner node is {peer} we are {own}")
+        lines.append(f"Ready to FREEZE {name}: we are {own_state}")
+    if _is_stop(action, target):
+        lines.append(f"Ready to stop {name}: partner node is {peer} we are {own_state}")
         if target.peer is not State.STOPPED:
             lines.append("PARTNER is not in STOPPED state: service will not migrate")
-    if _starts(action, target):
-        lines.append(f"Ready to start {name}: partner node is {peer} , we are {own}")
+    if _is_start(action, target):
+        lines.append(f"Ready to start {name}: partner node is {peer} , we are {own_state}")
     return lines
 
 
-def _stops(action: Action, target: ActionTarget) -> bool:
+def _is_stop(action: Action, target: ActionTarget) -> bool:
     return action is Action.STOP or (action is Action.FREEZE_STOP and target.own is State.STARTED)
 
 
-def _starts(action: Action, target: ActionTarget) -> bool:
+def _is_start(action: Action, target: ActionTarget) -> bool:
     return action is Action.START or (action is Action.FREEZE_START and target.own is State.STOPPED)
 
 
-def script_result(detail: str) -> str:
+def script_result(detail_text: str) -> str:
     """Return how a script ended, in OpenHA's words; any other text is returned unchanged."""
-    matches = re.findall(r"/\S* (?:exited with|was terminated by signal) \d+", detail)
-    return matches[-1] if matches else detail
+    exit_phrases = re.findall(r"/\S* (?:exited with|was terminated by signal) \d+", detail_text)
+    return exit_phrases[-1] if exit_phrases else detail_text
 
 
 @dataclass(frozen=True)
@@ -129,24 +129,24 @@ class ActionRunner:
 
     def act_on_all(self, action: Action, services: Sequence[ServiceView]) -> int:
         """Run an action on all services of this node in parallel; return 0 if all succeed."""
-        local = [service for service in services if service.is_ours]
-        targets = [self._begin(action, service) for service in local]
-        codes: dict[str, int] = {}
+        local_services = [service for service in services if service.is_ours]
+        targets = [self._begin(action, service) for service in local_services]
+        exit_codes: dict[str, int] = {}
 
         def carry_out(target: ActionTarget) -> None:
-            codes[target.service.name] = FAILED
+            exit_codes[target.service.name] = FAILED
             try:
-                codes[target.service.name] = self._carry_out(action, target)
+                exit_codes[target.service.name] = self._carry_out(action, target)
             except DaemonError as error:
                 self.console.complain(f"{target.service.name}: {error}")
 
-        accepted = [target for target in targets if target is not None]
-        threads = [threading.Thread(target=carry_out, args=(target,)) for target in accepted]
+        accepted_targets = [target for target in targets if target is not None]
+        threads = [threading.Thread(target=carry_out, args=(target,)) for target in accepted_targets]
         for thread in threads:
             thread.start()
         for thread in threads:
             thread.join()
-        return FAILED if None in targets else max(codes.values(), default=0)
+        return FAILED if None in targets else max(exit_codes.values(), default=0)
 
     def _begin(self, action: Action, service: ServiceView) -> Optional[ActionTarget]:
         """Check and announce an action; return its target, or print the refusal and return None."""
@@ -159,19 +159,19 @@ class ActionRunner:
         target = ActionTarget(service, service.own_state(self.node), service.peer_state(self.node))
         # OpenHA logs an action's messages, except those of freeze-start, which it prints even without a
         # terminal.
-        emit = self.console.show if action is Action.FREEZE_START else self.console.info
+        print_line = self.console.show if action is Action.FREEZE_START else self.console.info
         refusal = refusal_text(action, target)
-        if refusal and _starts(action, target) and action is Action.FREEZE_START:
-            emit(opening_lines(action, target)[0])
+        if refusal and _is_start(action, target) and action is Action.FREEZE_START:
+            print_line(opening_lines(action, target)[0])
             self.console.info(refusal_text(Action.START, target))
-            emit(f"Warning: error in starting service {service.name}")
+            print_line(f"Warning: error in starting service {service.name}")
             return None
         if refusal:
-            emit(refusal)
+            print_line(refusal)
             return None
         for line in opening_lines(action, target):
-            emit(line)
-            emit = self.console.info
+            print_line(line)
+            print_line = self.console.info
         return target
 
     def _carry_out(self, action: Action, target: ActionTarget) -> int:
@@ -184,11 +184,11 @@ class ActionRunner:
 
     def _report_success(self, action: Action, target: ActionTarget) -> None:
         console, service, name = self.console, target.service, target.service.name
-        if _starts(action, target):
+        if _is_start(action, target):
             if service.check_script:
                 console.info(f"Check script for service {name} OK")
             console.info(f"Service {name} successfully started")
-        if _stops(action, target) or action is Action.FORCE_STOP:
+        if _is_stop(action, target) or action is Action.FORCE_STOP:
             console.info(f"Service {name} successfully stopped")
         if action is Action.FREEZE_STOP:
             console.info(f"Service {name} FROZEN-STOP")
@@ -201,20 +201,20 @@ class ActionRunner:
 
     def _fail(self, action: Action, target: ActionTarget, text: str) -> int:
         """Report a failed action, based on the state in which it left the service."""
-        current = self._current_view(target.service)
-        own = current.own_state(self.node)
-        if _starts(action, target) and own is State.START_FAILED:
-            return self._report_start_failure(action, current)
-        if _stops(action, target) and own is State.STOP_FAILED:
-            self.console.error(script_result(current.detail) or text)
-            self.console.error(f"failed to stop {current.name}")
+        current_view = self._current_view(target.service)
+        state = current_view.own_state(self.node)
+        if _is_start(action, target) and state is State.START_FAILED:
+            return self._report_start_failure(action, current_view)
+        if _is_stop(action, target) and state is State.STOP_FAILED:
+            self.console.error(script_result(current_view.detail) or text)
+            self.console.error(f"failed to stop {current_view.name}")
             if action is Action.FREEZE_STOP:
-                self.console.error(f"error in stopping service {current.name}")
+                self.console.error(f"error in stopping service {current_view.name}")
             return FAILED
-        has_changed = target.own is not own or current.peer_state(self.node) not in _PEER_ALLOWS_START
-        if _starts(action, target) and own is State.STOPPED and has_changed:
-            return self._report_rollback(action, target, current)
-        hint = f" (hbmgr {action.value} {current.name} --force)" if "--force" in text else ""
+        has_changed = target.own is not state or current_view.peer_state(self.node) not in _PEER_ALLOWS_START
+        if _is_start(action, target) and state is State.STOPPED and has_changed:
+            return self._report_rollback(action, target, current_view)
+        hint = f" (hbmgr {action.value} {current_view.name} --force)" if "--force" in text else ""
         self.console.complain(f"{text}{hint}")
         return FAILED
 
@@ -234,16 +234,16 @@ class ActionRunner:
             console.show(f"Warning: error in starting service {svc.name}")
         return FAILED
 
-    def _report_rollback(self, action: Action, target: ActionTarget, current: ServiceView) -> int:
+    def _report_rollback(self, action: Action, target: ActionTarget, current_view: ServiceView) -> int:
         """Report a start that was rolled back because the peer was first; `start` exits 0, as in OpenHA."""
-        before, after = target.peer.openha.name, current.peer_state(self.node).openha.name
-        if before != after:
-            change = f"has changed on partner node from {before} to {after} during the grace period"
-            self.console.info(f"service {current.name} state {change}")
-        self.console.info(f"rollback service {current.name} state to STOPPED")
+        old_state, new_state = target.peer.openha.name, current_view.peer_state(self.node).openha.name
+        if old_state != new_state:
+            change = f"has changed on partner node from {old_state} to {new_state} during the grace period"
+            self.console.info(f"service {current_view.name} state {change}")
+        self.console.info(f"rollback service {current_view.name} state to STOPPED")
         if action is Action.START:
             return 0
-        self.console.complain(f"Service {current.name} was not started, and is not frozen")
+        self.console.complain(f"Service {current_view.name} was not started, and is not frozen")
         return FAILED
 
     def _current_view(self, service: ServiceView) -> ServiceView:

@@ -30,7 +30,7 @@ PREFIX = "usr/local/cluster"  # OpenHA's usual directory, below the root
 RECORD_NAME = "openha_tree.json"
 SETTINGS_FILE = "openha_tree.conf"
 C_PROGRAM = "bin/nmond"  # only OpenHA's own installation has it
-_TEMPLATES = Path(opensvc_hb.__file__).parent / "conf_d" / "openha"
+_TEMPLATES_DIR = Path(opensvc_hb.__file__).parent / "conf_d" / "openha"
 # Each launcher runs the module `openha_NAME`.
 _LAUNCHERS = {"bin/service": "service", "bin/hb": "hb", "bin/openha": "command", "ezha.init": "init"}
 _DIRECTORIES = ("bin", "conf", "doc", "services")
@@ -51,7 +51,7 @@ class Entry:
     path: str  # below the prefix, "" for the prefix itself
     kind: EntryKind
     content: bytes = b""  # a file's content
-    mode: int = 0o644  # its permissions
+    mode: int = 0o644  # a file's permissions
     target: str = ""  # a link's target
 
     @property
@@ -77,7 +77,7 @@ class CompatError(HbError):
 def tree_entries(root: Root, prefix: Path) -> tuple[Entry, ...]:
     """Return the entries of a tree, each directory before its contents."""
     # `prefix`: where the tree is to be.
-    values = {
+    placeholders = {
         "PREFIX": str(prefix),
         "ROOT": str(root.top),
         "HB": str(root.hb),
@@ -86,17 +86,17 @@ def tree_entries(root: Root, prefix: Path) -> tuple[Entry, ...]:
         "MODULES": str(Path(__file__).parent.parent),
     }
 
-    def render(name: str, **extra: str) -> bytes:
-        content = (_TEMPLATES / name).read_text(encoding="utf-8")
-        for key, value in {**values, **extra}.items():
-            content = content.replace(f"@{key}@", value)
-        return content.encode()
+    def render(name: str, **extra_values: str) -> bytes:
+        template = (_TEMPLATES_DIR / name).read_text(encoding="utf-8")
+        for key, value in {**placeholders, **extra_values}.items():
+            template = template.replace(f"@{key}@", value)
+        return template.encode()
 
     launchers = {path: render("launcher", MODULE=f"openha_{name}") for path, name in _LAUNCHERS.items()}
     cluster_files = ("nodes", "monitor", "services")
     return (
         *(Entry(name, EntryKind.DIRECTORY) for name in ("", *_DIRECTORIES)),
-        *(Entry(path, EntryKind.FILE, content, mode=0o755) for path, content in launchers.items()),
+        *(Entry(path, EntryKind.FILE, file_bytes, mode=0o755) for path, file_bytes in launchers.items()),
         Entry("ezha", EntryKind.LINK, target="ezha.init"),
         *(Entry(f"conf/{name}", EntryKind.LINK, target=str(root.hb / name)) for name in cluster_files),
         Entry("doc/README", EntryKind.FILE, render("README")),
@@ -109,21 +109,21 @@ def install(root: Root, prefix: Optional[Path] = None) -> TreeRecord:
     """Create the tree, or repair the existing one; return the record of its entries."""
     # Raises CompatError if a foreign file is in the way; nothing is changed. Raises WriteError if a file
     # cannot be written; `remove` then deletes what was created.
-    previous = read_record(root)
-    prefix = (prefix or (previous.prefix if previous else root.top / PREFIX)).absolute()
-    if previous is not None and previous.prefix != prefix:
+    old_record = read_record(root)
+    prefix = (prefix or (old_record.prefix if old_record else root.top / PREFIX)).absolute()
+    if old_record is not None and old_record.prefix != prefix:
         remedy = "take it away first with: hbmgr compat remove"
-        raise CompatError(f"{previous.prefix} is laid out already: {remedy}")
+        raise CompatError(f"{old_record.prefix} is laid out already: {remedy}")
     entries = tree_entries(root, prefix)
-    _refuse_foreign_files(prefix, entries, previous)
-    made_before = [path for path, _, _ in previous.entries] if previous else []
+    _refuse_foreign_files(prefix, entries, old_record)
+    made_before = [path for path, _, _ in old_record.entries] if old_record else []
     # A directory that was there before us, empty or not, is not ours to remove.
-    existing = {e.path for e in entries if e.kind is EntryKind.DIRECTORY and (prefix / e.path).is_dir()}
-    owned = [entry for entry in entries if entry.path in made_before or entry.path not in existing]
+    existing_dirs = {e.path for e in entries if e.kind is EntryKind.DIRECTORY and (prefix / e.path).is_dir()}
+    owned = [entry for entry in entries if entry.path in made_before or entry.path not in existing_dirs]
     record = TreeRecord(prefix, tuple((entry.path, entry.kind, entry.fingerprint) for entry in owned))
     root.var.mkdir(parents=True, exist_ok=True)
-    pieces = [[path, kind.value, fingerprint] for path, kind, fingerprint in record.entries]
-    text = json.dumps({"prefix": str(prefix), "pieces": pieces}, indent=1)
+    entry_rows = [[path, kind.value, fingerprint] for path, kind, fingerprint in record.entries]
+    text = json.dumps({"prefix": str(prefix), "pieces": entry_rows}, indent=1)
     replace_file(root.var / RECORD_NAME, f"{text}\n".encode(), mode=0o644)
     for entry in entries:
         _create_entry(prefix, entry)
@@ -153,7 +153,7 @@ def remove(root: Root, record: TreeRecord) -> list[str]:
     """Delete the recorded entries of the tree; call this after `disable_tree` and the daemon's reload."""
     # An entry that was changed since, or contains foreign files, stays; a line is returned for each.
     prefix = record.prefix
-    skipped: list[str] = []
+    skipped_paths: list[str] = []
     with contextlib.suppress(OSError):
         paths = sorted((prefix / "services").iterdir())
         for directory in [path for path in paths if path.is_dir() and not path.is_symlink()]:
@@ -164,7 +164,7 @@ def remove(root: Root, record: TreeRecord) -> list[str]:
         if not os.path.lexists(full_path):
             continue
         if kind is not EntryKind.DIRECTORY and not _is_unchanged(full_path, kind, fingerprint):
-            skipped.append(f"{full_path}: changed since it was made: left there")
+            skipped_paths.append(f"{full_path}: changed since it was made: left there")
             continue
         try:
             if kind is EntryKind.DIRECTORY:
@@ -172,9 +172,9 @@ def remove(root: Root, record: TreeRecord) -> list[str]:
             else:
                 full_path.unlink()
         except OSError as error:
-            skipped.append(f"{full_path}: left there: {error.strerror}")
+            skipped_paths.append(f"{full_path}: left there: {error.strerror}")
     (root.var / RECORD_NAME).unlink(missing_ok=True)
-    return skipped
+    return skipped_paths
 
 
 # -- what is there ------------------------------------------------------------------------
@@ -205,12 +205,12 @@ def _refuse_foreign_files(prefix: Path, entries: Sequence[Entry], previous: Opti
         )
 
 
-def _is_unchanged(target: Path, kind: EntryKind, digest: str) -> bool:
+def _is_unchanged(entry_path: Path, kind: EntryKind, digest: str) -> bool:
     """Tell whether a file or link is unchanged since we created it."""
     try:
         if kind is EntryKind.LINK:
-            return target.is_symlink() and str(target.readlink()) == digest
-        return not target.is_symlink() and hashlib.sha256(target.read_bytes()).hexdigest() == digest
+            return entry_path.is_symlink() and str(entry_path.readlink()) == digest
+        return not entry_path.is_symlink() and hashlib.sha256(entry_path.read_bytes()).hexdigest() == digest
     except OSError:
         return False
 
@@ -233,9 +233,9 @@ def read_record(root: Root) -> Optional[TreeRecord]:
     """Return the record of the installed tree, None if there is none; CompatError if it is unreadable."""
     path = root.var / RECORD_NAME
     try:
-        fields: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
-        entries = tuple((str(p), EntryKind(kind), str(digest)) for p, kind, digest in fields["pieces"])
-        return TreeRecord(Path(fields["prefix"]), entries)
+        record_json: dict[str, Any] = json.loads(path.read_text(encoding="utf-8"))
+        entries = tuple((str(p), EntryKind(kind), str(digest)) for p, kind, digest in record_json["pieces"])
+        return TreeRecord(Path(record_json["prefix"]), entries)
     except FileNotFoundError:
         return None
     except (OSError, ValueError, KeyError, TypeError) as error:

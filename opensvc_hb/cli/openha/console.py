@@ -82,9 +82,9 @@ class Command:
         """Reload the daemon's configuration if the daemon runs; print the error if it refuses."""
         # A service in `removed` is forgotten at once; for other missing ones, the daemon waits for the file
         # to come back.
-        extra = {"removed": list(removed)} if removed else {}
+        extra_fields = {"removed": list(removed)} if removed else {}
         try:
-            answer = self.query({"request": "reload", **extra}, RELOAD_LIMIT_S)
+            answer = self.query({"request": "reload", **extra_fields}, RELOAD_LIMIT_S)
         except DaemonDown:
             return
         except DaemonError as error:
@@ -98,16 +98,16 @@ def real_dependencies() -> tuple[Root, Console, Query]:
     """Return the first arguments of each `Command`; the query waits if the daemon is starting."""
     root = paths.root()
     console = Console(sys.stdout, sys.stderr, sys.stdin is not None and sys.stdin.isatty())
-    socket, lock = str(root.socket), str(root.lock)
-    return root, console, lambda message, timeout_s: request(socket, dict(message), timeout_s, lock)
+    socket_path, lock_path = str(root.socket), str(root.lock)
+    return root, console, lambda message, timeout_s: request(socket_path, dict(message), timeout_s, lock_path)
 
 
 def send_order(
-    query: Query, verb: str, service: str, force: bool = False, reason: str = ""
+    ask_daemon: Query, verb: str, service: str, force: bool = False, reason: str = ""
 ) -> Mapping[str, Any]:
     """Give the daemon a command for one service, and return its answer when the command has ended."""
     message = {"request": "command", "verb": verb, "services": [service], "force": force, "reason": reason}
-    return query(message, COMMAND_LIMIT_S)
+    return ask_daemon(message, COMMAND_LIMIT_S)
 
 
 def wait_until(condition: Callable[[], bool], limit_s: float, poll_s: float = 0.1) -> bool:

@@ -30,23 +30,23 @@ class EditedFile:
 
     def save(self, lines: Sequence[str]) -> None:
         """Replace the file's lines; raises WriteError."""
-        mode = 0o644
+        file_mode = 0o644
         with contextlib.suppress(FileNotFoundError):
-            mode = stat.S_IMODE(self.path.stat().st_mode)
-        replace_file(self.path, self.file.to_bytes("".join(f"{line}\n" for line in lines)), mode)
+            file_mode = stat.S_IMODE(self.path.stat().st_mode)
+        replace_file(self.path, self.file.to_bytes("".join(f"{line}\n" for line in lines)), file_mode)
 
 
 @contextlib.contextmanager
 def locked_for_editing(root: Root, path: Path) -> Iterator[EditedFile]:
     """Take the editing lock and yield a file's content; a missing file counts as empty."""
-    descriptor = open_lock_in_new_folder(root.editing_lock)
+    lock_fd = open_lock_in_new_folder(root.editing_lock)
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
-        real = Path(os.path.realpath(path))
+        fcntl.flock(lock_fd, fcntl.LOCK_EX)
+        real_path = Path(os.path.realpath(path))
         try:
-            file = read(real)
+            file = read(real_path)
         except FileNotFoundError:
             file = TextFile("")
-        yield EditedFile(real, file)
+        yield EditedFile(real_path, file)
     finally:
-        os.close(descriptor)
+        os.close(lock_fd)

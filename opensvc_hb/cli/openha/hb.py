@@ -22,7 +22,7 @@ from opensvc_hb.cli.openha.view import links_view
 from opensvc_hb.client import DaemonError
 from opensvc_hb.errors import HbError
 
-_FIELDS = {"-n": "node", "-t": "type", "-i": "device", "-d": "address", "-p": "port", "-T": "timeout"}
+_FIELD_BY_FLAG = {"-n": "node", "-t": "type", "-i": "device", "-d": "address", "-p": "port", "-T": "timeout"}
 
 
 @dataclass(frozen=True)
@@ -35,18 +35,18 @@ class HbCommand(Command):
 
     def run(self, argv: Sequence[str]) -> int:
         try:
-            options, rest = getopt.gnu_getopt(list(argv), "sarn:t:i:d:p:T:")
+            options, extra_args = getopt.gnu_getopt(list(argv), "sarn:t:i:d:p:T:")
         except getopt.GetoptError:
-            return self._fail()
-        modes = [name for name, _ in options if name in ("-s", "-a", "-r")]
-        if len(modes) != 1:
-            return self._fail("Incompatible options.")
-        if rest:
-            return self._fail(f"'{rest[0]}' belongs to no option.")
-        link = LinkArgs(**{_FIELDS[name]: value for name, value in options if name in _FIELDS})
-        if modes[0] == "-s":
+            return self._report_failure()
+        mode_flags = [name for name, _ in options if name in ("-s", "-a", "-r")]
+        if len(mode_flags) != 1:
+            return self._report_failure("Incompatible options.")
+        if extra_args:
+            return self._report_failure(f"'{extra_args[0]}' belongs to no option.")
+        link = LinkArgs(**{_FIELD_BY_FLAG[name]: value for name, value in options if name in _FIELD_BY_FLAG})
+        if mode_flags[0] == "-s":
             return self._show()
-        verb, done = ("add", "added") if modes[0] == "-a" else ("remove", "removed")
+        verb, past_tense = ("add", "added") if mode_flags[0] == "-a" else ("remove", "removed")
         failure = f"heartbeat {verb} failed."
         try:
             if verb == "add":
@@ -56,30 +56,30 @@ class HbCommand(Command):
         except LinkRefused as refusal:
             for line in refusal.stdout_lines:
                 self.console.show(line)
-            summary = f"{refusal.part} validation error." if refusal.part else failure
-            return self._fail(*refusal.lines, summary)
+            error_summary = f"{refusal.part} validation error." if refusal.part else failure
+            return self._report_failure(*refusal.lines, error_summary)
         except HbError as error:
-            return self._fail(str(error), failure)
+            return self._report_failure(str(error), failure)
         self.reload_daemon()
-        self.console.show(f"heartbeat {done}.")
+        self.console.show(f"heartbeat {past_tense}.")
         return 0
 
-    def _fail(self, *lines: str) -> int:
+    def _report_failure(self, *lines: str) -> int:
         return self.complain(*lines, self.usage)
 
     def _show(self) -> int:
-        monitor = self.root.hb / "monitor"
+        monitor_path = self.root.hb / "monitor"
         try:
             answer = self.status()
         except DaemonError as error:
             return self.complain(error, code=0)
-        if not monitor.exists():
-            return self.complain(f"unable to open {monitor}", code=0)
+        if not monitor_path.exists():
+            return self.complain(f"unable to open {monitor_path}", code=0)
         if not answer.get("ok"):
             return self.complain(answer.get("error"), code=0)
-        table = links_table(links_view(answer["status"]), self.wall_clock())
-        if table:
-            self.console.show(table)
+        table_text = links_table(links_view(answer["status"]), self.wall_clock())
+        if table_text:
+            self.console.show(table_text)
         return 0
 
 

@@ -50,7 +50,7 @@ START_LIMIT_S = 60.0
 _POLL_S = 0.1
 UNIT = "opensvc-hb.service"
 # Below the root; both are read, the later one wins.
-TUNABLES = ("etc/default/openha", "etc/sysconfig/openha")
+TUNABLES_FILES = ("etc/default/openha", "etc/sysconfig/openha")
 DELAY_KEY = "HEARTBEAT_TALK_DELAY_ON_START"
 FREEZE_TUNABLE = "FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START"
 
@@ -103,8 +103,8 @@ class DaemonStarter:
     def problem(self) -> str:
         if self._process is None or self._process.poll() is None:
             return ""
-        last = bytes_of(self._log).decode(errors="replace").strip().splitlines()[-1:]
-        return last[0] if last else f"the daemon ended with code {self._process.returncode}"
+        last_line = bytes_of(self._log).decode(errors="replace").strip().splitlines()[-1:]
+        return last_line[0] if last_line else f"the daemon ended with code {self._process.returncode}"
 
 
 def has_unit(node_root: Root) -> bool:
@@ -115,15 +115,15 @@ def has_unit(node_root: Root) -> bool:
     return any((Path(folder) / UNIT).exists() for folder in folders)
 
 
-def await_daemon(starter: DaemonStarter, query: Query) -> NodeStatus:
+def await_daemon(daemon_starter: DaemonStarter, ask_daemon: Query) -> NodeStatus:
     """Wait until a starting daemon reaches the phase `running`, and return its status."""
     # Raises NotStarted if the daemon exits, or does not answer in time.
     deadline = time.monotonic() + START_LIMIT_S
     while True:
-        if problem := starter.problem():
+        if problem := daemon_starter.problem():
             raise NotStarted(problem)
         try:
-            answer = query({"request": "status"}, ANSWER_LIMIT_S)
+            answer = ask_daemon({"request": "status"}, ANSWER_LIMIT_S)
             if answer.get("ok") and answer["status"]["phase"] == "running":
                 document: NodeStatus = answer["status"]
                 return document
@@ -135,12 +135,12 @@ def await_daemon(starter: DaemonStarter, query: Query) -> NodeStatus:
         time.sleep(_POLL_S)  # no event reports that a daemon is ready
 
 
-def read_tunables(top: Path) -> Mapping[str, str]:
+def read_tunables(root_dir: Path) -> Mapping[str, str]:
     """Return the variables that the tunables files assign; other lines are ignored, never executed."""
     variables: dict[str, str] = {}
-    for name in TUNABLES:
+    for name in TUNABLES_FILES:
         with contextlib.suppress(OSError):
-            for line in (top / name).read_text(errors="replace").splitlines():
+            for line in (root_dir / name).read_text(errors="replace").splitlines():
                 variables.update(parse_assignment(line))
     return variables
 
@@ -152,8 +152,8 @@ def parse_assignment(line: str) -> Mapping[str, str]:
     except ValueError:
         return {}
     tokens = tokens[1:] if tokens[:1] == ["export"] else tokens
-    name, equals, value = tokens[0].partition("=") if len(tokens) == 1 else ("", "", "")
-    return {name: value} if equals and name.isidentifier() and not set("$`;&|<>()") & set(value) else {}
+    name, equals_sign, value = tokens[0].partition("=") if len(tokens) == 1 else ("", "", "")
+    return {name: value} if equals_sign and name.isidentifier() and not set("$`;&|<>()") & set(value) else {}
 
 
 @dataclass(frozen=True)
@@ -169,15 +169,15 @@ class InitCommand(Command):
     stop_daemon: Callable[[Root], bool] = end_daemon
 
     def run(self, argv: Sequence[str]) -> int:
-        tasks = {"start": self._start, "stop": self._stop, "kill": self._kill, "restart": self._restart}
-        task = tasks.get(argv[0]) if len(argv) == 1 else None
-        if task is None:
+        handlers = {"start": self._start, "stop": self._stop, "kill": self._kill, "restart": self._restart}
+        handler = handlers.get(argv[0]) if len(argv) == 1 else None
+        if handler is None:
             self.console.show(f"Usage: {self.path} {{start|stop|kill|restart}}")
             return ERROR
-        missing = [name for name in ("nodes", "monitor") if not (self.root.hb / name).exists()]
-        if missing:
-            return self.complain(f"{self.root.hb / missing[0]} does not exist: nothing was done", code=ERROR)
-        return task()
+        absent = [name for name in ("nodes", "monitor") if not (self.root.hb / name).exists()]
+        if absent:
+            return self.complain(f"{self.root.hb / absent[0]} does not exist: nothing was done", code=ERROR)
+        return handler()
 
     def _start(self) -> int:
         self._write_console(f"Starting {self.texts.product} heartbeat process")
@@ -208,9 +208,9 @@ class InitCommand(Command):
             self.console.show(f"set local secondary instance of service {service.name} in FROZEN_STOP state")
 
     def _stop(self) -> int:
-        product = self.texts.product
-        for part in (f"{product} node monitor", "services if started", f"{product} heartbeat"):
-            self._write_console(f"Stopping {part}")
+        product_name = self.texts.product
+        for component in (f"{product_name} node monitor", "services if started", f"{product_name} heartbeat"):
+            self._write_console(f"Stopping {component}")
         try:
             answer = self.query({"request": "leave"}, COMMAND_LIMIT_S)
         except DaemonDown as error:
@@ -239,12 +239,12 @@ class InitCommand(Command):
 
 
 def init(argv: Sequence[str]) -> int:
-    root, console, query = real_dependencies()
+    root, console, ask_daemon = real_dependencies()
     path = os.environ.get(CALLED_AS) or sys.argv[0]
-    texts = OPENHA if Path(path).name.partition(".")[0] == "openha" else EZHA
+    script_texts = OPENHA if Path(path).name.partition(".")[0] == "openha" else EZHA
     device = Path("/dev/console") if root.top == Path("/") else None
     starter, tunables = DaemonStarter(root), read_tunables(root.top)
-    return InitCommand(root, console, query, path, starter, texts, tunables, device).run(argv)
+    return InitCommand(root, console, ask_daemon, path, starter, script_texts, tunables, device).run(argv)
 
 
 def main() -> NoReturn:

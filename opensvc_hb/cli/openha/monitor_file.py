@@ -56,12 +56,12 @@ class Machine:
 
 
 def _interface_problem(name: str) -> str:
-    network = read_network()
-    addresses = [entry.address for entry in network.addresses if name in (entry.interface, entry.label)]
+    network_info = read_network()
+    addresses = [entry.address for entry in network_info.addresses if name in (entry.interface, entry.label)]
     if any(address.version == 4 for address in addresses):
         return ""
-    exists = bool(addresses) or name in {interface.name for interface in network.interfaces}
-    return "Cannot assign requested address" if exists else "No such file or directory"
+    has_interface = bool(addresses) or name in {interface.name for interface in network_info.interfaces}
+    return "Cannot assign requested address" if has_interface else "No such file or directory"
 
 
 def _can_open(device: str) -> bool:
@@ -81,12 +81,12 @@ def add_link(root: Root, arguments: LinkArgs, machine: Machine) -> None:
     # wrong already, or cannot be written.
     nodes = read_nodes(root.hb / "nodes")
     columns = _link_columns(arguments, nodes, machine)
-    with locked_for_editing(root, root.hb / "monitor") as monitor:
-        if any(_is_same_link(line, columns[:-1]) for line in monitor.lines):
+    with locked_for_editing(root, root.hb / "monitor") as monitor_file:
+        if any(_is_same_link(line, columns[:-1]) for line in monitor_file.lines):
             raise LinkRefused("", "Error: HeartBeat link already defined.")
-        lines = [*monitor.lines, "\t".join(columns)]
-        _check_resulting_file(monitor.path, lines, nodes)
-        monitor.save(lines)
+        lines = [*monitor_file.lines, "\t".join(columns)]
+        _check_resulting_file(monitor_file.path, lines, nodes)
+        monitor_file.save(lines)
 
 
 def remove_link(root: Root, arguments: LinkArgs) -> None:
@@ -95,14 +95,14 @@ def remove_link(root: Root, arguments: LinkArgs) -> None:
     # file cannot be read or written.
     if not root.hb.is_dir():
         raise ConfigurationError(str(root.hb), 0, "", "there is no such directory")
-    with locked_for_editing(root, root.hb / "monitor") as monitor:
-        lines = monitor.lines
-        matches = [line for line in lines if _matches_arguments(line, arguments)]
-        if len(matches) != 1:
-            count = "no line" if not matches else f"{len(matches)} lines"
-            problem = f"{monitor.path}: {count} for such a link: name it by -n, -t, -i, -d and -p."
+    with locked_for_editing(root, root.hb / "monitor") as monitor_file:
+        lines = monitor_file.lines
+        matching_lines = [line for line in lines if _matches_arguments(line, arguments)]
+        if len(matching_lines) != 1:
+            count_text = "no line" if not matching_lines else f"{len(matching_lines)} lines"
+            problem = f"{monitor_file.path}: {count_text} for such a link: name it by -n, -t, -i, -d and -p."
             raise LinkRefused("", problem, "Error: unable to remove HeartBeat link.")
-        monitor.save([line for line in lines if line is not matches[0]])
+        monitor_file.save([line for line in lines if line is not matching_lines[0]])
 
 
 # -- OpenHA's checks ----------------------------------------------------------------------
@@ -149,13 +149,13 @@ def _network_columns(kind: LinkType, arguments: LinkArgs, machine: Machine) -> t
 def _is_address(kind: LinkType, text: str) -> bool:
     """Tell whether OpenHA accepts an address: multicast for a `net` link, otherwise unicast."""
     try:
-        first, _, third, fourth = ipaddress.IPv4Address(text).packed
+        octet1, _, octet3, octet4 = ipaddress.IPv4Address(text).packed
     except ValueError:
         return False
-    is_group = 224 <= first <= 239
+    is_multicast = 224 <= octet1 <= 239
     if kind is LinkType.NET:
-        return is_group and third >= 1 and fourth <= 254
-    return not is_group and fourth <= 254
+        return is_multicast and octet3 >= 1 and octet4 <= 254
+    return not is_multicast and octet4 <= 254
 
 
 def _slot_columns(kind: LinkType, arguments: LinkArgs, machine: Machine) -> tuple[str, ...]:
@@ -169,33 +169,33 @@ def _slot_columns(kind: LinkType, arguments: LinkArgs, machine: Machine) -> tupl
 # -- the file -----------------------------------------------------------------------------
 
 
-def _columns(line: str) -> Sequence[str]:
+def _split_line(line: str) -> Sequence[str]:
     return next((columns for _, columns in split_columns(line)), ())
 
 
 def _is_same_link(line: str, link: Sequence[str]) -> bool:
     """Tell whether a line describes this link; `link` has all columns but the timeout."""
-    columns = _columns(line)
+    columns = _split_line(line)
     return len(columns) > 1 and [columns[0].lower(), columns[1].lower(), *columns[2:-1]] == list(link)
 
 
 def _matches_arguments(line: str, args: LinkArgs) -> bool:
-    columns = _columns(line)
+    columns = _split_line(line)
     if len(columns) < 5 or None in (args.node, args.type, args.device, args.address):
         return False
-    expected = [str(args.node).lower(), str(args.type).lower(), str(args.device), str(args.address)]
-    expected += [args.port] if args.port is not None else []
-    return _is_same_link(line, expected) and (args.timeout is None or args.timeout == columns[-1])
+    expected_columns = [str(args.node).lower(), str(args.type).lower(), str(args.device), str(args.address)]
+    expected_columns += [args.port] if args.port is not None else []
+    return _is_same_link(line, expected_columns) and (args.timeout is None or args.timeout == columns[-1])
 
 
 def _check_resulting_file(path: Path, lines: Sequence[str], nodes: Sequence[str]) -> None:
     """Refuse the new line if the daemon would reject the resulting file."""
     # A node without any line is no error here: the next command may add one.
     with tempfile.TemporaryDirectory() as directory:
-        draft = Path(directory) / "monitor"
-        draft.write_text("\n".join(lines), encoding="utf-8", errors="surrogateescape")
+        draft_path = Path(directory) / "monitor"
+        draft_path.write_text("\n".join(lines), encoding="utf-8", errors="surrogateescape")
         try:
-            read_monitor(draft, nodes)
+            read_monitor(draft_path, nodes)
         except ConfigurationErrors as errors:
             in_lines = [error for error in errors.errors if error.line]
             messages = [str(ConfigurationError(str(path), e.line, e.where, e.what)) for e in in_lines]

@@ -20,13 +20,13 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.node.paths import Root
 
-HEADER = "UID          PID    PPID  C STIME TTY          TIME CMD"
-BINARIES = "/usr/lib/openha/bin"  # where the later layout has its programs; `EZ_BIN` says otherwise
+PS_HEADER = "UID          PID    PPID  C STIME TTY          TIME CMD"
+BINARIES_DIR = "/usr/lib/openha/bin"  # where the later layout has its programs; `EZ_BIN` says otherwise
 QUERY_LIMIT_S = 2.0
 _ROLE_SIGNS = {"sender": ">", "listener": "<"}
-_PROGRAMS = {"sender": "heartd", "listener": "heartc"}
+_PROGRAM_BY_ROLE = {"sender": "heartd", "listener": "heartc"}
 # The suffix of OpenHA's program name, by link type.
-_SUFFIXES = {"net": "", "unicast": "_unicast", "dio": "_dio", "disk": "_raw", "etcd": "_etcd"}
+_TYPE_SUFFIXES = {"net": "", "unicast": "_unicast", "dio": "_dio", "disk": "_raw", "etcd": "_etcd"}
 _THREAD_NAME_BYTES = 15
 
 
@@ -69,7 +69,7 @@ def daemon_facts(pid: int) -> Optional[DaemonFacts]:
 
     try:
         process = psutil.Process(pid)
-        memory = process.memory_info()
+        memory_info = process.memory_info()
         booted_at = psutil.boot_time()
         threads = [_thread_facts(pid, thread.id, booted_at) for thread in process.threads()]
         return DaemonFacts(
@@ -78,8 +78,8 @@ def daemon_facts(pid: int) -> Optional[DaemonFacts]:
             user=process.username(),
             terminal=(process.terminal() or "?").replace("/dev/", ""),
             age_s=max(0.0, boottime() - (process.create_time() - booted_at)),
-            rss_bytes=memory.rss,
-            vsz_bytes=memory.vms,
+            rss_bytes=memory_info.rss,
+            vsz_bytes=memory_info.vms,
             memory_share=process.memory_percent(),
             threads=tuple(sorted((t for t in threads if t is not None), key=lambda t: t.thread_id)),
         )
@@ -114,7 +114,7 @@ def thread_name(link: LinkView) -> str:
 
 def program_command(link: LinkView) -> str:
     """Return OpenHA's program and arguments for a link."""
-    argv = [_PROGRAMS[link.role] + _SUFFIXES[link.type], link.device, link.address]
+    argv = [_PROGRAM_BY_ROLE[link.role] + _TYPE_SUFFIXES[link.type], link.device, link.address]
     argv += [str(link.port)] if link.port else []
     argv += [f"{link.timeout_s:g}"] if link.role == "listener" else []
     return " ".join(argv)
@@ -126,37 +126,37 @@ def named_threads(
     """Return the links' threads, then the monitor's thread, each with the command to show for it."""
     # The kernel truncates thread names, so two links may share one; their threads were created in the order
     # of the monitor file. A link that the daemon did not report is shown by its thread's name.
-    unmatched: list[LinkView] = list(links)
-    named = []
+    unmatched_links: list[LinkView] = list(links)
+    thread_names = []
     for thread in threads:
         if thread.thread_id == pid or not _is_link(thread.name):
             continue
-        link = next((link for link in unmatched if thread_name(link) == thread.name), None)
+        link = next((link for link in unmatched_links if thread_name(link) == thread.name), None)
         if link is not None:
-            unmatched.remove(link)
-        named.append((thread, program_command(link) if link is not None else thread.name))
-    return named + [(thread, "nmond") for thread in threads if thread.thread_id == pid]
+            unmatched_links.remove(link)
+        thread_names.append((thread, program_command(link) if link is not None else thread.name))
+    return thread_names + [(thread, "nmond") for thread in threads if thread.thread_id == pid]
 
 
 def _is_link(name: str) -> bool:
-    return any(name.startswith(f"{kind}{sign}") for kind in _SUFFIXES for sign in _ROLE_SIGNS.values())
+    return any(name.startswith(f"{kind}{sign}") for kind in _TYPE_SUFFIXES for sign in _ROLE_SIGNS.values())
 
 
-def full_lines(daemon: DaemonFacts, links: Sequence[LinkView], binaries: str) -> list[str]:
+def full_lines(daemon: DaemonFacts, links: Sequence[LinkView], binaries_dir: str) -> list[str]:
     """Return lines in the columns of `ps -ef`, without their header."""
     lines = []
     for thread, command in named_threads(daemon.threads, daemon.pid, links):
         cpu_percent = _cpu_percent(thread, daemon.age_s)
         hours, seconds = divmod(int(thread.cpu_s), 3600)
-        cpu = f"{hours:02d}:{seconds // 60:02d}:{seconds % 60:02d}"
+        cpu_time = f"{hours:02d}:{seconds // 60:02d}:{seconds % 60:02d}"
         lines.append(
             f"{daemon.user:<8.8} {thread.thread_id:>7} {daemon.parent:>7} {int(cpu_percent):>2} "
-            f"{_start_text(thread, daemon.age_s):<5} {daemon.terminal:<8} {cpu} {binaries}/{command}"
+            f"{_start_text(thread, daemon.age_s):<5} {daemon.terminal:<8} {cpu_time} {binaries_dir}/{command}"
         )
     return lines
 
 
-def user_lines(daemon: DaemonFacts, links: Sequence[LinkView], binaries: str) -> list[str]:
+def user_lines(daemon: DaemonFacts, links: Sequence[LinkView], binaries_dir: str) -> list[str]:
     """Return lines in the columns of `ps auxww`, without a header."""
     lines = []
     for thread, command in named_threads(daemon.threads, daemon.pid, links):
@@ -165,7 +165,7 @@ def user_lines(daemon: DaemonFacts, links: Sequence[LinkView], binaries: str) ->
             f"{daemon.user:<8.8} {thread.thread_id:>7} {_cpu_percent(thread, daemon.age_s):>4.1f} "
             f"{daemon.memory_share:>4.1f} {daemon.vsz_bytes // 1024:>6} {daemon.rss_bytes // 1024:>5} "
             f"{daemon.terminal:<8} {thread.state:<4} {_start_text(thread, daemon.age_s):<5} "
-            f"{f'{minutes}:{seconds:02d}':>6} {binaries}/{command}"
+            f"{f'{minutes}:{seconds:02d}':>6} {binaries_dir}/{command}"
         )
     return lines
 
@@ -176,18 +176,18 @@ def _cpu_percent(thread: ThreadFacts, age_s: float) -> float:
 
 def _start_text(thread: ThreadFacts, age_s: float) -> str:
     """Format a thread's start as ps does: the time if it is less than a day ago, else the date."""
-    started = time.localtime(thread.began_at)
-    return time.strftime("%H:%M" if age_s < 86400 else "%b%d", started)
+    start_time = time.localtime(thread.began_at)
+    return time.strftime("%H:%M" if age_s < 86400 else "%b%d", start_time)
 
 
-def query_links(query: Query) -> tuple[LinkView, ...]:
+def query_links(ask_daemon: Query) -> tuple[LinkView, ...]:
     """Return the daemon's links; () if the daemon does not answer in time."""
     try:
-        answer = query({"request": "status"}, QUERY_LIMIT_S)
+        answer = ask_daemon({"request": "status"}, QUERY_LIMIT_S)
     except DaemonError:
         return ()
     return links_view(answer["status"]) if answer.get("ok") else ()
 
 
 def binaries_directory(environment: Mapping[str, str] = os.environ) -> str:
-    return environment.get("EZ_BIN") or BINARIES
+    return environment.get("EZ_BIN") or BINARIES_DIR

@@ -41,31 +41,31 @@ class ServiceCommand(Command):
     add: Callable[..., None] = services_file.add_service  # adds a line to the services file
 
     def run(self, argv: Sequence[str]) -> int:
-        option, rest = (argv[0], argv[1:]) if argv else ("", ())
-        if option == "-s" and (not rest or list(rest) == ["-c"]):
-            return self._show(columns=bool(rest))
-        if option == "-i" and len(rest) == 1:
-            return self._info(rest[0])
-        if option == "-r" and len(rest) == 1:
-            return self._remove(rest[0])
-        if option == "-A" and len(rest) in (1, 2):
-            return self._act(rest[0] if len(rest) == 2 else None, rest[-1])
-        if option == "-a" and len(rest) == 5:
-            return self._add(*rest)
+        option, option_args = (argv[0], argv[1:]) if argv else ("", ())
+        if option == "-s" and (not option_args or list(option_args) == ["-c"]):
+            return self._show(columns=bool(option_args))
+        if option == "-i" and len(option_args) == 1:
+            return self._show_info(option_args[0])
+        if option == "-r" and len(option_args) == 1:
+            return self._remove(option_args[0])
+        if option == "-A" and len(option_args) in (1, 2):
+            return self._act(option_args[0] if len(option_args) == 2 else None, option_args[-1])
+        if option == "-a" and len(option_args) == 5:
+            return self._add(*option_args)
         return self.complain(self.usage)
 
     # -- what is there -----------------------------------------------------------------
 
-    def _services(self) -> tuple[ServiceView, ...]:
+    def _list_services(self) -> tuple[ServiceView, ...]:
         answer = self.status()
         if not answer.get("ok"):
             raise HbError(str(answer.get("error") or "the daemon does not say what it knows"))
         return services_view(answer["status"], self.root)
 
-    def _find(self, name: str) -> Optional[ServiceView]:
+    def _find_service(self, name: str) -> Optional[ServiceView]:
         """Find a service by its heartbeat name or its name in the agent; None if there is none."""
         try:
-            services = self._services()
+            services = self._list_services()
         except DaemonDown:
             # A name that is not even in the services file can be refused without a daemon.
             if all(line.name != name for line in service_lines(self.root)):
@@ -76,14 +76,14 @@ class ServiceCommand(Command):
 
     def _show(self, columns: bool) -> int:
         try:
-            services = self._services()
+            services = self._list_services()
         except DaemonError as error:
             return self.complain(error, code=NO_DAEMON)
         self.console.show(column_table(services) if columns else long_table(services))
         return 0
 
-    def _info(self, name: str) -> int:
-        service = self._find(name)
+    def _show_info(self, name: str) -> int:
+        service = self._find_service(name)
         if service is None:
             return self.complain(f"Error : service {name} does not exist")
         self.console.show(info_lines(service, self.node))
@@ -93,56 +93,56 @@ class ServiceCommand(Command):
 
     def _act(self, name: Optional[str], action_name: str) -> int:
         action = next((action for action in Action if action.value == action_name.lower()), None)
-        service = None if name is None else self._find(name)
+        service = None if name is None else self._find_service(name)
         if name is not None and service is None:
             self.console.error(f"service {name} not found")
             return FAILED
         if action is None:
             self.console.error(f"action {action_name} not found")
             return FAILED
-        runner = ActionRunner(self.console, self.query, self._services, self.node)
+        runner = ActionRunner(self.console, self.query, self._list_services, self.node)
         if service is None:
-            return runner.act_on_all(action, self._services())
+            return runner.act_on_all(action, self._list_services())
         return runner.act(action, service)
 
     # -- the services file -------------------------------------------------------------
 
-    def _add(self, name: str, script: str, primary: str, secondary: str, check: str) -> int:
+    def _add(self, name: str, script: str, primary_node: str, secondary_node: str, check_script: str) -> int:
         try:
-            self.add(self.root, name, script, primary, secondary, check)
+            self.add(self.root, name, script, primary_node, secondary_node, check_script)
         except ServiceEditRefused as refusal:
             if not refusal.is_bare:
                 self.console.show(f"Creating service {name} :")
             return self._fail(refusal)
         self.console.show(f"Creating service {name} :")
-        tree = self._tree()
-        if tree is not None:
-            self._make_state_files(tree, name, (primary, secondary))
+        compat_dir = self._compat_dir()
+        if compat_dir is not None:
+            self._make_state_files(compat_dir, name, (primary_node, secondary_node))
         self.reload_daemon()
         self.console.show("Done.")
         return 0
 
-    def _make_state_files(self, tree: Path, name: str, nodes: tuple[str, str]) -> None:
+    def _make_state_files(self, compat_dir: Path, name: str, nodes: tuple[str, str]) -> None:
         try:
-            is_new, created = make_new_state_files(tree, name, nodes)
+            is_new_dir, created_paths = make_new_state_files(compat_dir, name, nodes)
         except OSError as error:
             self.console.complain(f"{error.filename}: cannot be made: {error.strerror}")
             return
-        if is_new:
-            self.console.info(f"Directory {state_file(tree, name, '').parent} created")
-        for path in created:
+        if is_new_dir:
+            self.console.info(f"Directory {state_file(compat_dir, name, '').parent} created")
+        for path in created_paths:
             self.console.info(f"State file {path} created with initial state FROZEN_STOP")
 
     def _fail(self, refusal: ServiceEditRefused) -> int:
-        emit = self.console.show if refusal.is_on_stdout else self.console.complain
-        emit(str(refusal))
+        print_line = self.console.show if refusal.is_on_stdout else self.console.complain
+        print_line(str(refusal))
         if not refusal.is_bare:
             self.console.show("Failed.")
         return FAILED
 
     def _remove(self, name: str) -> int:
         try:
-            service = self._find(name)
+            service = self._find_service(name)
         except DaemonDown:
             service = None  # unknown whether the service runs; OpenHA does not check either
         is_listed = any(line.name == name for line in service_lines(self.root))
@@ -157,15 +157,15 @@ class ServiceCommand(Command):
             text = f"Service {name} is declared in the file of {service.svcname}: remove its hb section"
             return self._fail(ServiceEditRefused(text))
         self.reload_daemon([name])
-        tree = self._tree()
-        if tree is not None:
+        compat_dir = self._compat_dir()
+        if compat_dir is not None:
             with contextlib.suppress(OSError):  # a script may keep files of its own in there
-                remove_state_files(tree, name)
+                remove_state_files(compat_dir, name)
         self.console.show(f"Remove of service {name} done")
         self.console.show("Done.")
         return 0
 
-    def _tree(self) -> Optional[Path]:
+    def _compat_dir(self) -> Optional[Path]:
         """Return the OpenHA-compatible tree that hb.conf names; None if it names none or is invalid."""
         from opensvc_hb.daemon.configuration.settings import read_settings
 

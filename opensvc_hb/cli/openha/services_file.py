@@ -34,7 +34,7 @@ class ServiceNotFound(ServiceEditRefused):
     """`-r` of a service that the file does not name."""
 
 
-def _resolves(node: str) -> bool:
+def _is_resolvable(node: str) -> bool:
     try:
         socket.gethostbyname(node)
     except (OSError, UnicodeError):
@@ -42,7 +42,7 @@ def _resolves(node: str) -> bool:
     return True
 
 
-def add_service(root: Root, *columns: str, resolves: Callable[[str], bool] = _resolves) -> None:
+def add_service(root: Root, *columns: str, resolves: Callable[[str], bool] = _is_resolvable) -> None:
     """Append a service to the services file, and create the file if it is missing."""
     # `columns`: name, script, primary, secondary, and the check script, which is called with `start` before
     # each start. Raises ServiceEditRefused: the first check that failed, in OpenHA's order. Raises
@@ -68,15 +68,15 @@ def remove_service(root: Root, name: str) -> None:
         services.save([line for index, line in enumerate(services.lines, start=1) if index not in numbers])
 
 
-def _check(names: set[str], columns: tuple[str, ...], resolves: Callable[[str], bool]) -> None:
+def _check(names: set[str], columns: tuple[str, ...], is_resolvable: Callable[[str], bool]) -> None:
     """Validate a new service in OpenHA's order of checks; OpenHA's errors take precedence over ours."""
-    name, script, primary, secondary, check_script = columns
+    name, script, primary_node, secondary_node, check_script = columns
     if len(names) >= SERVICES_MAX:
         too_many = f"Error : Your already have created max services count ({SERVICES_MAX})"
         raise ServiceEditRefused(too_many, is_bare=True)
-    length = len(name.encode("utf-8", "surrogateescape"))
-    if length > SERVICE_NAME_MAX_BYTES:
-        too_long = f"Error : service name is too long. {length} out of {SERVICE_NAME_MAX_BYTES}"
+    name_bytes = len(name.encode("utf-8", "surrogateescape"))
+    if name_bytes > SERVICE_NAME_MAX_BYTES:
+        too_long = f"Error : service name is too long. {name_bytes} out of {SERVICE_NAME_MAX_BYTES}"
         raise ServiceEditRefused(too_long, is_bare=True)
     problem = name_problem(name)
     if problem:  # our own check: OpenHA accepts such a name, then writes files outside its tree
@@ -86,14 +86,14 @@ def _check(names: set[str], columns: tuple[str, ...], resolves: Callable[[str], 
     for text, kind in ((script, "startup"), (check_script, "check")):
         if not _is_readable(text):
             raise ServiceEditRefused(f"Error: unable to open {kind} script file {text}")
-        if not text.startswith("/") or any(c.isspace() or not c.isprintable() for c in text):
+        if not text.startswith("/") or any(char.isspace() or not char.isprintable() for char in text):
             # our own check: whether OpenHA's daemon finds a relative path depends on where it was started
             remedy = "write it from / on, without blanks"
             raise ServiceEditRefused(f"Error: {text} is not an absolute path: {remedy}")
-    for node in (primary, secondary):
-        if not resolves(node):
+    for node in (primary_node, secondary_node):
+        if not is_resolvable(node):
             raise ServiceEditRefused(f"Error: unknown host {node}")
-    if primary.lower() == secondary.lower():
+    if primary_node.lower() == secondary_node.lower():
         raise ServiceEditRefused("ERROR: primary and secondary node must differ.")
     if not Path(script).stat().st_mode & (stat.S_IRUSR | stat.S_IXUSR):
         raise ServiceEditRefused(f"Startup script {script} mode not valid", is_on_stdout=True)

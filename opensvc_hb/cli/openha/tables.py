@@ -28,15 +28,15 @@ def column_table(services: Sequence[ServiceView]) -> str:
     """Return what `service -s -c` prints."""
     lines = [_COLUMNS.format("service", "prinode", "pristate", "secnode", "secstate")]
     for service in services:
-        first, second = (state.openha.name for state in service.states)
-        lines.append(_COLUMNS.format(service.name, service.primary, first, service.secondary or "-", second))
+        state1, state2 = (state.openha.name for state in service.states)
+        lines.append(_COLUMNS.format(service.name, service.primary, state1, service.secondary or "-", state2))
     return "\n".join(lines)
 
 
 def info_lines(service: ServiceView, node: str) -> str:
     """Return what `service -i` prints."""
-    role = {service.primary: "Primary", service.secondary: "Secondary"}.get(node)
-    lines = [f"we are {role} for service {service.name}"] if role else []
+    own_role = {service.primary: "Primary", service.secondary: "Secondary"}.get(node)
+    lines = [f"we are {own_role} for service {service.name}"] if own_role else []
     states = " , ".join(state.openha.name for state in service.states)
     lines.append(f"Service: {service.name}\t state: {states}")
     return "\n".join(lines)
@@ -46,10 +46,10 @@ def links_table(links: Sequence[LinkView], wall_now: float) -> str:
     """Return what `hb -s` prints."""
     lines = []
     for link in links:
-        head = f"{link.type} {link.role} {link.device}:{link.address}"
+        link_text = f"{link.type} {link.role} {link.device}:{link.address}"
         if not link.is_up or link.age_s is None:
-            lines.append(f"{head} status DOWN")
+            lines.append(f"{link_text} status DOWN")
             continue
-        updated = time.strftime("%b %d %H:%M:%S", time.localtime(wall_now - link.age_s))
-        lines.append(f"{head} pid {link.pid} status UP, updated at {updated}")
+        updated_text = time.strftime("%b %d %H:%M:%S", time.localtime(wall_now - link.age_s))
+        lines.append(f"{link_text} pid {link.pid} status UP, updated at {updated_text}")
     return "\n".join(lines)

@@ -43,7 +43,7 @@ Action in start|stop|freeze-stop|freeze-start|unfreeze|force-stop|force-start
     unfreeze: change from [start|stop]-freeze to started|stopped...
     force-start|force-stop: force state change to [start|stop]"""  # noqa: E501  # as OpenHA prints it
 
-_HB = """\
+_HB_USAGE = """\
 Usage: openha hb [options]
 
 Options:
@@ -82,4 +82,4 @@ def service_usage(environment: Mapping[str, str] = os.environ) -> str:
 
 def hb_usage(environment: Mapping[str, str] = os.environ) -> str:
     """Return the usage of `hb`, without its last line end."""
-    return _HB_LEGACY if environment.get(CALLED_AS) else _HB
+    return _HB_LEGACY if environment.get(CALLED_AS) else _HB_USAGE

@@ -63,17 +63,17 @@ def service_lines(root: Root) -> tuple[ServiceLine, ...]:
 
 def services_view(document: NodeStatus, root: Root) -> tuple[ServiceView, ...]:
     """Return all services: those of the services file first, in its order."""
-    managed = document["services"]
+    managed_services = document["services"]
     lines = service_lines(root)
     views: list[ServiceView] = []
     for line in lines:
-        unmanaged = ServiceView(line.name, line.name, line.primary, line.secondary, _BOTH_FROZEN)
-        view = _view_from_status(line.name, document) if line.name in managed else unmanaged
+        unmanaged_view = ServiceView(line.name, line.name, line.primary, line.secondary, _BOTH_FROZEN)
+        view = _view_from_status(line.name, document) if line.name in managed_services else unmanaged_view
         files = (root.etc / f"{view.svcname}{ext}" for ext in (".env", ".conf"))  # of an agent's service
         is_script = linked_service(line.script) is None and not any(file.exists() for file in files)
         views.append(replace(view, is_script=is_script, script=line.script, check_script=line.check_script))
     listed = {line.name for line in lines}
-    return (*views, *(_view_from_status(name, document) for name in managed if name not in listed))
+    return (*views, *(_view_from_status(name, document) for name in managed_services if name not in listed))
 
 
 def _view_from_status(name: str, document: NodeStatus) -> ServiceView:
@@ -85,7 +85,7 @@ def _view_from_status(name: str, document: NodeStatus) -> ServiceView:
     def state(node: str) -> State:
         return State[instances[node]["state"]] if node in instances else State.UNKNOWN
 
-    own = instances.get(document["node"], {})
+    own_instance = instances.get(document["node"], {})
     return ServiceView(
         name=name,
         svcname=service["service"],
@@ -93,7 +93,7 @@ def _view_from_status(name: str, document: NodeStatus) -> ServiceView:
         secondary=nodes[1],
         states=(state(nodes[0]), state(nodes[1])),
         is_ours=document["node"] in nodes[:2],
-        detail=str(own.get("detail") or ""),
+        detail=str(own_instance.get("detail") or ""),
     )
 
 

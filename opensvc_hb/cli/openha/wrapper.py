@@ -24,7 +24,7 @@ from opensvc_hb.node.paths import Root
 ERROR = 1  # for a wrong command line, and if no daemon runs
 EXIT_LIMIT_S = 30.0
 _POLL_S = 0.05
-_RULE = "----------------"
+_DIVIDER_LINE = "----------------"
 
 
 def end_daemon(root: Root, send: Callable[[int, int], None] = os.kill) -> bool:
@@ -52,23 +52,23 @@ class OpenhaCommand(Command):
 
     def run(self, argv: Sequence[str]) -> int:
         if not argv or argv[0] in ("-h", "--help"):
-            usages = ("hb|service [options]", "kill", "ps", "status")
-            return self.complain(*(f"{self.path} {usage}" for usage in usages), code=ERROR)
-        subcommand, rest = argv[0], argv[1:]
+            usage_lines = ("hb|service [options]", "kill", "ps", "status")
+            return self.complain(*(f"{self.path} {usage}" for usage in usage_lines), code=ERROR)
+        subcommand, subcommand_args = argv[0], argv[1:]
         if subcommand in ("hb", "service"):
-            return self.hb(rest) if subcommand == "hb" else self.service(rest)
+            return self.hb(subcommand_args) if subcommand == "hb" else self.service(subcommand_args)
         if subcommand == "status":
             return self._status()
         if subcommand in ("ps", "ez-ps"):
             return self._processes(with_header=subcommand == "ps")
         if subcommand == "kill":
-            return self._kill()
+            return self._kill_daemon()
         return self.complain("unknown subsystem", code=ERROR)
 
     def _status(self) -> int:
-        self.console.show(f"Hearbeat status:\n{_RULE}\n")
+        self.console.show(f"Hearbeat status:\n{_DIVIDER_LINE}\n")
         self.hb(["-s"])
-        self.console.show(f"\nServices status:\n{_RULE}\n")
+        self.console.show(f"\nServices status:\n{_DIVIDER_LINE}\n")
         self.service(["-s", "-c"])
         self.console.show("")
         return 0
@@ -76,17 +76,17 @@ class OpenhaCommand(Command):
     def _processes(self, with_header: bool) -> int:
         """Show the daemon's threads like `ps -ef` if `with_header`, otherwise like `ps auxww`."""
         if with_header:
-            self.console.show(ps.HEADER)
+            self.console.show(ps.PS_HEADER)
         pid = ps.daemon_pid(self.root)
-        daemon = ps.daemon_facts(pid) if pid is not None else None
-        if daemon is None:
+        daemon_info = ps.daemon_facts(pid) if pid is not None else None
+        if daemon_info is None:
             return 0 if with_header else ERROR
         format_lines = ps.full_lines if with_header else ps.user_lines
-        for line in format_lines(daemon, ps.query_links(self.query), ps.binaries_directory()):
+        for line in format_lines(daemon_info, ps.query_links(self.query), ps.binaries_directory()):
             self.console.show(line)
         return 0
 
-    def _kill(self) -> int:
+    def _kill_daemon(self) -> int:
         try:
             was_running = self.stop_daemon(self.root)
         except PermissionError:

@@ -44,39 +44,39 @@ _DEPENDS_ON_PEERS: Mapping[Verb, frozenset[State]] = {
 FILE_SYNC_S = 5.0  # time within which a peer reads a service's file that was just copied to it
 
 
-def enqueue(turn: Turn, order: Order) -> None:
+def enqueue(turn: Turn, command: Order) -> None:
     """Queue an operator's order; `run_ready` is called in the same turn."""
-    if isinstance(order, CommandGiven):
-        order = replace(order, at=turn.now)
-    turn.update(deferred_orders=(*turn.state.deferred_orders, order))
+    if isinstance(command, CommandGiven):
+        command = replace(command, at=turn.now)
+    turn.update(deferred_orders=(*turn.state.deferred_orders, command))
 
 
 def run_ready(turn: Turn) -> None:
     """Carry out the orders, except those that must wait."""
-    deferred: list[Order] = []
+    queued_orders: list[Order] = []
     ranks = turn.config.relations.stop_order  # children first, so that their parents find them stopping
     for order in sorted(turn.state.deferred_orders, key=lambda it: ranks.get(getattr(it, "service", ""), -1)):
-        if turn.state.phase in UNDECIDED_PHASES or _must_wait(turn, order, deferred):
-            deferred.append(order)
+        if turn.state.phase in UNDECIDED_PHASES or _must_wait(turn, order, queued_orders):
+            queued_orders.append(order)
         elif isinstance(order, PeerConfirmedDead):
             instance_commands.confirm_dead(turn, order)
         else:
-            deferred = _drop_superseded(turn, deferred, order)
+            queued_orders = _drop_superseded(turn, queued_orders, order)
             instance_commands.run_command(turn, order)
-    if len(deferred) < len(turn.state.deferred_orders):
-        turn.update(deferred_orders=tuple(deferred))
+    if len(queued_orders) < len(turn.state.deferred_orders):
+        turn.update(deferred_orders=tuple(queued_orders))
 
 
-def _drop_superseded(turn: Turn, deferred: list[Order], newer: CommandGiven) -> list[Order]:
+def _drop_superseded(turn: Turn, queued_orders: list[Order], newer: CommandGiven) -> list[Order]:
     """Fail the queued orders that `newer` supersedes, and return the remaining ones."""
-    remaining: list[Order] = []
-    for order in deferred:
+    kept_orders: list[Order] = []
+    for order in queued_orders:
         if not isinstance(order, CommandGiven) or order.service != newer.service or order.verb is newer.verb:
-            remaining.append(order)
+            kept_orders.append(order)
             continue
-        why = f"not begun: meanwhile {newer.verb.value} was asked for"
-        turn.reply(order.command_id, ExitCode.FAILED, f"{order.service}: {order.verb.value} {why}")
-    return remaining
+        reason = f"not begun: meanwhile {newer.verb.value} was asked for"
+        turn.reply(order.command_id, ExitCode.FAILED, f"{order.service}: {order.verb.value} {reason}")
+    return kept_orders
 
 
 def _awaits_child(turn: Turn, order: CommandGiven, deferred: list[Order]) -> bool:
@@ -89,34 +89,34 @@ def _awaits_child(turn: Turn, order: CommandGiven, deferred: list[Order]) -> boo
     return False
 
 
-def _must_wait(turn: Turn, order: Order, deferred: list[Order]) -> bool:
-    if isinstance(order, PeerConfirmedDead):
-        peer = turn.peers.get(order.node)
-        return peer is not None and not order.force and _may_be_unheard(turn, peer)
-    instance = turn.instances.get(order.service)
+def _must_wait(turn: Turn, command: Order, deferred: list[Order]) -> bool:
+    if isinstance(command, PeerConfirmedDead):
+        peer = turn.peers.get(command.node)
+        return peer is not None and not command.force and _may_be_unheard(turn, peer)
+    instance = turn.instances.get(command.service)
     if instance is None:
         return False
-    is_blocked = _cancel_restart(turn, instance, order.verb) or _awaits_child(turn, order, deferred)
+    is_blocked = _cancel_restart(turn, instance, command.verb) or _awaits_child(turn, command, deferred)
     return is_blocked or not (
-        instance.verified and _lease_is_known(turn, instance) and _peers_are_known(turn, instance, order)
+        instance.verified and _lease_is_known(turn, instance) and _peers_are_known(turn, instance, command)
     )
 
 
-def _peers_are_known(turn: Turn, instance: Instance, order: CommandGiven) -> bool:
+def _peers_are_known(turn: Turn, instance: Instance, command: CommandGiven) -> bool:
     """Tell whether the order need not wait for any peer's report on the service."""
-    if order.force or turn.is_stopping or instance.state not in _DEPENDS_ON_PEERS.get(order.verb, ()):
+    if command.force or turn.is_stopping or instance.state not in _DEPENDS_ON_PEERS.get(command.verb, ()):
         return True
     name = instance.service
-    peers = rivals(turn.current(), instance)
-    is_recent = turn.now < order.at + FILE_SYNC_S
+    rival_peers = rivals(turn.current(), instance)
+    in_sync_wait = turn.now < command.at + FILE_SYNC_S
 
     def is_awaited(peer: Peer) -> bool:
         if _may_be_unheard(turn, peer) or reports_soon(turn, peer, name):
             # `on` takes effect at once; `target_commands` postpones the reply
-            return order.verb is not Verb.ON
-        return is_recent and _lacks_service(peer, name)
+            return command.verb is not Verb.ON
+        return in_sync_wait and _lacks_service(peer, name)
 
-    return not any(map(is_awaited, peers))
+    return not any(map(is_awaited, rival_peers))
 
 
 def _lacks_service(peer: Peer, service: str) -> bool:
@@ -148,5 +148,5 @@ def _cancel_restart(turn: Turn, instance: Instance, verb: Verb) -> bool:
 def _lease_is_known(turn: Turn, instance: Instance) -> bool:
     """Tell whether a command on this instance need not wait for a new daemon to learn its lease."""
     # The lease is known after one beat, so the command waits instead of being refused.
-    is_late = turn.now >= turn.state.started_at + turn.config.longest_timeout_s
-    return is_late or instance.state is not State.FROZEN_START or renewal.is_known(turn.state)
+    is_wait_over = turn.now >= turn.state.started_at + turn.config.longest_timeout_s
+    return is_wait_over or instance.state is not State.FROZEN_START or renewal.is_known(turn.state)

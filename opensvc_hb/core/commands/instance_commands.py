@@ -54,7 +54,7 @@ from opensvc_hb.core.writers import disk_loss, next_start, pending_stop
 from opensvc_hb.core.writers.instance_health import note_forced
 from opensvc_hb.errors import ExitCode
 
-_ALIVE = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.NOT_UNDERSTOOD)
+_ALIVE_LIVENESS = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.NOT_UNDERSTOOD)
 _MAY_RUN_THERE = UP | UNDER_WAY
 # Verbs that have no effect while the agent refuses to act.
 _AGENT_VERBS = frozenset({Verb.START, Verb.STOP, Verb.SWITCH, Verb.GIVEBACK, Verb.FREEZE_STOP})
@@ -64,12 +64,12 @@ def run_command(turn: Turn, event: CommandGiven) -> None:
     """Process an operator's command on one service; the `Reply` follows now or when it has finished."""
     instance = turn.instances.get(event.service)
     if instance is None:
-        names = ", ".join(sorted(turn.instances)) or "none"
-        _refuse(turn, event, ExitCode.NOT_RUNNING, f"no such service on this node (have {names})")
+        known_names = ", ".join(sorted(turn.instances)) or "none"
+        _refuse(turn, event, ExitCode.NOT_RUNNING, f"no such service on this node (have {known_names})")
         return
-    who = event.who or "operator"
-    facts = Facts(part=event.verb.value, who=who)
-    turn.journal(event.service, "operator", f"{event.verb.value} by {who}", event.reason, facts=facts)
+    requester = event.who or "operator"
+    facts = Facts(part=event.verb.value, who=requester)
+    turn.journal(event.service, "operator", f"{event.verb.value} by {requester}", event.reason, facts=facts)
     if turn.is_stopping:
         _refuse(turn, event, ExitCode.REFUSED, "this daemon is stopping")
         return
@@ -79,9 +79,9 @@ def run_command(turn: Turn, event: CommandGiven) -> None:
     if event.verb in TARGET_VERBS:
         target_commands.set_target(turn, instance, event)
         return
-    conflict = _target_conflict(instance, event.verb)
-    if conflict:
-        _refuse(turn, event, ExitCode.REFUSED, conflict)
+    conflict_text = _target_conflict(instance, event.verb)
+    if conflict_text:
+        _refuse(turn, event, ExitCode.REFUSED, conflict_text)
         return
     # A verb whose goal state holds already needs no action; all other verbs are handled below.
     if instance.state in GOAL_STATES[event.verb]:
@@ -97,9 +97,9 @@ def run_command(turn: Turn, event: CommandGiven) -> None:
             return
         turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: already {instance.state.name}{note}")
         return
-    refused = refusal(turn.state, event.service) if event.verb in _AGENT_VERBS and not event.force else ""
-    if refused:
-        _refuse(turn, event, ExitCode.REFUSED, refused)
+    denial = refusal(turn.state, event.service) if event.verb in _AGENT_VERBS and not event.force else ""
+    if denial:
+        _refuse(turn, event, ExitCode.REFUSED, denial)
         return
     if is_frozen(turn, event.service):
         svcname = turn.config.services[event.service].svcname
@@ -128,8 +128,8 @@ def _target_conflict(instance: Instance, verb: Verb) -> str:
     order = instance.target
     if order is None or order.state is TargetState.ON or instance.state in GOAL_STATES[verb]:
         return ""
-    is_stop = verb in (Verb.STOP, Verb.FREEZE_STOP) and instance.state is State.FROZEN_START
-    is_blocked = frozen_by_target(instance) and (verb in _MOVING_VERBS or is_stop)
+    stops_frozen = verb in (Verb.STOP, Verb.FREEZE_STOP) and instance.state is State.FROZEN_START
+    is_blocked = frozen_by_target(instance) and (verb in _MOVING_VERBS or stops_frozen)
     if is_blocked or (verb in _MOVING_VERBS and verb is not Verb.UNFREEZE and order.state is TargetState.OFF):
         return f"its target is {order.text}: hbmgr on {instance.service} changes that"
     return ""
@@ -139,15 +139,15 @@ _MOVING_VERBS = frozenset({Verb.START, Verb.UNFREEZE, Verb.FORCE_START, Verb.SWI
 _FREEZING_VERBS = frozenset({Verb.FREEZE_STOP, Verb.FREEZE_START})
 
 
-def _refuse(turn: Turn, event: CommandGiven, code: ExitCode, why: str) -> None:
-    turn.reply(event.command_id, code, f"{event.service}: {why}")
+def _refuse(turn: Turn, event: CommandGiven, exit_code: ExitCode, reason: str) -> None:
+    turn.reply(event.command_id, exit_code, f"{event.service}: {reason}")
 
 
 _DISKS_TAKEN_TEXT = "another node has its disks, and may run it unheard: hbmgr status says what to do"
 
 
 def _refuse_for_state(turn: Turn, instance: Instance, event: CommandGiven) -> None:
-    advice = {
+    state_advice = {
         State.STARTING: "its start action is running: wait for its end, or use stop --force",
         State.STOPPING: "its stop action is running: wait for its end, or use stop --force",
         State.START_FAILED: "after the repair: retry to start it again, freeze-stop to let the peer start",
@@ -157,11 +157,11 @@ def _refuse_for_state(turn: Turn, instance: Instance, event: CommandGiven) -> No
         State.START_READY: "it is about to start: freeze-stop takes that back",
     }.get(instance.state, "nothing to do from there")
     if instance.switchover.until is not None:
-        advice = f"it is being switched to {instance.switchover.to or 'another node'}: wait for that"
+        state_advice = f"it is being switched to {instance.switchover.to or 'another node'}: wait for that"
     if instance.action is not None and instance.action.purpose is Purpose.FORCE_STOP:
-        advice = "another command is checking its resources: wait for that, which may take a minute"
-    why = f"cannot {event.verb.value} from {instance.state.name}: {advice}"
-    _refuse(turn, event, ExitCode.REFUSED, why)
+        state_advice = "another command is checking its resources: wait for that, which may take a minute"
+    reason = f"cannot {event.verb.value} from {instance.state.name}: {state_advice}"
+    _refuse(turn, event, ExitCode.REFUSED, reason)
 
 
 def _add_waiter(turn: Turn, instance: Instance, event: CommandGiven) -> Instance:
@@ -172,9 +172,9 @@ def _add_waiter(turn: Turn, instance: Instance, event: CommandGiven) -> Instance
     return turn.put(replace(instance, pending=(*instance.pending, waiter)))
 
 
-def _wait_for_probe(turn: Turn, instance: Instance, event: CommandGiven, note: str) -> None:
+def _wait_for_probe(turn: Turn, instance: Instance, event: CommandGiven, warning_text: str) -> None:
     """Postpone the answer to a command until a probe has shown whether the service really runs."""
-    waiter = Waiter(event.command_id, event.verb, note)
+    waiter = Waiter(event.command_id, event.verb, warning_text)
     turn.put(replace(next_start.request_retry(instance), pending=(*instance.pending, waiter)))
 
 
@@ -183,12 +183,12 @@ def _freeze_of(event: CommandGiven) -> Freeze:
 
 
 def _command_text(event: CommandGiven) -> str:
-    who = f" by {event.who}" if event.who else ""
-    why = f": {event.reason}" if event.reason else ""
-    return f"{event.verb.value}{who}{why}"
+    by_suffix = f" by {event.who}" if event.who else ""
+    reason_suffix = f": {event.reason}" if event.reason else ""
+    return f"{event.verb.value}{by_suffix}{reason_suffix}"
 
 
-def _stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+def _handle_stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     """Handle `stop` and `freeze-stop` of a service that runs here."""
     service = turn.config.services[instance.service]
     frozen = event.verb is Verb.FREEZE_STOP
@@ -199,8 +199,8 @@ def _stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         turn.effects.append(fx.CancelAction(instance.service, action.action_id))
         _add_waiter(turn, pending_stop.then_freeze(pending_stop.request(instance, end_state), freeze), event)
         return
-    is_stop = action is not None and action.verb is ActionVerb.STOP and instance.state is State.STOPPING
-    if action is not None and is_stop and event.force and not frozen:
+    stop_runs = action is not None and action.verb is ActionVerb.STOP and instance.state is State.STOPPING
+    if action is not None and stop_runs and event.force and not frozen:
         turn.effects.append(fx.KillProgram(instance.service, service.svcname, action.action_id))
         _add_waiter(turn, instance, event)
         return
@@ -212,17 +212,17 @@ def _stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
 
 
 def _freeze_stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
-    failed = instance.state in (State.START_FAILED, State.STOP_FAILED, State.FORCE_STOP)
-    if failed and not event.force and instance.action is None:
+    is_failed = instance.state in (State.START_FAILED, State.STOP_FAILED, State.FORCE_STOP)
+    if is_failed and not event.force and instance.action is None:
         # FROZEN_STOP lets the peer start: the resources must be down, even if an operator insists.
         instance = _add_waiter(turn, pending_stop.then_freeze(instance, _freeze_of(event)), event)
         turn.run(instance, ActionVerb.VERIFY, Purpose.FORCE_STOP, State.FROZEN_STOP, VERIFY_LIMIT_S)
         return
-    if (failed or instance.state in (State.STOPPED, State.START_READY)) and instance.action is None:
+    if (is_failed or instance.state in (State.STOPPED, State.START_READY)) and instance.action is None:
         instance = replace(_add_waiter(turn, instance, event), freeze=_freeze_of(event))
         change_state(turn, instance, State.FROZEN_STOP, _command_text(event), kind="operator")
         return
-    _stop(turn, instance, event)
+    _handle_stop(turn, instance, event)
 
 
 def _freeze_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
@@ -260,22 +260,22 @@ def _switch_remote(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     """Handle `switch` of a service that is stopped here; a command typed twice must not move it back."""
     name, peer = instance.service, remote_switch.running_peer(turn, instance.service)
     if peer is None:
-        why = "it is STARTED on no node that is heard: see hbmgr status"
+        reason = "it is STARTED on no node that is heard: see hbmgr status"
     elif not event.to:
-        why = f"it runs on {peer.node}; to bring it here: hbmgr switch {name} --to {turn.config.node}"
+        reason = f"it runs on {peer.node}; to bring it here: hbmgr switch {name} --to {turn.config.node}"
     elif event.to == peer.node:
         turn.reply(event.command_id, ExitCode.DONE, f"{name}: already STARTED on {peer.node}")
         return
     else:
-        why = remote_switch.switch_obstacle(turn, instance, event.to)
-        if not why:
+        reason = remote_switch.switch_obstacle(turn, instance, event.to)
+        if not reason:
             remote_switch.request_switch(turn, _add_waiter(turn, instance, event), peer, event)
             return
-        why = f"it stays on {peer.node}: {why}"
-    _refuse(turn, event, ExitCode.REFUSED, why)
+        reason = f"it stays on {peer.node}: {reason}"
+    _refuse(turn, event, ExitCode.REFUSED, reason)
 
 
-def _switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+def _handle_switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     """Handle `switch`: stop the service here for another node, unless no node could take it over."""
     if instance.state in (State.STOPPED, State.FROZEN_STOP) and instance.switchover.until is None:
         _switch_remote(turn, instance, event)
@@ -289,34 +289,34 @@ def _switch(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     if event.to == turn.config.node:
         turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: already STARTED on {event.to}")
         return
-    why = why_not_on(turn.current(), instance.service, event.to, event.force) if event.to else ""
+    reason = why_not_on(turn.current(), instance.service, event.to, event.force) if event.to else ""
     why_none = "" if event.to else why_no_candidate(turn.current(), instance.service, event.force)
     to, why_tied = related_moves.destination(turn.current(), instance.service, event.to, event.force)
-    if why or why_none or why_tied:
-        why = why or (f"since nobody could take it: {why_none}" if why_none else f"because {why_tied}")
-        _refuse(turn, event, ExitCode.REFUSED, f"it stays here, {why}")
+    if reason or why_none or why_tied:
+        reason = reason or (f"since nobody could take it: {why_none}" if why_none else f"because {why_tied}")
+        _refuse(turn, event, ExitCode.REFUSED, f"it stays here, {reason}")
         return
     instance = _add_waiter(turn, instance, event)
     related_moves.move_group(turn, instance, to, _command_text(event), force=event.force)
 
 
-def _giveback(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+def _handle_giveback(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     """Handle `giveback`: switch the service to the best node that can take it, wherever it runs."""
     name, peer = instance.service, remote_switch.running_peer(turn, instance.service)
     runs_on = turn.config.node if instance.state in UP else "" if peer is None else peer.node
-    reason, obstacles = event.reason or "giveback", ""
+    reason, obstacle_text = event.reason or "giveback", ""
     for node in ranked_nodes(turn.current(), name) if runs_on else ():
         if node == runs_on:
             break
-        why = remote_switch.switch_obstacle(turn, instance, node)
+        reason_text = remote_switch.switch_obstacle(turn, instance, node)
         if relation := unmet(turn.current(), name, node):  # a follower has no first node of its own
-            why = f"not on {node}: {describe(turn.current(), relation)}"
-        if not why:
-            _switch(turn, instance, replace(event, verb=Verb.SWITCH, to=node, reason=reason))
+            reason_text = f"not on {node}: {describe(turn.current(), relation)}"
+        if not reason_text:
+            _handle_switch(turn, instance, replace(event, verb=Verb.SWITCH, to=node, reason=reason))
             return
-        obstacles += f"; {why}"
+        obstacle_text += f"; {reason_text}"
     text = f"it stays on {runs_on}, its best node now" if runs_on else "it runs on no node that is heard"
-    turn.reply(event.command_id, ExitCode.DONE, f"{name}: {text}{obstacles}")
+    turn.reply(event.command_id, ExitCode.DONE, f"{name}: {text}{obstacle_text}")
 
 
 def _start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
@@ -343,29 +343,29 @@ def _start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         make_offer(turn, _add_waiter(turn, instance, event), _command_text(event), rule.id)
     else:
         blocker = obstacle(turn.config.services[instance.service], instance) if rule.when.obstructed else ""
-        why = f"not started: {rule.sentence} (rule {rule.id}){f': {blocker}' if blocker else ''}"
-        _refuse(turn, event, ExitCode.REFUSED, why)
+        reason = f"not started: {rule.sentence} (rule {rule.id}){f': {blocker}' if blocker else ''}"
+        _refuse(turn, event, ExitCode.REFUSED, reason)
 
 
-def _unfreeze(turn: Turn, instance: Instance, event: CommandGiven) -> None:
+def _handle_unfreeze(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     new_state = {State.FROZEN_STOP: State.STOPPED, State.FROZEN_START: State.STARTED}.get(instance.state)
     if instance.health.status_unknown:  # STOPPED would let the peer start a service that may run here
         change_state(turn, instance, State.UNKNOWN, _command_text(event), kind="operator")
-        why = "UNKNOWN until the agent can tell what runs here"
-        turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: {why}")
+        reason = "UNKNOWN until the agent can tell what runs here"
+        turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: {reason}")
         return
     if new_state is None or (peer_may_hold(turn.current(), instance) and not event.force):
         _refuse_for_state(turn, instance, event)  # a start could preempt the disks of a living node
         return
-    order = instance.target
-    if order is not None and (
-        order.state is TargetState.HELD or (order.state is TargetState.OFF and new_state is State.STOPPED)
+    target = instance.target
+    if target is not None and (
+        target.state is TargetState.HELD or (target.state is TargetState.OFF and new_state is State.STOPPED)
     ):
         disks_freeze = None if event.force else instance.freeze
-        turn.put(replace(instance, freeze=merge_freezes(freeze_of(order), disks_freeze)))
+        turn.put(replace(instance, freeze=merge_freezes(freeze_of(target), disks_freeze)))
         turn.persist()
-        why = f"still {instance.state.name}, because its target is {order.text}: hbmgr on {event.service}"
-        turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: {why}")
+        reason = f"still {instance.state.name}, because its target is {target.text}: hbmgr on {event.service}"
+        turn.reply(event.command_id, ExitCode.DONE, f"{event.service}: {reason}")
         return
     if new_state is State.STARTED and not _may_run(turn, instance, event):
         return
@@ -386,11 +386,11 @@ def _may_run(turn: Turn, instance: Instance, event: CommandGiven) -> bool:
     state = turn.current()
     if renewal.is_valid(state, turn.now) or not is_shared(state, instance.service):
         return True
-    why = (
+    reason = (
         "this node does not hold its lease now, so it would be stopped here at once: see hbmgr status, and "
         "repair the networks, the disk or etcd first, or confirm the silent nodes dead"
     )
-    _refuse(turn, event, ExitCode.REFUSED, why)
+    _refuse(turn, event, ExitCode.REFUSED, reason)
     return False
 
 
@@ -401,17 +401,17 @@ def _force_start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         return
     for peer in rivals(turn.current(), instance):
         entry = peer.table.get(instance.service)
-        if entry is None or peer.liveness not in _ALIVE:
+        if entry is None or peer.liveness not in _ALIVE_LIVENESS:
             continue
         if entry.state in _MAY_RUN_THERE and not event.force:
-            why = f"{peer.node} is alive and has it {entry.state.name}: stop it there first, or use --force"
-            _refuse(turn, event, ExitCode.REFUSED, why)
+            cause = f"{peer.node} is alive and has it {entry.state.name}: stop it there first, or use --force"
+            _refuse(turn, event, ExitCode.REFUSED, cause)
             return
     if not _may_run(turn, instance, event):
         return
-    epoch = max(instance.epoch, instance.highest_epoch) + 1
+    new_epoch = max(instance.epoch, instance.highest_epoch) + 1
     instance = note_forced(instance, instance.resources is not Avail.UP)
-    instance = replace(_add_waiter(turn, instance, event), epoch=epoch, highest_epoch=epoch)
+    instance = replace(_add_waiter(turn, instance, event), epoch=new_epoch, highest_epoch=new_epoch)
     change_state(turn, instance, State.STARTED, _command_text(event), kind="operator")
 
 
@@ -429,14 +429,14 @@ def _force_stop(turn: Turn, instance: Instance, event: CommandGiven) -> None:
 
 _VERB_HANDLERS: Mapping[Verb, Callable[[Turn, Instance, CommandGiven], None]] = {
     Verb.START: _start,
-    Verb.STOP: _stop,
+    Verb.STOP: _handle_stop,
     Verb.FREEZE_STOP: _freeze_stop,
     Verb.FREEZE_START: _freeze_start,
-    Verb.UNFREEZE: _unfreeze,
+    Verb.UNFREEZE: _handle_unfreeze,
     Verb.FORCE_START: _force_start,
     Verb.FORCE_STOP: _force_stop,
-    Verb.SWITCH: _switch,
-    Verb.GIVEBACK: _giveback,
+    Verb.SWITCH: _handle_switch,
+    Verb.GIVEBACK: _handle_giveback,
 }
 
 
@@ -444,8 +444,8 @@ def confirm_dead(turn: Turn, event: PeerConfirmedDead) -> None:
     """Handle `confirm-dead`: mark a silent node as dead, so that its services may be taken over."""
     peer = turn.peers.get(event.node)
     if peer is None:
-        names = ", ".join(turn.config.peers) or "none"
-        text = f"{event.node}: not a peer of this node (have {names})"
+        known_names = ", ".join(turn.config.peers) or "none"
+        text = f"{event.node}: not a peer of this node (have {known_names})"
         turn.reply(event.command_id, ExitCode.NOT_RUNNING, text)
         return
     if any(link.up for link in peer.links.values()):

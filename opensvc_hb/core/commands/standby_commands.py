@@ -46,16 +46,16 @@ def _has_read(turn: Turn, peer: Peer) -> bool:
     return peer.table_current and peer.ack.table_digest == turn.summary().digest
 
 
-def _apply(turn: Turn, order: StandbyOrder, rule: str = "") -> None:
+def _apply(turn: Turn, standby_order: StandbyOrder, rule: str = "") -> None:
     """Store and announce an order, unless a newer one is known."""
-    old = order_for(turn.state.standby, order.node)
-    if order <= old:
+    old_order = order_for(turn.state.standby, standby_order.node)
+    if standby_order <= old_order:
         return
-    turn.update(standby=tuple(sorted({*turn.state.standby, order} - {old})))
-    if order.node == turn.config.node and order.number > old.number:
+    turn.update(standby=tuple(sorted({*turn.state.standby, standby_order} - {old_order})))
+    if standby_order.node == turn.config.node and standby_order.number > old_order.number:
         turn.update(standby_at=turn.now)
-    if order.text != old.text:
-        turn.journal("", "node", order.text, PLACEMENT_RULES.get(rule, ""), rule)
+    if standby_order.text != old_order.text:
+        turn.journal("", "node", standby_order.text, PLACEMENT_RULES.get(rule, ""), rule)
     turn.persist()
     turn.send()
     turn.mark_all_dirty()
@@ -64,39 +64,39 @@ def _apply(turn: Turn, order: StandbyOrder, rule: str = "") -> None:
 def progress(turn: Turn) -> None:
     """Give the operators' orders, advance this node's own standby, and answer the operators."""
     if any(peer.liveness is Liveness.UNPROVEN for peer in turn.peers.values()):
-        return  # that peer may know a newer order, or be able to take a service
+        return  # an unheard peer may know a newer order, or be able to take a service
     waiting = turn.state.standby_commands
-    commands = [c if c.order.number else replace(c, order=_give(turn, c.order)) for c in waiting]
+    commands = [c if c.order.number else replace(c, order=_give_order(turn, c.order)) for c in waiting]
     order = order_for(turn.state.standby, turn.config.node)
     if order.is_entering and turn.state.phase is Phase.RUNNING:
         _enter(turn, order)
     turn.update(standby_commands=())
     for command in commands:
-        if answer := _answer(turn, command.order):
+        if answer := _order_result(turn, command.order):
             turn.reply(command.command_id, *answer)
         else:
             on_command(turn, command)
 
 
-def _give(turn: Turn, order: StandbyOrder) -> StandbyOrder:
+def _give_order(turn: Turn, standby: StandbyOrder) -> StandbyOrder:
     """Give an order, unless it only repeats the present one; return it with its number."""
-    old, peer = order_for(turn.state.standby, order.node), turn.peers.get(order.node)
-    reason = one_line(order.reason) or (old.reason if old.is_standby == order.is_standby else "")
-    is_new = order.is_standby != old.is_standby or order.stage is Stage.FORCED or reason != old.reason
-    order = order._replace(number=old.number + 1, given_on=turn.config.node, reason=reason)
-    if order.is_standby and peer is not None and peer.liveness in (*OVERDUE, Liveness.LEFT):
-        order = order._replace(stage=Stage.STANDBY)  # that node cannot answer
-    elif order.stage is Stage.ENTERING and old.is_standby:
-        order = order._replace(stage=old.stage)  # a repeated order must not be called off
-    if is_new:
-        _apply(turn, order)
-    return order
+    old, peer = order_for(turn.state.standby, standby.node), turn.peers.get(standby.node)
+    reason = one_line(standby.reason) or (old.reason if old.is_standby == standby.is_standby else "")
+    is_changed = standby.is_standby != old.is_standby or standby.stage is Stage.FORCED or reason != old.reason
+    standby = standby._replace(number=old.number + 1, given_on=turn.config.node, reason=reason)
+    if standby.is_standby and peer is not None and peer.liveness in (*OVERDUE, Liveness.LEFT):
+        standby = standby._replace(stage=Stage.STANDBY)  # a silent or departed node cannot answer
+    elif standby.stage is Stage.ENTERING and old.is_standby:
+        standby = standby._replace(stage=old.stage)  # a repeated order must not be called off
+    if is_changed:
+        _apply(turn, standby)
+    return standby
 
 
 def _enter(turn: Turn, order: StandbyOrder) -> None:
     """Call the standby off if a service would run nowhere, or complete it once all services have left."""
-    problems = {name: _problem(turn, instance) for name, instance in turn.instances.items()}
-    stuck = {name: why for name, why in problems.items() if why}
+    move_problems = {name: _move_problem(turn, instance) for name, instance in turn.instances.items()}
+    stuck = {name: why for name, why in move_problems.items() if why}
     if stuck and order.stage is Stage.ENTERING:
         why = one_line("; ".join(f"{name} would run nowhere ({why})" for name, why in stuck.items()))
         _apply(turn, order._replace(stage=Stage.REFUSED, reason=f"{why}; see --force"), "Y6")
@@ -105,11 +105,11 @@ def _enter(turn: Turn, order: StandbyOrder) -> None:
     for name in running:
         instance, end_state = pending_stop.prepare(turn.instances[name], Purpose.OPERATOR)
         begin_stop(turn, instance, Purpose.OPERATOR, end_state, order.text, "Y7", "operator")
-    if not running and None not in problems.values():
+    if not running and None not in move_problems.values():
         _apply(turn, order._replace(stage=Stage.STANDBY))
 
 
-def _problem(turn: Turn, instance: Instance) -> Optional[str]:
+def _move_problem(turn: Turn, instance: Instance) -> Optional[str]:
     """Return why a service prevents this node's standby; "" if it does not; None while it is moving."""
     state, name = turn.current(), instance.service
     if instance.action is not None and (instance.state in RUNNING or not instance.verified):
@@ -129,20 +129,20 @@ def _problem(turn: Turn, instance: Instance) -> Optional[str]:
     return why_no_candidate(state, name) if runs_nowhere(state, name, turn.now) else ""
 
 
-def _answer(turn: Turn, given: StandbyOrder) -> Optional[tuple[ExitCode, str]]:
+def _order_result(turn: Turn, issued: StandbyOrder) -> Optional[tuple[ExitCode, str]]:
     """Return the result of an order; None until the node has obeyed and all heard peers know that."""
-    node, order, peer = given.node, order_for(turn.state.standby, given.node), turn.peers.get(given.node)
-    heard = [p for p in turn.peers.values() if p.liveness is Liveness.ALIVE]
-    is_heard = peer is None or peer.liveness is Liveness.ALIVE
-    if (is_heard and order.is_entering) or not all(p.is_openha or _has_read(turn, p) for p in heard):
+    node, standby, peer = issued.node, order_for(turn.state.standby, issued.node), turn.peers.get(issued.node)
+    live_peers = [p for p in turn.peers.values() if p.liveness is Liveness.ALIVE]
+    peer_heard = peer is None or peer.liveness is Liveness.ALIVE
+    if (peer_heard and standby.is_entering) or not all(p.is_openha or _has_read(turn, p) for p in live_peers):
         return None
-    if order.is_standby != given.is_standby:
-        return ExitCode.REFUSED, order.text
-    text = f"{node} is in standby until hbmgr online {node}" if order.is_standby else f"{node} is online"
-    text += "" if is_heard else "; it is not heard now, and obeys as soon as it is"
-    table = turn.summary().table if peer is None else () if peer.is_gone else peer.table.values()
-    if order.is_standby and (active := ", ".join(e.service for e in table if e.state in RUNNING)):
-        return ExitCode.FAILED if is_heard else ExitCode.UNKNOWN, f"{text}; still active there: {active}"
-    if order.is_standby and (old := " and ".join(p.node for p in heard if not p.standby)):
-        text += f"; the program on {old} knows no standby, and raises alarms while {node} is off"
+    if standby.is_standby != issued.is_standby:
+        return ExitCode.REFUSED, standby.text
+    text = f"{node} is in standby until hbmgr online {node}" if standby.is_standby else f"{node} is online"
+    text += "" if peer_heard else "; it is not heard now, and obeys as soon as it is"
+    service_table = turn.summary().table if peer is None else () if peer.is_gone else peer.table.values()
+    if standby.is_standby and (up_names := ", ".join(e.service for e in service_table if e.state in RUNNING)):
+        return ExitCode.FAILED if peer_heard else ExitCode.UNKNOWN, f"{text}; still active there: {up_names}"
+    if standby.is_standby and (old_nodes := " and ".join(p.node for p in live_peers if not p.standby)):
+        text += f"; the program on {old_nodes} knows no standby, and raises alarms while {node} is off"
     return ExitCode.DONE, text

@@ -49,25 +49,25 @@ _Reply = tuple[ExitCode, str]
 
 def set_target(turn: Turn, instance: Instance, event: CommandGiven) -> None:
     """Set the target that an operator orders; the `Reply` follows now or when the result is known."""
-    name, order = instance.service, instance.target
-    states = {instance.state, *(peer.state_of(name) for peer in turn.peers.values())}
-    has_failed, runs = bool(states & FAILED), bool(states & UP)
+    name, target_order = instance.service, instance.target
+    node_states = {instance.state, *(peer.state_of(name) for peer in turn.peers.values())}
+    has_failed, runs = bool(node_states & FAILED), bool(node_states & UP)
     if event.verb is Verb.RETRY:
-        if has_failed and order is not None and order.state is TargetState.OFF:
+        if has_failed and target_order is not None and target_order.state is TargetState.OFF:
             # a retry under the target off only repeats the failed stop
-            event = replace(event, verb=Verb.OFF, reason=event.reason or order.reason)
-        elif order is not None and order.state is not TargetState.ON:
-            text = f"{name}: its target is {order.text}: hbmgr on {name} changes that"
+            event = replace(event, verb=Verb.OFF, reason=event.reason or target_order.reason)
+        elif target_order is not None and target_order.state is not TargetState.ON:
+            text = f"{name}: its target is {target_order.text}: hbmgr on {name} changes that"
             turn.reply(event.command_id, ExitCode.REFUSED, text)
             return
         elif not has_failed and not runs:
             turn.reply(event.command_id, ExitCode.DONE, f"{name}: nothing of it has failed")
             return
     target = TARGET_BY_VERB[event.verb]
-    is_repeat = (has_failed and target is not TargetState.HELD) or (runs and target is TargetState.ON)
-    if order is None or order.state is not target or is_repeat:
-        new = next_target(order, target, turn.config.node, event.who, event.reason, event.wall)
-        instance = apply_target(turn, instance, new)
+    must_reissue = (has_failed and target is not TargetState.HELD) or (runs and target is TargetState.ON)
+    if target_order is None or target_order.state is not target or must_reissue:
+        new_order = next_target(target_order, target, turn.config.node, event.who, event.reason, event.wall)
+        instance = apply_target(turn, instance, new_order)
     if not event.waits:
         assert instance.target is not None, "it has been given by now"
         turn.reply(event.command_id, ExitCode.DONE, f"{name}: target {instance.target.text}")
@@ -97,7 +97,7 @@ def progress(turn: Turn, name: str) -> None:
         if TARGET_BY_VERB[waiter.verb] is not instance.target.state:
             replies[waiter] = ExitCode.FAILED, f"its target is {instance.target.text} now"
             continue
-        reply = _outcome(turn, instance, instance.target.state)
+        reply = _target_reply(turn, instance, instance.target.state)
         if reply is None and turn.now > waiter.deadline:
             text = (
                 f"target {instance.target.state.value}, and still retried: hbmgr events {name} shows why it "
@@ -110,62 +110,62 @@ def progress(turn: Turn, name: str) -> None:
         turn.reply(waiter.command_id, code, f"{name}: {text}")
     if replies:
         instance = turn.instances[name]
-        remaining = tuple(waiter for waiter in instance.pending if waiter not in replies)
-        turn.put(replace(instance, pending=remaining))
+        open_waiters = tuple(waiter for waiter in instance.pending if waiter not in replies)
+        turn.put(replace(instance, pending=open_waiters))
 
 
-def _outcome(turn: Turn, instance: Instance, target: TargetState) -> Optional[_Reply]:
+def _target_reply(turn: Turn, instance: Instance, target: TargetState) -> Optional[_Reply]:
     """Return the answer for a target once all nodes have reacted; None until then."""
-    states: dict[str, State] = {turn.config.node: instance.state}
-    silent: list[Peer] = []
+    node_states: dict[str, State] = {turn.config.node: instance.state}
+    silent_peers: list[Peer] = []
     for peer in rivals(turn.current(), instance):
         if peer.liveness is Liveness.UNPROVEN or reports_soon(turn, peer, instance.service):
             return None  # wait: the peer will soon be heard, or time out
-        entry = peer.table.get(instance.service)
-        if peer.liveness is not Liveness.ALIVE or entry is None:
-            silent.append(peer)  # also a peer that does not have the service
+        peer_entry = peer.table.get(instance.service)
+        if peer.liveness is not Liveness.ALIVE or peer_entry is None:
+            silent_peers.append(peer)  # also a peer that does not have the service
             continue
-        if peer.follows_targets and (entry.target is None or _has_older_target(instance, peer)):
+        if peer.follows_targets and (peer_entry.target is None or _has_older_target(instance, peer)):
             return None
-        if target is TargetState.ON and entry.problem == PROBING:
+        if target is TargetState.ON and peer_entry.problem == PROBING:
             return None
-        states[peer.node] = entry.state
+        node_states[peer.node] = peer_entry.state
     if target is TargetState.ON:
-        return _on_reply(turn, instance, states)
-    if instance.next_start.retry_requested or any(state in UNDER_WAY for state in states.values()):
+        return _on_reply(turn, instance, node_states)
+    if instance.next_start.retry_requested or any(state in UNDER_WAY for state in node_states.values()):
         return None
-    return _off_or_hold_reply(turn, instance, states, silent, target)
+    return _off_or_hold_reply(turn, instance, node_states, silent_peers, target)
 
 
 def reports_soon(turn: Turn, peer: Peer, service: str) -> bool:
     """Tell whether a live peer omits a service from its table only because it is still probing it."""
-    is_heard = peer.liveness is Liveness.ALIVE
-    return is_heard and service not in peer.table and may_report(turn.config, peer, turn.now)
+    is_peer_heard = peer.liveness is Liveness.ALIVE
+    return is_peer_heard and service not in peer.table and may_report(turn.config, peer, turn.now)
 
 
 def _has_older_target(instance: Instance, peer: Peer) -> bool:
     """Tell whether a peer still reports an older target than ours."""
-    order, peer_order = instance.target, peer.table[instance.service].target
-    return order is not None and peer_order is not None and peer_order.sort_key < order.sort_key
+    target_order, peer_order = instance.target, peer.table[instance.service].target
+    return target_order is not None and peer_order is not None and peer_order.sort_key < target_order.sort_key
 
 
 def _off_or_hold_reply(
-    turn: Turn, instance: Instance, states: Mapping[str, State], silent: list[Peer], goal: TargetState
+    turn: Turn, instance: Instance, states: Mapping[str, State], silent_peers: list[Peer], goal: TargetState
 ) -> _Reply:
     """Return the answer to `off` and `hold`: the service's state, and which nodes do not know the target."""
     name = instance.service
     old_peers = [peer.node for peer in turn.peers.values() if not peer.follows_targets]
     wanted = frozenset({State.FROZEN_STOP, State.FORCE_STOP}) if goal is TargetState.OFF else FROZEN | FAILED
-    may_run = [peer.node for peer in silent if goal is TargetState.OFF and _may_run_on(peer, instance)]
-    notes = [
+    may_run = [peer.node for peer in silent_peers if goal is TargetState.OFF and _may_run_on(peer, instance)]
+    reply_notes = [
         f"{peer.node} does not answer for it now, and "
         + ("may run it until it does" if peer.node in may_run else "follows as soon as it does")
-        for peer in silent
+        for peer in silent_peers
     ]
     errors = []
     for node, state in states.items():
         if node in old_peers and state not in UP:
-            notes.append(
+            reply_notes.append(
                 f"{node} has a program that knows no such word, and starts it when this node is dead"
             )
         elif node in old_peers and state not in wanted:
@@ -178,42 +178,42 @@ def _off_or_hold_reply(
         elif state not in wanted:
             errors.append(f"{state.name} on {node}: hbmgr status there says why")
     if errors:
-        return ExitCode.FAILED, f"target {goal.value}, but {'; '.join(errors + notes)}"
+        return ExitCode.FAILED, f"target {goal.value}, but {'; '.join(errors + reply_notes)}"
     state_list = ", ".join(f"{state.name} on {node}" for node, state in states.items())
-    code = ExitCode.UNKNOWN if may_run else ExitCode.DONE
-    return code, "; ".join([f"{goal.value}: {state_list}", *notes])
+    exit_code = ExitCode.UNKNOWN if may_run else ExitCode.DONE
+    return exit_code, "; ".join([f"{goal.value}: {state_list}", *reply_notes])
 
 
 def _may_run_on(peer: Peer, instance: Instance) -> bool:
     """Tell whether a service may run on a silent peer: it ran there last, or was about to start."""
-    entry = peer.table.get(instance.service)
+    peer_entry = peer.table.get(instance.service)
     if peer.confirmed_dead:
         return False
-    if entry is None:
+    if peer_entry is None:
         return instance.epoch < instance.highest_epoch
-    runs = entry.state in RUNNING and entry.epoch >= instance.epoch
-    return runs or entry.state is State.START_READY
+    is_running = peer_entry.state in RUNNING and peer_entry.epoch >= instance.epoch
+    return is_running or peer_entry.state is State.START_READY
 
 
 def _on_reply(turn: Turn, instance: Instance, states: Mapping[str, State]) -> Optional[_Reply]:
     """Return the answer to `on`: where the service runs, or why it does not; None while undecided."""
     name = instance.service
     active = [node for node, state in states.items() if state in UP]
-    failed = ", ".join(f"{state.name} on {node}" for node, state in states.items() if state in FAILED)
-    repair = f"{failed}: see hbmgr status there; after the repair{_retry_advice(turn, name)}"
+    failed_text = ", ".join(f"{state.name} on {node}" for node, state in states.items() if state in FAILED)
+    repair_hint = f"{failed_text}: see hbmgr status there; after the repair{_retry_advice(turn, name)}"
     if instance.next_start.retry_requested and instance.state in UP:
         return None  # the probe is still running
     if active:
-        notes = [repair] if failed and not instance.next_start.retry_requested else []
+        notes = [repair_hint] if failed_text and not instance.next_start.retry_requested else []
         failures = _failures_text(turn, instance, active[0])
-        parts = [f"on: {states[active[0]].name} on {active[0]}{failures}", *notes, *_frozen_notes(turn, name)]
-        return ExitCode.FAILED if failures else ExitCode.DONE, "; ".join(parts)
+        texts = [f"on: {states[active[0]].name} on {active[0]}{failures}", *notes, *_frozen_notes(turn, name)]
+        return ExitCode.FAILED if failures else ExitCode.DONE, "; ".join(texts)
     if instance.next_start.retry_requested or any(state in UNDER_WAY for state in states.values()):
         return None
     rule = matching_rule(turn.current(), instance, turn.now)
-    if failed:
-        is_tried = rule.verdict is Verdict.OFFER or _is_tried_elsewhere(turn, instance)
-        return None if is_tried else (ExitCode.FAILED, repair)
+    if failed_text:
+        is_start_tried = rule.verdict is Verdict.OFFER or _is_tried_elsewhere(turn, instance)
+        return None if is_start_tried else (ExitCode.FAILED, repair_hint)
     if rule.id == CONSENT_RULE_ID and not instance.next_start.takeover_requested:
         turn.put(next_start.request_takeover(instance))
         return None
@@ -226,22 +226,22 @@ def _on_reply(turn: Turn, instance: Instance, states: Mapping[str, State]) -> Op
     is_transient = rule.id in _TRANSIENT_RULE_IDS or (rule.id in START_RULES and not rule.alarm)
     if rule.verdict is not Verdict.HOLD or is_transient:
         return None
-    blocker = obstacle(turn.config.services[name], instance) if rule.when.obstructed else ""
-    why = f"{rule.sentence} (rule {rule.id}){f': {blocker}' if blocker else ''}"
-    return ExitCode.REFUSED, f"target on, but not started yet: {why}"
+    start_blocker = obstacle(turn.config.services[name], instance) if rule.when.obstructed else ""
+    reason = f"{rule.sentence} (rule {rule.id}){f': {start_blocker}' if start_blocker else ''}"
+    return ExitCode.REFUSED, f"target on, but not started yet: {reason}"
 
 
 def _failures_text(turn: Turn, instance: Instance, node: str) -> str:
     """Return which resources are down on the node that runs the service, with the remedy; "" for none."""
     name, svcname = instance.service, turn.config.services[instance.service].svcname
-    failures, state = failed_resources_text(instance), instance.state
+    failures_text, state = failed_resources_text(instance), instance.state
     if node != turn.config.node:
-        entry = turn.peers[node].table[name]
-        failures, state = entry.failed_resources, entry.state
+        peer_entry = turn.peers[node].table[name]
+        failures_text, state = peer_entry.failed_resources, peer_entry.state
     command = (
         f"svcmgr -s {svcname} --cluster start" if state is State.FROZEN_START else f"hbmgr switch {name}"
     )
-    return f", but {failures}: repair it, or there: {command}" if failures else ""
+    return f", but {failures_text}: repair it, or there: {command}" if failures_text else ""
 
 
 def _retry_advice(turn: Turn, name: str) -> str:
@@ -256,8 +256,8 @@ def _is_tried_elsewhere(turn: Turn, instance: Instance) -> bool:
     """Tell whether another node will take over a service whose start failed here (row W2)."""
     if instance.state is not State.START_FAILED or resources_up(instance):
         return False
-    nodes = (peer.node for peer in turn.peers.values() if peer.follows_targets)
-    return any(could_take(turn.current(), instance.service, node, even_unfit=True) for node in nodes)
+    peer_names = (peer.node for peer in turn.peers.values() if peer.follows_targets)
+    return any(could_take(turn.current(), instance.service, node, even_unfit=True) for node in peer_names)
 
 
 def _frozen_notes(turn: Turn, name: str) -> list[str]:

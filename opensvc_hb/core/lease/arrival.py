@@ -40,28 +40,28 @@ def arrived_at(peer: Peer, event: Union[BeatReceived, OpenHaBeatReceived], now: 
     return min(max(reported, earliest), now)
 
 
-def record_arrival(turn: Turn, peer: Peer, link_id: str, at: float) -> PeerLink:
-    """Return a link after a beat that arrived at `at`; journal it if the link was not UP."""
+def record_arrival(turn: Turn, peer: Peer, link_id: str, heard_at: float) -> PeerLink:
+    """Return a link after a beat that arrived at `heard_at`; journal it if the link was not UP."""
     link = peer.links[link_id]
     if not link.up:
-        facts = Facts(peer.node, link_id, after="UP")
-        turn.journal("", "link", f"{link_id} from {peer.node} is UP", facts=facts)
-    return replace(_note_near_miss(turn, peer, link, at), heard_at=at, up=True, error="")
+        journal_facts = Facts(peer.node, link_id, after="UP")
+        turn.journal("", "link", f"{link_id} from {peer.node} is UP", facts=journal_facts)
+    return replace(_note_near_miss(turn, peer, link, heard_at), heard_at=heard_at, up=True, error="")
 
 
-def _note_near_miss(turn: Turn, peer: Peer, link: PeerLink, at: float) -> PeerLink:
+def _note_near_miss(turn: Turn, peer: Peer, link: PeerLink, heard_at: float) -> PeerLink:
     """If a link's silence came close to its timeout, journal that; return the updated link."""
     if not link.up or link.heard_at is None:
         return link
-    silent_s = at - max(link.heard_at, peer.silent_from)
+    silent_s = heard_at - max(link.heard_at, peer.silent_from)
     if silent_s < NEAR_MISS_SHARE * link.timeout_s:
         return link
-    if silent_s <= link.near_miss_s and at < link.near_miss_at + NEAR_MISS_REPEAT_S:
+    if silent_s <= link.near_miss_s and heard_at < link.near_miss_at + NEAR_MISS_REPEAT_S:
         return link
     text = f"{link.link_id} from {peer.node} was silent for {silent_s:.1f} s"
-    facts = Facts(peer.node, link.link_id, seconds=round(silent_s, 3))
-    turn.journal("", "link", text, f"its timeout is {link.timeout_s:g} s", facts=facts)
-    return replace(link, near_miss_s=silent_s, near_miss_at=at)
+    journal_facts = Facts(peer.node, link.link_id, seconds=round(silent_s, 3))
+    turn.journal("", "link", text, f"its timeout is {link.timeout_s:g} s", facts=journal_facts)
+    return replace(link, near_miss_s=silent_s, near_miss_at=heard_at)
 
 
 def backdate_slot(peer: Peer, link_id: str, slot: Optional[SlotView]) -> Optional[SlotView]:
@@ -69,10 +69,10 @@ def backdate_slot(peer: Peer, link_id: str, slot: Optional[SlotView]) -> Optiona
     # The node's lease counts from before that beat was sent, whenever the slot was written.
     if slot is None or slot.problem or not slot.sequence or slot.incarnation != peer.incarnation:
         return slot
-    first = _first_arrival(peer, slot.sequence)
-    if first is None or first >= slot.unchanged_since:
+    seen_at = _first_arrival(peer, slot.sequence)
+    if seen_at is None or seen_at >= slot.unchanged_since:
         return slot
-    return replace(slot, unchanged_since=max(first, _earliest_arrival(peer, link_id, slot.unchanged_since)))
+    return replace(slot, unchanged_since=max(seen_at, _earliest_arrival(peer, link_id, slot.unchanged_since)))
 
 
 def _first_arrival(peer: Peer, sequence: int) -> Optional[float]:

@@ -5,7 +5,7 @@ then reads the peer's slot. If that slot was unchanged for T, the longest timeou
 expired. Both nodes write before they read, so they cannot both succeed. Every beat is a write, so a recent
 beat serves as the claim, and a takeover needs only one or two reads. Otherwise a claim is written separately.
 
-The steps: `begin`, `_read_slot`, `_check_first_read`, then `_check_last_read` or `_refuse`.
+The steps: `begin`, `_read_slot`, `_check_first_read`, then `_check_last_read` or `_refuse_claim`.
 
 Called by `step` (every turn), `membership` (a slot was read), `negotiation` (a start waits for the claim).
 """
@@ -47,8 +47,8 @@ def proof_state(state: NodeState, peer: Peer, now: float) -> ProofState:
         return ProofState.NONE
     claim = peer.claim
     if claim is not None and claim.succeeded:
-        is_valid = claim.written_at is not None and now < claim.written_at + _validity_s(state)
-        return ProofState.PASSED if is_valid else ProofState.WANTED
+        is_claim_valid = claim.written_at is not None and now < claim.written_at + _validity_s(state)
+        return ProofState.PASSED if is_claim_valid else ProofState.WANTED
     if claim is not None and claim.refusal:
         return ProofState.REFUSED if now < claim.retry_at else ProofState.WANTED
     if claim is not None:
@@ -85,26 +85,26 @@ def changes_at(state: NodeState) -> Iterator[Optional[float]]:
 # -- one claim -----------------------------------------------------------------------------------
 
 
-def begin(turn: Turn, node: str, after: float = 0.0) -> None:
+def begin(turn: Turn, node: str, not_before: float = 0.0) -> None:
     """Begin to claim a silent peer's lease, with a recent read of its slot or a new one."""
-    # Reads of the slot up to the time `after` do not count.
+    # Reads of the slot up to the time `not_before` do not count.
     peer = turn.peers[node]
     timeout_s = takeover_timeout_s(turn.state, peer)
-    last = peer.claim if peer.claim is not None and peer.claim.refusal else None
-    refusals, last_refusal, is_writing = (
-        (last.refusals, last.refusal, last.peer_writes) if last is not None else (0, "", False)
+    refused = peer.claim if peer.claim is not None and peer.claim.refusal else None
+    refusals, last_refusal, peer_writes = (
+        (refused.refusals, refused.refusal, refused.peer_writes) if refused is not None else (0, "", False)
     )
     deadline = turn.now + max(CLAIM_ANSWER_SHARE * timeout_s, CLAIM_ANSWER_MIN_S)
-    claim = Claim(turn.now, deadline, refusals=refusals, last_refusal=last_refusal, peer_writes=is_writing)
+    claim = Claim(turn.now, deadline, refusals=refusals, last_refusal=last_refusal, peer_writes=peer_writes)
     peer = replace(peer, claim=claim)
-    slot = peer.slot
-    is_fresh = (
-        slot is not None
-        and slot.read_at > after
-        and turn.now - slot.read_at <= FRESH_READ_SHARE * timeout_s
-        and slot.read_at >= slot.unchanged_since + timeout_s
+    peer_slot = peer.slot
+    is_slot_recent = (
+        peer_slot is not None
+        and peer_slot.read_at > not_before
+        and turn.now - peer_slot.read_at <= FRESH_READ_SHARE * timeout_s
+        and peer_slot.read_at >= peer_slot.unchanged_since + timeout_s
     )
-    if is_fresh and refusals == 0:
+    if is_slot_recent and refusals == 0:
         _check_first_read(turn, peer, claim)
     else:
         _read_slot(turn, peer, claim)
@@ -136,8 +136,8 @@ def on_link_drained(turn: Turn, node: str, event: LinkDrained) -> None:
         peer = replace(peer, slot=backdate_slot(peer, link.id, event.slot))
     claim = peer.claim
     if claim is not None and claim.pending_read is not None and claim.pending_read.token == event.token:
-        read = replace(claim.pending_read, pending=claim.pending_read.pending - {event.link_id})
-        peer = replace(peer, claim=replace(claim, pending_read=read))
+        drain_request = replace(claim.pending_read, pending=claim.pending_read.pending - {event.link_id})
+        peer = replace(peer, claim=replace(claim, pending_read=drain_request))
     turn.put_peer(peer)
 
 
@@ -149,8 +149,8 @@ def on_slot_read(turn: Turn, node: str) -> None:
     if claim is None or claim.refusal or claim.succeeded or claim.pending_read is None:
         return
     link = turn.config.lease_links.get(node)
-    is_waiting = bool(claim.pending_read.pending) and turn.now < claim.pending_read.deadline
-    if link is None or link.id in claim.pending_read.pending or is_waiting:
+    awaits_drain = bool(claim.pending_read.pending) and turn.now < claim.pending_read.deadline
+    if link is None or link.id in claim.pending_read.pending or awaits_drain:
         return
     claim = replace(claim, pending_read=None)
     if claim.written_at is None:
@@ -173,18 +173,18 @@ def progress(turn: Turn) -> None:
             else:
                 problem = f"the slot of {peer.node} was not read"
             took_s = turn.now - claim.started_at
-            _refuse(turn, peer, claim, f"{problem} within {took_s:.1f} s: it does not answer")
+            _refuse_claim(turn, peer, claim, f"{problem} within {took_s:.1f} s: it does not answer")
         else:
             on_slot_read(turn, peer.node)
 
 
 def _read_slot(turn: Turn, peer: Peer, claim: Claim) -> None:
     """Have every listener of this peer deliver what has arrived, and read its slot again."""
-    token = turn.new_id()
-    turn.effects.append(fx.DrainLinks(token))
-    until = min(claim.deadline, turn.now + FRESH_READ_SHARE * takeover_timeout_s(turn.state, peer))
-    read = DrainRequest(token, frozenset(peer.links), until)
-    turn.put_peer(replace(peer, claim=replace(claim, pending_read=read)))
+    drain_token = turn.new_id()
+    turn.effects.append(fx.DrainLinks(drain_token))
+    deadline = min(claim.deadline, turn.now + FRESH_READ_SHARE * takeover_timeout_s(turn.state, peer))
+    drain_request = DrainRequest(drain_token, frozenset(peer.links), deadline)
+    turn.put_peer(replace(peer, claim=replace(claim, pending_read=drain_request)))
 
 
 def _check_first_read(turn: Turn, peer: Peer, claim: Claim) -> None:
@@ -192,18 +192,18 @@ def _check_first_read(turn: Turn, peer: Peer, claim: Claim) -> None:
     # Only the order keeps two nodes from taking each other's lease: each writes first, and then reads. After
     # a recent write, this read or the next one decides; otherwise a claim is written first. After a refusal a
     # claim is always written, because the disk must show that it accepts writes.
-    slot, problem = peer.slot, slot_problem(peer)
-    if slot is None or problem:
-        _refuse(turn, peer, claim, f"the slot of {peer.node}: {problem}")
+    slot, problem_text = peer.slot, slot_problem(peer)
+    if slot is None or problem_text:
+        _refuse_claim(turn, peer, claim, f"the slot of {peer.node}: {problem_text}")
         return
     if slot.read_at < slot.unchanged_since + takeover_timeout_s(turn.state, peer):
         turn.put_peer(replace(peer, claim=None))  # too early: try again at `claimable_at`
         turn.mark_all_dirty()
         return
-    write = turn.state.last_write
-    if claim.refusals == 0 and write is not None and _counts_as_claim(turn.state, write, turn.now):
-        claim = replace(claim, first_read=slot, written_at=write.began_at)
-        if write.verified_at <= slot.read_at:
+    last_write = turn.state.last_write
+    if claim.refusals == 0 and last_write is not None and _counts_as_claim(turn.state, last_write, turn.now):
+        claim = replace(claim, first_read=slot, written_at=last_write.began_at)
+        if last_write.verified_at <= slot.read_at:
             _check_last_read(turn, peer, claim)
         else:
             _read_slot(turn, peer, claim)
@@ -211,58 +211,58 @@ def _check_first_read(turn: Turn, peer: Peer, claim: Claim) -> None:
     turn.put_peer(replace(peer, claim=replace(claim, first_read=slot, sequence=turn.next_sequence)))
     turn.send()
     if claim.refusals == 0:
-        why = f"it is silent, and its slot unchanged for {slot.read_at - slot.unchanged_since:.1f} s"
-        turn.journal("", "lease", f"the lease of {peer.node} is claimed", why, "U10")
+        reason = f"it is silent, and its slot unchanged for {slot.read_at - slot.unchanged_since:.1f} s"
+        turn.journal("", "lease", f"the lease of {peer.node} is claimed", reason, "U10")
 
 
 def _check_last_read(turn: Turn, peer: Peer, claim: Claim) -> None:
     """Acquire the lease if the peer's slot is still unchanged in a read that began after our write."""
-    slot, problem, first_read = peer.slot, slot_problem(peer), claim.first_read
+    peer_slot, problem_text, first_read = peer.slot, slot_problem(peer), claim.first_read
     assert first_read is not None, "a claim is written after a first look"
     assert claim.written_at is not None, "the second look follows the write"
-    if slot is None or problem:
-        _refuse(turn, peer, claim, f"the slot of {peer.node}: {problem}")
+    if peer_slot is None or problem_text:
+        _refuse_claim(turn, peer, claim, f"the slot of {peer.node}: {problem_text}")
         return
-    if slot.digest != first_read.digest or slot.unchanged_since != first_read.unchanged_since:
-        why = f"the slot of {peer.node} changed while it was claimed: it lives"
-        _refuse(turn, peer, claim, why, is_writing=True)
+    if peer_slot.digest != first_read.digest or peer_slot.unchanged_since != first_read.unchanged_since:
+        reason = f"the slot of {peer.node} changed while it was claimed: it lives"
+        _refuse_claim(turn, peer, claim, reason, peer_writes=True)
         return
-    inputs = (
-        (f"slot of {peer.node}", f"unchanged for {slot.read_at - slot.unchanged_since:.1f} s"),
+    evidence = (
+        (f"slot of {peer.node}", f"unchanged for {peer_slot.read_at - peer_slot.unchanged_since:.1f} s"),
         ("our claim", f"written and read back, begun {turn.now - claim.written_at:.3f} s ago"),
     )
     turn.put_peer(poison_pill.record_acquired(turn, replace(peer, claim=replace(claim, succeeded=True))))
-    turn.journal("", "lease", f"the lease of {peer.node} is ours", "it has expired", "U10", inputs)
+    turn.journal("", "lease", f"the lease of {peer.node} is ours", "it has expired", "U10", evidence)
     turn.mark_all_dirty()
 
 
-def _refuse(turn: Turn, peer: Peer, claim: Claim, why: str, is_writing: bool = False) -> None:
+def _refuse_claim(turn: Turn, peer: Peer, claim: Claim, why: str, peer_writes: bool = False) -> None:
     pause_s = min(CLAIM_RETRY_MAX_S, turn.config.beat_interval_s * 2.0 ** min(claim.refusals, 10))
-    refused = replace(
+    refused_claim = replace(
         claim,
         pending_read=None,
         sequence=None,
         refusal=why,
         retry_at=turn.now + pause_s,
         refusals=claim.refusals + 1,
-        peer_writes=is_writing,
+        peer_writes=peer_writes,
     )
     if why != claim.last_refusal:
         reason = f"{why}; tried again in {pause_s:.1f} s, then more seldom"
         turn.journal("", "alarm", f"the lease of {peer.node} was not acquired", reason)
-    turn.put_peer(replace(peer, claim=refused))
+    turn.put_peer(replace(peer, claim=refused_claim))
     turn.mark_all_dirty()
     for instance in list(turn.instances.values()):
         if instance.next_start.takeover_requested or any(
-            each.verb in START_VERBS for each in instance.pending
+            waiter.verb in START_VERBS for waiter in instance.pending
         ):
             _refuse_takeover(turn, instance, why)
 
 
-def _refuse_takeover(turn: Turn, instance: Instance, why: str) -> None:
+def _refuse_takeover(turn: Turn, instance: Instance, reason: str) -> None:
     """Refuse the operator's takeover order, so that the service does not start later unattended."""
     for waiter in instance.pending:
         if waiter.verb in START_VERBS:
-            turn.reply(waiter.command_id, ExitCode.REFUSED, f"{instance.service}: not started: {why}")
-    waiting = tuple(w for w in instance.pending if w.verb not in START_VERBS)
-    turn.put(replace(next_start.request_takeover(instance, False), pending=waiting))
+            turn.reply(waiter.command_id, ExitCode.REFUSED, f"{instance.service}: not started: {reason}")
+    other_waiters = tuple(w for w in instance.pending if w.verb not in START_VERBS)
+    turn.put(replace(next_start.request_takeover(instance, False), pending=other_waiters))

@@ -31,7 +31,7 @@ from opensvc_hb.core.queries.owners import could_run
 from opensvc_hb.core.turn import Turn
 
 RESUMED_WITHIN_BEATS = 3  # a peer whose sequence has advanced by no more than this was paused
-# Value of `Peer.handled_pill` until the peer's first beat: no service from before this daemon runs any more.
+# Value of `Peer.last_pill` until the peer's first beat: no service from before this daemon runs any more.
 OLDER_THAN_DAEMON = (0, 0, 0)
 DID_NOT_NOTICE = "was paused, or brought back from a snapshot, and did not notice"
 
@@ -40,7 +40,7 @@ DID_NOT_NOTICE = "was paused, or brought back from a snapshot, and did not notic
 
 def record_acquired(turn: Turn, peer: Peer, announce: bool = True) -> Peer:
     """Record that we have acquired a peer's lease; if `announce`, our beats report that from now on."""
-    # `is_told` is False if only an operator declared the peer dead, which may be wrong.
+    # `announce` is False if only an operator declared the peer dead, which may be wrong.
     incarnation = max(peer.incarnation, peer.slot.incarnation if peer.slot is not None else 0)
     announce = announce or (peer.acquired is not None and peer.acquired.announce)
     turn.persist()
@@ -76,13 +76,13 @@ _UP_HERE = RUNNING - {State.STOP_FAILED}
 
 def _resume_if_continued(turn: Turn, peer: Peer, beat: Beat) -> Peer:
     """Resume an earlier daemon's report of an acquired lease if the peer continues where it paused."""
-    claim = peer.acquired
-    if claim is None or claim.sent_from is not None or beat.incarnation != claim.incarnation:
+    acquired = peer.acquired
+    if acquired is None or acquired.sent_from is not None or beat.incarnation != acquired.incarnation:
         return peer
     if beat.sequence > peer.stored_sequence + RESUMED_WITHIN_BEATS:
         return peer
     turn.send()
-    return _resume_pill(turn, peer, claim)
+    return _resume_pill(turn, peer, acquired)
 
 
 def _alarm_if_resumed(turn: Turn, peer: Peer, beat: Beat) -> Peer:
@@ -90,10 +90,10 @@ def _alarm_if_resumed(turn: Turn, peer: Peer, beat: Beat) -> Peer:
     claim = peer.acquired
     if claim is None or not claim.announced or claim.resumed or beat.incarnation > claim.incarnation:
         return peer
-    running = sorted(name for name, entry in peer.table.items() if entry.state in RUNNING)
-    if not running or not peer.table_current:
+    running_names = sorted(name for name, peer_entry in peer.table.items() if peer_entry.state in RUNNING)
+    if not running_names or not peer.table_current:
         return peer
-    text = f"{peer.node} is back, and still runs {', '.join(running)}"
+    text = f"{peer.node} is back, and still runs {', '.join(running_names)}"
     turn.journal("", "alarm", text, "its lease was acquired here meanwhile: it is told to end that")
     turn.update(takeover=Takeover(peer.node, turn.now, was_our_lease=False))
     return replace(peer, acquired=replace(claim, resumed=True))
@@ -152,8 +152,8 @@ def _self_fence(turn: Turn, peer: Peer) -> None:
     if lease.is_expired:
         turn.update(lease=lease)  # the expiry was noticed here already: only speed up the stop
         return
-    is_running = any(turn.instances[name].state in RUNNING - {State.STOP_FAILED} for name in guarded)
-    will_reset = is_running and state.config.policies.resets_at_once
+    runs_guarded = any(turn.instances[name].state in RUNNING - {State.STOP_FAILED} for name in guarded)
+    will_reset = runs_guarded and state.config.policies.resets_at_once
     turn.update(
         lease=replace(lease, is_expired=True, taken_over_by=peer.node),
         takeover=Takeover(peer.node, turn.now, will_reset=will_reset),
@@ -168,23 +168,23 @@ def _self_fence(turn: Turn, peer: Peer) -> None:
 
 def _end_exemptions(turn: Turn, peer: Peer) -> None:
     """End the maintenance of services that the peer has started with a newer epoch."""
-    for name, entry in peer.table.items():
+    for name, peer_entry in peer.table.items():
         instance = turn.instances.get(name)
-        if instance is None or not instance.lease_exempt or entry.state not in _UP_HERE:
+        if instance is None or not instance.lease_exempt or peer_entry.state not in _UP_HERE:
             continue
-        if entry.epoch > instance.epoch:
+        if peer_entry.epoch > instance.epoch:
             turn.put(replace(instance, lease_exempt=False))
 
 
 # -- across a restart of the daemon --------------------------------------------------------------
 
 
-def from_store(record: StoredPeer, booted: bool) -> Optional[AcquiredLease]:
+def from_store(stored_peer: StoredPeer, after_boot: bool) -> Optional[AcquiredLease]:
     """Return the acquired lease that an earlier daemon stored for a peer; None after a boot."""
-    if booted or (record.acquired_incarnation is None and not record.confirmed_dead):
+    if after_boot or (stored_peer.acquired_incarnation is None and not stored_peer.confirmed_dead):
         return None
-    should_announce = record.acquired_incarnation is not None
-    return AcquiredLease(record.acquired_incarnation or record.incarnation, None, should_announce)
+    should_announce = stored_peer.acquired_incarnation is not None
+    return AcquiredLease(stored_peer.acquired_incarnation or stored_peer.incarnation, None, should_announce)
 
 
 def on_daemon_start(turn: Turn) -> None:
@@ -198,28 +198,28 @@ def on_peer_timeout(turn: Turn, peer: Peer) -> Peer:
     """Resume an earlier daemon's report of an acquired lease if the peer's slot is unchanged for T."""
     # Silence is no proof: our own disk may hang while the peer lives. The peer may then have acquired our
     # lease and started everything again.
-    claim, slot = peer.acquired, peer.slot
-    if claim is None or claim.sent_from is not None or slot is None or slot.problem:
+    taken_lease, slot = peer.acquired, peer.slot
+    if taken_lease is None or taken_lease.sent_from is not None or slot is None or slot.problem:
         return peer
     if (
-        slot.incarnation > claim.incarnation
+        slot.incarnation > taken_lease.incarnation
         or slot.read_at < slot.unchanged_since + turn.config.longest_timeout_s
     ):
         return peer
-    return _resume_pill(turn, peer, claim)
+    return _resume_pill(turn, peer, taken_lease)
 
 
 def _resume_pill(turn: Turn, peer: Peer, acquired: AcquiredLease) -> Peer:
     return replace(peer, acquired=replace(acquired, sent_from=_next_beat_id(turn)))
 
 
-def report_reset(turn: Turn, stored: Stored, booted: bool) -> None:
+def report_reset(turn: Turn, stored: Stored, after_boot: bool) -> None:
     """Report after a boot why this node was reset, in case the journal did not reach the disk."""
-    for node, record in stored.peers.items():
-        if record.has_reset_us and booted:
+    for node, stored_peer in stored.peers.items():
+        if stored_peer.has_reset_us and after_boot:
             turn.update(takeover=Takeover(node, turn.now, was_reset=True))
-            why = f"{node} had taken over: this node {DID_NOT_NOTICE}"
-            turn.journal("", "alarm", "this node was reset", why)
+            reason = f"{node} had taken over: this node {DID_NOT_NOTICE}"
+            turn.journal("", "alarm", "this node was reset", reason)
 
 
 def on_reset_failed(turn: Turn) -> None:

@@ -52,8 +52,8 @@ def loss(state: NodeState, instance: Instance, now: float) -> LeaseLoss:
     if state.lease.taken_over_by:
         return LeaseLoss.TAKEN_OVER
     has_lease = uses_lease(state) and not are_peers_dead(state)
-    until = deadline(state)
-    if state.lease.is_expired or (until is not None and now >= until):
+    expires_at = deadline(state)
+    if state.lease.is_expired or (expires_at is not None and now >= expires_at):
         return LeaseLoss.LEASE if has_lease else LeaseLoss.STALLED
     return LeaseLoss.NONE
 
@@ -91,8 +91,8 @@ def check_expiry(state: NodeState, now: float) -> Lease:
     lease = state.lease
     if not guarded_services(state):
         return replace(lease, is_expired=False, taken_over_by="") if lease.is_expired else lease
-    until = deadline(state)
-    if until is not None and now >= until and not lease.is_expired:
+    expires_at = deadline(state)
+    if expires_at is not None and now >= expires_at and not lease.is_expired:
         return replace(lease, is_expired=True)
     return lease
 
@@ -101,14 +101,14 @@ def guarded_services(state: NodeState) -> tuple[tuple[str, str], ...]:
     """Return the instances that need this node's lease."""
     # Until the agent has probed the services, those that an earlier daemon had guarded count as well,
     # whatever the store says.
-    probed = summary_of(state).guarded
+    probed_pairs = summary_of(state).guarded
     if not state.inherited:
-        return probed
-    names = {name for name, _ in probed}
-    return (*probed, *(pair for pair in state.inherited if pair[0] not in names))
+        return probed_pairs
+    names = {name for name, _ in probed_pairs}
+    return (*probed_pairs, *(pair for pair in state.inherited if pair[0] not in names))
 
 
-def _renew(state: NodeState, counts_from: float, renewed_by: str, timeout_s: float) -> Lease:
+def _renew_lease(state: NodeState, counts_from: float, renewed_by: str, timeout_s: float) -> Lease:
     until = counts_from + END_SHARE * timeout_s
     lease = state.lease
     if lease.is_expired or (lease.until is not None and until <= lease.until):
@@ -151,7 +151,7 @@ def renew_on_write(turn: Turn, event: SlotWritten) -> bool:
 
 def _renew_by_slot(turn: Turn, write: SlotWrite) -> None:
     renewed_by, timeout_s = "its slot, written and read back", _sent_timeout_s(turn.state, write.sequence)
-    turn.update(lease=_renew(turn.state, write.began_at, renewed_by, timeout_s))
+    turn.update(lease=_renew_lease(turn.state, write.began_at, renewed_by, timeout_s))
 
 
 def renew_after_stop(turn: Turn) -> None:
@@ -167,7 +167,7 @@ def renew_after_stop(turn: Turn) -> None:
     beat_at = sent_at(state, state.sequence)
     if beat_at is not None:
         timeout_s = state.config.longest_timeout_s
-        turn.update(lease=_renew(state, beat_at, "this daemon sends", timeout_s))
+        turn.update(lease=_renew_lease(state, beat_at, "this daemon sends", timeout_s))
 
 
 def renew_on_ack(turn: Turn) -> None:
@@ -181,20 +181,20 @@ def renew_on_ack(turn: Turn) -> None:
     if ack_times and len(ack_times) == len(times):
         names = " and ".join(peer.node for peer in peers)
         timeout_s = _sent_timeout_s(state, min(peer.ack.sequence for peer in peers))
-        turn.update(lease=_renew(state, min(ack_times), f"{names} acknowledged our beat", timeout_s))
+        turn.update(lease=_renew_lease(state, min(ack_times), f"{names} acknowledged our beat", timeout_s))
 
 
 def renew_on_beat(state: NodeState, now: float) -> Lease:
     """Return the lease after a beat; the beat renews it if there is no disk or all peers are dead."""
     # The first beat of this daemon also ends a restart promise: from then on the normal timeout applies.
-    until = now + END_SHARE * state.config.longest_timeout_s
+    expires_at = now + END_SHARE * state.config.longest_timeout_s
     lease = state.lease
     if not uses_lease(state):
-        return lease if lease.is_expired else Lease(until, now, "this daemon sends")
+        return lease if lease.is_expired else Lease(expires_at, now, "this daemon sends")
     if are_peers_dead(state):
         return renew_if_peers_dead(state, now)
-    if state.sequence <= 1 and lease.until is not None and lease.until > until:
-        return replace(lease, until=until)
+    if state.sequence <= 1 and lease.until is not None and lease.until > expires_at:
+        return replace(lease, until=expires_at)
     return lease
 
 
@@ -203,7 +203,7 @@ def renew_if_peers_dead(state: NodeState, now: float) -> Lease:
     if not are_peers_dead(state):
         return state.lease
     renewed_by = "every other node is known to be dead"
-    return _renew(state, now, renewed_by, state.config.longest_timeout_s)
+    return _renew_lease(state, now, renewed_by, state.config.longest_timeout_s)
 
 
 def extend_for_restart(turn: Turn) -> None:

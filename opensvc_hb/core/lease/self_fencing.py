@@ -29,8 +29,8 @@ def with_stop_reason(instance: Instance, reason: str) -> Instance:
     """Record why the instance is stopped, for the answer to operators who wait on another command."""
     if not instance.pending:
         return instance
-    waiting = [cmd if cmd.note else replace(cmd, note=reason) for cmd in instance.pending]
-    return replace(instance, pending=tuple(waiting))
+    waiters = [waiter if waiter.note else replace(waiter, note=reason) for waiter in instance.pending]
+    return replace(instance, pending=tuple(waiters))
 
 
 def stop_for_lease(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
@@ -57,25 +57,25 @@ def cancel_and_stop(
         if instance.action is None:
             stop(turn, instance, reason, rule)
         return
-    is_expired = purpose is Purpose.LEASE  # an expired lease outranks any earlier reason to cancel
+    lease_expired = purpose is Purpose.LEASE  # an expired lease outranks any earlier reason to cancel
     if instance.pending_stop.cancelled_for is None:
         turn.effects.append(fx.CancelAction(instance.service, action.action_id))
-    elif not is_expired or instance.pending_stop.cancelled_for is purpose:
+    elif not lease_expired or instance.pending_stop.cancelled_for is purpose:
         return
     turn.put(pending_stop.cancel_for(instance, purpose))
-    kind = "wish" if purpose is Purpose.TARGET else "alarm"
-    evidence = lease_evidence(turn.state, turn.now) if is_expired else ()
+    entry_kind = "wish" if purpose is Purpose.TARGET else "alarm"
+    evidence = lease_evidence(turn.state, turn.now) if lease_expired else ()
     text = f"{action.verb.value} cancelled"
-    turn.journal(instance.service, kind, text, reason, rule, evidence)
+    turn.journal(instance.service, entry_kind, text, reason, rule, evidence)
 
 
 def on_guardian_acted(turn: Turn, event: GuardianActed) -> None:
     """Journal what the guardian did; if it is stopping an instance, stop that instance here as well."""
     # A daemon that was stalled may renew the lease before it learns of the guardian's stop. The instance must
     # not count as running then: nobody would start it again.
-    kind = "alarm" if event.alarm else "guardian"
+    entry_kind = "alarm" if event.alarm else "guardian"
     for name in event.services or ("",):
-        turn.journal(name, kind, event.text, "told by the guardian")
+        turn.journal(name, entry_kind, event.text, "told by the guardian")
     for name in event.services if event.alarm else ():
         instance = turn.instances.get(name)
         if instance is None:
@@ -90,26 +90,26 @@ def on_guardian_acted(turn: Turn, event: GuardianActed) -> None:
 def guardian_order(state: NodeState, now: float) -> Optional[GuardOrder]:
     """Return the order that the guardian must have now; None if it never needed one."""
     # An unknown deadline counts from now, so that an instance that may run without permission is stopped.
-    services = guarded_services(state)
-    if not services and state.guard_order is None:
+    guarded_pairs = guarded_services(state)
+    if not guarded_pairs and state.guard_order is None:
         return None
-    until = deadline(state)
-    if until is None:
-        until = now + END_SHARE * state.config.longest_timeout_s
-    return GuardOrder(until, guardian_timeout_s(state), services, summary_of(state).ending)
+    lease_until = deadline(state)
+    if lease_until is None:
+        lease_until = now + END_SHARE * state.config.longest_timeout_s
+    return GuardOrder(lease_until, guardian_timeout_s(state), guarded_pairs, summary_of(state).ending)
 
 
-def deadline_before_beat(state: NodeState, order: GuardOrder) -> float:
+def deadline_before_beat(state: NodeState, guard_order: GuardOrder) -> float:
     """Return the guardian's deadline until this turn's beat is sent; without a lease it cannot grow."""
-    previous = state.guard_order
-    if uses_lease(state) or previous is None or not previous.services:
-        return order.until
-    return min(order.until, previous.until)
+    old_order = state.guard_order
+    if uses_lease(state) or old_order is None or not old_order.services:
+        return guard_order.until
+    return min(guard_order.until, old_order.until)
 
 
-def guardian_needs_update(previous: Optional[GuardOrder], order: GuardOrder) -> bool:
+def guardian_needs_update(old_order: Optional[GuardOrder], order: GuardOrder) -> bool:
     """Tell whether the guardian needs the new order; a slightly later deadline is not reason enough."""
-    if previous is None or replace(previous, until=order.until) != order:
+    if old_order is None or replace(old_order, until=order.until) != order:
         return True
-    extension_s = order.until - previous.until
+    extension_s = order.until - old_order.until
     return bool(order.services) and (extension_s < 0 or extension_s >= ORDER_STEP_SHARE * order.timeout_s)

@@ -23,11 +23,11 @@ def may_be_dropped(instance: Instance) -> bool:
     return is_down and instance.action is None and not instance.health.status_unknown
 
 
-def with_running_services(config: Config, previous: Config, instances: Mapping[str, Instance]) -> Config:
+def with_running_services(config: Config, old_config: Config, instances: Mapping[str, Instance]) -> Config:
     """Return `config` plus the services of the previous configuration that may still run here."""
-    retained = {
-        name: replace(previous.services[name], obstacle=previous.services[name].obstacle or FILE_GONE)
+    leftovers = {
+        name: replace(old_config.services[name], obstacle=old_config.services[name].obstacle or FILE_GONE)
         for name, instance in instances.items()
-        if name not in config.services and name in previous.services and not may_be_dropped(instance)
+        if name not in config.services and name in old_config.services and not may_be_dropped(instance)
     }
-    return dataclasses.replace(config, services={**config.services, **retained}) if retained else config
+    return dataclasses.replace(config, services={**config.services, **leftovers}) if leftovers else config

@@ -30,7 +30,7 @@ from opensvc_hb.errors import ExitCode
 FINAL_ACK_MAX_S = 5.0
 
 # Peers whose acknowledgement is not awaited. A peer that may be heard any moment is waited for.
-_GONE = OVERDUE | {Liveness.LEFT, Liveness.NOT_UNDERSTOOD}
+_PEER_GONE = OVERDUE | {Liveness.LEFT, Liveness.NOT_UNDERSTOOD}
 
 _LEAVE_REASON = "this node leaves"
 
@@ -42,9 +42,9 @@ def on_stop(turn: Turn, event: DaemonStopping) -> None:
         turn.update(shutdown=replace(turn.state.shutdown, may_stay=may_stay and turn.state.shutdown.may_stay))
         turn.reply(event.command_id, ExitCode.DONE, "already stopping")
         return
-    is_early = turn.state.phase is Phase.VERIFYING  # a final beat needs a true table
-    turn.update(shutdown=Shutdown(event.command_id, event.kind if is_early else None, may_stay=may_stay))
-    if is_early:
+    is_verifying = turn.state.phase is Phase.VERIFYING  # a final beat needs a true table
+    turn.update(shutdown=Shutdown(event.command_id, event.kind if is_verifying else None, may_stay=may_stay))
+    if is_verifying:
         return
     turn.mark_all_dirty()
     if event.kind is not StopKind.RESTART:
@@ -64,12 +64,12 @@ def _journal_outages(turn: Turn) -> None:
     for name, instance in turn.instances.items():
         why_down = outage_reason(turn.current(), name) if instance.state in RUNS_OR_CHANGES else ""
         if why_down:
-            kind = "alarm" if listed_peers(turn.current(), name) else "node"
-            turn.journal(name, kind, "it will be down: this node leaves, and no other takes it", why_down)
+            log_kind = "alarm" if listed_peers(turn.current(), name) else "node"
+            turn.journal(name, log_kind, "it will be down: this node leaves, and no other takes it", why_down)
 
 
-def enter_phase(turn: Turn, phase: Phase, until: Optional[float]) -> None:
-    turn.update(phase=phase, shutdown=replace(turn.state.shutdown, phase_until=until))
+def enter_phase(turn: Turn, phase: Phase, phase_until: Optional[float]) -> None:
+    turn.update(phase=phase, shutdown=replace(turn.state.shutdown, phase_until=phase_until))
 
 
 def _send_final_beat(turn: Turn, phase: Phase) -> None:
@@ -89,25 +89,25 @@ def progress(turn: Turn) -> None:
     assert final_sequence is not None, "a farewell is said before its acknowledgement is awaited"
     # During the duplicate name check no beat is sent, so no acknowledgement is awaited.
     sends_beats = turn.state.dup_check is None
-    listening = [p for p in turn.peers.values() if sends_beats and p.liveness not in _GONE]
+    listening = [p for p in turn.peers.values() if sends_beats and p.liveness not in _PEER_GONE]
     openha_peers = [peer for peer in listening if peer.is_openha]
     if turn.state.phase is Phase.RESTARTING:
         # The C program knows no restart: the sooner the next daemon is back, the better.
         listening = [peer for peer in listening if not peer.is_openha]
-    is_acked = all(peer.ack.sequence >= final_sequence for peer in listening)
+    all_acked = all(peer.ack.sequence >= final_sequence for peer in listening)
     if turn.state.phase is Phase.LEFT:
         # While the store is slow, beats repeat older states: the peers must also hold the final table.
-        is_acked = is_acked and all(peer.ack.table_digest == turn.previous_digest for peer in listening)
+        all_acked = all_acked and all(peer.ack.table_digest == turn.previous_digest for peer in listening)
     if turn.state.phase is Phase.RESTARTING and listening:
         # A peer that acknowledged the promise may forget it: see `peers/restart_promises`.
-        is_acked = is_acked and restart_promises.is_written(turn.state, final_sequence, turn.now)
+        all_acked = all_acked and restart_promises.is_written(turn.state, final_sequence, turn.now)
     until = turn.state.shutdown.phase_until
-    if not is_acked and (until is None or turn.now < until):
+    if not all_acked and (until is None or turn.now < until):
         return
     if not listening:
         text = "the C program on another node answers nothing" if openha_peers else "no peer hears this node"
     else:
-        text = "acknowledged by every live peer" if is_acked else "not acknowledged in time"
+        text = "acknowledged by every live peer" if all_acked else "not acknowledged in time"
     is_leaving = turn.state.phase is Phase.LEFT
     stop_kind = "LEFT" if is_leaving else "the restart"
     still_running = _still_running(turn) if is_leaving else []
@@ -131,8 +131,8 @@ def progress(turn: Turn) -> None:
 
 def _outage_texts(turn: Turn) -> list[str]:
     """Return the services that are stopped here and that no peer takes over, each with the reason."""
-    stopped = [instance.service for instance in turn.instances.values() if instance.state is State.STOPPED]
-    return [f"{name} ({why})" for name in stopped if (why := outage_reason(turn.current(), name))]
+    down_names = [instance.service for instance in turn.instances.values() if instance.state is State.STOPPED]
+    return [f"{name} ({reason})" for name in down_names if (reason := outage_reason(turn.current(), name))]
 
 
 def _still_running(turn: Turn) -> list[str]:
@@ -145,13 +145,13 @@ def _still_running(turn: Turn) -> list[str]:
 def _stop_instances(turn: Turn) -> None:
     for instance in list(turn.instances.values()):
         _stop_instance(turn, instance)
-    until = turn.state.shutdown.phase_until
-    is_late = until is not None and turn.now >= until
-    running = [i.service for i in turn.instances.values() if i.state in RUNS_OR_CHANGES]
-    if running and not is_late:
+    phase_until = turn.state.shutdown.phase_until
+    is_phase_over = phase_until is not None and turn.now >= phase_until
+    running_names = [i.service for i in turn.instances.values() if i.state in RUNS_OR_CHANGES]
+    if running_names and not is_phase_over:
         return
-    if running:
-        turn.journal("", "alarm", "leaving with instances not ended", ", ".join(running))
+    if running_names:
+        turn.journal("", "alarm", "leaving with instances not ended", ", ".join(running_names))
     _send_final_beat(turn, Phase.LEFT)
 
 

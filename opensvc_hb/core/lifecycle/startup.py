@@ -39,18 +39,18 @@ NEW_SERVICE_REASON = "a new service is frozen"
 
 def adopted_state(stored_state: State, avail: Avail) -> State:
     """Return the state of an instance from its record `stored_state` and the agent's answer."""
-    running = stored_state in (State.STARTED, State.STARTING, State.STOPPING)
+    was_running = stored_state in (State.STARTED, State.STARTING, State.STOPPING)
     if avail in (Avail.UP, Avail.MIXED) and stored_state in FROZEN:
         return State.FROZEN_START
     if avail is Avail.UP:
         return stored_state if stored_state in (State.START_FAILED, State.STOP_FAILED) else State.STARTED
     if avail is Avail.MIXED:
-        if running:
+        if was_running:
             return State.STARTED
         return stored_state if stored_state is State.START_FAILED else State.STOP_FAILED
     if avail is Avail.DOWN:
         return stored_state if stored_state in _STAYS_DOWN else State.STOPPED
-    if running:
+    if was_running:
         return State.STARTED
     if avail is Avail.UNKNOWN and stored_state in (State.STOPPED, State.START_READY, State.UNKNOWN):
         return State.UNKNOWN
@@ -142,8 +142,8 @@ def _after_boot(record: StoredInstance, now: float) -> StoredInstance:
     """Return a stored record as it applies after a boot: STOPPED, or FROZEN_STOP if it was frozen."""
     # Source: OpenHA resets every state but FROZEN_STOP to STOPPED at boot; a new service is FROZEN_STOP. An
     # instance that was frozen while started stays frozen across a boot: FROZEN_STOP.
-    is_frozen = record.state in FROZEN or record.ends_as is State.FROZEN_STOP
-    state = State.FROZEN_STOP if is_frozen else State.STOPPED
+    ends_frozen = record.state in FROZEN or record.ends_as is State.FROZEN_STOP
+    state = State.FROZEN_STOP if ends_frozen else State.STOPPED
     sequence = record.state_sequence + (state is not record.state)
     moves = (now,) * len(record.moves)  # no clock tells how long the node was off: each window begins again
     return replace(record, state=state, state_sequence=sequence, ends_as=None, moves=moves)
@@ -151,21 +151,21 @@ def _after_boot(record: StoredInstance, now: float) -> StoredInstance:
 
 def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted: bool) -> None:
     """Begin to manage a service; it is announced only after the agent has probed it."""
-    is_new = record is None
+    is_unstored = record is None
     if record is None:
         record = StoredInstance(State.FROZEN_STOP, 0, 0, 0, "", NEW_SERVICE_REASON, "")
     if booted:
         record = _after_boot(record, turn.now)
     stored_state = record.state
     # A peer may have announced the service before this node knew it.
-    entries = [peer.table[name] for peer in turn.peers.values() if name in peer.table]
-    highest_epoch = max([record.highest_epoch, *(max(e.epoch, e.highest_epoch) for e in entries)])
+    peer_entries = [peer.table[name] for peer in turn.peers.values() if name in peer.table]
+    highest_epoch = max([record.highest_epoch, *(max(e.epoch, e.highest_epoch) for e in peer_entries)])
     freeze, will_freeze = None, record.ends_as is State.FROZEN_STOP
     if stored_state in FROZEN or will_freeze:
         until_on = record.until_on or (record.frozen_by, record.frozen_reason) == ("", NEW_SERVICE_REASON)
         freeze_texts = (record.frozen_by, record.frozen_reason, record.frozen_wall)
         freeze = Freeze(*freeze_texts, until_on, record.frozen_taken)
-    moves = tuple(min(at, turn.now) for at in record.moves)
+    move_times = tuple(min(at, turn.now) for at in record.moves)
     instance = Instance(
         service=name,
         state=stored_state,
@@ -177,8 +177,8 @@ def add_service(turn: Turn, name: str, record: Optional[StoredInstance], booted:
         freeze=None if will_freeze else freeze,
         lease_exempt=record.lease_exempt and stored_state is State.FROZEN_START,
         target=record.target,
-        monitored=MonitoredResources(moves=moves, owed_to=frozenset(record.owed_to)),
-        uninformed=frozenset(record.uninformed_peers) | uninformed_peers(turn.current(), name, is_new),
+        monitored=MonitoredResources(moves=move_times, owed_to=frozenset(record.owed_to)),
+        uninformed=frozenset(record.uninformed_peers) | uninformed_peers(turn.current(), name, is_unstored),
     )
     instance = pending_stop.then_become(instance, record.ends_as, freeze if will_freeze else None)
     instance = instance_health.note_adoption(with_last_error(instance, record.start_error), after_boot=booted)
@@ -195,8 +195,8 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
         # that is stopped, which row O12 does.
         ends_as = State.FROZEN_STOP if stored_state in FROZEN else State.STOPPED
         new_state = State.STOP_FAILED
-    is_half_done = _is_half_stopped(instance, avail)
-    new_state = State.STOPPING if is_half_done else new_state
+    is_half_stopped = _is_half_stopped(instance, avail)
+    new_state = State.STOPPING if is_half_stopped else new_state
     failed, start_failed = new_state is State.STOP_FAILED, new_state is State.START_FAILED
     freeze = instance.freeze or instance.pending_stop.freeze
     instance = pending_stop.then_become(instance, ends_as if failed else None, freeze if failed else None)
@@ -227,7 +227,7 @@ def adopt(turn: Turn, instance: Instance, avail: Avail) -> None:
         + (f": {instance.health.detail}" if instance.health.detail else ""),
         facts=Facts(before=stored_state.name, after=new_state.name),
     )
-    if is_half_done:
+    if is_half_stopped:
         limit_s = turn.config.services[instance.service].stop_limit_s
         verb = stop_verb(turn, instance, Purpose.SWITCHOVER)
         turn.run(instance, verb, Purpose.SWITCHOVER, State.STOPPED, limit_s)
@@ -250,22 +250,22 @@ def _state_after_old_stop(instance: Instance, avail: Avail) -> Optional[State]:
     """Return the state of an instance that an earlier daemon was stopping; None if no special case."""
     if instance.pending_stop.final_state is not None and avail is Avail.DOWN:
         return instance.pending_stop.final_state
-    is_frozen = instance.pending_stop.final_state is State.FROZEN_STOP and instance.state is State.STOPPING
-    return State.FROZEN_START if is_frozen else None
+    ends_frozen = instance.pending_stop.final_state is State.FROZEN_STOP and instance.state is State.STOPPING
+    return State.FROZEN_START if ends_frozen else None
 
 
 def keep_orphans(
-    turn: Turn, records: Mapping[str, StoredInstance], is_complete: bool, is_final: bool = False
+    turn: Turn, stored_records: Mapping[str, StoredInstance], config_complete: bool, is_final: bool = False
 ) -> None:
     """Keep the records of unconfigured services while their files may merely be unreadable."""
     # A file with a typing error, or an agent that does not answer, must not cost a service its freeze, its
     # epoch or the guardian's care. Nor must a missing directory: if no service at all is found, that is not
     # believed. `is_whole`: every service's file was read. `is_final`: an operator wants the records
     # forgotten, whatever runs.
-    is_complete = is_complete and bool(turn.config.services)
-    orphans = {n: r for n, r in records.items() if n not in turn.config.services}
-    turn.update(orphans={} if is_complete else orphans, config_is_complete=is_complete)
-    for name, record in orphans.items() if is_complete and not is_final else ():
+    config_complete = config_complete and bool(turn.config.services)
+    orphans = {n: r for n, r in stored_records.items() if n not in turn.config.services}
+    turn.update(orphans={} if config_complete else orphans, config_is_complete=config_complete)
+    for name, record in orphans.items() if config_complete and not is_final else ():
         if record.state in RUNNING:
             _manage_without_file(turn, name, record)
 
@@ -283,10 +283,10 @@ def _manage_without_file(turn: Turn, name: str, record: StoredInstance) -> None:
 
 def prune_inherited(turn: Turn) -> None:
     """Drop the inherited guardian entries of services that are now probed or no longer configured."""
-    instances, is_complete = turn.instances, turn.state.config_is_complete
+    instances, config_complete = turn.instances, turn.state.config_is_complete
 
     def is_pending(name: str) -> bool:
-        return not instances[name].verified if name in instances else not is_complete
+        return not instances[name].verified if name in instances else not config_complete
 
     if turn.state.inherited:
         turn.update(inherited=tuple(pair for pair in turn.state.inherited if is_pending(pair[0])))
@@ -294,7 +294,7 @@ def prune_inherited(turn: Turn) -> None:
 
 def end_verify(turn: Turn) -> None:
     """Enter the RUNNING phase once all services have been probed."""
-    if turn.state.phase is Phase.VERIFYING and all(i.verified for i in turn.instances.values()):
+    if turn.state.phase is Phase.VERIFYING and all(instance.verified for instance in turn.instances.values()):
         turn.update(phase=Phase.RUNNING)
         turn.journal("", "node", "ready", f"{len(turn.instances)} services verified")
         turn.send()

@@ -24,45 +24,45 @@ class WriteBarrier:
     """Delays effects that depend on records not yet stored. Records are numbered from 1."""
 
     def __init__(self) -> None:
-        self._requested = 0
-        self._stored = 0
-        self._failed = 0
+        self._last_requested = 0
+        self._last_stored = 0
+        self._last_failed = 0
         # By record number, the newest beat that depends on the record: the stored record, and later ones.
         self._beats: dict[int, Beat] = {}
-        self._deferred: list[tuple[int, fx.Effect]] = []
+        self._held_effects: list[tuple[int, fx.Effect]] = []
 
     @property
     def is_open(self) -> bool:
-        return self._stored == self._requested
+        return self._last_stored == self._last_requested
 
     @property
     def has_failed(self) -> bool:
         """Tell whether the write of the newest record has failed and must be retried."""
-        return not self.is_open and self._failed == self._requested
+        return not self.is_open and self._last_failed == self._last_requested
 
     def next_record(self) -> int:
         """Return the number of a new record, which includes all earlier ones."""
-        self._requested += 1
-        return self._requested
+        self._last_requested += 1
+        return self._last_requested
 
     def advance(self, stored: int, failed: int = 0) -> tuple[tuple[fx.Effect, ...], tuple[fx.RunAction, ...]]:
         """Process the store's progress; return the due effects, and the starts that must not begin."""
         # `stored` is the highest number that is stored, `failed` that of the newest write if it failed:
         # then nothing waits any longer.
-        if (stored, failed) == (self._stored, self._failed):
+        if (stored, failed) == (self._last_stored, self._last_failed):
             return (), ()
-        self._stored, self._failed = stored, failed
-        waiting, self._deferred = self._deferred, []
-        ready: list[fx.Effect] = []
-        refused: list[fx.RunAction] = []
-        for number, effect in waiting:
-            if number > stored and not self.has_failed:
-                self._deferred.append((number, effect))
-            elif number > stored and isinstance(effect, fx.RunAction):
-                refused.append(effect)
+        self._last_stored, self._last_failed = stored, failed
+        held_effects, self._held_effects = self._held_effects, []
+        ready_effects: list[fx.Effect] = []
+        refused_actions: list[fx.RunAction] = []
+        for write_number, effect in held_effects:
+            if write_number > stored and not self.has_failed:
+                self._held_effects.append((write_number, effect))
+            elif write_number > stored and isinstance(effect, fx.RunAction):
+                refused_actions.append(effect)
             else:
-                ready.append(effect)
-        return tuple(ready), tuple(refused)
+                ready_effects.append(effect)
+        return tuple(ready_effects), tuple(refused_actions)
 
     def defers(self, effect: fx.Effect) -> bool:
         """Tell whether an effect must wait for the newest record; `advance` returns it later."""
@@ -71,10 +71,10 @@ class WriteBarrier:
         # be lost.
         if self.is_open or self.has_failed:
             return False
-        is_done = isinstance(effect, fx.Reply) and effect.code is ExitCode.DONE
-        if not is_done and not _is_start(effect):
+        is_success_reply = isinstance(effect, fx.Reply) and effect.code is ExitCode.DONE
+        if not is_success_reply and not _is_start(effect):
             return False
-        self._deferred.append((self._requested, effect))
+        self._held_effects.append((self._last_requested, effect))
         return True
 
     def refuses(self, effect: fx.Effect) -> bool:
@@ -83,18 +83,18 @@ class WriteBarrier:
 
     def cancel(self, action_id: int) -> Optional[fx.RunAction]:
         """Remove a delayed start and return it; None if no such start is waiting."""
-        for item in self._deferred:
-            effect = item[1]
+        for held_effect in self._held_effects:
+            effect = held_effect[1]
             if isinstance(effect, fx.RunAction) and effect.action_id == action_id:
-                self._deferred.remove(item)
+                self._held_effects.remove(held_effect)
                 return effect
         return None
 
     def beat_to_send(self, send: fx.SendNow) -> Optional[fx.SendNow]:
         """Return the beat to send: the newest, or a repeat of the stored states; None to send nothing."""
-        last_stored = max((number for number in self._beats if number <= self._stored), default=0)
+        last_stored = max((number for number in self._beats if number <= self._last_stored), default=0)
         self._beats = {number: beat for number, beat in self._beats.items() if number >= last_stored}
-        self._beats[self._requested] = send.beat
+        self._beats[self._last_requested] = send.beat
         if self.is_open:
             return send
         stored = self._beats.get(last_stored)
@@ -102,11 +102,11 @@ class WriteBarrier:
         return None if beat is None else fx.SendNow(beat, with_table=True)
 
 
-def can_lose(on_disk: Stored, new: Stored) -> bool:
-    """Tell whether it is safe to lose `new` in a power cut and fall back to `on_disk`."""
+def can_lose(on_disk: Stored, new_record: Stored) -> bool:
+    """Tell whether it is safe to lose `new_record` in a power cut and fall back to `on_disk`."""
     # After a power cut our own instances have stopped, and the peers know their epochs. But a peer relies on
     # three stored facts: its services in maintenance, its restart promise, and the length of its lease.
-    for node, peer in new.peers.items():
+    for node, peer in new_record.peers.items():
         old = on_disk.peers.get(node, StoredPeer())
         frozen, old_frozen = (set(record.maintenance) - set(record.failed_to_stop) for record in (peer, old))
         if not (frozen <= old_frozen and set(peer.maintenance) <= set(old.maintenance)):

@@ -45,10 +45,10 @@ def beat_interval_for(timeouts_s: Sequence[float]) -> float:
         return BEAT_INTERVAL_MAX_S
     longest_s = max(timeouts_s)
     limit_s = min(BEAT_INTERVAL_MAX_S, min(timeouts_s) / BEATS_PER_TIMEOUT)
-    return longest_s / (math.ceil(longest_s / limit_s - 0.5 - _ROUNDING) + 0.5)
+    return longest_s / (math.ceil(longest_s / limit_s - 0.5 - _ROUNDING_ERROR) + 0.5)
 
 
-_ROUNDING = 1e-6
+_ROUNDING_ERROR = 1e-6
 
 
 @dataclass(frozen=True)
@@ -221,13 +221,13 @@ class Config:
 
     @cached_property
     def peers(self) -> tuple[str, ...]:
-        return tuple(n for n in self.nodes if n != self.node)
+        return tuple(node for node in self.nodes if node != self.node)
 
     @cached_property
     def local(self) -> tuple[str, ...]:
         """The services that only this node may run, by hb name."""
-        others = frozenset(self.peers)
-        return tuple(name for name, service in self.services.items() if others.isdisjoint(service.nodes))
+        peer_names = frozenset(self.peers)
+        return tuple(name for name, service in self.services.items() if peer_names.isdisjoint(service.nodes))
 
     @cached_property
     def replicated(self) -> tuple[str, ...]:
@@ -260,11 +260,11 @@ class Config:
             return {}
         if self.protocol is not Protocol.NATIVE:
             return {}
-        links: dict[str, Link] = {}
+        slot_by_node: dict[str, Link] = {}
         for link in self.links:
             if link.type.is_slot:
-                links.setdefault(link.node, link)
-        return links if all(node in links for node in self.nodes) else {}
+                slot_by_node.setdefault(link.node, link)
+        return slot_by_node if all(node in slot_by_node for node in self.nodes) else {}
 
     def reaches_one_peer(self, link: Link) -> bool:
         """Tell whether a link reaches only one of several peers: unicast, with more than two nodes."""

@@ -24,7 +24,7 @@ class DuplicateCheck:
     heard_by: frozenset[str] = frozenset()
     # peers whose present daemon has heard a node of our name, but not within the last timeout
     missed_by: frozenset[str] = frozenset()
-    highest: int = 0  # as known of our name to a peer, or to our slot
+    highest: int = 0  # the highest incarnation of our name known to a peer or found in our slot
     promised_at: float = 0.0  # end of a restart promise made by a daemon of our name
 
 

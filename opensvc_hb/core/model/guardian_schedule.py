@@ -68,9 +68,9 @@ class GuardOrder:
     services: tuple[tuple[str, str], ...] = ()
     ending: tuple[str, ...] = ()
 
-    def at(self, share: float) -> float:
-        """Return the time at which the lease is `share` of T old."""
-        return self.until + (share - END_SHARE) * self.timeout_s
+    def at(self, timeout_share: float) -> float:
+        """Return the time at which the lease is `timeout_share` of T old."""
+        return self.until + (timeout_share - END_SHARE) * self.timeout_s
 
 
 @dataclass(frozen=True)
@@ -117,13 +117,13 @@ def apply_order(memory: GuardianMemory, order: GuardOrder) -> GuardianMemory:
     return replace(memory, order=order, levels={n: step for n, step in memory.levels.items() if n in names})
 
 
-def proven_stopped(memory: GuardianMemory, observed: Mapping[str, Observation]) -> frozenset[str]:
+def proven_stopped(memory: GuardianMemory, observations: Mapping[str, Observation]) -> frozenset[str]:
     """Return the services whose instances are proven to have stopped."""
     # A stop that reports success is believed if nothing contradicts it. Without such a stop, every part of
     # the service must have been seen and killed.
     return frozenset(
         service
-        for service, remains in observed.items()
+        for service, remains in observations.items()
         if not (remains.has_processes or remains.has_holdings or remains.is_stopping)
         and (
             remains.was_stopped
@@ -132,22 +132,22 @@ def proven_stopped(memory: GuardianMemory, observed: Mapping[str, Observation]) 
     )
 
 
-def hung_reset_at(memory: GuardianMemory, stopped: frozenset[str], now: float) -> Optional[float]:
+def hung_reset_at(memory: GuardianMemory, stopped_names: frozenset[str], now: float) -> Optional[float]:
     """Return when the node must be reset if the guardian hangs; None if no reset is needed."""
     # There is no reset for an instance of which nothing is left, or for which the node was reset already.
-    order = memory.order
-    if order is None or now < order.at(STOP_SHARE):
+    guard_order = memory.order
+    if guard_order is None or now < guard_order.at(STOP_SHARE):
         return None
-    remaining = [service for service, _ in order.services if service not in stopped]
-    is_settled = all(memory.levels.get(service) is Level.RESET for service in remaining)
-    return None if is_settled else order.at(HUNG_RESET_SHARE)
+    live_services = [service for service, _ in guard_order.services if service not in stopped_names]
+    is_all_reset = all(memory.levels.get(service) is Level.RESET for service in live_services)
+    return None if is_all_reset else guard_order.at(HUNG_RESET_SHARE)
 
 
 def next_actions(
     memory: GuardianMemory, seen: Mapping[str, Observation], now: float
 ) -> tuple[GuardianMemory, tuple[GuardianAction, ...], Optional[float]]:
     """Return the new memory, the actions due now, and the time of the next check (None: no timer)."""
-    # `observed` has the remains of each service; a service that was not scanned counts as running. This
+    # `observations` has the remains of each service; a service that was not scanned counts as running. This
     # matters only from the deadline on.
     order = memory.order
     if order is None or not order.services:
@@ -157,9 +157,9 @@ def next_actions(
     actions: list[GuardianAction] = []
     levels, killed_at = dict(memory.levels), dict(memory.killed_at)
     poll_s = min(POLL_MAX_S, order.timeout_s / POLLS_PER_TIMEOUT)
-    stopped = proven_stopped(memory, seen)
-    remaining = [(service, svcname) for service, svcname in order.services if service not in stopped]
-    for service, svcname in remaining:
+    stopped_names = proven_stopped(memory, seen)
+    unstopped = [(service, svcname) for service, svcname in order.services if service not in stopped_names]
+    for service, svcname in unstopped:
         level = levels.get(service, Level.NOTHING)
         if now >= order.at(ABORT_SHARE) and level < Level.ABORTED:
             levels[service] = Level.ABORTED
@@ -174,14 +174,14 @@ def next_actions(
             actions.append(StopInstance(service, svcname))
     # A node that slept through all deadlines kills first, and gives the kill one poll interval before a
     # reset.
-    active = tuple(s for s, _ in remaining if levels.get(s) is Level.ABORTED and now >= killed_at[s] + poll_s)
+    active = tuple(s for s, _ in unstopped if levels.get(s) is Level.ABORTED and now >= killed_at[s] + poll_s)
     if now >= order.at(RESET_SHARE) and active:
         levels.update(dict.fromkeys(active, Level.RESET))
         actions.append(ResetNode(active))
-    next_at = now + poll_s if remaining else None
+    next_at = now + poll_s if unstopped else None
     return replace(memory, levels=levels, killed_at=killed_at), tuple(actions), next_at
 
 
-def _in_stop(level: Level, seen: Optional[Observation]) -> bool:
+def _in_stop(escalation: Level, seen: Optional[Observation]) -> bool:
     """Tell whether the guardian's stop action runs, and no process of the service is left."""
-    return level is Level.STOPPED and seen is not None and seen.is_stopping and not seen.has_processes
+    return escalation is Level.STOPPED and seen is not None and seen.is_stopping and not seen.has_processes

@@ -21,11 +21,11 @@ class Freeze:
     who: str
     reason: str
     wall: str
-    # no operator froze this very instance: the service's wish did, or it is new. The wish `on` lifts that;
-    # every other freeze stays until its own operator's unfreeze.
+    # whether the freeze comes from the service's target or from its being new, and not from an operator. The
+    # target `on` lifts such a freeze; every other freeze stays until an operator's unfreeze.
     until_on: bool = False
-    # why the service's disks may be another node's, known before or as it was frozen; "" if they are not.
-    # It stays away from them when the freeze is lifted.
+    # why the service's disks may belong to another node, as known at the freeze; "" if they do not. The
+    # instance keeps away from those disks when the freeze is lifted.
     disks_lost: str = ""
 
 
@@ -34,19 +34,19 @@ class StartFailure:
     """Consecutive failed starts on this node; see `rules/retry`."""
 
     count: int
-    at: float  # when the last one failed
-    retry_at: Optional[float]  # it is tried again then; None: an operator has to fix something
-    context: tuple[str, ...] = ()  # what it depended on besides, as it was then
+    at: float  # the time of the last failed start
+    retry_at: Optional[float]  # the time of the next retry; None if an operator has to fix something
+    context: tuple[str, ...] = ()  # the circumstances of the failure; a change allows an early retry
 
 
 @dataclass(frozen=True)
 class Replica:
     """This node's copy of the disks of a service; see `replica`."""
 
-    report: ReplicaReported  # what was seen of it last
-    disconnected_at: float = 0.0  # when it became known that the other copy is away
-    cut_seq: int = 0  # our first beat since
-    must_outdate: bool = False  # the watching process must mark it as outdated, and reports that
+    report: ReplicaReported  # the last report on the replica
+    disconnected_at: float = 0.0  # when the other replica was found to be disconnected
+    cut_seq: int = 0  # the sequence of our first beat after the disconnection
+    must_outdate: bool = False  # whether the watching process must mark the replica as outdated
     problem_since: str = ""  # when the problem began, for people; "" if there is none or the time is unknown
 
     @property
@@ -55,7 +55,7 @@ class Replica:
         return f"{self.report.lacks}, since {self.problem_since}" if self.problem_since else self.report.lacks
 
 
-# Who froze an instance that the agent of its node refuses to act on, as status and journal show it.
+# `Freeze.who` of an instance on which this node's agent refuses to act; shown in status and journal.
 FROZEN_BY_AGENT = "the agent"
 REPLICA_UNPROBED = "nobody has looked at its replicated disk yet"  # the obstacle of a new daemon
 
@@ -64,7 +64,7 @@ REPLICA_UNPROBED = "nobody has looked at its replicated disk yet"  # the obstacl
 class Offer:
     """A START_READY that asks the peers for permission to start."""
 
-    # incarnation, sequence: the stamp: our first beat that carries the offer
+    # incarnation, sequence: the ID of our first beat that carries the offer
     incarnation: int
     sequence: int
     made_at: float
@@ -76,20 +76,20 @@ class Purpose(enum.Enum):
     RULE = "rule"  # the decision table, or an operator through it
     OPERATOR = "operator"
     SPLIT_BRAIN = "heal"  # this side of a double start yields
-    LEAVE = "leave"  # the node goes
-    LEASE = "lease"  # this node's lease has run out: what it runs ends before another node may start it
-    ADOPT = "adopt"  # a new daemon, or a new service: what runs here?
-    PROBE = "look"  # an evaluation found nothing up of what had failed here: is nothing held either?
-    FORCE_STOP = "force-stop"  # are the resources down, as the operator says?
+    LEAVE = "leave"  # the node leaves the cluster
+    LEASE = "lease"  # this node's lease has run out: its services stop before another node may start them
+    ADOPT = "adopt"  # a new daemon, or a new service: find out what runs here
+    PROBE = "look"  # a failed service was found down: check that it holds no resource either
+    FORCE_STOP = "force-stop"  # check that the resources are down, as the operator claims
     ANNOUNCE = "announce"
     SWITCHOVER = "hand over"  # an operator, or the resource monitor, switches it to another node
     MONITOR = "monitor"  # a monitored resource is down here
-    TARGET = "wish"  # the service is to be off, or what failed is to be tried again
-    REPAIR = "mend"  # it is to be on, and runs here: all of it? See `services/partial_restart`
+    TARGET = "wish"  # the service's target is off, or a failed action is to be retried
+    REPAIR = "mend"  # start the missing resources of a running service; see `services/partial_restart`
 
 
-# Another node may run the service, or does: what ends here for that has no time to be orderly.
-URGENT = frozenset({Purpose.LEASE, Purpose.SPLIT_BRAIN})
+# Another node may run the service, or does: a stop for these purposes has no time to be orderly.
+URGENT_PURPOSES = frozenset({Purpose.LEASE, Purpose.SPLIT_BRAIN})
 
 
 @dataclass(frozen=True)
@@ -101,7 +101,7 @@ class RunningAction:
     purpose: Purpose
     success_state: State  # the state that success means
     started_at: float
-    # of a start that has ended well, what is not up yet, for people; it has time `until` then
+    # the resources that are not up yet after a successful start, as text; they have until `ready_by`
     unready: str = ""
     ready_by: Optional[float] = None
     # of a parent's stop that no worker has yet: the child that stops first; "" until that is known
@@ -115,20 +115,20 @@ class Waiter:
 
     command_id: int
     verb: Verb
-    note: str = ""  # why the service was ended before that: told with the outcome
-    deadline: float = math.inf  # it is answered then, whatever has come of it
+    note: str = ""  # why the service was stopped meanwhile; reported with the outcome
+    deadline: float = math.inf  # the time when the command is answered, whatever its outcome
 
 
 @dataclass(frozen=True)
 class SwitchRequest:
     """An operator here waits for the switch of a service that runs on another node."""
 
-    node: str  # where it runs
-    epoch: int  # the run that is to end
+    node: str  # the node that runs the service
+    epoch: int  # the epoch of the run that is to end
     to: str
     who: str
     deadline: float
-    is_accepted: bool = False  # that run has ended or is ending, so the request is withdrawn
+    is_accepted: bool = False  # whether that run has ended or is ending; the request is then withdrawn
 
 
 @dataclass(frozen=True)
@@ -251,8 +251,8 @@ class Instance:
 
 def has_released(instance: Instance) -> bool:
     """Tell whether a switch has stopped an instance; on a drained node the agent's freeze follows at once."""
-    is_drained = instance.freeze is not None and instance.freeze.who == FROZEN_BY_AGENT
-    return instance.state is State.STOPPED or (instance.state is State.FROZEN_STOP and is_drained)
+    frozen_by_agent = instance.freeze is not None and instance.freeze.who == FROZEN_BY_AGENT
+    return instance.state is State.STOPPED or (instance.state is State.FROZEN_STOP and frozen_by_agent)
 
 
 def obstacle(service: Service, instance: Instance) -> str:

@@ -39,13 +39,13 @@ class Facts:
 NO_FACTS = Facts()
 
 
-def parse_facts(fields: Mapping[str, Any]) -> Facts:
+def parse_facts(json_fields: Mapping[str, Any]) -> Facts:
     """Parse the result of `as_json`; raises ValueError or TypeError for an invalid object."""
     seconds, sent_at_s = (
-        None if (n := fields.get(k)) is None else float(n) for k in ("seconds", "sent_at_s")
+        None if (n := json_fields.get(key)) is None else float(n) for key in ("seconds", "sent_at_s")
     )
-    texts = {name: str(fields.get(name, "")) for name in _TEXT_FACTS}
-    return Facts(**texts, seconds=seconds, sent_at_s=sent_at_s, life=int(fields.get("life", 0)))
+    text_fields = {name: str(json_fields.get(name, "")) for name in _TEXT_FACTS}
+    return Facts(**text_fields, seconds=seconds, sent_at_s=sent_at_s, life=int(json_fields.get("life", 0)))
 
 
 # The keys of an entry whose values are texts, in their order.
@@ -69,6 +69,6 @@ class JournalRecord:
 
     def as_json(self) -> dict[str, Any]:
         """Return the JSON object of the journal line, which commands also print."""
-        texts = {name: getattr(self, name) for name in TEXT_KEYS}
-        rest = {"inputs": dict(self.inputs), "facts": self.facts.as_json()}
-        return {"version": VERSION, "at": self.at_s, **texts, **rest}
+        text_fields = {name: getattr(self, name) for name in TEXT_KEYS}
+        nested_fields = {"inputs": dict(self.inputs), "facts": self.facts.as_json()}
+        return {"version": VERSION, "at": self.at_s, **text_fields, **nested_fields}

@@ -47,7 +47,7 @@ class LinkFailed(Event):
     """A link's thread reports an error; the path counts as silent."""
 
     link_id: str
-    reason: str  # one line
+    reason: str  # the reason for the failure, one line
     # for a listener: beats may arrive, but this node cannot receive them, for example because another program
     # has the port. False if the interface or the disk itself is missing.
     is_deaf: bool = False
@@ -68,7 +68,7 @@ class BeatRefused(Event):
     """
 
     link_id: str
-    why: str  # one line
+    why: str  # the reason for the refusal, one line
 
 
 @dataclass(frozen=True)

@@ -21,13 +21,13 @@ FILE_DIGEST_CHARS = 3  # base 64: two versions of a file have the same digest on
 # Prefix of the digest of a service without a file (more than two nodes): the digest is of its `services`
 # line.
 NO_FILE_PREFIX = "~"
-# Sent instead of a file's digest: the service cannot start on the sender; `TableEntry.problem` has why.
+# Sent instead of a file's digest: the service cannot start on the sender; `Entry.problem` has why.
 CANNOT_START = "!" * FILE_DIGEST_CHARS
 # As `CANNOT_START`, because the sender's replica of the service's disks is known to be outdated.
 COPY_IS_OLD = "!<!"
 UNABLE_MARKS = frozenset({CANNOT_START, COPY_IS_OLD})
 
-PROBING = "?"  # as `TableEntry.problem`: the running service is being probed, after an `on`
+PROBING = "?"  # as `Entry.problem`: the running service is being probed, after an `on`
 # in `Entry.switch_request`, before the reason why a move was given up; older releases ignore it
 STAYED = "- "
 
@@ -45,9 +45,9 @@ class Entry:
     confirmed: bool = True  # false after this node was paused, until a peer acknowledged a later beat
     # the service's target, as the sender knows it; None if no operator has set one
     target: Optional[TargetOrder] = None
-    file_digest: str = ""  # digest of the service's file there, or one of `UNABLE_DIGESTS`; "" if none
+    file_digest: str = ""  # digest of the service's file there, or one of `UNABLE_MARKS`; "" if none
     # why the service cannot start on the sender, one line; "" if it can. For a running service: its failed
-    # resources, or `BEING_PROBED`.
+    # resources, or `PROBING`.
     problem: str = ""
     file_mtime: int = 0  # as `Service.file_at`; not part of the table's digest
     # the target node of a switchover, if more than two nodes may run the service; else "". Not part of the
@@ -60,8 +60,8 @@ class Entry:
     @property
     def failed_resources(self) -> str:
         """The failed resources of the service, if it runs on the sender; "" for none."""
-        is_known = self.state in UP and self.file_digest not in UNABLE_MARKS and self.problem != PROBING
-        return self.problem if is_known else ""
+        is_probed = self.state in UP and self.file_digest not in UNABLE_MARKS and self.problem != PROBING
+        return self.problem if is_probed else ""
 
     @property
     def failed_check(self) -> str:

@@ -58,19 +58,19 @@ class MonitoredResources:
         )
 
     def resource(self, rid: str) -> WatchedResource:
-        return next((r for r in self.resources if r.rid == rid), WatchedResource(rid))
+        return next((record for record in self.resources if record.rid == rid), WatchedResource(rid))
 
-    def with_resource(self, changed: WatchedResource) -> MonitoredResources:
+    def with_resource(self, new_record: WatchedResource) -> MonitoredResources:
         """Return a copy with this resource's new record."""
-        others = tuple(r for r in self.resources if r.rid != changed.rid)
-        return replace(self, resources=(*others, changed))
+        other_records = tuple(record for record in self.resources if record.rid != new_record.rid)
+        return replace(self, resources=(*other_records, new_record))
 
 
 NO_RECORDS = MonitoredResources()
 
 
 def record_probe(
-    record: WatchedResource, status: ProbeStatus, detail: str = "", is_spent: bool = False
+    record: WatchedResource, status: ProbeStatus, detail: str = "", restarts_spent: bool = False
 ) -> WatchedResource:
     """Record a probe result, and count consecutive "down" results."""
     # A resource that is down after an upgrade was stopped for that upgrade. If it is still or again stopped
@@ -84,9 +84,9 @@ def record_probe(
         record = replace(record, restarts=())
         status = ProbeStatus.STOPPED if status is ProbeStatus.DOWN else status
     is_down = status in (ProbeStatus.DOWN, ProbeStatus.STOPPED)
-    downs = record.downs_count + 1 if is_down else 0
-    spent = is_down and (is_spent or record.restarts_spent)
-    return replace(record, status=status, downs_count=downs, detail=detail, restarts_spent=spent)
+    downs_count = record.downs_count + 1 if is_down else 0
+    exhausted = is_down and (restarts_spent or record.restarts_spent)
+    return replace(record, status=status, downs_count=downs_count, detail=detail, restarts_spent=exhausted)
 
 
 def within_upgrade_limit(
@@ -95,31 +95,31 @@ def within_upgrade_limit(
     """Record when the wait for a package manager began; after the limit the resource is merely stopped."""
     if status is not ProbeStatus.UPGRADING:
         return (replace(record, upgrading_since=None) if status is ProbeStatus.UP else record), status
-    since = now if record.upgrading_since is None else record.upgrading_since
-    is_over = now - since >= UPGRADE_LIMIT_S
-    return replace(record, upgrading_since=since), ProbeStatus.STOPPED if is_over else status
+    upgrade_start = now if record.upgrading_since is None else record.upgrading_since
+    is_past_limit = now - upgrade_start >= UPGRADE_LIMIT_S
+    return replace(record, upgrading_since=upgrade_start), ProbeStatus.STOPPED if is_past_limit else status
 
 
-def forget_restart(records: MonitoredResources, at: float) -> MonitoredResources:
+def forget_restart(watch_state: MonitoredResources, at: float) -> MonitoredResources:
     """Remove the restart recorded at `at`, because it never began."""
-    resources = (replace(r, restarts=tuple(m for m in r.restarts if m != at)) for r in records.resources)
-    return replace(records, resources=tuple(resources))
+    resources = (replace(r, restarts=tuple(m for m in r.restarts if m != at)) for r in watch_state.resources)
+    return replace(watch_state, resources=tuple(resources))
 
 
-def clear_probes(records: MonitoredResources) -> MonitoredResources:
+def clear_probes(watch_state: MonitoredResources) -> MonitoredResources:
     """Clear the probe results of a service that has stopped here; restarts and moves are kept."""
-    is_clear = not any(r.status or r.downs_count or r.rule_id for r in records.resources)
-    if is_clear and records.paused_until is None and not records.is_prepared:
-        return records
-    retained = tuple(WatchedResource(r.rid, restarts=r.restarts) for r in records.resources if r.restarts)
-    return replace(records, resources=retained, paused_until=None, is_prepared=False)
+    has_no_probes = not any(r.status or r.downs_count or r.rule_id for r in watch_state.resources)
+    if has_no_probes and watch_state.paused_until is None and not watch_state.is_prepared:
+        return watch_state
+    retained = tuple(WatchedResource(r.rid, restarts=r.restarts) for r in watch_state.resources if r.restarts)
+    return replace(watch_state, resources=retained, paused_until=None, is_prepared=False)
 
 
 def within_window(times: tuple[float, ...], window_s: float, now: float) -> tuple[float, ...]:
     """Return the times that lie within the last `window_s` seconds."""
-    return tuple(at for at in times if now - at < window_s)
+    return tuple(event_at for event_at in times if now - event_at < window_s)
 
 
-def record_move(records: MonitoredResources, now: float) -> MonitoredResources:
+def record_move(watch_state: MonitoredResources, now: float) -> MonitoredResources:
     """Count a move ordered by the resource monitor, even if no node takes the service over."""
-    return replace(records, moves=(*records.moves, now), is_prepared=False)
+    return replace(watch_state, moves=(*watch_state.moves, now), is_prepared=False)

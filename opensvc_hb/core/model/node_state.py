@@ -28,19 +28,19 @@ class Liveness(enum.Enum):
     NOBODY = "nobody"  # there is no other node that may run the service
 
     ALIVE = "alive"
-    ONE_WAY = "one-way"  # heard, but it does not hear us: it lives
+    ONE_WAY = "one-way"  # the peer is heard, so it is alive, but it does not hear this node
     UNPROVEN = "unproven"  # not heard, and not silent for the timeout since this daemon started or woke
     WAITING = "waiting"  # silent since this daemon started; `wait_for_peer` still runs
-    RESTARTING = "restarting"  # silent, and its promise to come back has not run out
-    LEFT = "left"  # it said its last word in good time: its instances have ended as its table says
-    # Beats arrive from it that we cannot read, with another key or of the C program: it lives.
+    RESTARTING = "restarting"  # the peer is silent, within its restart grace period
+    LEFT = "left"  # the peer sent its final beat in time: its instances have ended as its table reports
+    # The peer is alive, but its beats are unreadable: they use another key, or the C program's format.
     NOT_UNDERSTOOD = "not understood"
-    # Not heard, but this node could not listen for the timeout: that is no silence.
+    # The peer is not heard, but that proves no silence: this node could not listen for the timeout.
     NOT_LISTENED = "not listened to"
     UNKNOWN = "unknown"  # silent on every link for the timeout
 
 
-# Not heard for the timeout: only a lease can tell more.
+# The peer was not heard for the timeout: only its lease can show whether it is dead.
 OVERDUE = frozenset({Liveness.UNKNOWN, Liveness.WAITING, Liveness.NOT_LISTENED})
 
 
@@ -51,16 +51,16 @@ class PeerLink:
     link_id: str
     timeout_s: float
     heard_at: Optional[float] = None  # when the last fresh beat arrived, None before the first
-    sequence: int = 0  # the sequence of that beat
-    up: bool = False  # kept to tell changes; a link is UP while heard_at is younger than its timeout
+    sequence: int = 0  # the sequence of the last fresh beat
+    up: bool = False  # whether `heard_at` is younger than the timeout; kept to detect changes
     error: str = ""
     listening_since: Optional[float] = 0.0  # start of unbroken listening on this link; None: cannot listen
-    # it could not, and what was sent may have arrived; until it has listened for the timeout
+    # whether beats may have arrived while we could not listen; cleared after a timeout of listening
     is_deaf: bool = False
-    refused_at: Optional[float] = None  # when something last arrived there that our key does not open
-    refused_since: float = 0.0  # since when for that reason alone, beside beats that we understand
-    refusal: str = ""  # why not
-    # near_s, near_at: the longest silence of late that was almost one of the timeout, and when it ended
+    refused_at: Optional[float] = None  # when the last datagram arrived that our key does not open
+    refused_since: float = 0.0  # since when `refusal` is the only reason, while other beats are readable
+    refusal: str = ""  # the reason why the last datagram was refused
+    # the longest recent silence that almost reached the timeout, and the time when it ended
     near_miss_s: float = 0.0
     near_miss_at: float = 0.0
 
@@ -79,46 +79,46 @@ class Claim:
     """Our attempt to acquire a silent peer's lease: read its slot, write ours, read its slot again."""
 
     started_at: float
-    deadline: float  # the disk has until then to answer
+    deadline: float  # the time by which the disk must answer
     pending_read: Optional[DrainRequest] = None  # the open request to the listeners, if any
     sequence: Optional[int] = None  # our first beat that carries the claim; None before it was announced
-    first_read: Optional[SlotView] = None  # the peer's slot as of the first look
-    # from before the write of the claim that was read back; None until then
+    first_read: Optional[SlotView] = None  # the peer's slot as the first read found it
+    # the time just before the claim was written; None until that write has been read back
     written_at: Optional[float] = None
-    succeeded: bool = False  # the second look showed the same: the lease is ours
-    refusal: str = ""  # why not, one line; tried again at `retry_at`
+    succeeded: bool = False  # whether the second read found the slot unchanged, so the lease is ours
+    refusal: str = ""  # the reason why the claim failed, one line; the claim is retried at `retry_at`
     retry_at: float = 0.0
     refusals: int = 0  # refusals in a row
-    last_refusal: str = ""  # why the last one was
-    peer_writes: bool = False  # it was refused since the peer was seen to write
+    last_refusal: str = ""  # the reason for the previous refusal
+    peer_writes: bool = False  # whether the claim was refused because the peer wrote its slot
 
 
 @dataclass(frozen=True)
 class Attempt:
     """Our request to the fencing device of a silent peer, which must be off before a takeover."""
 
-    due_at: float  # it is asked from then on; a node that is not to go first waits
-    token: int = 0  # of the question that is out; 0: none is
-    refusal: str = ""  # why it is not known to be off, one line; tried again at `retry_at`
+    due_at: float  # the time of the request; a node that does not go first waits longer
+    token: int = 0  # the ID of the open request; 0 for none
+    refusal: str = ""  # why the peer is not known to be off, one line; retried at `retry_at`
     retry_at: float = 0.0
     refusals: int = 0  # refusals in a row
-    last_refusal: str = ""  # why the last one was
-    was_on: bool = False  # a device said then that the node has power
-    powers_off: bool = False  # it is an order, and not only a question
+    last_refusal: str = ""  # the reason for the previous refusal
+    was_on: bool = False  # whether a device reported at the last refusal that the peer has power
+    powers_off: bool = False  # whether the request is a power-off order, and not only a query
 
 
 @dataclass(frozen=True)
 class AcquiredLease:
     """This node has acquired a peer's lease, and the peer has not acknowledged that yet."""
 
-    incarnation: int  # the peer's highest incarnation known then
-    # our incarnation, and the sequence of our first beat after that; None: an earlier daemon's record,
-    # which counts once it is clear that the peer has not lived since
+    incarnation: int  # the peer's highest incarnation known at the acquisition
+    # our incarnation, and the sequence of our first beat after the acquisition. None for an earlier daemon's
+    # record, which counts once it is clear that the peer has not been alive since.
     sent_from: Optional[tuple[int, int]]
-    # our beats say so. An operator's word alone, that the peer is dead, ends nothing there.
+    # whether our beats report the acquisition. An operator's `confirm-dead` stops nothing on the peer.
     announce: bool = True
-    resumed: bool = False  # it was heard since, and still ran something
-    # it was heard since without that word: if it says so later, its word is the newer one
+    resumed: bool = False  # whether the peer was heard afterwards and still ran a service
+    # whether the peer was heard afterwards without a poison pill; a later pill is then newer than ours
     seen_clean: bool = False
 
     @property
@@ -131,35 +131,35 @@ class AcquiredLease:
 class Takeover:
     """A node acquired another node's lease, and the other node still ran services when it resumed."""
 
-    node: str  # the other one
-    at: float  # when this was found here, or this node began after the reset that followed
-    was_our_lease: bool = True  # it was our lease, and we did not notice
-    will_reset: bool = False  # this node is reset for it
-    was_reset: bool = False  # it was
+    node: str  # the other node of the takeover
+    at: float  # when this node detected the takeover, or started after the resulting reset
+    was_our_lease: bool = True  # whether the peer acquired our lease without our noticing
+    will_reset: bool = False  # whether this node is about to be reset because of the takeover
+    was_reset: bool = False  # whether this node was reset because of the takeover
 
 
 @dataclass(frozen=True)
 class SlotWrite:
     """The newest write of our own slot that was read back."""
 
-    sequence: int  # of the beat in it
-    began_at: float  # from before the write
-    verified_at: float  # when core heard that it had been read back
+    sequence: int  # the sequence of the beat that was written
+    began_at: float  # the time just before the write
+    verified_at: float  # when the core learned that the write had been read back
 
 
 @dataclass(frozen=True)
 class Lease:
     """This node's permission to run services; another node may claim it once it has expired."""
 
-    until: Optional[float] = None  # what needs it begins to end then; None: not known (yet)
-    renewed_at: Optional[float] = None  # the moment of its last renewal
-    renewed_by: str = ""  # how, for people
-    # it had run out, or its age was unknown when this daemon began, and what ran has not ended since:
-    # nothing renews it until that has
+    until: Optional[float] = None  # when services that need the lease begin to stop; None if unknown
+    renewed_at: Optional[float] = None  # the time of the lease's last renewal
+    renewed_by: str = ""  # how the lease was last renewed, as text for people
+    # whether the lease ran out, or its age was unknown when this daemon started, and its services have not
+    # all stopped since. Nothing renews the lease until they have.
     is_expired: bool = False
-    # T as this deadline counts it, which the guardian's must follow; 0 for that of now
+    # the timeout T on which `until` and the guardian's deadline are based; 0 for the current T
     timeout_s: float = 0.0
-    # the peer that has had it, as that one says; "" for none, and once what needed it has ended
+    # the peer that reports having acquired our lease; "" for none, and once the services have stopped
     taken_over_by: str = ""
 
 
@@ -167,14 +167,14 @@ class Lease:
 class OpenHaPeer:
     """A peer that runs the C program, or did."""
 
-    is_active: bool = False  # its newest word is the C program's, and its table is of that
-    # by link, what the newest structure says in all: the sender's clock and process, and the states. One
-    # that says the same again is no sign of life.
+    is_active: bool = False  # whether the peer's newest beat, and its table, came from the C program
+    # by link, the content of the newest packet: the sender's clock, its process ID and the states. A packet
+    # that repeats this content is no sign of life.
     last_packets: Mapping[str, tuple[int, int, tuple[tuple[str, State], ...]]] = field(default_factory=dict)
-    # by service, when its state there was seen to change, or first seen
+    # by service, when its state on the peer last changed or was first seen
     changed_at: Mapping[str, float] = field(default_factory=dict)
-    # a structure that came while the peer spoke natively, and when: what it says counts as soon as it does
-    # not any more
+    # a packet that arrived while the peer sent native beats, and its arrival time. The packet is applied as
+    # soon as the native beats stop.
     deferred: Optional[tuple[OpenHaBeatReceived, float]] = None
 
 
@@ -254,14 +254,14 @@ class Peer:
 
     def state_of(self, service: str) -> Optional[State]:
         """Return the state that the peer reports for a service; None if its table lacks the service."""
-        entry = self.table.get(service)
-        return None if entry is None else entry.state
+        service_entry = self.table.get(service)
+        return None if service_entry is None else service_entry.state
 
     @property
     def is_gone(self) -> bool:
         """Tell whether the peer provably runs nothing: it has left, is dead, or has lost its lease to us."""
-        is_over = self.acquired is not None or self.confirmed_dead
-        return self.liveness is Liveness.LEFT or (self.liveness in OVERDUE and is_over)
+        is_taken_over = self.acquired is not None or self.confirmed_dead
+        return self.liveness is Liveness.LEFT or (self.liveness in OVERDUE and is_taken_over)
 
     @property
     def follows_targets(self) -> bool:
@@ -283,12 +283,12 @@ class Phase(enum.Enum):
     """Where a daemon is in its life."""
 
     NEW = "born"  # before `DaemonStarted`
-    # Asking the agent what runs here; a beat says of a service nothing until that is known.
+    # The agent is probing what runs here; beats omit a service until its probe has ended.
     VERIFYING = "verifying"
     RUNNING = "running"
     RESTARTING = "restarting"  # services run on; the peers are asked to wait
-    LEAVING = "leaving"  # instances end here first
-    LEFT = "left"  # the last word is said; waiting for its acknowledgement
+    LEAVING = "leaving"  # the daemon stops its instances before it exits
+    LEFT = "left"  # the final beat is sent; the daemon waits for its acknowledgement
     EXITED = "gone"
 
 

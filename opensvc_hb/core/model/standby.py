@@ -38,9 +38,9 @@ class StandbyOrder(NamedTuple):
     @property
     def text(self) -> str:
         """The order as text: `standby of n2 by root on n1: new kernel`."""
-        verb = "end of the standby" if self.stage is Stage.ONLINE else "standby"
+        order_name = "end of the standby" if self.stage is Stage.ONLINE else "standby"
         result = f"{' was refused' if self.stage is Stage.REFUSED else ''}{self.reason and ': '}{self.reason}"
-        return f"{verb} of {self.node} by {self.who} on {self.given_on}{result}"
+        return f"{order_name} of {self.node} by {self.who} on {self.given_on}{result}"
 
 
 StandbyOrders = tuple[StandbyOrder, ...]  # at most one for each node, sorted
@@ -52,4 +52,4 @@ def order_for(orders: StandbyOrders, node: str) -> StandbyOrder:
 
 def orders_from_json(rows: Iterable[Any]) -> StandbyOrders:
     """Return the orders in a store or a beat; raises LookupError, ValueError or TypeError."""
-    return tuple(StandbyOrder(str(r[0]), int(r[1]), Stage(r[2]), *map(str, r[3:7])) for r in rows)
+    return tuple(StandbyOrder(str(row[0]), int(row[1]), Stage(row[2]), *map(str, row[3:7])) for row in rows)

@@ -27,7 +27,7 @@ class StoredInstance:
     frozen_wall: str = ""
     frozen_taken: str = ""
     lease_exempt: bool = False  # FROZEN_START, and acknowledged by every peer: no lease is needed
-    # until_on, frozen_taken: as `Freeze.lifted_by_on` and `Freeze.disks_lost`
+    # until_on, frozen_taken: as `Freeze.until_on` and `Freeze.disks_lost`
     until_on: bool = False
     target: Optional[TargetOrder] = None  # the newest known target
     # `PendingStop.final_state`. If it is FROZEN_STOP, the stored freeze is the one that follows the stop.
@@ -42,7 +42,7 @@ class StoredInstance:
 class StoredPeer:
     """What the store held of one peer."""
 
-    incarnation: int = 0  # the highest accepted
+    incarnation: int = 0  # the peer's highest accepted incarnation
     restarting_for_s: float = 0.0  # a restart promise not yet used up, seconds; 0 for none
     # maintenance, failed_to_stop: as in `Peer`
     maintenance: tuple[str, ...] = ()

@@ -45,8 +45,8 @@ class TargetOrder:
     @property
     def text(self) -> str:
         """The target as text: `off by root on n1: maintenance`."""
-        who = f" by {self.who}" if self.who else ""
-        return f"{self.state.value}{who} on {self.node}{f': {self.reason}' if self.reason else ''}"
+        by_suffix = f" by {self.who}" if self.who else ""
+        return f"{self.state.value}{by_suffix} on {self.node}{f': {self.reason}' if self.reason else ''}"
 
 
 def newest(first: Optional[TargetOrder], second: Optional[TargetOrder]) -> Optional[TargetOrder]:
@@ -57,16 +57,16 @@ def newest(first: Optional[TargetOrder], second: Optional[TargetOrder]) -> Optio
 
 
 def next_target(
-    previous: Optional[TargetOrder],
+    old_order: Optional[TargetOrder],
     state: TargetState,
     node: str,
     who: str = "",
     reason: str = "",
-    wall: str = "",
+    wall_time: str = "",
 ) -> TargetOrder:
-    """Return a new target, given on `node`, that supersedes `previous`."""
-    count = 1 if previous is None else previous.count + 1
-    return TargetOrder(state, count, node, one_line(who), one_line(reason), one_line(wall))
+    """Return a new target, given on `node`, that supersedes `old_order`."""
+    order_number = 1 if old_order is None else old_order.count + 1
+    return TargetOrder(state, order_number, node, one_line(who), one_line(reason), one_line(wall_time))
 
 
 def one_line(text: str) -> str:

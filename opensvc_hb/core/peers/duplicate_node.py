@@ -93,8 +93,8 @@ def on_duplicate(turn: Turn, event: DuplicateNodeDetected) -> None:
             # A peer that was never heard is about to send beats. For any other peer, and after a while, a
             # replayed query must not delay a takeover.
             since = turn.now if peer.name_queries.first_at is None else peer.name_queries.first_at
-            is_alive = not peer.heard and turn.now < since + GRACE_TIMEOUTS * turn.config.longest_timeout_s
-            silent_from = turn.now if is_alive else peer.silent_from
+            is_in_grace = not peer.heard and turn.now < since + GRACE_TIMEOUTS * turn.config.longest_timeout_s
+            silent_from = turn.now if is_in_grace else peer.silent_from
             turn.put_peer(replace(peer, name_queries=NameQueries(since, turn.now), silent_from=silent_from))
 
 
@@ -121,22 +121,22 @@ def on_peer_warning(turn: Turn, peer: Peer) -> None:
 
 def note_report(turn: Turn, peer: Peer, ack: Ack) -> None:
     """Record what a peer reports about our node name during the duplicate name check."""
-    check = turn.state.dup_check
-    assert check is not None, "asked by `membership`"
+    dup_check = turn.state.dup_check
+    assert dup_check is not None, "asked by `membership`"
     node = peer.node
-    beat_id = (ack.incarnation, max([ack.sequence, *(heard.sequence for heard in ack.links)]))
-    previous = check.acked_by.get(node)
-    is_heard = bool(ack.links)
-    is_gone = not is_heard and not ack.slot_unreadable and bool(ack.table_digest)
-    check = replace(
-        check,
-        acked_by={**check.acked_by, node: beat_id},
-        heard_by=check.heard_by | {node} if is_heard else check.heard_by - {node},
-        missed_by=check.missed_by | {node} if is_gone else check.missed_by - {node},
-        highest=max(check.highest, ack.incarnation),
+    beat_id = (ack.incarnation, max([ack.sequence, *(link_ack.sequence for link_ack in ack.links)]))
+    last_beat_id = dup_check.acked_by.get(node)
+    peer_hears_us = bool(ack.links)
+    is_duplicate_gone = not peer_hears_us and not ack.slot_unreadable and bool(ack.table_digest)
+    dup_check = replace(
+        dup_check,
+        acked_by={**dup_check.acked_by, node: beat_id},
+        heard_by=dup_check.heard_by | {node} if peer_hears_us else dup_check.heard_by - {node},
+        missed_by=dup_check.missed_by | {node} if is_duplicate_gone else dup_check.missed_by - {node},
+        highest=max(dup_check.highest, ack.incarnation),
     )
-    turn.update(dup_check=check)
-    if is_heard and previous is not None and beat_id > previous:
+    turn.update(dup_check=dup_check)
+    if peer_hears_us and last_beat_id is not None and beat_id > last_beat_id:
         _record_duplicate(turn, f"{node} hears it")
 
 
@@ -247,10 +247,10 @@ def _end_exemptions(turn: Turn) -> None:
             turn.persist()
 
 
-def _start_check(turn: Turn, highest: int, why: str) -> None:
+def _start_check(turn: Turn, highest_incarnation: int, reason: str) -> None:
     """Stop sending beats, and begin the duplicate name check."""
-    turn.update(dup_check=DuplicateCheck(turn.now, highest=highest))
-    turn.journal("", "node", f"listens whether another machine uses the name {turn.config.node}", why)
+    turn.update(dup_check=DuplicateCheck(turn.now, highest=highest_incarnation))
+    turn.journal("", "node", f"listens whether another machine uses the name {turn.config.node}", reason)
     turn.mark_all_dirty()
 
 
@@ -313,20 +313,20 @@ def _is_too_soon(raised_at: Optional[float], now: float) -> bool:
     return raised_at is not None and now - raised_at < RAISE_PAUSE_S
 
 
-def _reincarnate(turn: Turn, above: int, why: str, is_duplicate: bool = False) -> None:
-    """Take the incarnation `above` + 1, and reset sequences, acknowledgements and claims."""
+def _reincarnate(turn: Turn, highest_seen: int, why: str, is_duplicate: bool = False) -> None:
+    """Take the incarnation `highest_seen` + 1, and reset sequences, acknowledgements and claims."""
     state = turn.state
-    turn.update(incarnation=above + 1, sequence=0, sent_beats=(), longer_t_sequence=0, last_write=None)
+    turn.update(incarnation=highest_seen + 1, sequence=0, sent_beats=(), longer_t_sequence=0, last_write=None)
     if is_duplicate:
         turn.update(duplicates=replace(turn.state.duplicates, seen_at=turn.now))
-    text = f"incarnation {state.incarnation} -> {above + 1}"
+    text = f"incarnation {state.incarnation} -> {highest_seen + 1}"
     turn.journal("", "alarm" if is_duplicate else "node", text, why)
-    stamp = Offer(turn.state.incarnation, turn.next_sequence, turn.now)
+    beat_stamp = Offer(turn.state.incarnation, turn.next_sequence, turn.now)
     for instance in list(turn.instances.values()):
         if instance.freeze_seq is not None:
-            turn.put(replace(instance, freeze_seq=stamp.sequence))
+            turn.put(replace(instance, freeze_seq=beat_stamp.sequence))
         if instance.next_start.offer is not None:
-            turn.put(next_start.with_offer(turn.instances[instance.service], stamp))
+            turn.put(next_start.with_offer(turn.instances[instance.service], beat_stamp))
     if state.last_seq is not None:
         turn.update(last_seq=turn.next_sequence)
     if state.unconfirmed_from is not None:

@@ -48,10 +48,10 @@ def proof_state(state: NodeState, peer: Peer, now: float) -> ProofState:
     """Return the state of the proofs needed for a takeover from this peer: its lease, then fencing."""
     if peer.confirmed_dead or peer.node not in state.config.fenced:
         return claim.proof_state(state, peer, now)
-    fence = peer.fence
-    if fence is not None and not fence.refusal:
+    fence_attempt = peer.fence
+    if fence_attempt is not None and not fence_attempt.refusal:
         return ProofState.FENCING
-    if fence is not None and now < fence.retry_at:
+    if fence_attempt is not None and now < fence_attempt.retry_at:
         # a peer that we still wait for (`wait_for_peer`) may be booting
         return ProofState.NONE if peer.liveness is Liveness.WAITING else ProofState.NOT_OFF
     lease_proof = claim.proof_state(state, peer, now)
@@ -67,18 +67,18 @@ def is_pinned_to_peer(state: NodeState, peer: Peer, service: str) -> bool:
         return False
     if service in peer.failed_to_stop:
         return not (renewal.uses_lease(state) or peer.node in state.config.fenced)
-    is_frozen = peer.state_of(service) is State.FROZEN_START
-    return not (is_frozen and state.config.policies.takeover_frozen)
+    peer_is_frozen = peer.state_of(service) is State.FROZEN_START
+    return not (peer_is_frozen and state.config.policies.takeover_frozen)
 
 
 def order_power_off(turn: Turn, node: str) -> None:
     """Order the fencing of a silent peer, after a delay if the peer has precedence."""
     peer = turn.peers[node]
-    last = peer.fence
-    wait_s = fence_delay_s(turn.state, peer) if last is None and _may_power_off(turn.state, peer) else 0.0
+    attempt = peer.fence
+    wait_s = fence_delay_s(turn.state, peer) if attempt is None and _may_power_off(turn.state, peer) else 0.0
     fence = Attempt(turn.now + wait_s)
-    if last is not None:
-        fence = replace(fence, refusals=last.refusals, last_refusal=last.refusal, was_on=last.was_on)
+    if attempt is not None:
+        fence = replace(fence, refusals=attempt.refusals, last_refusal=attempt.refusal, was_on=attempt.was_on)
     if wait_s:
         order = "if it lives, it goes first: it ran more services, is listed first, or was not stalled"
         turn.journal("", "fence", f"{node} is to be powered off in {wait_s:g} s", order, "U16")
@@ -126,8 +126,8 @@ def _exited_cleanly(peer: Peer) -> bool:
 
 
 def _runs_shared_service(turn: Turn, peer: Peer) -> bool:
-    running = (name for name, instance in turn.instances.items() if instance.state in RUNNING)
-    return any(could_run(turn.config, peer, name) for name in running)
+    running_names = (name for name, instance in turn.instances.items() if instance.state in RUNNING)
+    return any(could_run(turn.config, peer, name) for name in running_names)
 
 
 def _may_power_off(state: NodeState, peer: Peer) -> bool:
@@ -205,16 +205,16 @@ def on_fence_result(turn: Turn, event: FenceResult) -> None:
         turn.journal("", "fence", f"{event.node} is off", event.detail, "U16")
         declare_dead(turn, replace(peer, fence=None))
         return
-    fence = peer.fence
-    pause_s = min(RETRY_MAX_S, RETRY_MIN_S * 2.0 ** min(fence.refusals, 10))
-    if event.detail != fence.last_refusal:
+    attempt = peer.fence
+    pause_s = min(RETRY_MAX_S, RETRY_MIN_S * 2.0 ** min(attempt.refusals, 10))
+    if event.detail != attempt.last_refusal:
         kind = "fence" if peer.liveness is Liveness.WAITING else "alarm"
         reason = f"{event.detail}; tried again in {pause_s:g} s, then more seldom"
         turn.journal("", kind, f"{event.node} is not known to be off", reason)
-    refused = Attempt(
-        fence.due_at, 0, event.detail, turn.now + pause_s, fence.refusals + 1, was_on=event.is_on
+    failed_attempt = Attempt(
+        attempt.due_at, 0, event.detail, turn.now + pause_s, attempt.refusals + 1, was_on=event.is_on
     )
-    turn.put_peer(replace(peer, fence=refused))
+    turn.put_peer(replace(peer, fence=failed_attempt))
     turn.mark_all_dirty()
 
 

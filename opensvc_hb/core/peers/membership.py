@@ -80,13 +80,13 @@ def on_beat(turn: Turn, event: ev.BeatReceived) -> None:
     else:
         peer = duplicate_node.check_after_name_query(turn, peer)
     peer = _update_link(turn, peer, event)
-    is_newest = beat.sequence > peer.sequence
+    is_newest_beat = beat.sequence > peer.sequence
     adds_table = beat.sequence == peer.sequence and beat.table is not None and not peer.table_current
-    if is_newest or adds_table:
+    if is_newest_beat or adds_table:
         peer = _apply_beat(turn, peer, beat)
     if peer.awaits_first_table and peer.table_digest:  # a long table comes in pieces, after the first beat
         peer = poison_pill.check_restored_peer(turn, replace(peer, awaits_first_table=False))
-    if is_newest:
+    if is_newest_beat:
         turn.ack_promptly()
     if peer.confirmed_dead:
         turn.persist()
@@ -115,12 +115,12 @@ def _is_replay(peer: Peer, beat: Beat) -> bool:
 def _on_first_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
     if beat.incarnation != peer.incarnation:
         turn.persist()
-    facts = Facts(peer.node, after=HEARD, life=beat.incarnation, sent_at_s=beat.sent_at or None)
-    turn.journal("", "peer", f"{peer.node} heard", f"incarnation {beat.incarnation}", facts=facts)
+    journal_facts = Facts(peer.node, after=HEARD, life=beat.incarnation, sent_at_s=beat.sent_at or None)
+    turn.journal("", "peer", f"{peer.node} heard", f"incarnation {beat.incarnation}", facts=journal_facts)
     return replace(
         peer.without_dialogue(),
         # Sequences of an earlier incarnation cannot be compared with this one's.
-        links={i: replace(link, sequence=0) for i, link in peer.links.items()},
+        links={link_id: replace(link, sequence=0) for link_id, link in peer.links.items()},
         incarnation=beat.incarnation,
         heard=True,
         is_replaying=False,
@@ -185,7 +185,7 @@ def _apply_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
                 "compare nodes, monitor, hb.conf and the services' files on both nodes",
             )
         peer = replace(peer, config_digest=beat.config_digest)
-        turn.mark_all_dirty()  # who goes first may have changed
+        turn.mark_all_dirty()  # the start order of the nodes may have changed
     return peer
 
 
@@ -233,18 +233,18 @@ def _note_maintenance(turn: Turn, peer: Peer) -> Peer:
 
 def _note_final_beat(turn: Turn, peer: Peer) -> Peer:
     """Record a peer's LEFT, which permits us to start all its services except those still active there."""
-    left_behind = frozenset(n for n, e in peer.table.items() if e.state in RUNNING)
-    stop_failed = frozenset(n for n in left_behind if peer.table[n].state is not State.FROZEN_START)
+    left_running = frozenset(n for n, e in peer.table.items() if e.state in RUNNING)
+    stop_failed = frozenset(n for n in left_running if peer.table[n].state is not State.FROZEN_START)
     if peer.left_until is None:
         text = (
-            f"not ended there: {', '.join(sorted(left_behind))}"
-            if left_behind
+            f"not ended there: {', '.join(sorted(left_running))}"
+            if left_running
             else "its instances have ended"
         )
         turn.journal("", "peer", f"{peer.node} left cleanly", text)
-    if not left_behind <= peer.maintenance or stop_failed != peer.failed_to_stop:
+    if not left_running <= peer.maintenance or stop_failed != peer.failed_to_stop:
         turn.persist()
-    maintenance = peer.maintenance | left_behind
+    maintenance = peer.maintenance | left_running
     return replace(peer, left_until=peer.trusted_until, maintenance=maintenance, failed_to_stop=stop_failed)
 
 
@@ -277,7 +277,7 @@ def _apply_ack(turn: Turn, peer: Peer, peer_ack: Ack) -> Peer:
     return replace(peer, ack=ack, trusted_until=trusted, acked_links=acks, acked_at=hears_us_at)
 
 
-def _extend_left(turn: Turn, peer: Peer, until: float) -> Peer:
+def _extend_left(turn: Turn, peer: Peer, deadline: float) -> Peer:
     """While services are starting here, extend a peer's LEFT for as long as our own lease is valid."""
     # The peer has left and holds nothing. Its next daemon starts a service of this node only with our
     # permission, or once our lease has expired. So many starts, or an agent that runs few at a time, may take
@@ -286,8 +286,8 @@ def _extend_left(turn: Turn, peer: Peer, until: float) -> Peer:
     is_starting = any(instance.state is State.STARTING for instance in turn.instances.values())
     if not is_starting or own_lease.until is None or own_lease.is_expired:
         return peer
-    longest = turn.now + PERMISSION_SHARE * turn.config.longest_timeout_s
-    return replace(peer, left_until=max(until, min(own_lease.until, longest)))
+    latest_until = turn.now + PERMISSION_SHARE * turn.config.longest_timeout_s
+    return replace(peer, left_until=max(deadline, min(own_lease.until, latest_until)))
 
 
 # -- silence --------------------------------------------------------------------------------
@@ -297,15 +297,15 @@ def drain_at(state: NodeState, peer: Peer) -> float:
     """Return when to ask the peer's listeners for unprocessed beats: after one timeout of silence."""
     # If the peer's lease expires a moment later, the drain waits until then, and one answer proves both: the
     # slot may have been seen to change a moment after the last beat.
-    silent = silent_at(state, peer)
-    claimable = claimable_at(state, peer) if renewal.uses_lease(state) else silent
-    return claimable if silent < claimable <= silent + COALESCE_S else silent
+    silent_time = silent_at(state, peer)
+    claim_time = claimable_at(state, peer) if renewal.uses_lease(state) else silent_time
+    return claim_time if silent_time < claim_time <= silent_time + COALESCE_S else silent_time
 
 
 def update_liveness(turn: Turn, node: str) -> None:
     """Re-evaluate whether a peer is alive, and journal any change."""
     peer = openha_peer.fall_back_to_openha(turn, _expire_links(turn, turn.peers[node]))
-    peer, liveness = _liveness(turn, peer)
+    peer, liveness = _judge_liveness(turn, peer)
     previous = peer.liveness
     peer = replace(peer, liveness=liveness)
     turn.put_peer(poison_pill.on_peer_timeout(turn, peer) if liveness in OVERDUE else peer)
@@ -324,8 +324,8 @@ def update_liveness(turn: Turn, node: str) -> None:
 def _expire_links(turn: Turn, peer: Peer) -> Peer:
     links = dict(peer.links)
     for link_id, link in peer.links.items():
-        due = link.heard_at is None or turn.now >= link.heard_at + link.timeout_s
-        if link.up and due:
+        is_timed_out = link.heard_at is None or turn.now >= link.heard_at + link.timeout_s
+        if link.up and is_timed_out:
             links[link_id] = replace(link, up=False)
             silent_s = None if link.heard_at is None else round(turn.now - link.heard_at, 3)
             facts = Facts(peer.node, link_id, after="DOWN", seconds=silent_s)
@@ -334,7 +334,7 @@ def _expire_links(turn: Turn, peer: Peer) -> Peer:
     return replace(peer, links=links)
 
 
-def _liveness(turn: Turn, peer: Peer) -> tuple[Peer, Liveness]:
+def _judge_liveness(turn: Turn, peer: Peer) -> tuple[Peer, Liveness]:
     now = turn.now
     if peer.left_until is not None and now < peer.left_until:
         return _extend_left(turn, peer, peer.left_until), Liveness.LEFT
@@ -349,7 +349,7 @@ def _liveness(turn: Turn, peer: Peer) -> tuple[Peer, Liveness]:
     if peer.confirmed_dead:
         return peer, Liveness.UNKNOWN
     if unreadable_until(turn.state, peer) > now:
-        return replace(peer, drain=None), Liveness.NOT_UNDERSTOOD  # its silence counts from their end
+        return replace(peer, drain=None), Liveness.NOT_UNDERSTOOD  # silence counts after unreadable beats
     if peer.liveness not in OVERDUE:
         if now < drain_at(turn.state, peer):
             return peer, peer.liveness
@@ -368,10 +368,10 @@ def _is_one_way(turn: Turn, peer: Peer) -> bool:
     # The time counts up to the peer's newest beat: a peer that falls silent is silent, not deaf.
     if turn.state.dup_check is not None:
         return False  # we send no beats during the duplicate name check
-    timeouts = [link.timeout_s for link in turn.config.links_from(turn.config.node)]
-    since = max(peer.acked_at or 0.0, peer.heard_since, peer.silent_from)
-    newest = max((link.heard_at or 0.0 for link in peer.links.values()), default=0.0)
-    return newest >= since + max(timeouts, default=0.0)
+    link_timeouts = [link.timeout_s for link in turn.config.links_from(turn.config.node)]
+    counted_from = max(peer.acked_at or 0.0, peer.heard_since, peer.silent_from)
+    last_heard_at = max((link.heard_at or 0.0 for link in peer.links.values()), default=0.0)
+    return last_heard_at >= counted_from + max(link_timeouts, default=0.0)
 
 
 def _request_drain(turn: Turn, peer: Peer) -> Peer:
@@ -398,11 +398,11 @@ def on_link_drained(turn: Turn, event: ev.LinkDrained) -> None:
 def drain_is_incomplete(state: NodeState, events: Sequence[ev.Event]) -> bool:
     """Tell whether the events are only listeners' answers, and every request still lacks an answer."""
     # Some of the answers decide nothing: one turn processes them all as soon as the last one is there.
-    answers = {(event.token, event.link_id) for event in events if isinstance(event, ev.LinkDrained)}
+    drained_links = {(event.token, event.link_id) for event in events if isinstance(event, ev.LinkDrained)}
     slot_reads = [peer.claim.pending_read for peer in state.peers.values() if peer.claim is not None]
     requests = [req for req in (*(peer.drain for peer in state.peers.values()), *slot_reads) if req]
-    complete = (all((req.token, link) in answers for link in req.pending) for req in requests)
-    return len(answers) == len(events) and not any(complete)
+    completions = (all((req.token, link) in drained_links for link in req.pending) for req in requests)
+    return len(drained_links) == len(events) and not any(completions)
 
 
 def on_link_failed(turn: Turn, event: ev.LinkFailed) -> None:
@@ -421,15 +421,15 @@ def on_link_works(turn: Turn, event: ev.LinkWorks) -> None:
 def on_beat_refused(turn: Turn, event: ev.BeatRefused) -> None:
     """Record an unreadable message in a peer's name; it may mean that the peer is alive."""
     for peer, link in _peer_links(turn, event.link_id):
-        continues = link.refused_at is not None and turn.now < link.refused_at + link.timeout_s
-        if not continues:
+        refusal_goes_on = link.refused_at is not None and turn.now < link.refused_at + link.timeout_s
+        if not refusal_goes_on:
             turn.journal("", "alarm", f"beats of {peer.node} on {link.link_id} cannot be opened", event.why)
         # Unreadable messages that precede readable beats may be the peer's own, if its key was restored
         # since.
         understood_by = min(link.refused_at or 0.0, link.refused_since + link.timeout_s)
-        is_foreign = continues and event.why == link.refusal and last_readable_at(peer) >= understood_by
-        since = link.refused_since if is_foreign else turn.now
-        _put_link(turn, peer, replace(link, refused_at=turn.now, refused_since=since, refusal=event.why))
+        is_foreign = refusal_goes_on and event.why == link.refusal and last_readable_at(peer) >= understood_by
+        began_at = link.refused_since if is_foreign else turn.now
+        _put_link(turn, peer, replace(link, refused_at=turn.now, refused_since=began_at, refusal=event.why))
 
 
 def _peer_links(turn: Turn, link_id: str) -> list[tuple[Peer, PeerLink]]:
@@ -453,8 +453,8 @@ def on_stall(turn: Turn, seconds: float) -> None:
 
 def confirm_states(turn: Turn) -> None:
     """Mark our states as confirmed once a peer acknowledges a beat sent after the stall."""
-    since = turn.state.unconfirmed_from
-    if since is not None and any(peer.ack.sequence >= since for peer in turn.peers.values()):
+    unsure_since = turn.state.unconfirmed_from
+    if unsure_since is not None and any(peer.ack.sequence >= unsure_since for peer in turn.peers.values()):
         turn.update(unconfirmed_from=None)
         turn.send()
 
@@ -462,8 +462,8 @@ def confirm_states(turn: Turn) -> None:
 def changes_at(state: NodeState) -> Iterator[Optional[float]]:
     for peer in state.peers.values():
         drain_time = drain_at(state, peer)
-        ends = (k.heard_at + k.timeout_s for k in peer.links.values() if k.up and k.heard_at is not None)
-        yield from (drain_time if drain_time - COALESCE_S <= end <= drain_time else end for end in ends)
+        expiries = (k.heard_at + k.timeout_s for k in peer.links.values() if k.up and k.heard_at is not None)
+        yield from (drain_time if drain_time - COALESCE_S <= end <= drain_time else end for end in expiries)
         if peer.liveness is not Liveness.UNKNOWN:
             yield from (drain_time, listened_enough_at(peer), unreadable_until(state, peer))
         if peer.liveness is Liveness.WAITING:

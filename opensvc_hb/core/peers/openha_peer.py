@@ -40,61 +40,61 @@ _TRUSTED_SHARE = 0.6
 
 def apply_packet(turn: Turn, peer: Peer, event: OpenHaBeatReceived) -> Peer:
     """Process a beat of the C program and return the peer; the caller re-evaluates its liveness."""
-    openha = peer.openha if peer.openha is not None else OpenHaPeer()
+    openha_state = peer.openha if peer.openha is not None else OpenHaPeer()
     content = (event.elapsed, event.pid, event.states)
-    if openha.last_packets.get(event.link_id) == content:
+    if openha_state.last_packets.get(event.link_id) == content:
         return peer
-    openha = replace(openha, last_packets={**openha.last_packets, event.link_id: content})
-    at = arrived_at(peer, event, turn.now)
-    if not openha.is_active and any(link.up for link in peer.links.values()):
-        return replace(peer, openha=replace(openha, deferred=(event, at)))
-    return _accept_packet(turn, replace(peer, openha=openha), event, at)
+    openha_state = replace(openha_state, last_packets={**openha_state.last_packets, event.link_id: content})
+    heard_at = arrived_at(peer, event, turn.now)
+    if not openha_state.is_active and any(link.up for link in peer.links.values()):
+        return replace(peer, openha=replace(openha_state, deferred=(event, heard_at)))
+    return _accept_packet(turn, replace(peer, openha=openha_state), event, heard_at)
 
 
 def fall_back_to_openha(turn: Turn, peer: Peer) -> Peer:
     """If the peer's native beats have timed out, apply a recent beat of the C program from that peer."""
-    openha = peer.openha
-    if openha is None or openha.deferred is None or any(link.up for link in peer.links.values()):
+    openha_state = peer.openha
+    if openha_state is None or openha_state.deferred is None or any(link.up for link in peer.links.values()):
         return peer
-    event, at = openha.deferred
+    event, heard_at = openha_state.deferred
     link = peer.links.get(event.link_id)
-    if link is None or turn.now >= at + link.timeout_s:
-        return replace(peer, openha=replace(openha, deferred=None))
-    return _accept_packet(turn, peer, event, at)
+    if link is None or turn.now >= heard_at + link.timeout_s:
+        return replace(peer, openha=replace(openha_state, deferred=None))
+    return _accept_packet(turn, peer, event, heard_at)
 
 
-def _accept_packet(turn: Turn, peer: Peer, event: OpenHaBeatReceived, at: float) -> Peer:
-    """Return the peer, updated from a beat of the C program that arrived at `at`."""
-    openha = peer.openha
-    assert openha is not None, "the structure was noted before it is believed"
-    if not openha.is_active:
+def _accept_packet(turn: Turn, peer: Peer, event: OpenHaBeatReceived, heard_at: float) -> Peer:
+    """Return the peer, updated from a beat of the C program that arrived at `heard_at`."""
+    openha_state = peer.openha
+    assert openha_state is not None, "the structure was noted before it is believed"
+    if not openha_state.is_active:
         turn.journal("", "peer", f"{peer.node} runs the C program", "its beats are OpenHA's structures")
         peer = _without_native_data(peer)
         turn.persist()
         turn.mark_all_dirty()
-        openha = OpenHaPeer(is_active=True, last_packets=openha.last_packets)
+        openha_state = OpenHaPeer(is_active=True, last_packets=openha_state.last_packets)
     if turn.state.unconfirmed_from is not None and all(
-        other.is_openha or other.node == peer.node for other in turn.peers.values()
+        other_peer.is_openha or other_peer.node == peer.node for other_peer in turn.peers.values()
     ):
         turn.update(unconfirmed_from=None)  # no native peer is left to confirm our states
-    link = record_arrival(turn, peer, event.link_id, at)
-    was_silent = not any(other.up for other in peer.links.values())
+    link = record_arrival(turn, peer, event.link_id, heard_at)
+    was_silent = not any(other_peer.up for other_peer in peer.links.values())
     links = {**peer.links, link.link_id: link}
-    table, changed_at = _build_table(turn, peer, openha, event)
-    maintenance = _maintenance(peer, table)
+    peer_table, changed_at = _build_table(turn, peer, openha_state, event)
+    maintenance = _in_maintenance(peer, peer_table)
     if maintenance != peer.maintenance:
         turn.persist()
     return replace(
         peer,
         links=links,
         maintenance=maintenance,
-        openha=replace(openha, changed_at=changed_at, deferred=None),
+        openha=replace(openha_state, changed_at=changed_at, deferred=None),
         heard=True,
-        heard_since=at if was_silent else peer.heard_since,
-        table=table,
+        heard_since=heard_at if was_silent else peer.heard_since,
+        table=peer_table,
         table_current=True,
-        services=frozenset(table),
-        trusted_until=max(peer.trusted_until, at + _TRUSTED_SHARE * link.timeout_s),
+        services=frozenset(peer_table),
+        trusted_until=max(peer.trusted_until, heard_at + _TRUSTED_SHARE * link.timeout_s),
         confirmed_dead=False,
         drain=None,
         claim=None,
@@ -115,44 +115,44 @@ def _without_native_data(peer: Peer) -> Peer:
 
 
 def _build_table(
-    turn: Turn, peer: Peer, openha: OpenHaPeer, event: OpenHaBeatReceived
+    turn: Turn, peer: Peer, openha_state: OpenHaPeer, event: OpenHaBeatReceived
 ) -> tuple[Mapping[str, Entry], Mapping[str, float]]:
     """Return the peer's table for the services configured here, and when each state last changed."""
-    table: dict[str, Entry] = {}
+    peer_table: dict[str, Entry] = {}
     changed_at: dict[str, float] = {}
-    for name, reported in event.states:
+    for name, sent_state in event.states:
         if name not in turn.config.services:
             continue
-        previous = peer.table.get(name)
-        state = _interpret_state(reported, previous, openha.changed_at.get(name, turn.now), turn.now)
-        is_same = previous is not None and previous.state is state
-        table[name] = previous if previous is not None and is_same else Entry(name, state, 0, 0)
+        old_entry = peer.table.get(name)
+        state = _interpret_state(sent_state, old_entry, openha_state.changed_at.get(name, turn.now), turn.now)
+        is_same_state = old_entry is not None and old_entry.state is state
+        peer_table[name] = old_entry if old_entry is not None and is_same_state else Entry(name, state, 0, 0)
         # An offer that turns out to be a freeze is no change of state on the peer.
-        is_unchanged = is_same or (previous is not None and previous.state is reported)
-        changed_at[name] = openha.changed_at.get(name, turn.now) if is_unchanged else turn.now
-        if not is_same:
-            old_state = previous.state.name if previous is not None else State.UNKNOWN.name
-            facts = Facts(peer.node, before=old_state, after=state.name)
-            turn.journal(name, "peer state", f"{peer.node}: {old_state} -> {state.name}", facts=facts)
+        is_state_kept = is_same_state or (old_entry is not None and old_entry.state is sent_state)
+        changed_at[name] = openha_state.changed_at.get(name, turn.now) if is_state_kept else turn.now
+        if not is_same_state:
+            old_state = old_entry.state.name if old_entry is not None else State.UNKNOWN.name
+            journal_facts = Facts(peer.node, before=old_state, after=state.name)
+            turn.journal(name, "peer state", f"{peer.node}: {old_state} -> {state.name}", facts=journal_facts)
             turn.dirty.add(name)
-    turn.dirty.update(set(peer.table) - set(table))
-    return table, changed_at
+    turn.dirty.update(set(peer.table) - set(peer_table))
+    return peer_table, changed_at
 
 
-def _maintenance(peer: Peer, table: Mapping[str, Entry]) -> frozenset[str]:
+def _in_maintenance(peer: Peer, peer_table: Mapping[str, Entry]) -> frozenset[str]:
     """Return the peer's FROZEN_START services, and those in maintenance that its table omits."""
-    frozen = frozenset(name for name, entry in table.items() if entry.state is State.FROZEN_START)
-    return frozen | (peer.maintenance - frozenset(table))
+    frozen_names = frozenset(name for name, entry in peer_table.items() if entry.state is State.FROZEN_START)
+    return frozen_names | (peer.maintenance - frozenset(peer_table))
 
 
-def _interpret_state(reported: State, previous: Optional[Entry], since: float, now: float) -> State:
+def _interpret_state(reported_state: State, old_entry: Optional[Entry], since_at: float, now: float) -> State:
     """Distinguish START_READY from FROZEN_START, for which the C program has one number."""
-    if reported is not State.START_READY or previous is None:
-        return reported
-    if previous.state in (State.STARTED, State.FROZEN_START):
+    if reported_state is not State.START_READY or old_entry is None:
+        return reported_state
+    if old_entry.state in (State.STARTED, State.FROZEN_START):
         return State.FROZEN_START
-    is_lasting = previous.state is State.START_READY and now - since >= FROZEN_AFTER_S
-    return State.FROZEN_START if is_lasting else reported
+    is_long_ready = old_entry.state is State.START_READY and now - since_at >= FROZEN_AFTER_S
+    return State.FROZEN_START if is_long_ready else reported_state
 
 
 def never_starts(peer: Peer, service: str) -> bool:
@@ -163,16 +163,16 @@ def never_starts(peer: Peer, service: str) -> bool:
 
 def is_offer_mature(peer: Peer, instance: Instance, now: float) -> bool:
     """Tell whether our offer has been open long enough for a start against an OpenHA peer."""
-    at = offer_matures_at(peer, instance)
-    return at is not None and at <= now < peer.trusted_until
+    matures_at = offer_matures_at(peer, instance)
+    return matures_at is not None and matures_at <= now < peer.trusted_until
 
 
 def offer_matures_at(peer: Peer, instance: Instance) -> Optional[float]:
     """Return when our offer permits a start if the peer's state stays; None if it cannot."""
-    openha, offer, peer_state = peer.openha, instance.next_start.offer, peer.state_of(instance.service)
-    if openha is None or not openha.is_active or offer is None or peer_state not in PERMISSIVE:
+    openha_state, offer, peer_state = peer.openha, instance.next_start.offer, peer.state_of(instance.service)
+    if openha_state is None or not openha_state.is_active or offer is None or peer_state not in PERMISSIVE:
         return None
-    return max(offer.made_at, openha.changed_at.get(instance.service, offer.made_at)) + _offer_s(peer)
+    return max(offer.made_at, openha_state.changed_at.get(instance.service, offer.made_at)) + _offer_s(peer)
 
 
 def _offer_s(peer: Peer) -> float:

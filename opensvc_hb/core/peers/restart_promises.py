@@ -55,13 +55,13 @@ def on_promise_found(turn: Turn, event: PromiseFound) -> None:
         turn.put_peer(replace(peer, promise=counted_from(turn.now, within_s), claim=None, drain=None))
 
 
-def is_written(state: NodeState, sequence: int, now: float) -> bool:
+def is_written(state: NodeState, beat_seq: int, now: float) -> bool:
     """Tell whether a restart need not wait for our slot: the promise is written, or the disk is failing."""
     if state.config.node not in state.config.lease_links:
         return True
-    write = state.last_write
-    if write is not None and write.sequence >= sequence:
+    last_write = state.last_write
+    if last_write is not None and last_write.sequence >= beat_seq:
         return True
-    return now >= (state.started_at if write is None else write.verified_at) + (
+    return now >= (state.started_at if last_write is None else last_write.verified_at) + (
         WRITE_WAIT_SHARE * state.config.longest_timeout_s
     )

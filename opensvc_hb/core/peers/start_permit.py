@@ -14,23 +14,23 @@ from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState
 from opensvc_hb.core.peers.membership import PERMISSION_SHARE
 
 NO_DEADLINE = float("inf")
-EXPIRED = 0.0
+EXPIRED_DEADLINE = 0.0
 
 
 class StartPermit(NamedTuple):
     """The permission on which queued starts depend."""
 
-    until: float = EXPIRED  # when the permit expires unless it is renewed, by this node's clock
+    until: float = EXPIRED_DEADLINE  # when the permit expires unless it is renewed, by this node's clock
     revoked_up_to: int = 0  # actions up to this id have lost their permission, and must never begin
     silent: frozenset[str] = frozenset()  # the peers that are silent
     left: frozenset[str] = frozenset()  # the peers that left cleanly
 
 
-def renew_permit(previous: StartPermit, state: NodeState, first_id: int) -> StartPermit:
+def renew_permit(old_permit: StartPermit, state: NodeState, first_id: int) -> StartPermit:
     """Return the permit after a turn, from the previous one and the new state."""
     # Every start that this turn has decided has an id of `first_id` or above.
     peers = state.peers.values()
-    deadlines = [EXPIRED if state.lease.is_expired else renewal.deadline(state)]
+    deadlines = [EXPIRED_DEADLINE if state.lease.is_expired else renewal.deadline(state)]
     for peer in peers:
         if peer.liveness is Liveness.LEFT:
             deadlines.append(peer.left_until)
@@ -39,11 +39,11 @@ def renew_permit(previous: StartPermit, state: NodeState, first_id: int) -> Star
         elif not renewal.uses_lease(state) and not peer.confirmed_dead:
             # a daemon that hangs does not hear that the peer is back
             deadlines.append(state.step_at + PERMISSION_SHARE * state.config.longest_timeout_s)
-    silent = frozenset(peer.node for peer in peers if peer.liveness in OVERDUE)
+    silent_nodes = frozenset(peer.node for peer in peers if peer.liveness in OVERDUE)
     left = frozenset(peer.node for peer in peers if peer.liveness is Liveness.LEFT)
-    still_valid = silent == previous.silent and left >= previous.left and not state.lease.is_expired
+    still_valid = silent_nodes == old_permit.silent and left >= old_permit.left and not state.lease.is_expired
     until = min((at for at in deadlines if at is not None), default=NO_DEADLINE)
-    return StartPermit(until, previous.revoked_up_to if still_valid else first_id - 1, silent, left)
+    return StartPermit(until, old_permit.revoked_up_to if still_valid else first_id - 1, silent_nodes, left)
 
 
 def may_begin(permit: StartPermit, action_id: int, begin_by: Optional[float], now: float) -> bool:

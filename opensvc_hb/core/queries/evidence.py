@@ -7,9 +7,9 @@ from typing import Optional
 from opensvc_hb.core.model.node_state import NodeState, Peer
 
 
-def age_text(at: Optional[float], now: float) -> str:
-    """Return the time since `at` as text: `3.2 s`, or `never`."""
-    return "never" if at is None else f"{max(0.0, now - at):.1f} s"
+def age_text(event_at: Optional[float], now: float) -> str:
+    """Return the time since `event_at` as text: `3.2 s`, or `never`."""
+    return "never" if event_at is None else f"{max(0.0, now - event_at):.1f} s"
 
 
 def lease_evidence(state: NodeState, now: float) -> tuple[tuple[str, str], ...]:

@@ -58,22 +58,22 @@ def health_of(probes: Iterable[ResourceProbe], was_started: Optional[bool] = Non
     needed = [probe for probe in all_probes if probe.needed]
     statuses = {AgentStatus.DOWN: ProbeStatus.DOWN, AgentStatus.UNKNOWN: ProbeStatus.UNKNOWN}
     bad = tuple(ResourceReport(p.rid, statuses[p.status], p.detail) for p in needed if p.status in statuses)
-    says = {probe.status for probe in needed}
-    all_up = AgentStatus.UP in says and says <= {AgentStatus.UP, AgentStatus.WARNS}
+    statuses_seen = {probe.status for probe in needed}
+    all_up = AgentStatus.UP in statuses_seen and statuses_seen <= {AgentStatus.UP, AgentStatus.WARNS}
     return Health(_avail([probe for probe in all_probes if not probe.standby], was_started), bad, all_up)
 
 
 def _avail(probes: list[ResourceProbe], was_started: Optional[bool]) -> Avail:
-    needed = {probe.status for probe in probes if probe.needed}
+    needed_statuses = {probe.status for probe in probes if probe.needed}
     if any(probe.status is AgentStatus.UP for probe in probes):
-        if AgentStatus.DOWN in needed:
+        if AgentStatus.DOWN in needed_statuses:
             return Avail.MIXED
-        return Avail.UNKNOWN if AgentStatus.UNKNOWN in needed else Avail.UP
-    if needed <= {AgentStatus.NOTHING}:
+        return Avail.UNKNOWN if AgentStatus.UNKNOWN in needed_statuses else Avail.UP
+    if needed_statuses <= {AgentStatus.NOTHING}:
         if was_started is None:
             return Avail.UNKNOWN
         return Avail.UP if was_started else Avail.DOWN
-    return Avail.DOWN if needed <= {AgentStatus.DOWN, AgentStatus.NOTHING} else Avail.UNKNOWN
+    return Avail.DOWN if needed_statuses <= {AgentStatus.DOWN, AgentStatus.NOTHING} else Avail.UNKNOWN
 
 
 _STATUS_BY_TEXT: Mapping[str, AgentStatus] = {
@@ -92,27 +92,27 @@ CHECK_RESULTS = {"up": "passes", "down": "fails", "unknown": "cannot be run"}  #
 _IGNORED_GROUPS = ("hb#", "sync#", "stonith#", "task#")
 
 
-def probes_of(document: Mapping[str, Any]) -> tuple[ResourceProbe, ...]:
+def probes_of(status_json: Mapping[str, Any]) -> tuple[ResourceProbe, ...]:
     """Return the resources in the agent's status document, except disabled, hb, sync, stonith, task."""
-    unknown = document.get("unknown", ())
+    unknown_rids = status_json.get("unknown", ())
     return tuple(
         ResourceProbe(
             rid=rid,
             status=AgentStatus.UNKNOWN
-            if rid in unknown
+            if rid in unknown_rids
             else _STATUS_BY_TEXT.get(str(resource.get("status")), AgentStatus.WARNS),
             needed=not resource.get("optional"),
             standby=bool(resource.get("standby")) or str(resource.get("status")).startswith("stdby"),
             detail=first_message(str(resource.get("log", ""))),
         )
-        for rid, resource in document.get("resources", {}).items()
+        for rid, resource in status_json.get("resources", {}).items()
         if not resource.get("disable") and not rid.startswith(_IGNORED_GROUPS)
     )
 
 
-def first_message(log: str) -> str:
+def first_message(log_text: str) -> str:
     """Return the first message of a resource in a status document, without its level."""
-    return next((text for text in _messages(log) if not text.startswith(ALARM_PREFIX)), "")
+    return next((text for text in _log_messages(log_text) if not text.startswith(ALARM_PREFIX)), "")
 
 
 def down_status(detail: str) -> ProbeStatus:
@@ -122,15 +122,15 @@ def down_status(detail: str) -> ProbeStatus:
     return ProbeStatus.STOPPED if detail == STOPPED_TEXT else ProbeStatus.UPGRADING
 
 
-def alarms_of(document: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
+def alarms_of(status_json: Mapping[str, Any]) -> tuple[tuple[str, str], ...]:
     """Return the rid and the text of each alarm that a resource reports, whatever its status."""
-    logs = {rid: str(resource.get("log", "")) for rid, resource in document.get("resources", {}).items()}
-    logged = [(rid, text) for rid, log in logs.items() for text in _messages(log)]
+    logs = {rid: str(resource.get("log", "")) for rid, resource in status_json.get("resources", {}).items()}
+    logged = [(rid, text) for rid, log in logs.items() for text in _log_messages(log)]
     return tuple((rid, text[len(ALARM_PREFIX) :]) for rid, text in logged if text.startswith(ALARM_PREFIX))
 
 
-def _messages(log: str) -> list[str]:
-    return [line.partition(": ")[2] for line in log.split("\n")]
+def _log_messages(log_text: str) -> list[str]:
+    return [line.partition(": ")[2] for line in log_text.split("\n")]
 
 
 def check_text(check: ResourceReport) -> str:
@@ -138,7 +138,7 @@ def check_text(check: ResourceReport) -> str:
 
 
 def still_up(probes: Iterable[ResourceProbe]) -> str:
-    return "still up: " + ", ".join(it.rid for it in probes if it.status is AgentStatus.UP and not it.standby)
+    return "still up: " + ", ".join(p.rid for p in probes if p.status is AgentStatus.UP and not p.standby)
 
 
 def summary(reports: Iterable[ResourceReport]) -> str:

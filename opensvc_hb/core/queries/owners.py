@@ -31,8 +31,8 @@ def listed_peers(state: NodeState, name: str) -> tuple[Peer, ...]:
 
 def unlisted_owners(state: NodeState, instance: Instance) -> tuple[Peer, ...]:
     """Return the peers that report a service although its file on this node does not list them."""
-    nodes, name = state.config.services[instance.service].nodes, instance.service
-    return tuple([p for p in state.peers.values() if p.node not in nodes and name in p.table])
+    listed_nodes, name = state.config.services[instance.service].nodes, instance.service
+    return tuple([p for p in state.peers.values() if p.node not in listed_nodes and name in p.table])
 
 
 def could_run(config: Config, peer: Peer, name: str) -> bool:
@@ -78,10 +78,10 @@ def _lists_us(config: Config, peer: Peer, name: str) -> bool:
     return peer.node in service.nodes and lists_same_nodes(config, service, peer)
 
 
-def has_our_table(peer: Peer, digest: bytes) -> bool:
+def has_our_table(peer: Peer, table_digest: bytes) -> bool:
     """Tell whether a peer holds our table with this digest, or does not need to know it."""
     is_gone = peer.confirmed_dead or peer.liveness is Liveness.LEFT
-    return peer.ack.table_digest == digest or is_gone or peer.is_openha or _has_never_run(peer)
+    return peer.ack.table_digest == table_digest or is_gone or peer.is_openha or _has_never_run(peer)
 
 
 def lists_same_nodes(config: Config, service: Service, peer: Peer) -> bool:

@@ -35,6 +35,6 @@ def ranked_nodes(state: NodeState, name: str, first: int = 0) -> list[str]:
 
 def better_nodes(state: NodeState, name: str) -> list[str]:
     """Return the peers that rank before this node and can take a service now, the best first."""
-    nodes = ranked_nodes(state, name)
-    before = nodes[: nodes.index(state.config.node)]
-    return [node for node in before if node in state.peers and could_take(state, name, node)]
+    ranking = ranked_nodes(state, name)
+    higher_nodes = ranking[: ranking.index(state.config.node)]
+    return [node for node in higher_nodes if node in state.peers and could_take(state, name, node)]

@@ -15,7 +15,7 @@ from opensvc_hb.core.model.node_state import Peer
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetState
 
-_CURRENT: Mapping[State, str] = {
+_REMEDIES: Mapping[State, str] = {
     State.UNKNOWN: "hbmgr status {0}",
     State.FROZEN_STOP: "hbmgr unfreeze {0}",
     State.START_FAILED: "hbmgr retry {0}",
@@ -36,12 +36,12 @@ _OPENHA: Mapping[State, str] = {
 
 def retry_verb(instance: Instance) -> str:
     """Return the command that retries a failed action; a held service needs `on`."""
-    is_held = instance.target is not None and instance.target.state is TargetState.HELD
-    return "on" if is_held else "retry"
+    is_target_held = instance.target is not None and instance.target.state is TargetState.HELD
+    return "on" if is_target_held else "retry"
 
 
 def command_for_peer(peer: Peer, service: str) -> str:
     """Return the command to type on a peer to clear its instance's state; "" if there is none."""
-    entry = peer.table.get(service)
-    commands = _OPENHA if peer.is_openha else _CURRENT if peer.follows_targets else _RELEASE_0_1
-    return "" if entry is None else commands.get(entry.state, "").format(service)
+    peer_entry = peer.table.get(service)
+    remedy_by_state = _OPENHA if peer.is_openha else _REMEDIES if peer.follows_targets else _RELEASE_0_1
+    return "" if peer_entry is None else remedy_by_state.get(peer_entry.state, "").format(service)

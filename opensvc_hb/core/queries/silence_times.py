@@ -24,10 +24,10 @@ def silent_at(state: NodeState, peer: Peer) -> float:
 
 def claimable_at(state: NodeState, peer: Peer) -> float:
     """Return when the peer's lease may be claimed: after T without a beat or a change of its slot."""
-    at = silent_at(state, peer)
+    silent_time = silent_at(state, peer)
     if peer.slot is None or slot_problem(peer):
-        return at
-    return max(at, peer.slot.unchanged_since + takeover_timeout_s(state, peer))
+        return silent_time
+    return max(silent_time, peer.slot.unchanged_since + takeover_timeout_s(state, peer))
 
 
 def slot_problem(peer: Peer) -> str:
@@ -47,23 +47,23 @@ def may_hold_lease(state: NodeState, peer: Peer) -> bool:
     """Tell whether the peer's lease may still be valid: its slot was not seen unchanged for T."""
     if peer.node not in state.config.lease_links:
         return False
-    slot = peer.slot
-    if slot is None or slot_problem(peer):
+    peer_slot = peer.slot
+    if peer_slot is None or slot_problem(peer):
         return True
-    return slot.read_at < slot.unchanged_since + takeover_timeout_s(state, peer)
+    return peer_slot.read_at < peer_slot.unchanged_since + takeover_timeout_s(state, peer)
 
 
 def listened_enough_at(peer: Peer) -> float:
     """Return when we will have listened to the peer for a whole timeout; infinite if we cannot listen."""
     # One listener suffices if a path is missing. A listener that could not hear what arrived, because
     # another program had its port, must have listened for the timeout as well.
-    inf = float("inf")
-    times = {
-        link.link_id: inf if link.listening_since is None else link.listening_since + link.timeout_s
+    never = float("inf")
+    ready_times = {
+        link.link_id: never if link.listening_since is None else link.listening_since + link.timeout_s
         for link in peer.links.values()
     }
-    deaf = [times[link.link_id] for link in peer.links.values() if link.is_deaf]
-    return max([min(times.values(), default=0.0), *deaf])
+    deaf_times = [ready_times[link.link_id] for link in peer.links.values() if link.is_deaf]
+    return max([min(ready_times.values(), default=0.0), *deaf_times])
 
 
 def last_readable_at(peer: Peer) -> float:

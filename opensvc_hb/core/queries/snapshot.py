@@ -59,10 +59,10 @@ def make_beat(state: NodeState) -> Beat:
 def _link_acks(state: NodeState, peer: Peer) -> tuple[LinkAck, ...]:
     """Return the links on which a peer is heard; while its services may still run, silent links count."""
     # A clone of the peer must learn that the peer's daemon is waited for, or that its lease has not expired.
-    links = [link for link in peer.links.values() if link.up]
-    if not links and (peer.liveness is Liveness.RESTARTING or state.step_at < claimable_at(state, peer)):
-        links = [link for link in peer.links.values() if link.heard_at is not None]
-    return tuple([LinkAck(link_tag(link.link_id), link.sequence) for link in links])
+    up_links = [link for link in peer.links.values() if link.up]
+    if not up_links and (peer.liveness is Liveness.RESTARTING or state.step_at < claimable_at(state, peer)):
+        up_links = [link for link in peer.links.values() if link.heard_at is not None]
+    return tuple([LinkAck(link_tag(link.link_id), link.sequence) for link in up_links])
 
 
 def _sees_duplicate(state: NodeState) -> bool:
@@ -81,33 +81,33 @@ def claimed_node(state: NodeState) -> str:
 
 def make_record(state: NodeState) -> Stored:
     """Return the record for the store: own instances, epochs, promises and incarnations."""
-    records = {name: part.record for name, part in summary_of(state).parts.items()}
-    instances = {**state.orphans, **records}
+    stored_records = {name: inst_summary.record for name, inst_summary in summary_of(state).parts.items()}
+    instances = {**state.orphans, **stored_records}
     peers = {
-        p.node: StoredPeer(
-            p.incarnation,
-            p.promise.within_s,
-            tuple(sorted(p.maintenance)),
-            p.confirmed_dead,
-            p.longest_timeout_s,
-            p.sequence if p.heard else p.stored_sequence,
-            p.acquired.incarnation if p.acquired is not None and p.acquired.announce else None,
-            state.takeover is not None and state.takeover.will_reset and state.takeover.node == p.node,
-            tuple(sorted(p.failed_to_stop)),
+        peer.node: StoredPeer(
+            peer.incarnation,
+            peer.promise.within_s,
+            tuple(sorted(peer.maintenance)),
+            peer.confirmed_dead,
+            peer.longest_timeout_s,
+            peer.sequence if peer.heard else peer.stored_sequence,
+            peer.acquired.incarnation if peer.acquired is not None and peer.acquired.announce else None,
+            state.takeover is not None and state.takeover.will_reset and state.takeover.node == peer.node,
+            tuple(sorted(peer.failed_to_stop)),
         )
-        for p in state.peers.values()
+        for peer in state.peers.values()
     }
     return Stored(state.incarnation, instances, peers, state.standby)
 
 
-def record_sent(sent: tuple[Sent, ...], sequence: int, at: float, longest_s: float) -> tuple[Sent, ...]:
+def record_sent(sent_beats: tuple[Sent, ...], beat_seq: int, at: float, longest_s: float) -> tuple[Sent, ...]:
     """Record a beat's send time coarsely: `sent_at` may return an earlier time, never a later one."""
-    if sent and at - sent[-1].at < longest_s / SENT_STEPS:
-        return sent
-    recent = sent
-    if len(sent) > SENT_STEPS:
-        recent = tuple(s for s in sent if at - s.at <= longest_s)
-    return (*recent, Sent(sequence, at))
+    if sent_beats and at - sent_beats[-1].at < longest_s / SENT_STEPS:
+        return sent_beats
+    recent_beats = sent_beats
+    if len(sent_beats) > SENT_STEPS:
+        recent_beats = tuple(beat for beat in sent_beats if at - beat.at <= longest_s)
+    return (*recent_beats, Sent(beat_seq, at))
 
 
 def sent_at(state: NodeState, sequence: int) -> Optional[float]:

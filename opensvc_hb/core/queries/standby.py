@@ -24,17 +24,17 @@ def plan_move(state: NodeState, instance: Instance) -> Optional[Move]:
 
 
 def _best_peer(state: NodeState, name: str) -> str:
-    peers = (node for node in ranked_nodes(state, name) if node in state.peers)
-    return next((node for node in peers if could_take(state, name, node, even_unfit=True)), "")
+    peer_names = (node for node in ranked_nodes(state, name) if node in state.peers)
+    return next((node for node in peer_names if could_take(state, name, node, even_unfit=True)), "")
 
 
 def runs_nowhere(state: NodeState, name: str, now: float) -> bool:
     """Tell whether no peer has a service or could take it; False while a peer is about to report."""
     for peer in state.peers.values():
-        is_away = peer.liveness in OVERDUE or peer.left_until is not None
-        if peer.node in state.config.services[name].nodes and not is_away:
-            is_probing = name not in peer.table and may_report(state.config, peer, now)
-            is_awaited = is_probing or peer.liveness in (Liveness.UNPROVEN, Liveness.RESTARTING)
-            if is_awaited or peer.state_of(name) in (*RUNS_OR_CHANGES, State.START_READY):
+        is_peer_away = peer.liveness in OVERDUE or peer.left_until is not None
+        if peer.node in state.config.services[name].nodes and not is_peer_away:
+            peer_is_probing = name not in peer.table and may_report(state.config, peer, now)
+            awaits_peer = peer_is_probing or peer.liveness in (Liveness.UNPROVEN, Liveness.RESTARTING)
+            if awaits_peer or peer.state_of(name) in (*RUNS_OR_CHANGES, State.START_READY):
                 return False
     return not _best_peer(state, name)

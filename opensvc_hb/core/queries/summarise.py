@@ -40,8 +40,8 @@ def needs_lease(state: NodeState, instance: Instance) -> bool:
     if instance.health.after_boot and instance.state in _BOOT_LEFTOVER_STATES:
         return False
     if instance.state in RUNS_OR_CHANGES:
-        is_exempt = instance.state is State.FROZEN_START and instance.lease_exempt
-        may_be_active = not is_exempt or state.config.policies.takeover_frozen
+        is_lease_exempt = instance.state is State.FROZEN_START and instance.lease_exempt
+        may_be_active = not is_lease_exempt or state.config.policies.takeover_frozen
     else:
         may_be_active = instance.state in FAILED and instance.resources is not Avail.DOWN
     return may_be_active and is_shared(state, instance.service)
@@ -78,11 +78,11 @@ def resources_up(instance: Instance) -> bool:
 
 def summary_of(state: NodeState) -> Summary:
     """Return the summary of this state, from the cache if that is still valid."""
-    old = state.summary
-    if old is not None and is_current(old, state, state.instances):
-        return old
-    if old is not None and _is_usable(old, state) and old.parts.keys() == state.instances.keys():
-        return _updated(old, state)
+    cached = state.summary
+    if cached is not None and is_current(cached, state, state.instances):
+        return cached
+    if cached is not None and _is_usable(cached, state) and cached.parts.keys() == state.instances.keys():
+        return _update_summary(cached, state)
     hide_stopped = peer_may_ignore_targets(state)
     parts = {name: _part(state, state.instances[name], hide_stopped) for name in sorted(state.instances)}
     groups = _group_members(parts, {group for part in parts.values() for group in part.groups})
@@ -106,7 +106,7 @@ def _is_usable(summary: Summary, state: NodeState) -> bool:
     )
 
 
-def _updated(old: Summary, state: NodeState) -> Summary:
+def _update_summary(old: Summary, state: NodeState) -> Summary:
     old_parts = old.parts
     changed = [name for name, instance in state.instances.items() if old_parts[name].instance is not instance]
     parts = dict(old_parts)
@@ -118,15 +118,15 @@ def _updated(old: Summary, state: NodeState) -> Summary:
     return replace(old, instances=state.instances, parts=parts, table=table, digest=digest, **groups)
 
 
-def _table_and_digest(state: NodeState, parts: Mapping[str, InstanceSummary]) -> tuple[Table, bytes]:
-    table = tuple([part.entry for part in parts.values() if part.entry is not None])
-    lines = [part.line for part in parts.values() if part.entry is not None]
-    lines += [repr(order).encode() for order in state.standby]
-    return table, hashlib.blake2b(b"\n".join(lines), digest_size=DIGEST_BYTES).digest()
+def _table_and_digest(state: NodeState, summaries: Mapping[str, InstanceSummary]) -> tuple[Table, bytes]:
+    table = tuple([part.entry for part in summaries.values() if part.entry is not None])
+    digest_lines = [part.line for part in summaries.values() if part.entry is not None]
+    digest_lines += [repr(order).encode() for order in state.standby]
+    return table, hashlib.blake2b(b"\n".join(digest_lines), digest_size=DIGEST_BYTES).digest()
 
 
-def _group_members(parts: Mapping[str, InstanceSummary], groups: Iterable[str]) -> dict[str, Any]:
-    return {name: tuple([p.groups[name] for p in parts.values() if name in p.groups]) for name in groups}
+def _group_members(summaries: Mapping[str, InstanceSummary], groups: Iterable[str]) -> dict[str, Any]:
+    return {name: tuple([p.groups[name] for p in summaries.values() if name in p.groups]) for name in groups}
 
 
 # States from which a decision may start an instance.
@@ -138,52 +138,52 @@ PROBING_ACTIONS = frozenset({ActionVerb.VERIFY, ActionVerb.ANNOUNCE})
 
 
 def _part(state: NodeState, instance: Instance, hides_stopped: bool) -> InstanceSummary:
-    entry = _entry(state, instance, hides_stopped) if instance.verified else None
-    line = b"" if entry is None else digest_line(entry).encode()
-    return InstanceSummary(instance, entry, line, _record(instance), _groups(state, instance))
+    table_entry = _table_entry(state, instance, hides_stopped) if instance.verified else None
+    line = b"" if table_entry is None else digest_line(table_entry).encode()
+    return InstanceSummary(instance, table_entry, line, _stored_record(instance), _groups(state, instance))
 
 
 def _groups(state: NodeState, instance: Instance) -> dict[str, Any]:
     """Return the fields of `Summary` that name an instance, each with what it has of the instance."""
-    name, start = instance.service, instance.next_start
+    name, next_start = instance.service, instance.next_start
     service = state.config.services.get(name)
-    names = (name, service.svcname if service is not None else "")
-    guarded = needs_lease(state, instance)
-    runs = instance.state is State.STARTED and instance.verified
+    name_pair = (name, service.svcname if service is not None else "")
+    is_guarded = needs_lease(state, instance)
+    is_started = instance.state is State.STARTED and instance.verified
     is_in = {
-        "guarded": guarded,
-        "ending": guarded and instance.state is State.STOPPING,
+        "guarded": is_guarded,
+        "ending": is_guarded and instance.state is State.STOPPING,
         "being_probed": instance.action is not None and instance.action.verb in PROBING_ACTIONS,
         "queued_stops": instance.action is not None and instance.action.awaited_child is not None,
         "offering": instance.next_start.offer is not None,
         "handing": instance.switchover.until is not None,
         "requesting": instance.switchover.request is not None,
-        "paused": start.paused_until or instance.disk_loss.unsure_until or start.waits_for,
+        "paused": next_start.paused_until or instance.disk_loss.unsure_until or next_start.waits_for,
         "pausing": instance.monitored.paused_until is not None,
         "moving": instance.move,
         "moved": instance.monitored.moves,
         "watched": service is not None
-        and (service.check_timeout_s or (runs and service.monitoring.resources)),
+        and (service.check_timeout_s or (is_started and service.monitoring.resources)),
         "idle": instance.state in IDLE,
         "awaiting_exemption": instance.state is State.FROZEN_START and not instance.lease_exempt,
         "awaiting_unfreeze": instance.state is State.FROZEN_START and _is_target_on(instance),
         "awaiting_retry": instance.state is State.START_FAILED and instance.next_start.failure is not None,
         "with_uninformed_peers": instance.uninformed,
     }
-    return {group: names if group in ("guarded", "watched") else name for group in is_in if is_in[group]}
+    return {group: name_pair if group in ("guarded", "watched") else name for group in is_in if is_in[group]}
 
 
 def _is_target_on(instance: Instance) -> bool:
     return instance.target is not None and instance.target.state is TargetState.ON
 
 
-def _entry(node: NodeState, instance: Instance, hides_stopped: bool) -> Entry:
+def _table_entry(node: NodeState, instance: Instance, hides_stopped: bool) -> Entry:
     service = node.config.services.get(instance.service)
     state = State.UNKNOWN if instance.health.status_unknown else instance.state
     req = instance.switchover.request
     if hides_stopped and state in PERMISSIVE and instance.target is not None and not _is_target_on(instance):
         state = State.FORCE_STOP
-    stayed = instance.pending_stop.why_stayed and one_line(STAYED + instance.pending_stop.why_stayed)
+    stayed_text = instance.pending_stop.why_stayed and one_line(STAYED + instance.pending_stop.why_stayed)
     return Entry(
         service=instance.service,
         state=state,
@@ -202,7 +202,7 @@ def _entry(node: NodeState, instance: Instance, hides_stopped: bool) -> Entry:
         start_failed=instance.next_start.last_error is not None,
         file_mtime=0 if service is None else service.file_at,
         switchover_to=instance.switchover.to if announces_switchover(service, instance) else "",
-        switch_request=stayed if req is None or req.is_accepted else f"{req.epoch} {req.to} {req.who}",
+        switch_request=stayed_text if req is None or req.is_accepted else f"{req.epoch} {req.to} {req.who}",
     )
 
 
@@ -218,23 +218,23 @@ def _file_digest(service: Optional[Service], instance: Instance) -> str:
     if service.replicates and replica is not None and replica.report.lacks:
         return COPY_IS_OLD
     health = instance.health
-    is_unable = obstacle(service, instance) or health.missing_prerequisite or health.failed_check
-    return CANNOT_START if is_unable and not failed_resources_text(instance) else service.file
+    cannot_start = obstacle(service, instance) or health.missing_prerequisite or health.failed_check
+    return CANNOT_START if cannot_start and not failed_resources_text(instance) else service.file
 
 
-def _problem_text(instance: Instance, blocker: str) -> str:
+def _problem_text(instance: Instance, start_blocker: str) -> str:
     """Return an entry's `problem`: why the instance cannot start here, or which resources are down."""
     if instance.next_start.retry_requested and instance.state in UP:
         return PROBING
-    is_frozen = instance.freeze is not None and instance.freeze.who == FROZEN_BY_AGENT
-    why = failed_resources_text(instance) or blocker or instance.health.missing_prerequisite
-    return one_line("it is frozen in the agent" if is_frozen else why)
+    frozen_by_agent = instance.freeze is not None and instance.freeze.who == FROZEN_BY_AGENT
+    reason = failed_resources_text(instance) or start_blocker or instance.health.missing_prerequisite
+    return one_line("it is frozen in the agent" if frozen_by_agent else reason)
 
 
 def lease_block(state: NodeState, instance: Instance) -> str:
     """Return why an expired lease delays the start of an instance here; "" if it does not."""
-    is_blocked = state.lease.is_expired and instance.state in IDLE and is_shared(state, instance.service)
-    return "its lease expired, and not all that ran there has ended" if is_blocked else ""
+    lease_blocks = state.lease.is_expired and instance.state in IDLE and is_shared(state, instance.service)
+    return "its lease expired, and not all that ran there has ended" if lease_blocks else ""
 
 
 def failed_resources_text(instance: Instance) -> str:
@@ -245,7 +245,7 @@ def failed_resources_text(instance: Instance) -> str:
 _NO_FREEZE = Freeze("", "", "")
 
 
-def _record(instance: Instance) -> StoredInstance:
+def _stored_record(instance: Instance) -> StoredInstance:
     ends_as, action = instance.pending_stop.final_state, instance.action
     if instance.state is State.STOPPING and action is not None and action.success_state is State.FROZEN_STOP:
         ends_as = action.success_state  # an ordered freeze must survive a restart or a power cut

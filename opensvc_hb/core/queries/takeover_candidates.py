@@ -62,57 +62,57 @@ _UNHEARD_TEXTS: Mapping[Liveness, str] = {
 }
 
 
-def _standby(state: NodeState, _name: str, node: str) -> str:
+def _standby_reason(state: NodeState, _name: str, node: str) -> str:
     return f"{node} is in standby" if state.in_standby(node) else ""
 
 
 # Each takes a service's name and a node, and returns why the service must not start there, or "".
-_EXCLUSIONS: tuple[Callable[[NodeState, str, str], str], ...] = (_standby, excluded_by_relation)
+_EXCLUSION_CHECKS: tuple[Callable[[NodeState, str, str], str], ...] = (_standby_reason, excluded_by_relation)
 
 
 def exclusion(state: NodeState, name: str, node: str) -> str:
     """Return why a service must not start on a node, this one or a peer; "" if it may."""
-    return next(filter(None, (why_not(state, name, node) for why_not in _EXCLUSIONS)), "")
+    return next(filter(None, (why_not(state, name, node) for why_not in _EXCLUSION_CHECKS)), "")
 
 
 def failed_check(state: NodeState, name: str, node: str) -> str:
     """Return the check of a service that fails on a node, this one or a peer; "" for none."""
     if node == state.config.node:
         return state.instances[name].health.failed_check
-    entry = state.peers[node].table.get(name) if node in state.peers else None
-    return "" if entry is None else entry.failed_check
+    peer_entry = state.peers[node].table.get(name) if node in state.peers else None
+    return "" if peer_entry is None else peer_entry.failed_check
 
 
 def candidates(state: NodeState, name: str) -> tuple[Candidate, ...]:
     """Return the service's other nodes in their configured order, each with its readiness to take over."""
     service = state.config.services[name]
-    return tuple(_candidate(state, service, node) for node in service.nodes if node in state.peers)
+    return tuple(_rate_candidate(state, service, node) for node in service.nodes if node in state.peers)
 
 
 def could_take(state: NodeState, name: str, node: str, even_unfit: bool = False) -> bool:
-    return _candidate(state, state.config.services[name], node).can_take(even_unfit)
+    return _rate_candidate(state, state.config.services[name], node).can_take(even_unfit)
 
 
 def why_no_candidate(state: NodeState, name: str, even_unfit: bool = True) -> str:
     """Return why no other node could take a service over, with the remedies; "" if one could."""
-    nodes = candidates(state, name)
-    if any(candidate.can_take(even_unfit) for candidate in nodes):
+    peer_candidates = candidates(state, name)
+    if any(candidate.can_take(even_unfit) for candidate in peer_candidates):
         return ""
-    return "; ".join(candidate.text for candidate in nodes) or "no other node may run it"
+    return "; ".join(candidate.text for candidate in peer_candidates) or "no other node may run it"
 
 
 def why_not_on(state: NodeState, name: str, node: str, even_unfit: bool = False) -> str:
     """Return why a service cannot be switched to the named peer; "" if it can."""
-    others = {candidate.node: candidate for candidate in candidates(state, name)}
-    if node not in others:
-        return f"{node} is no other node of it: {' or '.join(others) or 'there is none'}"
-    return "" if others[node].can_take(even_unfit) else others[node].text
+    other_nodes = {candidate.node: candidate for candidate in candidates(state, name)}
+    if node not in other_nodes:
+        return f"{node} is no other node of it: {' or '.join(other_nodes) or 'there is none'}"
+    return "" if other_nodes[node].can_take(even_unfit) else other_nodes[node].text
 
 
 def outage_reason(state: NodeState, name: str) -> str:
     """Return why no other node takes a service stopped here; "" if one runs it or could."""
-    heard = [peer for peer in state.peers.values() if peer.liveness is Liveness.ALIVE]
-    return "" if any(peer.state_of(name) in _OWNING for peer in heard) else why_no_candidate(state, name)
+    live_peers = [peer for peer in state.peers.values() if peer.liveness is Liveness.ALIVE]
+    return "" if any(peer.state_of(name) in _OWNING for peer in live_peers) else why_no_candidate(state, name)
 
 
 def start_obstacles(state: NodeState, instance: Instance) -> dict[str, str]:
@@ -120,10 +120,10 @@ def start_obstacles(state: NodeState, instance: Instance) -> dict[str, str]:
     service = state.config.services[instance.service]
     own = obstacle(service, instance) or instance.health.missing_prerequisite or lease_block(state, instance)
     local = refusal(state, instance.service) or own or exclusion(state, instance.service, state.config.node)
-    others = {
+    other_nodes = {
         c.node: "" if c.can_take(even_unfit=True) else c.text for c in candidates(state, instance.service)
     }
-    return {state.config.node: local, **others}
+    return {state.config.node: local, **other_nodes}
 
 
 # How long a daemon that was just heard may probe its services before it reports them.
@@ -154,7 +154,7 @@ def refusal(state: NodeState, name: str) -> str:
     return ""
 
 
-def _candidate(state: NodeState, service: Service, node: str) -> Candidate:
+def _rate_candidate(state: NodeState, service: Service, node: str) -> Candidate:
     peer = state.peers[node]
     if peer.liveness is not Liveness.ALIVE:
         return Candidate(
@@ -162,32 +162,32 @@ def _candidate(state: NodeState, service: Service, node: str) -> Candidate:
         )
     entry = peer.table.get(service.name)
     if entry is None:
-        why = f"{node} does not have it, or has it disabled"
-        return Candidate(node, TakeoverReadiness.UNABLE, why, "hbmgr check")
-    remedy = command_for_peer(peer, service.name)
+        reason = f"{node} does not have it, or has it disabled"
+        return Candidate(node, TakeoverReadiness.UNABLE, reason, "hbmgr check")
+    remedy_command = command_for_peer(peer, service.name)
     if entry.state is State.FROZEN_STOP and entry.problem:
         return Candidate(
             node, TakeoverReadiness.FROZEN, f"{node}: {entry.problem}", f"svcmgr -s {service.svcname} thaw"
         )
     if entry.state in FROZEN:
-        return Candidate(node, TakeoverReadiness.FROZEN, f"it is frozen on {node}", remedy)
-    if entry.state is State.STOPPED and (why := exclusion(state, service.name, node)):
-        return Candidate(node, TakeoverReadiness.EXCLUDED, why)
+        return Candidate(node, TakeoverReadiness.FROZEN, f"it is frozen on {node}", remedy_command)
+    if entry.state is State.STOPPED and (reason := exclusion(state, service.name, node)):
+        return Candidate(node, TakeoverReadiness.EXCLUDED, reason)
     if entry.state is State.STOPPED and entry.failed_check:
         return Candidate(node, TakeoverReadiness.UNFIT, f"on {node} {entry.failed_check}")
     if _cannot_start(entry) and entry.state not in _OWNING:
-        cmd = "hbmgr check" if entry.file_digest in UNABLE_MARKS else f"hbmgr status {service.name}"
-        return Candidate(node, TakeoverReadiness.UNABLE, f"{node} cannot start it: {reason_of(entry)}", cmd)
+        hint = "hbmgr check" if entry.file_digest in UNABLE_MARKS else f"hbmgr status {service.name}"
+        return Candidate(node, TakeoverReadiness.UNABLE, f"{node} cannot start it: {reason_of(entry)}", hint)
     if entry.state is State.STOPPED:
         return Candidate(node, TakeoverReadiness.READY)
-    kind = TakeoverReadiness.FAILED if entry.state in FAILED else TakeoverReadiness.BUSY
-    return Candidate(node, kind, f"{node} has it {entry.state.name}", remedy)
+    readiness = TakeoverReadiness.FAILED if entry.state in FAILED else TakeoverReadiness.BUSY
+    return Candidate(node, readiness, f"{node} has it {entry.state.name}", remedy_command)
 
 
 def _cannot_start(entry: Entry) -> bool:
     return entry.file_digest in UNABLE_MARKS or bool(entry.problem)
 
 
-def reason_of(entry: Entry) -> str:
+def reason_of(peer_entry: Entry) -> str:
     """Return why a node cannot start a service; a general text if its release reports no reason."""
-    return entry.problem or "its file there is gone or wrong, or another service has what it wants"
+    return peer_entry.problem or "its file there is gone or wrong, or another service has what it wants"

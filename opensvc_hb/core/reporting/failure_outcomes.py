@@ -54,5 +54,5 @@ class Fate:
         if self.outcome in (FailureOutcome.STAYS, FailureOutcome.STOPS):
             return str(self.outcome.value)
         device = " + device" if self.needs_fencing else ""
-        twice = " (TWICE)" if self.overlaps_on_resume else ""
-        return f"{self.outcome.value}, {self.after_s} s{device}{twice}"
+        overlap_suffix = " (TWICE)" if self.overlaps_on_resume else ""
+        return f"{self.outcome.value}, {self.after_s} s{device}{overlap_suffix}"

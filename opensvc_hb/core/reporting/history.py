@@ -2,7 +2,7 @@
 
 A node's own journal is trusted. Other nodes' reports about it count only for times that it does not cover. A
 node that fell silent ran nothing from its last beat on, unless its own journal, or its return, says
-otherwise. If nobody saw the end of a run, only its bounds are known: see `TimeRange`.
+otherwise. If nobody saw the end of a run, only its bounds are known: see `Span`.
 
 Used by commands, reports, notifications and the simulator. Pure.
 """
@@ -114,7 +114,7 @@ class Outage(NamedTuple):
 
     def duration_range(self, now_s: float) -> tuple[float, float]:
         """Return the shortest and the longest possible length of the outage."""
-        end = _exactly(now_s) if self.end is None else self.end
+        end = _exact_span(now_s) if self.end is None else self.end
         return max(0.0, end.earliest_s - self.begin.latest_s), max(0.0, end.latest_s - self.begin.earliest_s)
 
 
@@ -136,14 +136,14 @@ def histories(journals: Sequence[Sequence[JournalRecord]]) -> dict[str, History]
     return build_histories(merge_journals(journals)[0])
 
 
-def build_histories(moments: Sequence[TimedRecord]) -> dict[str, History]:
+def build_histories(timed_records: Sequence[TimedRecord]) -> dict[str, History]:
     """Return the histories from entries that are sorted by time."""
-    covered: dict[str, tuple[float, float]] = {}
-    for moment in moments:
-        node = moment.record.node
-        covered[node] = covered.get(node, (moment.at_s, 0.0))[0], moment.at_s
-    builder = HistoryBuilder(covered)
-    for at_s, record in moments:
+    coverage: dict[str, tuple[float, float]] = {}
+    for timed_record in timed_records:
+        node = timed_record.record.node
+        coverage[node] = coverage.get(node, (timed_record.at_s, 0.0))[0], timed_record.at_s
+    builder = HistoryBuilder(coverage)
+    for at_s, record in timed_records:
         builder.add(at_s, record)
     return {service: builder.history_of(service) for service in builder.services}
 
@@ -151,8 +151,8 @@ def build_histories(moments: Sequence[TimedRecord]) -> dict[str, History]:
 def last_outages(by_service: Mapping[str, History], count: Optional[int] = 10) -> list[tuple[str, Outage]]:
     """Return the last moves and outages of all services, each with the service's name, the newest first."""
     existing = [history for history in by_service.values() if not history.is_removed]
-    found = [(history.service, outage) for history in existing for outage in history.outages]
-    return sorted(found, key=lambda item: item[1].begin.at_s, reverse=True)[:count]
+    all_outages = [(history.service, outage) for history in existing for outage in history.outages]
+    return sorted(all_outages, key=lambda pair: pair[1].begin.at_s, reverse=True)[:count]
 
 
 def group_by_event(outages: Sequence[tuple[str, Outage]]) -> list[list[tuple[str, Outage]]]:
@@ -186,13 +186,13 @@ class _NodeTrack:
 class _Track:
     """A service's history so far. The dictionaries are keyed by node."""
 
-    def __init__(self, limit: Optional[int]) -> None:
-        self.closed: deque[Run] = deque(maxlen=limit)
+    def __init__(self, max_entries: Optional[int]) -> None:
+        self.closed: deque[Run] = deque(maxlen=max_entries)
         self.running: dict[str, Run] = {}
-        self.unsure: dict[str, Run] = {}  # closed only because the node is silent
+        self.unsure_runs: dict[str, Run] = {}  # closed only because the node is silent
         self.starts: dict[str, Start] = {}  # the last start that has not led to a run
-        self.failures: deque[Failure] = deque(maxlen=limit)
-        self.rid_outages: deque[Outage] = deque(maxlen=limit)  # past ones, while the service stayed
+        self.failures: deque[Failure] = deque(maxlen=max_entries)
+        self.rid_outages: deque[Outage] = deque(maxlen=max_entries)  # past ones, while the service stayed
         self.ongoing: dict[str, dict[str, Outage]] = {}  # by node and resource
         self.last_order = ""  # the text of the last operator's order
         self.incarnations: dict[str, int] = {}  # of the daemon that last reported the service's state
@@ -202,23 +202,23 @@ class _Track:
         self.reasons: dict[str, tuple[float, str]] = {}  # when the last order was typed, and its reason
         self.remote_reason = ""  # the reason of the last order, if that order was typed on another node
 
-    def open_run(self, node: str, begin: Span) -> None:
+    def open_run(self, node: str, begin_span: Span) -> None:
         """Record that the service is up on a node; a new run begins unless one is open there."""
         self.reopen_run(node)
         if node not in self.running:
             self.removed_on.clear()
-            self.running[node] = Run(node, begin, start=self.starts.pop(node, Start()))
+            self.running[node] = Run(node, begin_span, start=self.starts.pop(node, Start()))
 
     def reopen_run(self, node: str) -> None:
         """Reopen a run that was closed only because its node was silent."""
-        if node in self.unsure:
-            self.running[node] = self.unsure.pop(node)._replace(end=None, down_since=None, cause=Cause())
+        if node in self.unsure_runs:
+            self.running[node] = self.unsure_runs.pop(node)._replace(end=None, down_since=None, cause=Cause())
 
-    def close_run(self, node: str, end: Span, cause: Cause) -> None:
+    def close_run(self, node: str, end_span: Span, cause: Cause) -> None:
         """Close the service's run on a node, if one is open."""
         if node in self.running:
             missed = min((outage.begin for outage in self.ongoing.pop(node, {}).values()), default=None)
-            self.closed.append(self.running.pop(node)._replace(end=end, down_since=missed, cause=cause))
+            self.closed.append(self.running.pop(node)._replace(end=end_span, down_since=missed, cause=cause))
 
     def suspend_run(self, node: str, since_s: float) -> None:
         """Close the run on a silent node provisionally; `reopen_run` or `confirm_closed` settles it."""
@@ -226,13 +226,13 @@ class _Track:
             node, Span(since_s, since_s, float("inf")), Cause(f"{node} was silent", is_node_loss=True)
         )
         run = self.closed.pop()
-        self.unsure[node] = run._replace(
-            down_since=min(run.down_since or _exactly(since_s), _exactly(since_s))
+        self.unsure_runs[node] = run._replace(
+            down_since=min(run.down_since or _exact_span(since_s), _exact_span(since_s))
         )
 
     def confirm_closed(self, node: str, latest_s: float) -> None:
         """Confirm that a provisionally closed run has ended, at `latest_s` at the latest."""
-        run = self.unsure.pop(node, None)
+        run = self.unsure_runs.pop(node, None)
         if run is not None and run.end is not None:
             self.closed.append(run._replace(end=run.end._replace(latest_s=latest_s)))
 
@@ -253,10 +253,10 @@ class _Track:
         If the service was taken over and has ended since, the node may have started it again. The old run is
         over if the node's lease had expired, or if another daemon reports.
         """
-        run = self.unsure.get(node)
+        run = self.unsure_runs.get(node)
         if run is None or self.running:
             return
-        for start in (later.start for later in self.closed):
+        for start in (later_run.start for later_run in self.closed):
             is_takeover = start.taken_from == node and start.at_s > run.begin.at_s
             if is_takeover and (is_new_daemon or start.rule == _LEASE_TAKEOVER_RULE):
                 self.confirm_closed(node, start.at_s)
@@ -269,53 +269,53 @@ class HistoryBuilder:
     def __init__(
         self,
         # the period that each node's own journal covers: peers' reports about that period are ignored
-        covered: Optional[Mapping[str, tuple[float, float]]] = None,
+        coverage: Optional[Mapping[str, tuple[float, float]]] = None,
         limit: Optional[int] = None,  # runs, failures and outages to keep for each service; None: all
     ) -> None:
         self.services: dict[str, _Track] = {}
-        self._covered, self._limit = covered or {}, limit
+        self._coverage, self._max_entries = coverage or {}, limit
         self._nodes: dict[str, _NodeTrack] = {}
 
     def add(self, at_s: float, record: JournalRecord) -> None:
         """Add the next journal entry, which was written at `at_s`."""
         facts = record.facts
-        track = self._node(record.node, at_s)
+        node_track = self._node(record.node, at_s)
         if record.kind == "node" and facts.after in (BOOTED, RESTARTED):
             if facts.after == BOOTED:
-                self._on_boot(record.node, track, at_s)
-            track.silent_s, track.has_left, track.offline_s = None, False, track.last_s
-        elif track.silent_s is not None and at_s > track.silent_s + _SLACK_S:
-            self._on_still_alive(record.node, track)
+                self._on_boot(record.node, node_track, at_s)
+            node_track.silent_s, node_track.has_left, node_track.offline_s = None, False, node_track.last_s
+        elif node_track.silent_s is not None and at_s > node_track.silent_s + _SLACK_S:
+            self._on_still_alive(record.node, node_track)
         if record.service:
             if record.service not in self.services:
-                self.services[record.service] = _Track(self._limit)
+                self.services[record.service] = _Track(self._max_entries)
             self._on_service_entry(self.services[record.service], at_s, record)
         elif facts.node and record.kind == "peer":
             self._on_peer_entry(at_s, facts)
-        track.last_s, track.writes_alive = at_s, track.writes_alive or record.kind == ALIVE
+        node_track.last_s, node_track.writes_alive = at_s, node_track.writes_alive or record.kind == ALIVE
 
     def _node(self, node: str, at_s: float) -> _NodeTrack:
         return self._nodes.setdefault(node, _NodeTrack(at_s, at_s))
 
     def _is_covered(self, node: str, at_s: float) -> bool:
         """Tell whether a node's own journal covers this moment."""
-        begin_s, end_s = self._covered.get(node, (at_s + 2 * _SLACK_S, at_s))
+        begin_s, end_s = self._coverage.get(node, (at_s + 2 * _SLACK_S, at_s))
         return begin_s - _SLACK_S <= at_s <= end_s + _SLACK_S
 
     # -- nodes come and go ------------------------------------------------------------------
 
-    def _on_boot(self, node: str, track: _NodeTrack, at_s: float) -> None:
+    def _on_boot(self, node: str, node_track: _NodeTrack, at_s: float) -> None:
         """Close all runs on a node, because the node has booted."""
-        latest_s = min(at_s, track.last_s + _ALIVE_GAP_MAX_S) if track.writes_alive else at_s
-        end = Span(track.last_s if track.writes_alive else at_s, track.last_s, latest_s)
+        latest_s = min(at_s, node_track.last_s + _ALIVE_GAP_MAX_S) if node_track.writes_alive else at_s
+        end_span = Span(node_track.last_s if node_track.writes_alive else at_s, node_track.last_s, latest_s)
         for service in self.services.values():
             service.starts.pop(node, None)
             service.confirm_closed(node, at_s)
-            service.close_run(node, end, Cause(f"{node} went down", is_node_loss=True))
+            service.close_run(node, end_span, Cause(f"{node} went down", is_node_loss=True))
 
-    def _on_still_alive(self, node: str, track: _NodeTrack) -> None:
+    def _on_still_alive(self, node: str, node_track: _NodeTrack) -> None:
         """Reopen the runs on a node that turns out to have been alive while it was silent."""
-        track.silent_s = None
+        node_track.silent_s = None
         for service in self.services.values():
             service.reopen_run(node)
 
@@ -329,7 +329,7 @@ class HistoryBuilder:
             for service in self.services.values():
                 service.on_leave(facts.node, at_s)
         elif facts.after in _HEARD_AGAIN:
-            last_s = self._covered.get(facts.node, (0.0, 0.0))[1]  # its own later entries are more exact
+            last_s = self._coverage.get(facts.node, (0.0, 0.0))[1]  # its own later entries are more exact
             if track.silent_s is not None and not track.restarted and last_s <= track.silent_s + _SLACK_S:
                 self._on_still_alive(facts.node, track)
             track.restarted = False
@@ -342,14 +342,14 @@ class HistoryBuilder:
 
     def _on_silence(self, service: _Track, node: str, since_s: float) -> None:
         """Close the run on a silent node at its last beat, unless the node has journaled something since."""
-        track = self._node(node, since_s)
-        if node in service.running and track.last_s <= since_s + _SLACK_S:
-            track.silent_s = since_s
+        node_track = self._node(node, since_s)
+        if node in service.running and node_track.last_s <= since_s + _SLACK_S:
+            node_track.silent_s = since_s
             service.suspend_run(node, since_s)
 
     def _on_takeover(self, service: _Track, node: str, since_s: float) -> None:
         """Record a takeover from a silent node; infer the run there if no journal shows it."""
-        if not (service.closed or service.running or service.unsure or self._is_covered(node, since_s)):
+        if not (service.closed or service.running or service.unsure_runs or self._is_covered(node, since_s)):
             first_s = min(self._node(node, since_s).first_s, since_s)
             service.open_run(node, Span(first_s, first_s, since_s))
         self._on_silence(service, node, since_s)
@@ -360,7 +360,7 @@ class HistoryBuilder:
         facts, node = record.facts, record.node
         if record.kind == "peer state":
             # The copy of a journal may end a moment before a change that its node has announced.
-            is_after_end = at_s > self._covered.get(facts.node, (0.0, 0.0))[1]
+            is_after_end = at_s > self._coverage.get(facts.node, (0.0, 0.0))[1]
             is_next = is_after_end and facts.before == service.states.get(facts.node)
             if is_next or not self._is_covered(facts.node, at_s):
                 self._on_peer_state(service, node, at_s, facts)
@@ -375,31 +375,31 @@ class HistoryBuilder:
             service.remote_reason = f": {reason}" if reason and at_s - typed_s < _SAME_EVENT_S else ""
             service.reasons[node] = at_s, record.reason if facts.part == "switch" and not facts.node else ""
         elif facts.after.isupper():
-            is_planned = record.kind != "alarm"
-            is_ordered = is_planned and record.rule == "D1" and service.last_order
-            why = service.last_order if is_ordered else record.reason.replace("this node", node)
+            is_planned_stop = record.kind != "alarm"
+            by_operator = is_planned_stop and record.rule == "D1" and service.last_order
+            why = service.last_order if by_operator else record.reason.replace("this node", node)
             why += service.remote_reason if why == service.last_order else ""
             if facts.after == "STARTING":
                 if facts.seconds is not None:
                     self._on_takeover(service, facts.node, at_s - facts.seconds)
                 service.starts[node] = Start(at_s, record.reason, record.rule, facts.node)
             elif record.rule == "B1" and service.closed:  # nothing was stopped, so the run goes on
-                service.unsure[node] = service.closed.pop()
-            self._on_state_change(service, node, at_s, facts, Cause(why, record.rule, is_planned), at_s)
+                service.unsure_runs[node] = service.closed.pop()
+            self._on_state_change(service, node, at_s, facts, Cause(why, record.rule, is_planned_stop), at_s)
         elif facts.part and facts.after:
             self._on_resource(service, at_s, record, facts)
 
     def _on_peer_state(self, service: _Track, reporter: str, at_s: float, facts: Facts) -> None:
         """Record a state change on a node that only another node's journal reports."""
         track = self._node(facts.node, at_s)
-        restarted = facts.life not in (0, service.incarnations.get(facts.node, facts.life))
+        has_restarted = facts.life not in (0, service.incarnations.get(facts.node, facts.life))
         # A new daemon is heard some seconds before it knows its services.
-        unheard_s = max(track.prior_s if restarted else track.last_s, self._nodes[reporter].offline_s)
+        unheard_s = max(track.prior_s if has_restarted else track.last_s, self._nodes[reporter].offline_s)
         if facts.before != "UNKNOWN":
             track.last_s = at_s
             cause = Cause(service.last_order, is_planned=True) if service.is_off else Cause()
         else:  # the node was not heard before, and may have been off
-            service.on_return(facts.node, restarted)
+            service.on_return(facts.node, has_restarted)
             cause = Cause(f"{facts.node} came back without it", is_node_loss=True)
         if facts.life:
             service.incarnations[facts.node] = facts.life
@@ -418,7 +418,7 @@ class HistoryBuilder:
         if facts.before in UP:
             service.reopen_run(node)
             first_s = self._node(node, at_s).first_s
-            service.open_run(node, Span(first_s, first_s, at_s))  # it may predate the journal
+            service.open_run(node, Span(first_s, first_s, at_s))  # the run may predate the journal
         service.confirm_closed(node, at_s)
         service.close_run(node, Span(at_s, since_s, at_s), cause)
         if facts.after in FAILED and facts.after != facts.before:
@@ -426,9 +426,9 @@ class HistoryBuilder:
 
     def _on_adoption(self, service: _Track, node: str, at_s: float, facts: Facts) -> None:
         """Record the state in which a new daemon found the service on its node."""
-        track, run = self._nodes[node], service.running.get(node) or service.unsure.get(node)
+        node_track, run = self._nodes[node], service.running.get(node) or service.unsure_runs.get(node)
         last_s = service.starts.get(node, Start()).at_s if run is None else run.begin.at_s
-        since_s = track.offline_s if 0 < last_s <= track.offline_s else track.last_s
+        since_s = node_track.offline_s if 0 < last_s <= node_track.offline_s else node_track.last_s
         if facts.after in UP:
             service.open_run(node, Span(since_s, since_s, at_s))
             return
@@ -438,17 +438,17 @@ class HistoryBuilder:
 
     def _on_resource(self, service: _Track, at_s: float, record: JournalRecord, facts: Facts) -> None:
         """Record that a monitored resource went down or came back up."""
-        downs = service.ongoing.setdefault(record.node, {})
-        outage = downs.get(facts.part)
+        open_outages = service.ongoing.setdefault(record.node, {})
+        outage = open_outages.get(facts.part)
         if outage is not None and facts.after == "up":
-            service.rid_outages.append(downs.pop(facts.part)._replace(end=_exactly(at_s)))
+            service.rid_outages.append(open_outages.pop(facts.part)._replace(end=_exact_span(at_s)))
         elif outage is not None and facts.after == "down" and record.rule != "M19":  # after an upgrade
             failures = (*outage.failures, Failure(at_s, record.node, "down", record.text))
-            downs[facts.part] = outage._replace(failures=failures)
+            open_outages[facts.part] = outage._replace(failures=failures)
         elif outage is None and facts.after in ("down", "upgrading") and record.node in service.running:
             cause = Cause(record.text, record.rule)
-            downs[facts.part] = Outage(
-                _exactly(at_s), None, record.node, record.node, cause, resource=facts.part
+            open_outages[facts.part] = Outage(
+                _exact_span(at_s), None, record.node, record.node, cause, resource=facts.part
             )
 
     # -- the result -------------------------------------------------------------------------
@@ -456,50 +456,50 @@ class HistoryBuilder:
     def history_of(self, name: str) -> History:
         """Return the history of a service up to now."""
         service = self.services[name]
-        all_runs = [*service.closed, *service.unsure.values(), *service.running.values()]
+        all_runs = [*service.closed, *service.unsure_runs.values(), *service.running.values()]
         runs = sorted(all_runs, key=lambda run: run.begin.at_s)
-        outages = [*service.rid_outages, *(o for broken in service.ongoing.values() for o in broken.values())]
+        outages = [*service.rid_outages, *(o for by_rid in service.ongoing.values() for o in by_rid.values())]
         split_brains: list[tuple[float, str]] = []
-        last = 0  # the index of the run that ended last so far
+        last_index = 0  # the index of the run that ended last so far
         for index in range(1, len(runs)):
-            earlier, run = runs[last], runs[index]
+            earlier, run = runs[last_index], runs[index]
             if earlier.end is not None and earlier.end.earliest_s <= run.begin.latest_s + _SLACK_S:
-                runs[last], runs[index] = earlier, run = _separate(earlier, earlier.end, run)
+                runs[last_index], runs[index] = earlier, run = _separate_runs(earlier, earlier.end, run)
                 outages.append(_outage_between(service, earlier, run))
             elif earlier.node != run.node:
                 first = min(
-                    (earlier, run), key=lambda item: item.end.earliest_s if item.end else float("inf")
+                    (earlier, run), key=lambda a_run: a_run.end.earliest_s if a_run.end else float("inf")
                 )
                 split_brains.append((first.end.earliest_s if first.end else run.begin.latest_s, first.node))
             if earlier.end is not None and (run.end is None or run.end >= earlier.end):
-                last = index
-        if runs and runs[last].end is not None:
-            outages.append(_outage_between(service, runs[last], None))
+                last_index = index
+        if runs and runs[last_index].end is not None:
+            outages.append(_outage_between(service, runs[last_index], None))
         outages.sort(key=lambda outage: outage.begin.at_s)
         is_removed = bool(service.removed_on) and service.removed_on.issuperset(service.running)
         return History(name, tuple(runs), tuple(outages), tuple(split_brains), is_removed)
 
 
-def _separate(earlier: Run, end: Span, run: Run) -> tuple[Run, Run]:
+def _separate_runs(earlier_run: Run, end_span: Span, run: Run) -> tuple[Run, Run]:
     """Adjust two runs of a service that overlap only because their times are inexact."""
-    at_s = max(end.earliest_s, min(end.at_s, run.begin.at_s))
-    begin = run.begin._replace(at_s=max(at_s, run.begin.at_s))
-    return earlier._replace(end=end._replace(at_s=at_s)), run._replace(begin=begin)
+    at_s = max(end_span.earliest_s, min(end_span.at_s, run.begin.at_s))
+    begin_span = run.begin._replace(at_s=max(at_s, run.begin.at_s))
+    return earlier_run._replace(end=end_span._replace(at_s=at_s)), run._replace(begin=begin_span)
 
 
-def _exactly(at_s: float) -> Span:
+def _exact_span(at_s: float) -> Span:
     return Span(at_s, at_s, at_s)
 
 
-def _outage_between(service: _Track, earlier: Run, later: Optional[Run]) -> Outage:
+def _outage_between(service: _Track, earlier_run: Run, later: Optional[Run]) -> Outage:
     """Return the outage between two runs; `later` is None if the outage is not over."""
-    assert earlier.end is not None, "it is over"
-    begin = earlier.down_since or earlier.end  # the service was unavailable from then on
-    if later is not None and 0 < later.start.at_s < begin.latest_s:
-        begin = begin._replace(latest_s=max(begin.earliest_s, later.start.at_s))
-    since_s, end_s = begin.earliest_s, float("inf") if later is None else later.begin.latest_s
-    failures = tuple(item for item in service.failures if since_s <= item.at_s <= end_s)
-    tries = [(start, node) for node, start in service.starts.items() if start.at_s >= since_s]
-    start, target = max(tries, default=(Start(), "")) if later is None else (later.start, later.node)
-    cause = earlier.cause._replace(is_planned=earlier.cause.is_planned and not failures)
-    return Outage(begin, later and later.begin, earlier.node, target, cause, start, "", failures)
+    assert earlier_run.end is not None, "it is over"
+    begin_span = earlier_run.down_since or earlier_run.end  # the service was unavailable from then on
+    if later is not None and 0 < later.start.at_s < begin_span.latest_s:
+        begin_span = begin_span._replace(latest_s=max(begin_span.earliest_s, later.start.at_s))
+    since_s, end_s = begin_span.earliest_s, float("inf") if later is None else later.begin.latest_s
+    failures = tuple(failure for failure in service.failures if since_s <= failure.at_s <= end_s)
+    start_attempts = [(start, node) for node, start in service.starts.items() if start.at_s >= since_s]
+    start, target = max(start_attempts, default=(Start(), "")) if later is None else (later.start, later.node)
+    cause = earlier_run.cause._replace(is_planned=earlier_run.cause.is_planned and not failures)
+    return Outage(begin_span, later and later.begin, earlier_run.node, target, cause, start, "", failures)

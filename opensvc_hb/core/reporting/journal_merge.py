@@ -59,26 +59,26 @@ class _Boot:
         """Set the clock's offset for each hour within its bounds; start from `offset_s` if `is_sure`."""
         self.offsets = [(self.records[0].at_s, offset_s)]
         for hour in sorted({int(at_s // _HOUR_S) for at_s, _shift_s, _is_upper in self.bounds}):
-            in_hour = [bound for bound in self.bounds if bound[0] // _HOUR_S == hour]
-            lower = [shift_s for _at_s, shift_s, is_upper in in_hour if not is_upper]
-            upper = [shift_s for _at_s, shift_s, is_upper in in_hour if is_upper]
+            hour_bounds = [bound for bound in self.bounds if bound[0] // _HOUR_S == hour]
+            lower_bounds = [shift_s for _at_s, shift_s, is_upper in hour_bounds if not is_upper]
+            upper = [shift_s for _at_s, shift_s, is_upper in hour_bounds if is_upper]
             if not is_sure:
-                limits = [*([min(upper)] if upper else []), *([max(lower)] if lower else [])]
-                offset_s = sum(limits) / len(limits)
-            offset_s = min([max([offset_s, *lower]), *upper])
-            self.offsets.append((in_hour[0][0], offset_s))
+                tightest = [*([min(upper)] if upper else []), *([max(lower_bounds)] if lower_bounds else [])]
+                offset_s = sum(tightest) / len(tightest)
+            offset_s = min([max([offset_s, *lower_bounds]), *upper])
+            self.offsets.append((hour_bounds[0][0], offset_s))
             is_sure = True
         self.offsets = self.offsets[1:] or self.offsets
 
     def aligned_s(self, at_s: float) -> float:
         """Convert a reading of the node's own clock to the wall clock of the first journal."""
-        points = self.offsets
-        index = bisect_left(points, (at_s,))
-        if index in (0, len(points)):
-            return at_s + points[min(index, len(points) - 1)][1]
-        (begin_s, first_s), (end_s, last_s) = points[index - 1], points[index]
-        share = (at_s - begin_s) / max(end_s - begin_s, 1e-9)
-        return at_s + first_s + share * (last_s - first_s)
+        offset_points = self.offsets
+        index = bisect_left(offset_points, (at_s,))
+        if index in (0, len(offset_points)):
+            return at_s + offset_points[min(index, len(offset_points) - 1)][1]
+        (begin_s, first_s), (end_s, last_s) = offset_points[index - 1], offset_points[index]
+        fraction = (at_s - begin_s) / max(end_s - begin_s, 1e-9)
+        return at_s + first_s + fraction * (last_s - first_s)
 
 
 def parse_wall_s(wall: str) -> float:
@@ -98,40 +98,40 @@ def merge_journals(journals: Sequence[Sequence[JournalRecord]]) -> tuple[list[Ti
     boots = [boot for journal in journals for boot in _split_boots(journal)]
     if not boots:
         return [], []
-    reference = boots[0].node
+    reference_node = boots[0].node
     by_daemon: dict[tuple[str, int], list[_Boot]] = {}
     for boot in boots:
         for incarnation in boot.incarnations:
             by_daemon.setdefault((boot.node, incarnation), []).append(boot)
-        if boot.node == reference:
+        if boot.node == reference_node:
             boot.offsets = [(0.0, boot.wall_offset_s())]
     for boot in boots:  # each entry about a received beat bounds the offset between sender and receiver
         for record in boot.records:
             facts = record.facts
             if facts.sent_at_s is None:
                 continue
-            senders = (
+            sender_boots = (
                 *by_daemon.get((facts.node, facts.life), ()),
                 *by_daemon.get((facts.node, ANY_DAEMON), ()),
             )
-            other = next((sender for sender in senders if sender.spans(facts.sent_at_s)), None)
-            if other is None or (boot.node == reference) is (other.node == reference):
+            other = next((sender for sender in sender_boots if sender.spans(facts.sent_at_s)), None)
+            if other is None or (boot.node == reference_node) is (other.node == reference_node):
                 continue
-            if boot.node == reference:
+            if boot.node == reference_node:
                 other.bounds.append((facts.sent_at_s, boot.aligned_s(record.at_s) - facts.sent_at_s, True))
             else:
                 boot.bounds.append((record.at_s, other.aligned_s(facts.sent_at_s) - record.at_s, False))
     skew_s: dict[str, float] = {}
     # boots with bounds from both sides come first: they give the wall clock's skew for the node's other boots
     for boot in sorted(boots, key=lambda boot: -len({is_upper for _at_s, _shift_s, is_upper in boot.bounds})):
-        if boot.node != reference:
+        if boot.node != reference_node:
             offset_s = boot.wall_offset_s()
             boot.fit_offsets(offset_s - skew_s.get(boot.node, 0.0), boot.node in skew_s)
             skew_s[boot.node] = offset_s - boot.offsets[-1][1]
-    moments = [TimedRecord(boot.aligned_s(record.at_s), record) for boot in boots for record in boot.records]
-    moments.sort(key=lambda moment: moment.at_s)  # stable: entries of one moment keep their order
-    return moments, [
-        f"all times are by the clock of {reference}: that of {node} is {abs(shift_s):.1f} s "
+    timed = [TimedRecord(boot.aligned_s(record.at_s), record) for boot in boots for record in boot.records]
+    timed.sort(key=lambda moment: moment.at_s)  # stable: entries of one moment keep their order
+    return timed, [
+        f"all times are by the clock of {reference_node}: that of {node} is {abs(shift_s):.1f} s "
         f"{'ahead' if shift_s > 0 else 'behind'}"
         for node, shift_s in skew_s.items()
         if abs(shift_s) >= _SKEW_WARNING_S
@@ -141,8 +141,8 @@ def merge_journals(journals: Sequence[Sequence[JournalRecord]]) -> tuple[list[Ti
 def _split_boots(journal: Sequence[JournalRecord]) -> list[_Boot]:
     boots: list[_Boot] = []
     for record in journal:
-        is_start = record.kind == "node" and record.text.startswith("daemon started")
-        facts = record.facts if is_start else None
+        is_daemon_start = record.kind == "node" and record.text.startswith("daemon started")
+        facts = record.facts if is_daemon_start else None
         is_boot = facts is not None and facts.after == BOOTED
         if not boots or is_boot or record.at_s < boots[-1].records[-1].at_s - _REBOOT_JUMP_S:
             boots.append(_Boot(record.node))

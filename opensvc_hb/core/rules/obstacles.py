@@ -47,7 +47,7 @@ LEASE_EXPIRED: tuple[Rule, ...] = (
     ),
 )
 
-STANDBY: tuple[Rule, ...] = (
+STANDBY_RULES: tuple[Rule, ...] = (
     Rule("Y1", Verdict.WITHDRAW, "this node is in standby: withdraw", Condition(own=OFFERING, standby=True)),
     Rule(
         "Y3",

@@ -23,34 +23,34 @@ from opensvc_hb.errors import NEEDS_A_PERSON
 # the next try comes within a minute.
 BACKOFF_S = (5.0, 10.0, 20.0, 40.0, *[60.0] * 10, 120.0, 300.0)
 
-_GONE = OVERDUE | {Liveness.LEFT}
+_PEER_GONE = OVERDUE | {Liveness.LEFT}
 
 
 def note_failure(state: NodeState, instance: Instance, now: float, exit_status: int = 0) -> Instance:
     """Record a start that has just failed."""
-    previous = instance.next_start.failure
-    count = previous.count + 1 if previous is not None and is_consecutive(previous, now) else 1
-    backoff_s = BACKOFF_S[min(count, len(BACKOFF_S)) - 1]
+    last_failure = instance.next_start.failure
+    attempts = last_failure.count + 1 if last_failure is not None and is_consecutive(last_failure, now) else 1
+    backoff_s = BACKOFF_S[min(attempts, len(BACKOFF_S)) - 1]
     retry_at = None if exit_status == NEEDS_A_PERSON else now + backoff_s
     is_new = instance.state in (State.STARTING, State.STARTED)  # else the detail is that of a later probe
     if is_new or instance.next_start.last_error is None:
         instance = with_last_error(instance, instance.health.detail)
-    return with_failure(instance, StartFailure(count, now, retry_at, _circumstances(state, instance)))
+    return with_failure(instance, StartFailure(attempts, now, retry_at, _retry_triggers(state, instance)))
 
 
-def is_consecutive(failure: StartFailure, now: float) -> bool:
+def is_consecutive(start_failure: StartFailure, now: float) -> bool:
     """Tell whether the last failure is so recent that a new one counts as consecutive."""
-    return now < failure.at + 2 * BACKOFF_S[-1]
+    return now < start_failure.at + 2 * BACKOFF_S[-1]
 
 
 def retry_state(state: NodeState, instance: Instance, now: float) -> Retry:
     """Return whether a failed start is retried now, later or never; the table may still forbid it."""
     failure = instance.next_start.failure
     holds_nothing = instance.resources in (Avail.DOWN, Avail.NOT_EVALUATED)
-    is_wanted = instance.target is None or instance.target.state is TargetState.ON
-    if instance.state is not State.START_FAILED or failure is None or not (holds_nothing and is_wanted):
+    is_target_on = instance.target is None or instance.target.state is TargetState.ON
+    if instance.state is not State.START_FAILED or failure is None or not (holds_nothing and is_target_on):
         return Retry.NEVER
-    has_changed = now >= failure.at + BACKOFF_S[0] and failure.context != _circumstances(state, instance)
+    has_changed = now >= failure.at + BACKOFF_S[0] and failure.context != _retry_triggers(state, instance)
     if failure.retry_at is None:
         return Retry.DUE if has_changed else Retry.NEVER
     return Retry.DUE if has_changed or now >= failure.retry_at else Retry.LATER
@@ -58,25 +58,25 @@ def retry_state(state: NodeState, instance: Instance, now: float) -> Retry:
 
 def retry_sooner(instance: Instance, now: float) -> Instance:
     """Bring the retry of a failed start forward, because a missing prerequisite is available again."""
-    failure = instance.next_start.failure
-    if failure is None or failure.retry_at is None:
+    start_failure = instance.next_start.failure
+    if start_failure is None or start_failure.retry_at is None:
         return instance
-    retry_at = min(failure.retry_at, max(now, failure.at + BACKOFF_S[0]))
-    return with_failure(instance, replace(failure, retry_at=retry_at))
+    retry_at = min(start_failure.retry_at, max(now, start_failure.at + BACKOFF_S[0]))
+    return with_failure(instance, replace(start_failure, retry_at=retry_at))
 
 
 def due_times(instance: Instance) -> tuple[float, ...]:
     """Return the times at which the retry of a failed start may become due."""
-    failure = instance.next_start.failure
-    if failure is None or instance.state is not State.START_FAILED:
+    start_failure = instance.next_start.failure
+    if start_failure is None or instance.state is not State.START_FAILED:
         return ()
-    first = failure.at + BACKOFF_S[0]
-    return (first,) if failure.retry_at is None else (first, failure.retry_at)
+    first_retry_at = start_failure.at + BACKOFF_S[0]
+    return (first_retry_at,) if start_failure.retry_at is None else (first_retry_at, start_failure.retry_at)
 
 
-def _circumstances(state: NodeState, instance: Instance) -> tuple[str, ...]:
+def _retry_triggers(state: NodeState, instance: Instance) -> tuple[str, ...]:
     """Return the facts whose change triggers an early retry: the peers' liveness, the file, obstacles."""
     service = state.config.services[instance.service]
     peers = [state.peers[node] for node in service.nodes if node in state.peers]
-    gone = (f"{p.node} {p.liveness in _GONE} {p.confirmed_dead}" for p in peers)
-    return (*gone, service.file, obstacle(service, instance))
+    peer_marks = (f"{peer.node} {peer.liveness in _PEER_GONE} {peer.confirmed_dead}" for peer in peers)
+    return (*peer_marks, service.file, obstacle(service, instance))

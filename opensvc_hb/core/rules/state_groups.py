@@ -16,5 +16,5 @@ ANY_PEER = frozenset(Liveness) - {Liveness.NOBODY}
 ON, OFF, HELD = (frozenset({target}) for target in (TargetState.ON, TargetState.OFF, TargetState.HELD))
 
 
-def states(*states: State) -> frozenset[State]:
-    return frozenset(states)
+def states(*node_states: State) -> frozenset[State]:
+    return frozenset(node_states)

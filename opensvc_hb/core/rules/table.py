@@ -37,7 +37,7 @@ RULES: tuple[Rule, ...] = (
     *obstacles.DAEMON_STOPPING,
     *obstacles.DUPLICATE_NAME,
     *obstacles.LEASE_EXPIRED,
-    *obstacles.STANDBY,
+    *obstacles.STANDBY_RULES,
     *obstacles.CANNOT_START_HERE,
     # May the service start here?
     *peer_alive.PEER_HEARD,
@@ -51,8 +51,8 @@ def decide(situation: Situation) -> Rule:
     # Source: OpenHA's decision table (start from STOPPED or UNKNOWN against STOPPED, FROZEN_STOP and
     # UNKNOWN, the same for both roles), refined as the sentences say.
     for conditions, rule in _rows_for(situation.own, situation.liveness):
-        for name, wanted in conditions:
-            if getattr(situation, name) not in wanted:
+        for name, expected_value in conditions:
+            if getattr(situation, name) not in expected_value:
                 break
         else:
             return rule
@@ -60,22 +60,22 @@ def decide(situation: Situation) -> Rule:
 
 
 @cache
-def _rows_for(own: State, liveness: Liveness) -> tuple[tuple[_Conditions, Rule], ...]:
+def _rows_for(own_state: State, liveness: Liveness) -> tuple[tuple[_Conditions, Rule], ...]:
     """Return the rows that match this state and liveness, in order, each with its other conditions."""
     # Few rows with few conditions are left: a node that takes over asks the table about all services at
     # once.
-    rules = (rule for rule in RULES if rule.when.own is None or own in rule.when.own)
+    rules = (rule for rule in RULES if rule.when.own is None or own_state in rule.when.own)
     rules = (rule for rule in rules if rule.when.liveness is None or liveness in rule.when.liveness)
     return tuple((_conditions(rule), rule) for rule in rules)
 
 
 def _conditions(rule: Rule) -> _Conditions:
     """Return a row's conditions other than `own` and `liveness`, as field names with matching values."""
-    values = ((field.name, getattr(rule.when, field.name)) for field in fields(Condition))
+    field_values = ((field.name, getattr(rule.when, field.name)) for field in fields(Condition))
     return tuple(
-        (name, tuple(wanted) if isinstance(wanted, frozenset) else (wanted,))
-        for name, wanted in values
-        if wanted is not None and name not in ("own", "liveness")
+        (name, tuple(expected_value) if isinstance(expected_value, frozenset) else (expected_value,))
+        for name, expected_value in field_values
+        if expected_value is not None and name not in ("own", "liveness")
     )
 
 

@@ -19,7 +19,7 @@ from opensvc_hb.core.model.events import (
     ResourcesReported,
     StartWaits,
 )
-from opensvc_hb.core.model.instance import URGENT, Freeze, Instance, Purpose, RunningAction
+from opensvc_hb.core.model.instance import URGENT_PURPOSES, Freeze, Instance, Purpose, RunningAction
 from opensvc_hb.core.model.journal_entry import Facts
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.replace import replace
@@ -53,8 +53,8 @@ def on_action_finished(turn: Turn, event: ActionFinished) -> None:
     took_s = turn.now - action.started_at
     # a probe after a failure must not replace the failure's reason
     after_failure = action.purpose is Purpose.PROBE and instance.state in FAILED
-    previous = instance.health.detail if after_failure or action.success_state is State.START_FAILED else ""
-    instance = instance_health.note_detail(instance, previous or event.detail)
+    old_detail = instance.health.detail if after_failure or action.success_state is State.START_FAILED else ""
+    instance = instance_health.note_detail(instance, old_detail or event.detail)
     instance = turn.put(replace(pending_stop.note_restart(instance, is_cancelled=False), action=None))
     instance = note_resources(turn, instance, event.avail)
     if action.verb not in (ActionVerb.VERIFY, ActionVerb.ANNOUNCE):
@@ -105,10 +105,10 @@ def abandon_hung_probes(turn: Turn) -> None:
         assert action is not None, "the summary names those with such an action"
         if turn.now >= action.started_at + VERIFY_LIMIT_S + PROBE_GRACE_S:
             why = "it hangs beyond its time limit"
-            finished = ActionFinished(
+            timeout_event = ActionFinished(
                 instance.service, action.action_id, action.verb, ActionResult.TIMED_OUT, Avail.UNKNOWN, 0, why
             )
-            on_action_finished(turn, finished)
+            on_action_finished(turn, timeout_event)
 
 
 def probe_after_guardian(turn: Turn, event: GuardianActed) -> None:
@@ -139,8 +139,8 @@ def on_resources_reported(turn: Turn, event: ResourcesReported) -> None:
             return
         instance = note_resources(turn, instance, event.avail)
         if event.missing is not None and event.missing != instance.health.missing_prerequisite:
-            is_restored = instance.health.missing_prerequisite and not event.missing
-            instance = retry.retry_sooner(instance, turn.now) if is_restored else instance
+            prerequisite_back = instance.health.missing_prerequisite and not event.missing
+            instance = retry.retry_sooner(instance, turn.now) if prerequisite_back else instance
             instance = turn.put(instance_health.note_missing(instance, event.missing))
             turn.send()
         if event.failed is not None and _reports_change(instance, event):
@@ -161,9 +161,9 @@ def needs_processing(state: NodeState, event: ResourcesReported) -> bool:
     if instance is None or instance.action is not None or not instance.verified or event.checks:
         return True
     health = instance.health
-    is_settled = not (health.status_unknown or health.force_started or instance.state is State.UNKNOWN)
+    is_status_known = not (health.status_unknown or health.force_started or instance.state is State.UNKNOWN)
     is_unchanged = event.avail in (instance.resources, Avail.UNKNOWN) and not _reports_change(instance, event)
-    return not (is_settled and is_unchanged) or is_monitored(state, instance) or bool(health.checks)
+    return not (is_status_known and is_unchanged) or is_monitored(state, instance) or bool(health.checks)
 
 
 def _reports_change(instance: Instance, event: ResourcesReported) -> bool:
@@ -194,14 +194,14 @@ def _handle_cancel(turn: Turn, instance: Instance, reason: str) -> bool:
 def _on_start_finished(turn: Turn, instance: Instance, event: ActionFinished) -> None:
     if _handle_cancel(turn, instance, "the start was cancelled; what it began is stopped"):
         return
-    if (requested := instance.pending_stop.requested_state) is not None:
+    if (requested_state := instance.pending_stop.requested_state) is not None:
         reason = "an operator cancelled the start; what it began is stopped"
-        begin_stop(turn, instance, Purpose.OPERATOR, requested, reason, kind="operator")
+        begin_stop(turn, instance, Purpose.OPERATOR, requested_state, reason, kind="operator")
         return
     if event.outcome in (ActionResult.NOT_RUN, ActionResult.UNSTORED):
         # A disk that is full or dead stays so for a while: a retry at every beat would fill the journal.
-        is_stored = event.outcome is ActionResult.NOT_RUN
-        pause_s = turn.config.beat_interval_s if is_stored else turn.config.longest_timeout_s
+        never_ran = event.outcome is ActionResult.NOT_RUN
+        pause_s = turn.config.beat_interval_s if never_ran else turn.config.longest_timeout_s
         change_state(turn, next_start.pause(instance, turn.now + pause_s), State.STOPPED, event.detail)
         return
     problem = _start_problem(event)
@@ -251,7 +251,7 @@ def _on_stop_finished(turn: Turn, instance: Instance, action: RunningAction, eve
     if event.outcome is ActionResult.NOT_RUN and recover(turn, instance, action, event):
         return
     # only once
-    if _was_killed(event) and action.started_at == instance.since and action.purpose not in URGENT:
+    if _was_killed(event) and action.started_at == instance.since and action.purpose not in URGENT_PURPOSES:
         limit_s = turn.config.services[instance.service].stop_limit_s
         turn.run(
             instance, stop_verb(turn, instance, action.purpose), action.purpose, action.success_state, limit_s
@@ -323,18 +323,18 @@ def _suffix(event: ActionFinished) -> str:
 
 def _finish_force_stop(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
     """Finish `force-stop` or `freeze-stop` after the probe; refuse if resources may still be active."""
-    waiting = instance.pending
-    problem = _stop_problem(event)
-    if problem is None:
-        is_frozen = action.success_state is State.FROZEN_STOP
-        instance = replace(instance, freeze=_freeze_for(turn, instance) if is_frozen else None)
-        if is_frozen or not _freeze_if_disks_lost(turn, instance):
+    waiters = instance.pending
+    problem_text = _stop_problem(event)
+    if problem_text is None:
+        ends_frozen = action.success_state is State.FROZEN_STOP
+        instance = replace(instance, freeze=_freeze_for(turn, instance) if ends_frozen else None)
+        if ends_frozen or not _freeze_if_disks_lost(turn, instance):
             reason = "an operator says so, and nothing of it is held here"
             change_state(turn, instance, action.success_state, reason, kind="operator")
         return
     freeze = None if instance.pending_stop.final_state is None else instance.pending_stop.freeze
     turn.put(replace(pending_stop.then_freeze(instance, freeze), pending=()))
-    for waiter in waiting:
+    for waiter in waiters:
         command = f"svcmgr -s {turn.config.services[instance.service].svcname} --cluster stop"
-        text = f"{instance.service}: {problem}: stop it first ({command}), or use --force"
+        text = f"{instance.service}: {problem_text}: stop it first ({command}), or use --force"
         turn.reply(waiter.command_id, ExitCode.REFUSED, text)

@@ -20,10 +20,10 @@ AGENT_FREEZE = Freeze(FROZEN_BY_AGENT, "frozen there", "")
 
 
 def on_flags_seen(turn: Turn, event: AgentFlagsSeen) -> None:
-    previous = turn.state.frozen_in_agent
+    old_frozen = turn.state.frozen_in_agent
     turn.update(frozen_in_agent=event.services)
-    changed = frozenset(turn.instances) if previous is None else previous ^ event.services
-    turn.dirty.update(changed & turn.instances.keys())
+    changed_names = frozenset(turn.instances) if old_frozen is None else old_frozen ^ event.services
+    turn.dirty.update(changed_names & turn.instances.keys())
 
 
 def is_frozen(turn: Turn, name: str) -> bool:
@@ -37,8 +37,8 @@ def follow_agent(turn: Turn, name: str) -> None:
         return
     if is_frozen(turn, name):
         # A start that the agent refused has changed nothing.
-        refused = instance.state is State.START_FAILED and instance.resources is Avail.DOWN
-        if refused or instance.state in (State.STOPPED, State.START_READY):
+        start_refused = instance.state is State.START_FAILED and instance.resources is Avail.DOWN
+        if start_refused or instance.state in (State.STOPPED, State.START_READY):
             _set_state(turn, instance, State.FROZEN_STOP, AGENT_FREEZE)
     elif instance.state is State.FROZEN_STOP and instance.freeze and instance.freeze.who == FROZEN_BY_AGENT:
         if keep_frozen(turn, instance):

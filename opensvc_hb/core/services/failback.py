@@ -19,13 +19,13 @@ from opensvc_hb.core.turn import Turn
 
 def note_absences(turn: Turn, name: str) -> None:
     """Store the earlier nodes that are away while the service runs here; a stop clears them."""
-    instance, service, owed = turn.instances[name], turn.config.services[name], set()
+    instance, service, owed_to = turn.instances[name], turn.config.services[name], set()
     if service.failback_s and instance.state in {State.STARTING, *UP}:
-        earlier = service.nodes[: service.nodes.index(turn.config.node)]
-        away = (n for n in earlier if n in turn.peers and _is_away(turn.current(), name, turn.peers[n]))
-        owed = {*instance.monitored.owed_to, *away}
-    if owed != instance.monitored.owed_to:
-        turn.put_quiet(replace(instance, monitored=replace(instance.monitored, owed_to=frozenset(owed))))
+        preferred = service.nodes[: service.nodes.index(turn.config.node)]
+        away = (n for n in preferred if n in turn.peers and _is_away(turn.current(), name, turn.peers[n]))
+        owed_to = {*instance.monitored.owed_to, *away}
+    if owed_to != instance.monitored.owed_to:
+        turn.put_quiet(replace(instance, monitored=replace(instance.monitored, owed_to=frozenset(owed_to))))
         turn.persist()
 
 
@@ -40,8 +40,8 @@ def _is_away(state: NodeState, name: str, peer: Peer) -> bool:
 
 def plan(state: NodeState, instance: Instance) -> Optional[Move]:
     """Return the move to the best node to which the service is owed, or why the service stays."""
-    name, owed = instance.service, instance.monitored.owed_to
-    for node in filter(owed.__contains__, better_nodes(state, name) if owed else ()):
+    name, owed_nodes = instance.service, instance.monitored.owed_to
+    for node in filter(owed_nodes.__contains__, better_nodes(state, name) if owed_nodes else ()):
         table, service = state.peers[node].table, state.config.services[name]
         if table[name].file_digest not in ("", service.file):  # the two lists of nodes may differ
             return Move("A7", f"no failback, because its file on {node} differs")

@@ -42,7 +42,7 @@ def recover(turn: Turn, instance: Instance, action: RunningAction, event: Action
     if not is_planned or (instance.next_start.guardian_killed_at or -1.0) >= instance.since:
         return False
     if event.outcome is ActionResult.NOT_RUN:
-        for waiter in _stay(turn, instance, "B1", event.detail):
+        for waiter in _stay_started(turn, instance, "B1", event.detail):
             turn.reply(waiter.command_id, ExitCode.REFUSED, f"{name}: {waiter.note}")
         return True
     if reservations.lease_loss(state, instance, turn.now) is not LeaseLoss.NONE:
@@ -57,39 +57,39 @@ def recover(turn: Turn, instance: Instance, action: RunningAction, event: Action
         limit_s = RETRY_S if has_hung else limit_s
         turn.run(instance, ActionVerb.STOP, action.purpose, action.success_state, limit_s, pause_s=PAUSE_S)
         return True
-    is_wanted = instance.target is None or instance.target.state is TargetState.ON
-    is_unable = obstacle(service, instance) or refusal(state, name)
+    is_target_on = instance.target is None or instance.target.state is TargetState.ON
+    cannot_start = obstacle(service, instance) or refusal(state, name)
     must_go = turn.is_stopping and not (may_stay and state.phase is Phase.LEAVING)
     is_contested = any(_may_have(turn, instance, peer) for peer in rivals(state, instance))
-    if not is_wanted or is_unable or must_go or is_contested:
+    if not is_target_on or cannot_start or must_go or is_contested:
         return False
     if turn.is_stopping:
         leave = Waiter(state.shutdown.command_id or 0, Verb.SWITCH)  # answered like a switch that failed
         instance = replace(instance, pending=(*instance.pending, leave))
         shutdown.enter_phase(turn, Phase.RUNNING, None)
-    waiting = _stay(turn, instance, "B3", detail)
+    waiting = _stay_started(turn, instance, "B3", detail)
     instance = next_start.request_retry(turn.instances[name])
     instance, by = replace(instance, pending=(*instance.pending, *waiting)), begin_by(turn, instance)
     turn.run(instance, ActionVerb.START, Purpose.REPAIR, State.STARTED, service.start_limit_s, by)
     return True
 
 
-def _stay(turn: Turn, instance: Instance, rule: str, detail: str) -> list[Waiter]:
+def _stay_started(turn: Turn, instance: Instance, rule: str, detail: str) -> list[Waiter]:
     """Make an instance STARTED again; take off and return the commands that wait for the move."""
-    why = f"{RULES[rule]}: {detail}" if detail else RULES[rule]
-    others = tuple(waiter for waiter in instance.pending if waiter.verb is not Verb.SWITCH)
-    staying = replace(pending_stop.note_failure(instance, why_stayed=why), pending=others)
-    change_state(turn, staying, State.STARTED, why, rule)
-    return [replace(waiter, note=why) for waiter in instance.pending if waiter not in others]
+    reason = f"{RULES[rule]}: {detail}" if detail else RULES[rule]
+    other_waiters = tuple(waiter for waiter in instance.pending if waiter.verb is not Verb.SWITCH)
+    new_instance = replace(pending_stop.note_failure(instance, why_stayed=reason), pending=other_waiters)
+    change_state(turn, new_instance, State.STARTED, reason, rule)
+    return [replace(waiter, note=reason) for waiter in instance.pending if waiter not in other_waiters]
 
 
 def _may_have(turn: Turn, instance: Instance, peer: Peer) -> bool:
     """Tell whether a peer can have started the service; its own report or our lease must rule that out."""
-    is_heard = peer.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)
-    if is_heard and (peer.state_of(instance.service) in RUNNING or is_up_on_peer(peer, instance.service)):
+    peer_heard = peer.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)
+    if peer_heard and (peer.state_of(instance.service) in RUNNING or is_up_on_peer(peer, instance.service)):
         return True
-    is_fresh = peer.is_openha or (peer.table_current and turn.now < peer.trusted_until)
+    is_table_current = peer.is_openha or (peer.table_current and turn.now < peer.trusted_until)
     needs_lease = (
         renewal.uses_lease(turn.state) and not peer.is_openha and peer.node not in instance.uninformed
     )
-    return not (peer.confirmed_dead or needs_lease or (peer.liveness is Liveness.ALIVE and is_fresh))
+    return not (peer.confirmed_dead or needs_lease or (peer.liveness is Liveness.ALIVE and is_table_current))

@@ -73,72 +73,72 @@ def situation(state: NodeState, instance: Instance, peer: Peer, now: float) -> S
     """Return the facts for the decision table about one service and one peer."""
     config = state.config
     service = config.services[instance.service]
-    entry = peer.table.get(instance.service)
-    announced = entry.state if entry is not None else State.UNKNOWN
+    peer_entry = peer.table.get(instance.service)
+    peer_state = peer_entry.state if peer_entry is not None else State.UNKNOWN
     offer, switchover = instance.next_start.offer, instance.switchover
     has_consent = peer.confirmed_dead or instance.next_start.takeover_requested
-    agreed = lists_same_nodes(config, service, peer)
-    same_view = agreed and len(config.nodes) <= 2  # else one node may order by list, the other by name
-    role = Role.PRIMARY if goes_first(service, config.node, peer.node, agreed) else Role.SECONDARY
-    local = _local_situation(state, instance, now)
-    facts = replace(
-        local,
+    same_nodes = lists_same_nodes(config, service, peer)
+    same_view = same_nodes and len(config.nodes) <= 2  # else one node may order by list, the other by name
+    role = Role.PRIMARY if goes_first(service, config.node, peer.node, same_nodes) else Role.SECONDARY
+    local_facts = _local_situation(state, instance, now)
+    rule_facts = replace(
+        local_facts,
         role=role,
         liveness=peer.liveness,
-        peer=announced,
+        peer=peer_state,
         settled=offer is not None and is_offer_acked(offer, state.incarnation, peer, now),
         offer_matured=openha_peer.is_offer_mature(peer, instance, now),
         precedence=(
             Precedence.NONE
-            if entry is None
-            else precedence(service, config.node, instance, peer.node, entry, same_view, peer.is_openha)
+            if peer_entry is None
+            else precedence(service, config.node, instance, peer.node, peer_entry, same_view, peer.is_openha)
         ),
         maintenance=fencing.is_pinned_to_peer(state, peer, instance.service),
         manual=config.policies.takeover is TakeoverPolicy.ASK and not has_consent,
         switching_over=peer.node == switchover.to and switchover.until is not None and now < switchover.until,
         disks=reservations.reservation_state(state, instance, peer),
         lease_loss=reservations.lease_loss(state, instance, now),
-        app_health=ResourceHealth.MOVED if _has_moved(instance, peer) else local.app_health,
+        app_health=ResourceHealth.MOVED if _has_moved(instance, peer) else local_facts.app_health,
         lease_expired=state.lease.is_expired,
         proof=fencing.proof_state(state, peer, now),
         released=holds_nothing(peer, instance.service),
         config_mismatch=peer.node in instance.uninformed or _has_config_mismatch(config, service, peer),
     )
     failure = instance.next_start.failure
-    facts = _postpone_retry(facts, _would_disturb(service, facts, peer))
-    peer_degraded = peer.liveness is Liveness.ALIVE and entry is not None and entry.failed_resources
-    is_due = failure is not None and failure.retry_at is not None and now >= failure.retry_at
-    if facts.retry is Retry.LATER and peer_degraded and is_due:
-        return replace(facts, retry=Retry.DEGRADED_ON_PEER)
-    return facts
+    rule_facts = _postpone_retry(rule_facts, _would_disturb(service, rule_facts, peer))
+    peer_degraded = peer.liveness is Liveness.ALIVE and peer_entry is not None and peer_entry.failed_resources
+    is_retry_due = failure is not None and failure.retry_at is not None and now >= failure.retry_at
+    if rule_facts.retry is Retry.LATER and peer_degraded and is_retry_due:
+        return replace(rule_facts, retry=Retry.DEGRADED_ON_PEER)
+    return rule_facts
 
 
 def _has_moved(instance: Instance, peer: Peer) -> bool:
     """Tell whether a service is partly or fully down here, and fully up on a peer that reports it stopped."""
-    is_down = instance.state is State.STARTED and instance.resources in (Avail.DOWN, Avail.MIXED)
-    return is_down and is_up_on_peer(peer, instance.service)
+    has_failed = instance.state is State.STARTED and instance.resources in (Avail.DOWN, Avail.MIXED)
+    return has_failed and is_up_on_peer(peer, instance.service)
 
 
 def _has_config_mismatch(config: Config, service: Service, peer: Peer) -> bool:
     """Tell whether a peer with a different configuration may not know all nodes of a service."""
     # Two nodes that may run the service know each other, whatever else their files contain.
-    differs = peer.config_digest not in (b"", config.digest)
-    return len(service.nodes) > 2 and differs and not peer.confirmed_dead
+    config_differs = peer.config_digest not in (b"", config.digest)
+    return len(service.nodes) > 2 and config_differs and not peer.confirmed_dead
 
 
-def _postpone_retry(facts: Situation, disturbs: bool = False) -> Situation:
-    """Postpone the retry of a failed start if the table forbids a start, or the retry `disturbs`."""
-    if facts.retry is not Retry.DUE:
-        return facts
-    would_start = decide(replace(facts, own=State.STOPPED)).verdict in _START_VERDICTS
-    return facts if would_start and not disturbs else replace(facts, retry=Retry.LATER)
+def _postpone_retry(rule_facts: Situation, would_disturb: bool = False) -> Situation:
+    """Postpone the retry of a failed start if the table forbids a start, or the retry `would_disturb`."""
+    if rule_facts.retry is not Retry.DUE:
+        return rule_facts
+    would_start = decide(replace(rule_facts, own=State.STOPPED)).verdict in _START_VERDICTS
+    return rule_facts if would_start and not would_disturb else replace(rule_facts, retry=Retry.LATER)
 
 
-def _would_disturb(service: Service, facts: Situation, peer: Peer) -> bool:
+def _would_disturb(service: Service, rule_facts: Situation, peer: Peer) -> bool:
     """Tell whether a retry would preempt the disks of a silent peer that may still run the service."""
     # A single takeover may do so; repeated attempts would end the service there again and again.
-    is_proven = facts.proof is not ProofState.NONE or peer.confirmed_dead
-    return service.reserves and peer.liveness in OVERDUE and not is_proven
+    is_proven_dead = rule_facts.proof is not ProofState.NONE or peer.confirmed_dead
+    return service.reserves and peer.liveness in OVERDUE and not is_proven_dead
 
 
 def retry_blocker(state: NodeState, instance: Instance, now: float) -> str:
@@ -185,8 +185,8 @@ def unmonitored_problems(service: Service, instance: Instance) -> tuple[Resource
     """Return the problem reports of a running instance that the resource monitor does not handle."""
     if instance.health.force_started:
         return instance.health.failed_resources
-    monitored = {resource.rid for resource in service.monitoring.resources}
-    return tuple(report for report in instance.health.failed_resources if report.rid not in monitored)
+    monitored_rids = {resource.rid for resource in service.monitoring.resources}
+    return tuple(report for report in instance.health.failed_resources if report.rid not in monitored_rids)
 
 
 def _health(service: Service, instance: Instance) -> ResourceHealth:
@@ -213,15 +213,15 @@ def matching_rule(state: NodeState, instance: Instance, now: float) -> Rule:
     if instance.service in state.config.relations.of and (related := relation_rule(state, instance, now)):
         return related
     if instance.state in IDLE:
-        first = start_order.preceding_peer(state, instance, now)
-        if first is not None:
-            rule = decide(replace(situation(state, instance, first, now), peer_first=True))
+        first_peer = start_order.preceding_peer(state, instance, now)
+        if first_peer is not None:
+            rule = decide(replace(situation(state, instance, first_peer, now), peer_first=True))
             own, theirs = (
-                unmet_preferences(state, instance.service, n) for n in (state.config.node, first.node)
+                unmet_preferences(state, instance.service, n) for n in (state.config.node, first_peer.node)
             )
             if rule.when.peer_first and theirs < own:
                 rule = replace(rule, id="R5", sentence=START_RULES["R5"])
-            return _with_node(rule, first.node)
+            return _with_node(rule, first_peer.node)
     return rule
 
 
@@ -245,8 +245,8 @@ def apply_verdict(turn: Turn, name: str) -> None:
     if instance.action is not None:
         return
     if instance.disk_loss.unsure_until is not None:
-        is_taken = rule.when.disks is ReservationState.TAKEN
-        if turn.now < instance.disk_loss.unsure_until and rule.verdict is Verdict.LIFT and is_taken:
+        disks_taken = rule.when.disks is ReservationState.TAKEN
+        if turn.now < instance.disk_loss.unsure_until and rule.verdict is Verdict.LIFT and disks_taken:
             return
         instance = turn.put_quiet(disk_loss.distrust_beats(instance, None))
     if instance.next_start.paused_until is not None:
@@ -300,11 +300,11 @@ def _note_hold(turn: Turn, instance: Instance, rule: Rule) -> None:
     if held != instance.holding_rule_id and not is_retry:
         instance = turn.put_quiet(replace(instance, holding_rule_id=held))
         if rule.verdict is Verdict.HOLD and (rule.alarm or instance.state in (State.STOPPED, State.UNKNOWN)):
-            kind = "alarm" if rule.alarm else "hold"
-            problems = summary(unmonitored_problems(turn.config.services[instance.service], instance))
-            text = f"stays {instance.state.name}{f': {problems}' if problems else ''}"
+            entry_kind = "alarm" if rule.alarm else "hold"
+            problems_text = summary(unmonitored_problems(turn.config.services[instance.service], instance))
+            text = f"stays {instance.state.name}{f': {problems_text}' if problems_text else ''}"
             inputs = decision_inputs(turn, instance)
-            turn.journal(instance.service, kind, text, rule.sentence, rule.id, inputs)
+            turn.journal(instance.service, entry_kind, text, rule.sentence, rule.id, inputs)
     announce_if_settled(turn, instance)
 
 
@@ -328,14 +328,14 @@ def start(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
         turn.put_quiet(next_start.pause(instance, turn.now + turn.config.beat_interval_s))
         return
     service = turn.config.services[instance.service]
-    peers = rivals(turn.current(), instance)
-    epoch = next_epoch(instance, any(peer.liveness in OVERDUE for peer in peers))
-    instance = replace(instance, epoch=epoch, highest_epoch=epoch)
-    entries = [peer.table[service.name] for peer in peers if service.name in peer.table]
-    _, last_run = max(((entry.epoch, entry.file_digest) for entry in entries), default=(0, ""))
-    instance = next_start.await_file(instance, "" if last_run == service.file else last_run)
+    rival_peers = rivals(turn.current(), instance)
+    new_epoch = next_epoch(instance, any(peer.liveness in OVERDUE for peer in rival_peers))
+    instance = replace(instance, epoch=new_epoch, highest_epoch=new_epoch)
+    peer_entries = [peer.table[service.name] for peer in rival_peers if service.name in peer.table]
+    _, last_digest = max(((entry.epoch, entry.file_digest) for entry in peer_entries), default=(0, ""))
+    instance = next_start.await_file(instance, "" if last_digest == service.file else last_digest)
     instance = change_state(turn, instance, State.STARTING, reason, rule)
-    deadline = _permitted_until(turn, peers)
+    deadline = _permitted_until(turn, rival_peers)
     turn.run(instance, ActionVerb.START, Purpose.RULE, State.STARTED, service.start_limit_s, deadline)
 
 

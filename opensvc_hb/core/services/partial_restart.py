@@ -31,22 +31,22 @@ def progress(turn: Turn, name: str) -> None:
     instance, file = turn.instances[name], turn.config.services[name].file
     if file and file == instance.next_start.awaited_file and instance.state is State.STARTED:
         instance = turn.put(next_start.request_retry(next_start.await_file(instance, "")))
-    is_idle = instance.action is None and instance.verified and not turn.is_stopping
-    if instance.next_start.retry_requested and instance.state in UP and is_idle:
+    has_no_action = instance.action is None and instance.verified and not turn.is_stopping
+    if instance.next_start.retry_requested and instance.state in UP and has_no_action:
         turn.run(instance, ActionVerb.VERIFY, Purpose.REPAIR, instance.state, VERIFY_LIMIT_S)
 
 
 def file_changed(turn: Turn, instance: Instance, old_digest: str) -> None:
     """Await the old file if it changed during a start: a worker reads the file sooner than the daemon."""
-    is_recent = instance.state is State.STARTED and turn.now < instance.since + 2.0
-    if (is_recent or instance.state is State.STARTING) and not instance.next_start.awaited_file:
+    just_started = instance.state is State.STARTED and turn.now < instance.since + 2.0
+    if (just_started or instance.state is State.STARTING) and not instance.next_start.awaited_file:
         turn.put(next_start.await_file(instance, old_digest))
 
 
 def on_repair_finished(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
     """After the probe, start the resources that are down; otherwise answer the waiting operators."""
-    is_down = event.avail in (Avail.DOWN, Avail.MIXED)
-    if is_down and action.verb is ActionVerb.VERIFY and _may_start(turn, instance):
+    still_down = event.avail in (Avail.DOWN, Avail.MIXED)
+    if still_down and action.verb is ActionVerb.VERIFY and _may_start(turn, instance):
         service = turn.config.services[instance.service]
         turn.journal(instance.service, "operator", "what is down of it is started", event.detail)
         deadline = begin_by(turn, instance)
@@ -54,25 +54,25 @@ def on_repair_finished(turn: Turn, instance: Instance, action: RunningAction, ev
         return
     if event.avail is Avail.DOWN and action.verb is ActionVerb.START and instance.state is State.STARTED:
         instance = retry.note_failure(turn.current(), instance, turn.now, event.exit_status)
-        why = f"nothing of it was up, and it could not be started: {event.detail}"
-        change_state(turn, instance, State.START_FAILED, why, kind="alarm")
+        reason = f"nothing of it was up, and it could not be started: {event.detail}"
+        change_state(turn, instance, State.START_FAILED, reason, kind="alarm")
         return
     failed = instance.health.failed_resources
-    if is_down or event.avail is Avail.UNKNOWN:
-        failed = (ResourceReport("", ProbeStatus.DOWN if is_down else ProbeStatus.UNKNOWN, event.detail),)
+    if still_down or event.avail is Avail.UNKNOWN:
+        failed = (ResourceReport("", ProbeStatus.DOWN if still_down else ProbeStatus.UNKNOWN, event.detail),)
     elif event.avail is Avail.UP:
         failed = ()
     remaining = tuple(waiter for waiter in instance.pending if waiter.verb not in {*START_VERBS, Verb.SWITCH})
-    waiting = [waiter for waiter in instance.pending if waiter not in remaining]
+    waiters = [waiter for waiter in instance.pending if waiter not in remaining]
     instance = instance_health.note_failed(instance, failed, instance.health.all_up)
     instance = turn.put(replace(next_start.request_retry(instance, False), pending=remaining))
     turn.send()
-    problems = failed_resources_text(instance)
-    for waiter in waiting:
-        is_done = not problems or waiter.verb is Verb.FREEZE_START  # the freeze succeeds whatever is down
-        code = ExitCode.DONE if is_done and waiter.verb is not Verb.SWITCH else ExitCode.FAILED
-        text = f"{waiter.note}{f'; but {problems}' if problems else ''}"
-        turn.reply(waiter.command_id, code, f"{instance.service}: {text}")
+    down_text = failed_resources_text(instance)
+    for waiter in waiters:
+        succeeded = not down_text or waiter.verb is Verb.FREEZE_START  # the freeze succeeds whatever is down
+        exit_code = ExitCode.DONE if succeeded and waiter.verb is not Verb.SWITCH else ExitCode.FAILED
+        text = f"{waiter.note}{f'; but {down_text}' if down_text else ''}"
+        turn.reply(waiter.command_id, exit_code, f"{instance.service}: {text}")
 
 
 def _may_start(turn: Turn, instance: Instance) -> bool:

@@ -22,7 +22,7 @@ from opensvc_hb.core.turn import Turn, decision_inputs
 
 # In the order of precedence: standby, hard relations, checks, failback. Each is pure, and is asked at every
 # evaluation of a running service.
-_PLANNERS: tuple[Callable[[NodeState, Instance], Optional[Move]], ...] = (
+_MOVE_PLANNERS: tuple[Callable[[NodeState, Instance], Optional[Move]], ...] = (
     standby.plan_move,
     related_moves.plan,
     checks.plan,
@@ -35,7 +35,7 @@ def wanted_move(state: NodeState, instance: Instance, now: float) -> Optional[Mo
     name = instance.service
     if instance.state is not State.STARTED or instance.action is not None or not instance.verified:
         return None
-    move = next(filter(None, (plan(state, instance) for plan in _PLANNERS)), None)
+    move = next(filter(None, (plan(state, instance) for plan in _MOVE_PLANNERS)), None)
     if move is None or state.phase is not Phase.RUNNING or refusal(state, name):
         return None
     is_on = instance.target is None or instance.target.state is TargetState.ON
@@ -63,15 +63,15 @@ def progress(turn: Turn, name: str) -> None:
         if old is not None:
             turn.put_quiet(replace(instance, move=None))
         return
-    is_same = old is not None and (old.rule_id, old.to) == (move.rule_id, move.to)
-    move = replace(move, since=old.since if old is not None and is_same else turn.now)
+    is_same_move = old is not None and (old.rule_id, old.to) == (move.rule_id, move.to)
+    move = replace(move, since=old.since if old is not None and is_same_move else turn.now)
     if move != old:
         instance = turn.put_quiet(replace(instance, move=move))
     # A node that is merely not timed out yet may be dead.
     if is_due(turn, move) and resource_monitor.is_fresh(turn.peers[move.to], turn.now):
         instance = resource_monitor.count_move(turn, instance) if move.is_counted else instance
         related_moves.move_group(turn, instance, move.to, f"{move.text}: switch to {move.to}", move.rule_id)
-    elif not is_same:
+    elif not is_same_move:
         text = f"{move.text}: it moves to {move.to} in {move.delay_s:.0f} s" if move.to else move.text
         kind, inputs = "alarm" if move.is_alarm else "hold", decision_inputs(turn, instance)
         turn.journal(name, kind, text, PLACEMENT_RULES[move.rule_id], move.rule_id, inputs)

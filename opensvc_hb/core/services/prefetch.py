@@ -28,16 +28,16 @@ LEAD_SHARE, LEAD_MAX_S = 0.45, 1.2
 VALID_S = 8.0  # how long the result of a probe is used
 PROBES_MAX = 100  # network probes in one step: each one needs a process
 
-_HEARD = frozenset({Liveness.ALIVE, Liveness.ONE_WAY})
+_PEER_HEARD = frozenset({Liveness.ALIVE, Liveness.ONE_WAY})
 _START_VERDICTS = frozenset({Verdict.OFFER, Verdict.WAIT, Verdict.START})
 
 
 def progress(turn: Turn) -> None:
     """Ask in advance for the services that may start here soon."""
-    prefetched = {name: at for name, at in turn.state.prefetched.items() if turn.now < at + VALID_S}
+    prefetch_times = {name: at for name, at in turn.state.prefetched.items() if turn.now < at + VALID_S}
     services = turn.config.services
     silent = {peer.node for peer in turn.peers.values() if _is_nearly_silent(turn, peer)}
-    new = [name for name in _candidates(turn, silent) if name not in prefetched]
+    new = [name for name in _likely_takeovers(turn, silent) if name not in prefetch_times]
 
     def expected(needs_prefetch: bool) -> Iterator[str]:
         names = (name for name in new if services[name].asks_ahead == needs_prefetch)
@@ -46,9 +46,9 @@ def progress(turn: Turn) -> None:
         )
 
     slow = list(itertools.islice(expected(needs_prefetch=True), PROBES_MAX))
-    quick = [] if prefetched else list(expected(needs_prefetch=False))
-    if slow or quick or len(prefetched) < len(turn.state.prefetched):
-        turn.update(prefetched={**prefetched, **dict.fromkeys((*slow, *quick), turn.now)})
+    quick = [] if prefetch_times else list(expected(needs_prefetch=False))
+    if slow or quick or len(prefetch_times) < len(turn.state.prefetched):
+        turn.update(prefetched={**prefetch_times, **dict.fromkeys((*slow, *quick), turn.now)})
     for names in filter(None, (*([name] for name in slow), quick)):
         turn.effects.append(fx.PrefetchServices(tuple(services[name].svcname for name in names)))
 
@@ -63,29 +63,29 @@ def _prefetch_at(state: NodeState, peer: Peer) -> float:
     return may_die_at - min(LEAD_SHARE * state.config.longest_timeout_s, LEAD_MAX_S)
 
 
-def _candidates(turn: Turn, silent: AbstractSet[str]) -> Sequence[str]:
+def _likely_takeovers(turn: Turn, silent_nodes: AbstractSet[str]) -> Sequence[str]:
     """Return the services that may be left to this node soon, in the order in which they would start."""
     if turn.state.phase is not Phase.RUNNING:
         return ()
-    if silent:
+    if silent_nodes:
         return turn.summary().idle
-    stopping = {n for p in turn.peers.values() for n, e in p.table.items() if e.state is State.STOPPING}
-    return sorted(stopping.intersection(turn.instances)) if stopping else ()
+    stopping_names = {n for p in turn.peers.values() for n, e in p.table.items() if e.state is State.STOPPING}
+    return sorted(stopping_names.intersection(turn.instances)) if stopping_names else ()
 
 
 def _is_nearly_silent(turn: Turn, peer: Peer) -> bool:
-    return peer.liveness in _HEARD and not peer.is_openha and turn.now >= _prefetch_at(turn.state, peer)
+    return peer.liveness in _PEER_HEARD and not peer.is_openha and turn.now >= _prefetch_at(turn.state, peer)
 
 
-def _starts_here(state: NodeState, instance: Instance, silent: AbstractSet[str], now: float) -> bool:
+def _starts_here(state: NodeState, instance: Instance, silent_nodes: AbstractSet[str], now: float) -> bool:
     """Tell whether a service would start here if its only peer were dead or had stopped the service."""
     peers = listed_peers(state, instance.service)
     if len(peers) != 1 or not instance.verified or instance.action is not None:
         return False
     (peer,) = peers
-    facts: Situation = situation(state, instance, peer, now)
-    if peer.node in silent:
+    rule_facts: Situation = situation(state, instance, peer, now)
+    if peer.node in silent_nodes:
         proof = ProofState.PASSED if renewal.uses_lease(state) else ProofState.NONE
-        return decide(replace(facts, liveness=Liveness.UNKNOWN, proof=proof)).verdict is Verdict.START
-    stops = peer.state_of(instance.service) in (State.STOPPING, *PERMISSIVE)
-    return stops and decide(replace(facts, peer=State.STOPPED)).verdict in _START_VERDICTS
+        return decide(replace(rule_facts, liveness=Liveness.UNKNOWN, proof=proof)).verdict is Verdict.START
+    peer_stops = peer.state_of(instance.service) in (State.STOPPING, *PERMISSIVE)
+    return peer_stops and decide(replace(rule_facts, peer=State.STOPPED)).verdict in _START_VERDICTS

@@ -29,22 +29,22 @@ def running_peer(turn: Turn, name: str) -> Optional[Peer]:
     return peers[0] if len(peers) == 1 else None
 
 
-def switch_obstacle(turn: Turn, instance: Instance, to: str) -> str:
+def switch_obstacle(turn: Turn, instance: Instance, to_node: str) -> str:
     """Return why a service that runs elsewhere cannot be switched to a node; "" if it can."""
-    if instance.switchover.request is not None and instance.switchover.request.to != to:
+    if instance.switchover.request is not None and instance.switchover.request.to != to_node:
         return f"it is being switched to {instance.switchover.request.to}"
-    if to != turn.config.node:
-        return why_not_on(turn.current(), instance.service, to)
+    if to_node != turn.config.node:
+        return why_not_on(turn.current(), instance.service, to_node)
     frozen = "" if instance.state is State.STOPPED else f"it is {instance.state.name} here: unfreeze it first"
-    return start_obstacles(turn.current(), instance)[to] or frozen or instance.health.failed_check
+    return start_obstacles(turn.current(), instance)[to_node] or frozen or instance.health.failed_check
 
 
 def request_switch(turn: Turn, instance: Instance, peer: Peer, event: CommandGiven) -> None:
     """Ask the peer that runs a service to switch it."""
     if instance.switchover.request is None:
-        epoch, until = peer.table[instance.service].epoch, turn.now + turn.config.longest_timeout_s
-        who = one_line(event.who or "operator")
-        _announce(turn, instance, SwitchRequest(peer.node, epoch, event.to, who, until))
+        epoch, deadline = peer.table[instance.service].epoch, turn.now + turn.config.longest_timeout_s
+        requester = one_line(event.who or "operator")
+        _announce_request(turn, instance, SwitchRequest(peer.node, epoch, event.to, requester, deadline))
 
 
 def progress(turn: Turn, name: str) -> None:
@@ -59,66 +59,66 @@ def progress(turn: Turn, name: str) -> None:
 
 
 def _handle_request(turn: Turn, instance: Instance, peer: Peer) -> None:
-    name, entry = instance.service, peer.table[instance.service]
-    epoch, to, who, *_ = (*entry.switch_request.split(" ", 2), "", "")
+    name, peer_entry = instance.service, peer.table[instance.service]
+    epoch, to_node, who, *_ = (*peer_entry.switch_request.split(" ", 2), "", "")
     is_current_run = instance.state is State.STARTED and epoch == str(instance.epoch)
-    if not is_current_run or dict(instance.switchover.answered).get(peer.node) == entry.state_sequence:
+    if not is_current_run or dict(instance.switchover.answered).get(peer.node) == peer_entry.state_sequence:
         return
     if instance.action is not None or turn.is_stopping:
         return  # decided once the action has finished, if the request still stands
-    instance = turn.put(switchover.note_answered(instance, peer.node, entry.state_sequence))
+    instance = turn.put(switchover.note_answered(instance, peer.node, peer_entry.state_sequence))
     text = f"switch by {who} on {peer.node}"
-    is_blocked = instance.target is not None and instance.target.state is not TargetState.ON
-    why = refusal(turn.state, name) or why_not_on(turn.current(), name, to)
-    why = why or ("its target is not on" if is_blocked else "")
-    why = why or related_moves.destination(turn.current(), name, to)[1]
+    target_blocks = instance.target is not None and instance.target.state is not TargetState.ON
+    why = refusal(turn.state, name) or why_not_on(turn.current(), name, to_node)
+    why = why or ("its target is not on" if target_blocks else "")
+    why = why or related_moves.destination(turn.current(), name, to_node)[1]
     turn.journal(name, "operator", text, why and f"refused: {why}", facts=Facts(peer.node, "switch", who=who))
     if not why:
-        related_moves.move_group(turn, instance, to, text)
+        related_moves.move_group(turn, instance, to_node, text)
 
 
 def _track_request(turn: Turn, instance: Instance, request: SwitchRequest) -> None:
     name = instance.service
-    states = {**_peer_states(turn, name), turn.config.node: instance.state}
-    entry = turn.peers[request.node].table.get(name) if request.node in states else None
-    is_unmoved = entry is not None and entry.state is State.STARTED and entry.epoch == request.epoch
-    if not is_unmoved and not request.is_accepted:
+    node_states = {**_peer_states(turn, name), turn.config.node: instance.state}
+    entry = turn.peers[request.node].table.get(name) if request.node in node_states else None
+    has_not_moved = entry is not None and entry.state is State.STARTED and entry.epoch == request.epoch
+    if not has_not_moved and not request.is_accepted:
         service = turn.config.services[name]
-        until = turn.now + service.stop_limit_s + service.start_limit_s + turn.config.longest_timeout_s
-        request = replace(request, is_accepted=True, deadline=until)
-        instance = _announce(turn, instance, request)
-    reply = _outcome(request, states, turn.now)
+        deadline = turn.now + service.stop_limit_s + service.start_limit_s + turn.config.longest_timeout_s
+        request = replace(request, is_accepted=True, deadline=deadline)
+        instance = _announce_request(turn, instance, request)
+    reply = _outcome(request, node_states, turn.now)
     if request.is_accepted and entry is not None and entry.switch_request.startswith(STAYED):
-        why = f"it stays on {request.node}: {entry.switch_request.removeprefix(STAYED)}"
-        reply = None if entry.problem == PROBING else (ExitCode.FAILED, why)
+        reason = f"it stays on {request.node}: {entry.switch_request.removeprefix(STAYED)}"
+        reply = None if entry.problem == PROBING else (ExitCode.FAILED, reason)
     if reply is None:
         return
     for waiter in instance.pending:
         if waiter.verb is Verb.SWITCH:
             turn.reply(waiter.command_id, reply[0], f"{name}: {reply[1]}")
-    waiting = tuple(waiter for waiter in instance.pending if waiter.verb is not Verb.SWITCH)
-    _announce(turn, replace(instance, pending=waiting), None)
+    other_waiters = tuple(waiter for waiter in instance.pending if waiter.verb is not Verb.SWITCH)
+    _announce_request(turn, replace(instance, pending=other_waiters), None)
 
 
 def _outcome(request: SwitchRequest, states: dict[str, State], now: float) -> Optional[tuple[ExitCode, str]]:
     """Return the answer for the operator; None while the switch goes on."""
     if not request.is_accepted:
-        why = f"it stays on {request.node}, which has not begun to stop it: type the command there"
-        return (ExitCode.REFUSED, why) if now >= request.deadline else None
+        reason = f"it stays on {request.node}, which has not begun to stop it: type the command there"
+        return (ExitCode.REFUSED, reason) if now >= request.deadline else None
     if states.get(request.to) is State.STARTED:
         return ExitCode.DONE, f"STARTED on {request.to}"
     for node, state in states.items():
         has_failed = (node, state) in ((request.to, State.START_FAILED), (request.node, State.STOP_FAILED))
         if has_failed or state in (State.STARTED, State.FROZEN_START):
-            why = f"{state.name} on {node}, but it was to go to {request.to}: see hbmgr events there"
-            return ExitCode.FAILED, why
+            reason = f"{state.name} on {node}, but it was to go to {request.to}: see hbmgr events there"
+            return ExitCode.FAILED, reason
     return (ExitCode.TIMED_OUT, f"{request.to} did not start it in time") if now >= request.deadline else None
 
 
 def _peer_states(turn: Turn, name: str) -> dict[str, State]:
-    heard = (peer for peer in turn.peers.values() if peer.liveness is Liveness.ALIVE and name in peer.table)
-    return {peer.node: peer.table[name].state for peer in heard}
+    alive = (peer for peer in turn.peers.values() if peer.liveness is Liveness.ALIVE and name in peer.table)
+    return {peer.node: peer.table[name].state for peer in alive}
 
 
-def _announce(turn: Turn, instance: Instance, request: Optional[SwitchRequest]) -> Instance:
+def _announce_request(turn: Turn, instance: Instance, request: Optional[SwitchRequest]) -> Instance:
     return turn.announce(switchover.with_request(instance, request))

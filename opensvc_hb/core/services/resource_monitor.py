@@ -125,25 +125,25 @@ def monitor_situation(
 
 
 def _restart_budget(
-    instance: Instance, record: WatchedResource, resource: Monitored, monitoring: Monitoring, now: float
+    instance: Instance, record: WatchedResource, resource: Monitored, monitor_config: Monitoring, now: float
 ) -> RestartBudget:
-    recent = within_window(record.restarts, monitoring.restart_window_s, now)
-    if record.restarts_spent or len(recent) >= resource.restart_count_max:
+    recent_restarts = within_window(record.restarts, monitor_config.restart_window_s, now)
+    if record.restarts_spent or len(recent_restarts) >= resource.restart_count_max:
         return RestartBudget.SPENT
-    until = instance.monitored.paused_until
-    return RestartBudget.PAUSED if until is not None and now < until else RestartBudget.LEFT
+    paused_until = instance.monitored.paused_until
+    return RestartBudget.PAUSED if paused_until is not None and now < paused_until else RestartBudget.LEFT
 
 
 def monitor_rows(state: NodeState, instance: Instance, now: float) -> list[tuple[Monitored, MonitorRule]]:
     """Return each monitored resource that has been probed, with its matching row."""
     if not is_monitored(state, instance):
         return []
-    matches = []
+    rule_matches = []
     for resource in state.config.services[instance.service].monitoring.resources:
         situation = monitor_situation(state, instance, resource, now)
         if situation is not None:
-            matches.append((resource, decide_monitored(situation)))
-    return matches
+            rule_matches.append((resource, decide_monitored(situation)))
+    return rule_matches
 
 
 # -- actions ---------------------------------------------------------------------------------------
@@ -183,10 +183,10 @@ def progress(turn: Turn, name: str) -> None:
         return
     for resource, rule in rows:
         instance = _note_rule(turn, instance, resource, rule)
-    chosen, rule = max(rows, key=lambda row: row[1].verdict)  # the first resource with the top verdict
+    culprit, rule = max(rows, key=lambda row: row[1].verdict)  # the first resource with the top verdict
     handler = _VERDICT_HANDLERS.get(rule.verdict)
     if handler is not None:
-        handler(turn, instance, chosen, rule)
+        handler(turn, instance, culprit, rule)
 
 
 def has_old_move(state: NodeState, instance: Instance, now: float) -> bool:
@@ -213,8 +213,8 @@ def _note_rule(turn: Turn, instance: Instance, resource: Monitored, rule: Monito
     record = instance.monitored.resource(resource.rid)
     if record.rule_id == rule.id:
         return instance
-    changed = instance.monitored.with_resource(replace(record, rule_id=rule.id))
-    instance = turn.put_quiet(replace(instance, monitored=changed))
+    watch_state = instance.monitored.with_resource(replace(record, rule_id=rule.id))
+    instance = turn.put_quiet(replace(instance, monitored=watch_state))
     assert record.status is not None, "a row was found for it"
     if rule.verdict is MonitorVerdict.REST and not record.rule_id:
         return instance
@@ -234,21 +234,21 @@ def _journal(
     rule: MonitorRule,
     text: str,
     kind: str,
-    after: ProbeStatus = ProbeStatus.DOWN,
+    new_status: ProbeStatus = ProbeStatus.DOWN,
 ) -> None:
     """Journal a monitor decision with its inputs: restarts, moves and the peers' states."""
-    monitoring = turn.config.services[instance.service].monitoring
+    monitor_config = turn.config.services[instance.service].monitoring
     record = instance.monitored.resource(resource.rid)
-    restarts = len(within_window(record.restarts, monitoring.restart_window_s, turn.now))
-    moves = moves_count(turn.current(), instance, turn.now)
-    inputs = (
+    restarts = len(within_window(record.restarts, monitor_config.restart_window_s, turn.now))
+    move_count = moves_count(turn.current(), instance, turn.now)
+    rule_inputs = (
         ("resource", resource.rid),
-        ("restarts", f"{restarts} of {resource.restart_count_max} in {monitoring.restart_window_s:g} s"),
-        ("moves", f"{moves} of {monitoring.moves_max} in {monitoring.move_window_s:g} s"),
+        ("restarts", f"{restarts} of {resource.restart_count_max} in {monitor_config.restart_window_s:g} s"),
+        ("moves", f"{move_count} of {monitor_config.moves_max} in {monitor_config.move_window_s:g} s"),
         *decision_inputs(turn, instance),
     )
-    facts = Facts(part=resource.rid, after=after.value)
-    turn.journal(instance.service, kind, text, rule.sentence, rule.id, inputs, facts)
+    journal_facts = Facts(part=resource.rid, after=new_status.value)
+    turn.journal(instance.service, kind, text, rule.sentence, rule.id, rule_inputs, journal_facts)
 
 
 def _detail_suffix(record: WatchedResource) -> str:
@@ -260,20 +260,20 @@ def begin_by(turn: Turn, instance: Instance) -> Optional[float]:
     return renewal.deadline(turn.state) if is_shared(turn.current(), instance.service) else None
 
 
-def _restart(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
+def _restart_resource(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
     service = turn.config.services[instance.service]
     record = instance.monitored.resource(resource.rid)
     assert record.status is not None, "a row was found for it"
-    recent = within_window(record.restarts, service.monitoring.restart_window_s, turn.now)
-    attempt, status_text = f"{len(recent) + 1}/{resource.restart_count_max}", record.status.value
+    restarts = within_window(record.restarts, service.monitoring.restart_window_s, turn.now)
+    attempt_text, status_text = f"{len(restarts) + 1}/{resource.restart_count_max}", record.status.value
     if record.status is ProbeStatus.STOPPED:
-        attempt, record = "1/1", replace(record, status=None)  # a clean stop uses up no restart
+        attempt_text, record = "1/1", replace(record, status=None)  # a clean stop uses up no restart
     else:
-        record = replace(record, status=None, restarts=(*recent, turn.now))  # the last probe is stale
-    text = f"{resource.rid} is {status_text}{_detail_suffix(record)}: restart {attempt}"
+        record = replace(record, status=None, restarts=(*restarts, turn.now))  # the last probe is stale
+    text = f"{resource.rid} is {status_text}{_detail_suffix(record)}: restart {attempt_text}"
     _journal(turn, instance, resource, rule, text, "monitor")
-    records = replace(instance.monitored.with_resource(record), paused_until=None)
-    instance = replace(instance, monitored=records)
+    watch_state = replace(instance.monitored.with_resource(record), paused_until=None)
+    instance = replace(instance, monitored=watch_state)
     turn.run(
         instance,
         ActionVerb.RESTART,
@@ -282,23 +282,23 @@ def _restart(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorR
         service.start_limit_s,
         begin_by(turn, instance),
         rid=resource.rid,
-        attempt=attempt,
+        attempt=attempt_text,
     )
 
 
 def on_attempt_finished(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
     """Record the end of a restart or `pre_monitor_action`; the next probe shows the result."""
-    records = instance.monitored
+    watch_state = instance.monitored
     if event.verb is ActionVerb.PREPARE:
-        records = replace(records, is_prepared=True)
+        watch_state = replace(watch_state, is_prepared=True)
     else:
         if event.outcome in (ActionResult.NOT_RUN, ActionResult.UNSTORED):
-            records = forget_restart(records, action.started_at)
-        records = replace(records, paused_until=turn.now + RESTART_PAUSE_S)
-    turn.put(replace(instance, monitored=records))
+            watch_state = forget_restart(watch_state, action.started_at)
+        watch_state = replace(watch_state, paused_until=turn.now + RESTART_PAUSE_S)
+    turn.put(replace(instance, monitored=watch_state))
 
 
-def _prepare(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
+def _run_pre_action(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
     _log_alarm(turn, instance, resource, rule, "pre_monitor_action begins")
     deadline = begin_by(turn, instance)
     turn.run(instance, ActionVerb.PREPARE, Purpose.MONITOR, State.STARTED, PREPARE_LIMIT_S, deadline)
@@ -316,26 +316,26 @@ def _freeze_stop(turn: Turn, instance: Instance, resource: Monitored, rule: Moni
     begin_stop(turn, instance, Purpose.MONITOR, State.FROZEN_STOP, rule.sentence, rule.id, "alarm")
 
 
-def _switch(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
+def _switch_service(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
     _log_alarm(turn, instance, resource, rule, "switch")
     switchover.begin_move(turn, count_move(turn, instance), "", rule.sentence, rule.id, "alarm", force=True)
 
 
-def _reset(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
+def _reset_node(turn: Turn, instance: Instance, resource: Monitored, rule: MonitorRule) -> None:
     """Reset the node. If the reset fails, the resource is checked twice more before the next attempt."""
-    crashes = rule.verdict is MonitorVerdict.CRASH
-    _log_alarm(turn, instance, resource, rule, "crash" if crashes else "reboot")
+    must_crash = rule.verdict is MonitorVerdict.CRASH
+    _log_alarm(turn, instance, resource, rule, "crash" if must_crash else "reboot")
     record = replace(instance.monitored.resource(resource.rid), status=None, downs_count=0)
     count_move(turn, replace(instance, monitored=instance.monitored.with_resource(record)))
     reason = f"{instance.service}: monitored resource {resource.rid} is down"
-    turn.effects.append(fx.ResetNode(instance.service, crashes, reason))
+    turn.effects.append(fx.ResetNode(instance.service, must_crash, reason))
 
 
 _VERDICT_HANDLERS: Mapping[MonitorVerdict, Callable[[Turn, Instance, Monitored, MonitorRule], None]] = {
-    MonitorVerdict.RESTART: _restart,
-    MonitorVerdict.PREPARE: _prepare,
+    MonitorVerdict.RESTART: _restart_resource,
+    MonitorVerdict.PREPARE: _run_pre_action,
     MonitorVerdict.FREEZE_STOP: _freeze_stop,
-    MonitorVerdict.SWITCH: _switch,
-    MonitorVerdict.REBOOT: _reset,
-    MonitorVerdict.CRASH: _reset,
+    MonitorVerdict.SWITCH: _switch_service,
+    MonitorVerdict.REBOOT: _reset_node,
+    MonitorVerdict.CRASH: _reset_node,
 }

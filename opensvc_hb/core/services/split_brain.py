@@ -81,9 +81,9 @@ def after_yielding(turn: Turn, instance: Instance) -> Instance:
             return change_state(turn, frozen, State.FROZEN_STOP, "the double start is healed", kind="heal")
         return change_state(turn, instance, State.STOPPED, "the double start is healed", kind="heal")
     reason = f"both nodes ran it; {node} has the higher claim and keeps it"
-    pending = instance.pending_stop.freeze
-    is_new = pending is not None and pending.until_on and instance.epoch == 0
-    freeze = Freeze(BY_HEALING, reason, "", until_on=is_new)  # packages start services on each node
+    pending_freeze = instance.pending_stop.freeze
+    is_new_service = pending_freeze is not None and pending_freeze.until_on and instance.epoch == 0
+    freeze = Freeze(BY_HEALING, reason, "", until_on=is_new_service)  # packages start services on each node
     return change_state(turn, replace(instance, freeze=freeze), State.FROZEN_STOP, reason, kind="heal")
 
 

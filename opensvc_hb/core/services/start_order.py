@@ -25,26 +25,26 @@ def preceding_peer(state: NodeState, instance: Instance, now: float) -> Optional
     if not service.has_start_order:
         return None
     peers = listed_peers(state, instance.service)
-    heard = (peer for peer in peers if peer.liveness is Liveness.ALIVE)
-    switch_targets = {peer.table[service.name].switchover_to for peer in heard if service.name in peer.table}
+    alive = (peer for peer in peers if peer.liveness is Liveness.ALIVE)
+    switch_targets = {peer.table[service.name].switchover_to for peer in alive if service.name in peer.table}
     if state.config.node in switch_targets:
         return None
     nodes = ranked_nodes(state, service.name)
     better = [peer for node in nodes[: nodes.index(state.config.node)] for peer in peers if peer.node == node]
-    timed_out = {node for node, until in instance.next_start.waits_for if until <= now}
-    first = [peer for peer in peers if peer.node in switch_targets]
-    for peer in (*first, *better):
-        if peer.node not in timed_out and _will_start(state, service.name, peer):
+    timed_out_nodes = {node for node, deadline in instance.next_start.waits_for if deadline <= now}
+    target_peers = [peer for peer in peers if peer.node in switch_targets]
+    for peer in (*target_peers, *better):
+        if peer.node not in timed_out_nodes and _will_start(state, service.name, peer):
             return peer
     return None
 
 
 def _will_start(state: NodeState, name: str, peer: Peer) -> bool:
     """Tell whether a peer is about to start a service, or could; False if it has switched it away."""
-    entry = peer.table.get(name)
-    if entry is None or peer.liveness is not Liveness.ALIVE or entry.switchover_to:
+    peer_entry = peer.table.get(name)
+    if peer_entry is None or peer.liveness is not Liveness.ALIVE or peer_entry.switchover_to:
         return False
-    return entry.state is State.START_READY or could_take(state, name, peer.node, even_unfit=True)
+    return peer_entry.state is State.START_READY or could_take(state, name, peer.node, even_unfit=True)
 
 
 def wait_turn(turn: Turn, instance: Instance) -> Instance:

@@ -22,8 +22,8 @@ from opensvc_hb.errors import ExitCode
 
 def is_up_on_peer(peer: Peer, service: str) -> bool:
     """Tell whether all resources of a service are up on a peer that reports the service as stopped."""
-    entry = peer.table.get(service)
-    is_stopped = entry is not None and entry.state in PERMISSIVE and entry.resources_up
+    peer_entry = peer.table.get(service)
+    is_stopped = peer_entry is not None and peer_entry.state in PERMISSIVE and peer_entry.resources_up
     return is_stopped and peer.follows_targets and not peer.confirmed_dead
 
 
@@ -38,15 +38,15 @@ def holds_nothing(peer: Peer, service: str) -> bool:
 def begin_move(
     turn: Turn,
     instance: Instance,
-    to: str,
+    to_node: str,
     reason: str,
     rule: str = "",
     kind: str = "state",
     force: bool = False,
 ) -> None:
-    """Stop a service here for the node `to`, or for the best one. Every switch begins here."""
+    """Stop a service here for the node `to_node`, or for the best one. Every switch begins here."""
     # `force`: do not ask first whether something would keep the service busy.
-    instance = replace(instance, switchover=replace(instance.switchover, to=to, rule_id=rule))
+    instance = replace(instance, switchover=replace(instance.switchover, to=to_node, rule_id=rule))
     begin_stop(turn, instance, Purpose.SWITCHOVER, State.STOPPED, reason, rule, kind, not force)
 
 
@@ -54,28 +54,28 @@ def with_request(instance: Instance, request: Optional[SwitchRequest]) -> Instan
     return replace(instance, switchover=replace(instance.switchover, request=request))
 
 
-def note_answered(instance: Instance, node: str, sequence: int) -> Instance:
-    answered = {**dict(instance.switchover.answered), node: sequence}
-    return replace(instance, switchover=replace(instance.switchover, answered=tuple(answered.items())))
+def note_answered(instance: Instance, node: str, beat_seq: int) -> Instance:
+    answered_seqs = {**dict(instance.switchover.answered), node: beat_seq}
+    return replace(instance, switchover=replace(instance.switchover, answered=tuple(answered_seqs.items())))
 
 
 def begin_switchover(turn: Turn, instance: Instance) -> Instance:
     """Block the service here after its stop, for as long as the target node may need to start it."""
     limit_s = turn.config.services[instance.service].start_limit_s
     target = _target_text(instance.switchover.to) if instance.switchover.to else ""
-    waiting = tuple(replace(w, note=target) if w.verb is Verb.SWITCH else w for w in instance.pending)
+    waiters = tuple(replace(w, note=target) if w.verb is Verb.SWITCH else w for w in instance.pending)
     to = _next_node(turn, instance.service, instance.switchover.to)
     switchover = replace(instance.switchover, to=to, until=turn.now + limit_s + turn.config.longest_timeout_s)
-    return turn.put(replace(instance, pending=waiting, switchover=switchover))
+    return turn.put(replace(instance, pending=waiters, switchover=switchover))
 
 
-def _next_node(turn: Turn, name: str, wanted: str = "") -> str:
-    """Return the target of a switch: `wanted` if it can take the service, else the next node that can."""
-    state, first = turn.current(), turn.config.services[name].nodes.index(turn.config.node) + 1
-    nodes = (wanted, *ranked_nodes(state, name, first))
-    heard = [peer for peer in map(turn.peers.get, nodes) if peer is not None and _reports_service(peer, name)]
-    able = (peer.node for peer in heard if could_take(state, name, peer.node, even_unfit=True))
-    return next(able, heard[0].node if heard else "")
+def _next_node(turn: Turn, name: str, wanted_node: str = "") -> str:
+    """Return the target of a switch: `wanted_node` if it can take the service, else the next that can."""
+    state, first_index = turn.current(), turn.config.services[name].nodes.index(turn.config.node) + 1
+    nodes = (wanted_node, *ranked_nodes(state, name, first_index))
+    alive = [peer for peer in map(turn.peers.get, nodes) if peer is not None and _reports_service(peer, name)]
+    able_nodes = (peer.node for peer in alive if could_take(state, name, peer.node, even_unfit=True))
+    return next(able_nodes, alive[0].node if alive else "")
 
 
 def _reports_service(peer: Peer, name: str) -> bool:
@@ -96,33 +96,33 @@ def progress(turn: Turn, name: str) -> None:
         return
     heard = (peer for peer in turn.peers.values() if _reports_service(peer, name))
     runs_on = [peer.node for peer in heard if peer.state_of(name) is State.STARTED]
-    successor = turn.peers.get(instance.switchover.to)
-    if successor is None or not _reports_service(successor, name):
+    target_peer = turn.peers.get(instance.switchover.to)
+    if target_peer is None or not _reports_service(target_peer, name):
         instance = turn.put(
             replace(instance, switchover=replace(instance.switchover, to=_next_node(turn, name)))
         )
-        successor = turn.peers.get(instance.switchover.to)
-    is_overdue = is_late(instance, turn.now)
+        target_peer = turn.peers.get(instance.switchover.to)
+    is_move_late = is_late(instance, turn.now)
     if instance.state is not State.UNKNOWN and not has_released(instance):
         _finish(turn, instance, ExitCode.FAILED, f"it is {instance.state.name} here")
     elif runs_on:
         _finish(turn, instance, ExitCode.DONE, f"STARTED on {runs_on[0]}", runs_on)
-    elif successor is None:
+    elif target_peer is None:
         _finish(turn, instance, ExitCode.FAILED, "no other node is heard: the ordinary rules decide")
-    elif successor.table[name].state is State.START_FAILED:
-        text = f"its start failed on {successor.node}: see hbmgr events there"
-        if holds_nothing(successor, name):
+    elif target_peer.table[name].state is State.START_FAILED:
+        text = f"its start failed on {target_peer.node}: see hbmgr events there"
+        if holds_nothing(target_peer, name):
             text += "; it comes back here"
         else:
             text += "; something of it may still be up there, so that it does not come back by itself"
         _finish(turn, instance, ExitCode.FAILED, text)
-    elif successor.table[name].state in PERMISSIVE and not could_take(
-        turn.current(), name, successor.node, even_unfit=True
+    elif target_peer.table[name].state in PERMISSIVE and not could_take(
+        turn.current(), name, target_peer.node, even_unfit=True
     ):
         why = "; ".join(candidate.text for candidate in candidates(turn.current(), name))
         _finish(turn, instance, ExitCode.FAILED, f"{why}; it comes back here")
-    elif is_overdue and successor.table[name].state is not State.STARTING:
-        _finish(turn, instance, ExitCode.TIMED_OUT, f"{successor.node} did not start it in time")
+    elif is_move_late and target_peer.table[name].state is not State.STARTING:
+        _finish(turn, instance, ExitCode.TIMED_OUT, f"{target_peer.node} did not start it in time")
 
 
 def _target_text(node: str) -> str:
@@ -136,8 +136,8 @@ def _finish(turn: Turn, instance: Instance, code: ExitCode, text: str, runs_on: 
         if waiter.verb is Verb.SWITCH:
             is_wrong_node = bool(runs_on and waiter.note) and waiter.note not in map(_target_text, runs_on)
             exit_code = ExitCode.FAILED if is_wrong_node else code
-            suffix = f", but {waiter.note}" if is_wrong_node else ""
-            turn.reply(waiter.command_id, exit_code, f"{instance.service}: {text}{suffix}")
+            note_suffix = f", but {waiter.note}" if is_wrong_node else ""
+            turn.reply(waiter.command_id, exit_code, f"{instance.service}: {text}{note_suffix}")
     waiting = tuple(w for w in instance.pending if w.verb is not Verb.SWITCH)
     is_announced = announces_switchover(turn.config.services[instance.service], instance)
     instance = replace(instance, switchover=replace(instance.switchover, to="", until=None), pending=waiting)

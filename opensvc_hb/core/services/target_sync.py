@@ -53,9 +53,9 @@ def apply_target(turn: Turn, instance: Instance, order: TargetOrder) -> Instance
     return instance
 
 
-def freeze_of(order: TargetOrder) -> Freeze:
+def freeze_of(target: TargetOrder) -> Freeze:
     """Return the freeze that enforces the target off or held."""
-    return Freeze(order.who, order.reason or f"target {order.state.value}", order.wall, until_on=True)
+    return Freeze(target.who, target.reason or f"target {target.state.value}", target.wall, until_on=True)
 
 
 def freeze_for_target(turn: Turn, instance: Instance, rule: Rule) -> None:
@@ -77,11 +77,11 @@ def lift_freeze(turn: Turn, instance: Instance, rule: Rule) -> None:
 
 def stop_for_target(turn: Turn, instance: Instance, reason: str, rule: str) -> None:
     """Stop an instance; it ends frozen if the target is off or a freeze is pending."""
-    order, pending = instance.target, instance.pending_stop
-    freeze = freeze_of(order) if order is not None and order.state is TargetState.OFF else pending.freeze
+    target, stop_plan = instance.target, instance.pending_stop
+    freeze = freeze_of(target) if target is not None and target.state is TargetState.OFF else stop_plan.freeze
     end_state = State.STOPPED if freeze is None else State.FROZEN_STOP
-    final = None if pending.final_state is None else end_state
-    instance = pending_stop.then_become(pending_stop.cancel_for(instance, None), final, freeze)
+    final_state = None if stop_plan.final_state is None else end_state
+    instance = pending_stop.then_become(pending_stop.cancel_for(instance, None), final_state, freeze)
     begin_stop(turn, instance, Purpose.TARGET, end_state, reason, rule)
 
 

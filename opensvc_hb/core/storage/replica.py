@@ -150,21 +150,21 @@ def write_proof(state: NodeState, name: str, now: float) -> Proof:
     instance = state.instances[name]
     replica, peers = instance.replica, copy_peers(state, instance)
     if instance.state in _STOPPED_STATES:
-        runs = any(peer.liveness is Liveness.ALIVE and peer.state_of(name) in RUNNING for peer in peers)
-        return Proof.RUNS_THERE if runs else Proof.NOT_WANTED
+        peer_runs = any(peer.liveness is Liveness.ALIVE and peer.state_of(name) in RUNNING for peer in peers)
+        return Proof.RUNS_THERE if peer_runs else Proof.NOT_WANTED
     if replica is None or not replica.report.is_cut or instance.state not in RUNNING:
         return Proof.NONE
     if instance.state is State.STARTING and _may_be_outdated(state, instance, replica):
         return Proof.NOT_WANTED  # the disconnection was noticed too late for this start
     proofs = {_proof_of(state, peer, instance, replica, now) for peer in peers} or {Proof.GONE}
-    return Proof.NONE if Proof.NONE in proofs else max(proofs, key=lambda p: p is Proof.GONE)
+    return Proof.NONE if Proof.NONE in proofs else max(proofs, key=lambda proof: proof is Proof.GONE)
 
 
 def _proof_of(state: NodeState, peer: Peer, instance: Instance, replica: Replica, now: float) -> Proof:
     if peer.confirmed_dead or peer.liveness is Liveness.LEFT:
         return Proof.GONE
-    entry = peer.table.get(instance.service)
-    if _has_fresh_table(peer, replica) and entry is not None and entry.file_digest == COPY_IS_OLD:
+    peer_entry = peer.table.get(instance.service)
+    if _has_fresh_table(peer, replica) and peer_entry is not None and peer_entry.file_digest == COPY_IS_OLD:
         return Proof.OLD_THERE
     if peer.liveness in OVERDUE and claim.proof_state(state, peer, now) is ProofState.PASSED:
         return Proof.GONE if _is_fresh(peer, replica) else Proof.NONE

@@ -44,16 +44,16 @@ def on_disks_taken(turn: Turn, event: DisksTaken) -> None:
         return
     if instance.state in HAS_DISKS and instance.disk_loss.freeze is None:
         turn.journal(event.service, "alarm", event.detail, f"told by the {BY_WATCH}")
-        is_foreign = _is_foreign_host(replace(turn.state, peers=turn.peers), instance, turn.now)
-        turn.put(disk_loss.note_taken(instance, Freeze(BY_WATCH, event.detail, ""), is_foreign, turn.now))
+        by_other_host = _is_foreign_host(replace(turn.state, peers=turn.peers), instance, turn.now)
+        turn.put(disk_loss.note_taken(instance, Freeze(BY_WATCH, event.detail, ""), by_other_host, turn.now))
 
 
 def _is_foreign_host(state: NodeState, instance: Instance, now: float) -> bool:
     """Tell whether a host outside the cluster has taken the disks."""
-    owners = rivals(state, instance)
-    is_leased = renewal.uses_lease(state) and renewal.is_valid(state, now)
-    is_idle = not any(peer.state_of(instance.service) in RUNNING for peer in owners)
-    return is_idle and (is_leased or all(_took_nothing(peer, now) for peer in owners))
+    other_owners = rivals(state, instance)
+    has_valid_lease = renewal.uses_lease(state) and renewal.is_valid(state, now)
+    no_peer_runs = not any(peer.state_of(instance.service) in RUNNING for peer in other_owners)
+    return no_peer_runs and (has_valid_lease or all(_took_nothing(peer, now) for peer in other_owners))
 
 
 def on_disks_released(turn: Turn, event: DisksReleased) -> None:
@@ -107,11 +107,11 @@ def reservation_state(state: NodeState, instance: Instance, peer: Peer) -> Reser
     # the time has taken them back since: if it loses them too, both sides would restart the service for ever.
     if not lost_disks(instance):
         return ReservationState.NO
-    owners = (other for other in rivals(state, instance) if other.node != peer.node)
-    heard = [p for p in owners if p.liveness is Liveness.ALIVE and p.heard_since > instance.since]
-    other_has_disks = any(other.state_of(instance.service) in HAS_DISKS for other in heard)
-    is_free = instance.disk_loss.released or has_died(instance, peer) or other_has_disks
-    return ReservationState.RELEASED if is_free else ReservationState.TAKEN
+    other_owners = (other_peer for other_peer in rivals(state, instance) if other_peer.node != peer.node)
+    heard = [p for p in other_owners if p.liveness is Liveness.ALIVE and p.heard_since > instance.since]
+    other_has_disks = any(other_peer.state_of(instance.service) in HAS_DISKS for other_peer in heard)
+    are_disks_free = instance.disk_loss.released or has_died(instance, peer) or other_has_disks
+    return ReservationState.RELEASED if are_disks_free else ReservationState.TAKEN
 
 
 def has_died(instance: Instance, peer: Peer) -> bool:
@@ -121,8 +121,8 @@ def has_died(instance: Instance, peer: Peer) -> bool:
 
 def peer_may_hold(state: NodeState, instance: Instance) -> bool:
     """Tell whether a service lost its disks here, and a peer may still have them."""
-    taken = ReservationState.TAKEN
-    return any(reservation_state(state, instance, peer) is taken for peer in rivals(state, instance))
+    taken_state = ReservationState.TAKEN
+    return any(reservation_state(state, instance, peer) is taken_state for peer in rivals(state, instance))
 
 
 def loss_freeze(state: NodeState, instance: Instance, now: float, permitted: bool = True) -> Optional[Freeze]:

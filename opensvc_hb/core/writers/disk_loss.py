@@ -11,9 +11,9 @@ from opensvc_hb.core.model.states import RUNS_OR_CHANGES, State
 PREEMPTION_WINDOW_S = 3600.0  # a preemption by a foreign host counts for this long
 
 
-def note_taken(instance: Instance, freeze: Freeze, is_foreign: bool, now: float) -> Instance:
+def note_taken(instance: Instance, freeze: Freeze, by_foreign_host: bool, now: float) -> Instance:
     times = instance.disk_loss.foreign_preemptions
-    times = (*[at for at in times if now < at + PREEMPTION_WINDOW_S], now) if is_foreign else times
+    times = (*[at for at in times if now < at + PREEMPTION_WINDOW_S], now) if by_foreign_host else times
     return replace(instance, disk_loss=replace(instance.disk_loss, freeze=freeze, foreign_preemptions=times))
 
 
@@ -26,12 +26,12 @@ def note_released(instance: Instance) -> Instance:
 
 
 def note_dead(instance: Instance, node: str) -> Instance:
-    loss = instance.disk_loss
-    return replace(instance, disk_loss=replace(loss, dead_nodes=loss.dead_nodes | {node}))
+    loss_record = instance.disk_loss
+    return replace(instance, disk_loss=replace(loss_record, dead_nodes=loss_record.dead_nodes | {node}))
 
 
-def distrust_beats(instance: Instance, until: Optional[float]) -> Instance:
-    return replace(instance, disk_loss=replace(instance.disk_loss, unsure_until=until))
+def distrust_beats(instance: Instance, unsure_until: Optional[float]) -> Instance:
+    return replace(instance, disk_loss=replace(instance.disk_loss, unsure_until=unsure_until))
 
 
 def in_state(instance: Instance, state: State) -> DiskLoss:

@@ -10,8 +10,8 @@ from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import UP, State
 
 
-def note_failed(instance: Instance, failed: tuple[ResourceReport, ...], all_up: bool) -> Instance:
-    return replace(instance, health=replace(instance.health, failed_resources=failed, all_up=all_up))
+def note_failed(instance: Instance, failed_reports: tuple[ResourceReport, ...], all_up: bool) -> Instance:
+    return replace(instance, health=replace(instance.health, failed_resources=failed_reports, all_up=all_up))
 
 
 def note_missing(instance: Instance, prerequisite: str) -> Instance:
@@ -19,9 +19,9 @@ def note_missing(instance: Instance, prerequisite: str) -> Instance:
 
 
 def note_checks(
-    instance: Instance, checks: tuple[ResourceReport, ...], text: str, at: Optional[float]
+    instance: Instance, checks: tuple[ResourceReport, ...], text: str, since: Optional[float]
 ) -> Instance:
-    health = replace(instance.health, checks=checks, failed_check=text, passing_since=at if text else None)
+    health = replace(instance.health, checks=checks, failed_check=text, passing_since=since if text else None)
     return replace(instance, health=health)
 
 
@@ -33,8 +33,8 @@ def note_forced(instance: Instance, is_forced: bool) -> Instance:
     return replace(instance, health=replace(instance.health, force_started=is_forced))
 
 
-def note_adoption(instance: Instance, after_boot: bool, is_unknown: bool = False) -> Instance:
-    health = replace(instance.health, after_boot=after_boot, status_unknown=is_unknown)
+def note_adoption(instance: Instance, after_boot: bool, status_unknown: bool = False) -> Instance:
+    health = replace(instance.health, after_boot=after_boot, status_unknown=status_unknown)
     return replace(instance, health=health)
 
 

@@ -16,8 +16,8 @@ def with_offer(instance: Instance, offer: Offer) -> Instance:
     return replace(instance, next_start=replace(instance.next_start, offer=offer))
 
 
-def with_failure(instance: Instance, failure: Optional[StartFailure]) -> Instance:
-    return replace(instance, next_start=replace(instance.next_start, failure=failure))
+def with_failure(instance: Instance, start_failure: Optional[StartFailure]) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, failure=start_failure))
 
 
 def with_last_error(instance: Instance, message: Optional[str]) -> Instance:
@@ -41,21 +41,21 @@ def request_retry(instance: Instance, is_requested: bool = True) -> Instance:
     return replace(instance, next_start=replace(instance.next_start, retry_requested=is_requested))
 
 
-def await_file(instance: Instance, digest: str) -> Instance:
-    return replace(instance, next_start=replace(instance.next_start, awaited_file=digest))
+def await_file(instance: Instance, file_digest: str) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, awaited_file=file_digest))
 
 
-def pause(instance: Instance, until: Optional[float]) -> Instance:
-    return replace(instance, next_start=replace(instance.next_start, paused_until=until))
+def pause(instance: Instance, deadline: Optional[float]) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, paused_until=deadline))
 
 
 def wait_for(instance: Instance, node: str, until: float) -> Instance:
-    start = instance.next_start
-    return replace(instance, next_start=replace(start, waits_for=(*start.waits_for, (node, until))))
+    next_start = instance.next_start
+    return replace(instance, next_start=replace(next_start, waits_for=(*next_start.waits_for, (node, until))))
 
 
-def note_guardian_kill(instance: Instance, at: Optional[float]) -> Instance:
-    return replace(instance, next_start=replace(instance.next_start, guardian_killed_at=at))
+def note_guardian_kill(instance: Instance, killed_at: Optional[float]) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, guardian_killed_at=killed_at))
 
 
 def in_state(instance: Instance, state: State) -> NextStart:

@@ -24,8 +24,8 @@ def request(instance: Instance, state: State) -> Instance:
 
 
 def note_failure(instance: Instance, retry_until: Optional[float] = None, why_stayed: str = "") -> Instance:
-    stop = replace(instance.pending_stop, retry_until=retry_until, why_stayed=why_stayed)
-    return replace(instance, pending_stop=stop)
+    stop_plan = replace(instance.pending_stop, retry_until=retry_until, why_stayed=why_stayed)
+    return replace(instance, pending_stop=stop_plan)
 
 
 def then_freeze(instance: Instance, freeze: Optional[Freeze]) -> Instance:
@@ -40,18 +40,18 @@ def then_become(instance: Instance, state: Optional[State], freeze: Optional[Fre
 def prepare(instance: Instance, purpose: Purpose) -> tuple[Instance, State]:
     """Prepare a stop that no operator ordered; also return the state that follows a successful stop."""
     # An instance that was frozen while started stays frozen, as does one that an operator was just freezing.
-    stop = instance.pending_stop
-    is_freezing = stop.requested_state is State.FROZEN_STOP
-    then = State.FROZEN_STOP if is_freezing or instance.state is State.FROZEN_START else State.STOPPED
-    final = stop.final_state if purpose is Purpose.SPLIT_BRAIN else then
-    freeze = stop.freeze if is_freezing else instance.freeze
-    return then_become(cancel_for(instance, None), final, freeze), then
+    stop_plan = instance.pending_stop
+    is_freezing = stop_plan.requested_state is State.FROZEN_STOP
+    end_state = State.FROZEN_STOP if is_freezing or instance.state is State.FROZEN_START else State.STOPPED
+    final_state = stop_plan.final_state if purpose is Purpose.SPLIT_BRAIN else end_state
+    freeze = stop_plan.freeze if is_freezing else instance.freeze
+    return then_become(cancel_for(instance, None), final_state, freeze), end_state
 
 
 def in_state(instance: Instance, state: State) -> PendingStop:
     """Return the part of the record that outlasts a change to `state`."""
     stop = instance.pending_stop
-    final = stop.final_state if state in (State.STOPPING, State.STOP_FAILED) else None
-    freeze = stop.freeze if state in UNDER_WAY or final is not None else None
+    final_state = stop.final_state if state in (State.STOPPING, State.STOP_FAILED) else None
+    freeze = stop.freeze if state in UNDER_WAY or final_state is not None else None
     stop = replace(stop, retry_until=None, why_stayed=stop.why_stayed if state is State.STARTED else "")
-    return replace(stop, freeze=freeze, requested_state=None, final_state=final)
+    return replace(stop, freeze=freeze, requested_state=None, final_state=final_state)

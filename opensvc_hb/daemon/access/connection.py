@@ -22,7 +22,7 @@ from opensvc_hb.linux.wakeup import TimedQueue, poll_one
 log = logging.getLogger(__name__)
 
 READ_BYTES = 65536
-_CREDENTIALS = struct.Struct("iII")
+_UCRED_STRUCT = struct.Struct("iII")
 _SO_PEERGROUPS = 59  # from asm-generic/socket.h; the socket module does not name it
 _GROUPS_MAX_BYTES = 1024  # the most that `getsockopt` takes here
 # `status`, `services`, then each service: during one call of the encoder no other thread runs, not even one
@@ -40,24 +40,24 @@ class PeerCredentials:
     groups: tuple[int, ...] = ()
 
 
-def error_answer(code: ExitCode, error: str) -> dict[str, object]:
+def error_answer(exit_code: ExitCode, error: str) -> dict[str, object]:
     """Return an error answer with this exit code and message."""
-    return {"ok": False, "code": int(code), "error": error}
+    return {"ok": False, "code": int(exit_code), "error": error}
 
 
 def read_request(line: bytes) -> Union[Mapping[str, object], str]:
     """Return the request in a line, or a sentence on why it is invalid. Accepts any bytes."""
     try:
-        fields = json.loads(line)
+        request_json = json.loads(line)
     except (ValueError, RecursionError):
         return "a request is one JSON object on a line"
-    if not isinstance(fields, dict):
+    if not isinstance(request_json, dict):
         return "a request is a JSON object"
-    if fields.get("version") != VERSION:
-        return f"this daemon speaks version {VERSION}, not {fields.get('version')!r}"
-    if not isinstance(fields.get("request"), str):
+    if request_json.get("version") != VERSION:
+        return f"this daemon speaks version {VERSION}, not {request_json.get('version')!r}"
+    if not isinstance(request_json.get("request"), str):
         return "the request has no text 'request'"
-    return fields
+    return request_json
 
 
 def encode_answer(answer: Mapping[str, object]) -> bytes:
@@ -81,52 +81,52 @@ def _encode_in_pieces(content: object, depth: int) -> str:
 class ClientConnection:
     """One client: what it writes, and the answers that are given to it."""
 
-    def __init__(self, accepted: socket.socket) -> None:
-        self.socket = accepted
-        self.peer = credentials_of(accepted)
+    def __init__(self, client_socket: socket.socket) -> None:
+        self.socket = client_socket
+        self.peer = credentials_of(client_socket)
         self.idle_since: Optional[float] = time.monotonic()  # None while a request is in progress
-        self._unread = bytearray()
+        self._read_buffer = bytearray()
         self._request_count = 0
         self._answers: TimedQueue[tuple[int, Optional[Mapping[str, object]]]] = TimedQueue()
 
     def read_line(self, bytes_max: int, idle_s: float, slow_s: float) -> Optional[bytes]:
         """Return the next line without its newline; None if the client has stopped writing."""
         # Raises OSError if nothing comes for `idle_s`, or the rest of a line takes longer than `slow_s`.
-        deadline = time.monotonic() + (slow_s if self._unread else idle_s)
-        while (end := self._unread.find(b"\n")) < 0 and len(self._unread) <= bytes_max:
-            if not self._unread:
+        deadline = time.monotonic() + (slow_s if self._read_buffer else idle_s)
+        while (newline_index := self._read_buffer.find(b"\n")) < 0 and len(self._read_buffer) <= bytes_max:
+            if not self._read_buffer:
                 self.idle_since = time.monotonic()
             self.socket.settimeout(max(0.001, deadline - time.monotonic()))
-            data = self.socket.recv(READ_BYTES)
-            if not data:
+            chunk = self.socket.recv(READ_BYTES)
+            if not chunk:
                 return None
-            if not self._unread:
+            if not self._read_buffer:
                 deadline = time.monotonic() + slow_s
             self.idle_since = None
-            self._unread += data
-        end = end if end >= 0 else len(self._unread)
-        line = bytes(self._unread[:end])
-        del self._unread[: end + 1]
+            self._read_buffer += chunk
+        newline_index = newline_index if newline_index >= 0 else len(self._read_buffer)
+        line = bytes(self._read_buffer[:newline_index])
+        del self._read_buffer[: newline_index + 1]
         return line
 
     def new_request(self) -> Callable[[Mapping[str, object]], None]:
         """Return the function that receives the answer to the next request, from any thread."""
         self._request_count += 1
-        number = self._request_count
-        return lambda answer: self._answers.put((number, answer))
+        request_number = self._request_count
+        return lambda answer: self._answers.put((request_number, answer))
 
     def take_answer(self) -> Optional[Mapping[str, object]]:
         """Wait for the first answer to the newest request; None if `shut_down` is called first."""
         while True:
-            number, answer = self._answers.get()
-            if number == self._request_count or answer is None:
+            request_number, answer = self._answers.get()
+            if request_number == self._request_count or answer is None:
                 return answer
 
-    def shut_down(self, how: int = socket.SHUT_RD) -> None:
+    def shut_down(self, shutdown_mode: int = socket.SHUT_RD) -> None:
         """Shut the socket down and end the client's thread; an answer already queued is taken first."""
         self._answers.put((0, None))
         with contextlib.suppress(OSError):  # the client has disconnected
-            self.socket.shutdown(how)
+            self.socket.shutdown(shutdown_mode)
 
     def is_closed(self) -> bool:
         """Tell whether a client has closed its socket, and not only stopped writing."""
@@ -136,12 +136,12 @@ class ClientConnection:
             return True
 
 
-def credentials_of(accepted: socket.socket) -> PeerCredentials:
+def credentials_of(client_socket: socket.socket) -> PeerCredentials:
     """Return the client's pid, uid, gid and groups. Source: unix(7), SO_PEERCRED and SO_PEERGROUPS."""
     # For a user in more than 256 groups, only the primary group is known.
-    data = accepted.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
-    groups = b""
+    ucred_bytes = client_socket.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED_STRUCT.size)
+    group_bytes = b""
     with contextlib.suppress(OSError):
-        groups = accepted.getsockopt(socket.SOL_SOCKET, _SO_PEERGROUPS, _GROUPS_MAX_BYTES)
-    pid, uid, gid = _CREDENTIALS.unpack(data)
-    return PeerCredentials(pid, uid, gid, struct.unpack(f"{len(groups) // 4}I", groups))
+        group_bytes = client_socket.getsockopt(socket.SOL_SOCKET, _SO_PEERGROUPS, _GROUPS_MAX_BYTES)
+    pid, uid, gid = _UCRED_STRUCT.unpack(ucred_bytes)
+    return PeerCredentials(pid, uid, gid, struct.unpack(f"{len(group_bytes) // 4}I", group_bytes))

@@ -26,14 +26,14 @@ log = logging.getLogger(__name__)
 # No group or process has this ID: it stands for a group that cannot be resolved now.
 NO_GROUP = 0xFFFFFFFF
 WEB_USER = "opensvc-web"  # `hbmgr web` runs as this user, whose group may read
-READ = 0o4
+READ_BIT = 0o4
 READ_AND_WRITE = 0o6
 
 # Source: linux/posix_acl_xattr.h; the entries stand in the order of their tags.
 _ACL = "system.posix_acl_access"
 _ACL_VERSION = struct.Struct("<I")
 _ACL_ENTRY = struct.Struct("<HHI")
-_OWNER, _OWNING_GROUP, _GROUP, _MASK, _OTHERS = 0x01, 0x04, 0x08, 0x10, 0x20
+_ACL_OWNER, _OWNING_GROUP, _ACL_GROUP, _MASK, _ACL_OTHERS = 0x01, 0x04, 0x08, 0x10, 0x20
 _UNDEFINED_ID = 0xFFFFFFFF
 
 
@@ -48,8 +48,8 @@ class Rights:
     @property
     def groups(self) -> tuple[int, ...]:
         """The ids of the groups with read access; the group that may give commands comes first."""
-        configured = (self.admin_group, self.read_group, self.web_group)
-        return tuple(dict.fromkeys(group for group in configured if group is not None and group != NO_GROUP))
+        group_ids = (self.admin_group, self.read_group, self.web_group)
+        return tuple(dict.fromkeys(group for group in group_ids if group is not None and group != NO_GROUP))
 
     def may_read(self, peer: PeerCredentials) -> bool:
         """Tell whether a connected client may still read."""
@@ -59,8 +59,8 @@ class Rights:
         """Tell whether a connected client may give commands."""
         if peer.uid in (0, os.geteuid()):
             return True
-        allowed = self.read_group if self.admin_group is None else self.admin_group
-        return allowed is not None and allowed in (peer.gid, *peer.groups)
+        allowed_gid = self.read_group if self.admin_group is None else self.admin_group
+        return allowed_gid is not None and allowed_gid in (peer.gid, *peer.groups)
 
 
 ROOT_ONLY = Rights()
@@ -71,32 +71,32 @@ def rights_of(control_group: Optional[str], control_admin_group: Optional[str]) 
     return Rights(_group_id(control_group), _group_id(control_admin_group), _group_id(WEB_USER))
 
 
-def _group_id(group: Optional[str]) -> Optional[int]:
-    if not group:
+def _group_id(group_name: Optional[str]) -> Optional[int]:
+    if not group_name:
         return None
     try:
-        return gid_of(group)
+        return gid_of(group_name)
     except (KeyError, LookupTimedOutError):
         return NO_GROUP
 
 
-def restrict_access(file: Path, groups: tuple[int, ...], permission: int) -> None:
+def restrict_access(file: Path, group_ids: tuple[int, ...], mode_bits: int) -> None:
     """Restrict access to a file to its owner and these groups; raises OSError."""
     # `groups`: the first becomes the file's group; with none, the file gets this process's group.
-    # `permission`: for the groups, `READ` or `READ_AND_WRITE`; 0 for none.
-    os.chown(file, -1, groups[0] if groups else os.getegid())
-    if len(groups) <= 1:
+    # `mode_bits`: for the groups, `READ_BIT` or `READ_AND_WRITE`; 0 for none.
+    os.chown(file, -1, group_ids[0] if group_ids else os.getegid())
+    if len(group_ids) <= 1:
         with contextlib.suppress(OSError):  # usually the file has no ACL
             os.removexattr(file, _ACL)
-        file.chmod(0o600 | permission << 3)
+        file.chmod(0o600 | mode_bits << 3)
         return
-    file.chmod(0o600 | permission << 3)
+    file.chmod(0o600 | mode_bits << 3)
     entries = (
-        (_OWNER, READ_AND_WRITE, _UNDEFINED_ID),
-        (_OWNING_GROUP, permission, _UNDEFINED_ID),
-        *((_GROUP, permission, group) for group in sorted(groups[1:])),
-        (_MASK, permission, _UNDEFINED_ID),
-        (_OTHERS, 0, _UNDEFINED_ID),
+        (_ACL_OWNER, READ_AND_WRITE, _UNDEFINED_ID),
+        (_OWNING_GROUP, mode_bits, _UNDEFINED_ID),
+        *((_ACL_GROUP, mode_bits, group) for group in sorted(group_ids[1:])),
+        (_MASK, mode_bits, _UNDEFINED_ID),
+        (_ACL_OTHERS, 0, _UNDEFINED_ID),
     )
     try:
         os.setxattr(file, _ACL, _ACL_VERSION.pack(2) + b"".join(_ACL_ENTRY.pack(*entry) for entry in entries))

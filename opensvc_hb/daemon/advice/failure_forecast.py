@@ -15,7 +15,7 @@ from opensvc_hb.core.model.config import Config, TakeoverPolicy
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
 from opensvc_hb.core.reporting.failure_outcomes import Failure, FailureOutcome, Fate
 
-PAGE = "docs/safety.md"
+SAFETY_PAGE = "docs/safety.md"
 _OPERATOR_DECIDES = "a person decides: hbmgr start SVC"
 
 
@@ -50,10 +50,10 @@ class Outlook:
 
     def as_json(self) -> dict[str, Any]:
         cases = [
-            {"failure": c.failure.value, "outcome": c.fate.outcome.name.lower(), "text": c.text}
-            for c in self.cases
+            {"failure": case.failure.value, "outcome": case.fate.outcome.name.lower(), "text": case.text}
+            for case in self.cases
         ]
-        guards = [f"{', '.join(guarded.services)}: {guarded.protection}" for guarded in self.guards]
+        guards = [f"{', '.join(group.services)}: {group.protection}" for group in self.guards]
         return {"guards": guards, "cases": cases}
 
     def table(self) -> list[str]:
@@ -62,7 +62,7 @@ class Outlook:
         names = [case.failure.value.replace("both", "all" if self.is_many else "both") for case in self.cases]
         width = max(map(len, names))
         rows = [f"  {name:<{width}}  {case.text}" for name, case in zip(names, self.cases)]
-        return [f"what would happen to services if this broke ({PAGE}):", *rows]
+        return [f"what would happen to services if this broke ({SAFETY_PAGE}):", *rows]
 
 
 def forecast(config: Config, has_watchdog: bool = False, can_query: bool = True) -> Outlook:
@@ -75,9 +75,9 @@ def forecast(config: Config, has_watchdog: bool = False, can_query: bool = True)
 
 
 def _guarded(config: Config) -> tuple[GuardedGroup, ...]:
-    shared = [service for service in config.services.values() if len(service.nodes) > 1]
-    reserved = sorted(service.svcname for service in shared if service.reserves)
-    unreserved = sorted({service.svcname for service in shared} - set(reserved))
+    shared_services = [service for service in config.services.values() if len(service.nodes) > 1]
+    reserving_names = sorted(service.svcname for service in shared_services if service.reserves)
+    unreserved_names = sorted({service.svcname for service in shared_services} - set(reserving_names))
     single_node = sorted(service.svcname for service in config.services.values() if len(service.nodes) < 2)
     guards = []
     if config.lease_links:
@@ -89,16 +89,16 @@ def _guarded(config: Config) -> tuple[GuardedGroup, ...]:
     guard = f"runs on one node at most, by {' and '.join(guards)}" if guards else ""
     disk_why = "its disks take writes of one node alone (reservation), and the other node ends it at once"
     groups = (
-        GuardedGroup(tuple(unreserved), guard or "NOTHING keeps it from running twice"),
-        GuardedGroup(tuple(reserved), f"{guard}; {disk_why}" if guard else disk_why),
+        GuardedGroup(tuple(unreserved_names), guard or "NOTHING keeps it from running twice"),
+        GuardedGroup(tuple(reserving_names), f"{guard}; {disk_why}" if guard else disk_why),
         GuardedGroup(tuple(single_node), "on one node alone, so nobody takes it over"),
     )
     return tuple(group for group in groups if group.services)
 
 
-def _devices(config: Config, node: str, slots: bool) -> list[str]:
-    """Return the devices that a node sends on: disks and etcds if `slots` is set, else interfaces."""
-    return sorted({link.device for link in config.links_from(node) if link.type.is_slot is slots})
+def _devices(config: Config, node: str, on_disk: bool) -> list[str]:
+    """Return the devices that a node sends on: disks and etcds if `on_disk` is set, else interfaces."""
+    return sorted({link.device for link in config.links_from(node) if link.type.is_slot is on_disk})
 
 
 def _surviving_paths(failure: Failure, networks: Sequence[str], disks: Sequence[str]) -> list[str]:
@@ -113,7 +113,7 @@ class _Model:
 
     def __init__(self, config: Config, has_watchdog: bool, can_query: bool) -> None:
         senders = (config.node, *config.peers)
-        networks, disks = ([_devices(config, node, slots) for node in senders] for slots in (False, True))
+        networks, disks = ([_devices(config, node, on_disk) for node in senders] for on_disk in (False, True))
         self._networks, self._disks = min(networks, key=len), min(disks, key=len)
         # If only one node sends on a path, the other node may still be taken for dead.
         self._longest_paths = max(networks, key=len), max(disks, key=len)
@@ -124,9 +124,9 @@ class _Model:
         self._manual = config.policies.takeover is TakeoverPolicy.ASK
         self._has_watchdog = has_watchdog
         self._can_query = can_query
-        shared = [service for service in config.services.values() if len(service.nodes) > 1]
-        self._is_reserved = bool(shared) and all(service.reserves for service in shared)
-        self._is_replicated = any(service.replicates for service in shared)
+        shared_services = [service for service in config.services.values() if len(service.nodes) > 1]
+        self._is_reserved = bool(shared_services) and all(service.reserves for service in shared_services)
+        self._is_replicated = any(service.replicates for service in shared_services)
 
     def cases(self) -> tuple[Case, ...]:
         cases: list[Case] = []
@@ -139,8 +139,8 @@ class _Model:
             cases.append(self._link_case(Failure.CUT_OFF))
         cases += [self._silence_case(Failure.CRASH), self._power_loss_case(), self._hang_case()]
         if self._is_fenced:
-            why = "but nothing is taken over while no device answers"
-            cases.append(Case(Failure.DEVICE, Fate(FailureOutcome.STAYS), why))
+            explanation = "but nothing is taken over while no device answers"
+            cases.append(Case(Failure.DEVICE, Fate(FailureOutcome.STAYS), explanation))
         cases += [self._silence_case(Failure.DAEMON, self._policies.restart_within_s), self._lone_boot_case()]
         cases.append(Case(Failure.BOTH_BACK, Fate(FailureOutcome.STARTS, round(self._timeout_s))))
         return tuple(cases)
@@ -183,8 +183,8 @@ class _Model:
     def _power_loss_case(self) -> Case:
         if self._manual or not self._is_fenced:
             return self._silence_case(Failure.POWER)
-        why = "until hbmgr confirm-dead NODE, or a second device (level = 2) says that it is off"
-        return Case(Failure.POWER, Fate(FailureOutcome.STOPS), why)
+        explanation = "until hbmgr confirm-dead NODE, or a second device (level = 2) says that it is off"
+        return Case(Failure.POWER, Fate(FailureOutcome.STOPS), explanation)
 
     def _hang_case(self) -> Case:
         case = self._silence_case(Failure.HANG)
@@ -199,13 +199,13 @@ class _Model:
         if self._manual:
             return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), _OPERATOR_DECIDES)
         if self._is_replicated:
-            why = "its copy may be old, so it waits for the other node (docs/replicated-disk.md)"
-            return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), why)
+            remark = "its copy may be old, so it waits for the other node (docs/replicated-disk.md)"
+            return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), remark)
         if self._is_fenced and not self._is_leased and not self._can_query:
-            why = "a command cannot say whether the other node is off: hbmgr confirm-dead NODE"
-            return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), why)
-        after_s, why = self._timeout_s, ""
+            remark = "a command cannot say whether the other node is off: hbmgr confirm-dead NODE"
+            return Case(Failure.ONE_BACK, Fate(FailureOutcome.STOPS), remark)
+        after_s, remark = self._timeout_s, ""
         if not self._is_fenced and not self._is_leased:
             after_s = max(after_s, self._policies.wait_for_peer_s)
-            why = "it waits so long for the other one (wait_for_peer)"
-        return Case(Failure.ONE_BACK, Fate(FailureOutcome.MOVES, round(after_s), self._is_fenced), why)
+            remark = "it waits so long for the other one (wait_for_peer)"
+        return Case(Failure.ONE_BACK, Fate(FailureOutcome.MOVES, round(after_s), self._is_fenced), remark)

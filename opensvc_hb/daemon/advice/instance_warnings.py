@@ -45,10 +45,10 @@ def warnings_of(state: NodeState, instance: Instance) -> Iterator[str]:
         yield from [f"unprotected: {reason}"] if reason else []
         return
     peers = [state.peers[node] for node in state.config.services[name].nodes if node in state.peers]
-    silent = (peer.node for peer in peers if peer.liveness is Liveness.UNKNOWN)
-    yield from (f"{node} is silent" for node in silent if not state.in_standby(node))
+    silent_nodes = (peer.node for peer in peers if peer.liveness is Liveness.UNKNOWN)
+    yield from (f"{node} is silent" for node in silent_nodes if not state.in_standby(node))
     entries = [peer.table.get(name) for peer in peers if peer.liveness is Liveness.ALIVE]
     is_on = instance.target is None or instance.target.state is TargetState.ON
-    is_wanted = is_on and not frozen_by_target(instance)
-    if is_wanted and instance.verified and not {e.state for e in (instance, *entries) if e} & _UNDER_WAY:
+    should_run = is_on and not frozen_by_target(instance)
+    if should_run and instance.verified and not {e.state for e in (instance, *entries) if e} & _UNDER_WAY:
         yield f"{name} runs on no node that is heard: see hbmgr status"

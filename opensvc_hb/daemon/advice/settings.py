@@ -11,7 +11,7 @@ from opensvc_hb.core.model.config import Config, Protocol, Service, TakeoverPoli
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
 
 SERVICES_PER_S = 1000  # the number of services that is safe for each second of the timeout
-UNGUARDED = "no guard: a split brain is possible, see hbmgr status"
+UNGUARDED_TEXT = "no guard: a split brain is possible, see hbmgr status"
 
 
 def standing_notes(config: Config) -> list[str]:
@@ -66,17 +66,17 @@ def guard_notes(config: Config) -> list[str]:
             "device does not answer, nothing is taken over ([fence#N] in hb.conf)"
         )
     is_guarded = bool(notes) or has_guard(config)
-    reserved = sorted(service.svcname for service in _shared_services(config) if service.reserves)
-    if reserved:
+    reserving = sorted(service.svcname for service in _shared_services(config) if service.reserves)
+    if reserving:
         notes.append(
-            f"reserved disks ({', '.join(reserved)}): a start takes its service's disks first, and a node "
+            f"reserved disks ({', '.join(reserving)}): a start takes its service's disks first, and a node "
             "that lost them ends it at once"
         )
     if is_guarded:
         return notes
-    slotless = [n for n in config.nodes if not any(link.type.is_slot for link in config.links_from(n))]
-    who = "each node" if len(slotless) in (0, len(config.nodes)) else f"{' and '.join(slotless)}, too"
-    remedy = f"add a disk or etcd line for {who}, name what switches each off ([fence#N] in hb.conf)"
+    diskless = [n for n in config.nodes if not any(link.type.is_slot for link in config.links_from(n))]
+    whose_text = "each node" if len(diskless) in (0, len(config.nodes)) else f"{' and '.join(diskless)}, too"
+    remedy = f"add a disk or etcd line for {whose_text}, name what switches each off ([fence#N] in hb.conf)"
     if config.protocol is not Protocol.NATIVE:
         protocol = config.protocol.value
         remedy = f"leave protocol = {protocol}, which knows no lease, as soon as no node needs it"
@@ -96,8 +96,8 @@ def has_guard(config: Config) -> bool:
     """Tell whether the cluster is protected against running a service twice when all links are cut."""
     if len(config.nodes) < 2 or config.lease_links or config.fenced >= set(config.peers):
         return True
-    shared = _shared_services(config)
-    if shared and all(service.reserves for service in shared):
+    shared_services = _shared_services(config)
+    if shared_services and all(service.reserves for service in shared_services):
         return True  # both nodes may start it, but the node that loses the disks stops it at once
     return config.policies.takeover is TakeoverPolicy.ASK
 

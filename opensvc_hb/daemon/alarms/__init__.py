@@ -49,4 +49,4 @@ ALARM_SOURCES: Sequence[Callable[[AlarmInput], Iterable[Alarm]]] = (
 
 
 def alarms(inputs: AlarmInput) -> list[Alarm]:
-    return [alarm for source in ALARM_SOURCES for alarm in source(inputs)]
+    return [alarm for find_alarms in ALARM_SOURCES for alarm in find_alarms(inputs)]

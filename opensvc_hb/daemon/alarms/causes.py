@@ -19,10 +19,10 @@ _SCRIPT_RESULT = re.compile(
 )
 
 
-def failure_cause(detail: str, svcname: str) -> str:
+def failure_cause(detail_text: str, svcname: str) -> str:
     """Turn the detail of a failed action into a readable cause, with the resource first."""
-    failure = _EXIT_STATUS.fullmatch(detail)
-    message = failure["said"] if failure else detail
+    failure = _EXIT_STATUS.fullmatch(detail_text)
+    message = failure["said"] if failure else detail_text
     log_line = _LOG_LINE.fullmatch(message)
     if not log_line:
         return message.removeprefix(f"{svcname.upper()} ")
@@ -30,6 +30,6 @@ def failure_cause(detail: str, svcname: str) -> str:
     script = _SCRIPT_RESULT.fullmatch(message)
     if not script:
         return f"{rid}: {message}"
-    parts = [f"{rid}: {script['verb']} exited with {script['status']}", script["said"]]
+    cause_parts = [f"{rid}: {script['verb']} exited with {script['status']}", script["said"]]
     log_hint = "its output was lost" if script["log"] == os.devnull else f"see {script['log']}"
-    return f"{': '.join(filter(None, parts))}, {log_hint}"
+    return f"{': '.join(filter(None, cause_parts))}, {log_hint}"

@@ -64,11 +64,11 @@ def or_confirm_dead(problem: str, *peers: str) -> Advice:
     """Append the command that confirms these nodes dead, with its condition, to a problem's text."""
     condition, command = _ONLY_IF_DEAD
     nodes = peers[0] if len(peers) == 1 else f"each of {' and '.join(peers)}"
-    commands = " && ".join(command.format(peer=peer) for peer in peers)
-    return f"{problem}; {condition.format(peer=nodes)}", commands
+    command_line = " && ".join(command.format(peer=peer) for peer in peers)
+    return f"{problem}; {condition.format(peer=nodes)}", command_line
 
 
-def rule_advice(state: NodeState, name: str, rule: Rule, cause: str = "") -> Advice:
+def rule_advice(state: NodeState, name: str, rule: Rule, cause_text: str = "") -> Advice:
     """Return a rule's sentence with the cause, if known, and the command to type."""
     service, peers = state.config.services[name], rivals(state, state.instances[name])
     if rule.id == CLAIM_REFUSED:
@@ -82,11 +82,11 @@ def rule_advice(state: NodeState, name: str, rule: Rule, cause: str = "") -> Adv
             if refusal:
                 return _fence_refused_text(peer, refusal, rule.sentence)
     sentence = rule.sentence.partition(":")[0] if rule.id in _RULES_WITH_ADVICE else rule.sentence
-    sentence = _with_reason(sentence, cause) if cause else sentence
+    sentence = _with_reason(sentence, cause_text) if cause_text else sentence
     for peer in peers:
         if rule.id == "S5" and not peer.follows_targets:
             return f"{sentence}; after the repair, on {peer.node}:", command_for_peer(peer, name)
-    values = {
+    placeholders = {
         "name": name,
         "svcname": service.svcname,
         "peer": next((peer.node for peer in peers if peer.liveness is not Liveness.ALIVE), ""),
@@ -97,11 +97,11 @@ def rule_advice(state: NodeState, name: str, rule: Rule, cause: str = "") -> Adv
     if rule.id == "O9" and state.instances[name].health.force_started:
         # a service that was only declared to be running is not started there
         lead_in, command = "to have it started:", "hbmgr stop {name}"
-    elif rule.id == "O9" and NO_CARRIER in cause:
+    elif rule.id == "O9" and NO_CARRIER in cause_text:
         lead_in, command = "to have it where users reach it:", "hbmgr switch {name}"
     if not command:
         return sentence, ""
-    return f"{sentence}; {lead_in.format(**values)}".rstrip(), command.format(**values)
+    return f"{sentence}; {lead_in.format(**placeholders)}".rstrip(), command.format(**placeholders)
 
 
 def _fence_refused_text(peer: Peer, refusal: str, sentence: str) -> Advice:

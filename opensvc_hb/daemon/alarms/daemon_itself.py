@@ -19,8 +19,8 @@ def start_blockers(inputs: AlarmInput) -> Iterator[Alarm]:
         yield Alarm("store-unwritable", f"{text}: {problems.store}; look:", "df -h /var/lib/opensvc")
     if problems.store_damage and inputs.now - inputs.state.started_at < RESET_SHOWN_S:
         text = f"the states stored here could not be read when the daemon started ({problems.store_damage})"
-        advice = "check which services are frozen here:"
-        yield Alarm("store-damaged", f"{text}: {advice}", "hbmgr status", severity=WARNING)
+        advice_text = "check which services are frozen here:"
+        yield Alarm("store-damaged", f"{text}: {advice_text}", "hbmgr status", severity=WARNING)
     if problems.guardian:
         text = f"the guardian does not answer, nothing starts: {problems.guardian}"
         yield Alarm("guardian-unresponsive", f"{text}; look:", "tail /var/log/opensvc/guardian.log")
@@ -44,9 +44,9 @@ def file_problems(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report files that cannot be read or written; these problems delay nothing."""
     problems = inputs.problems
     for error in problems.services:  # each begins with its file or its service, and a colon
-        place = error.partition(":")[0]
-        name = place.rpartition("/")[2].removesuffix(".env").removesuffix(".conf")
-        yield Alarm("configuration-error", error, subject=place if "/hb/" in place else name)
+        location = error.partition(":")[0]
+        name = location.rpartition("/")[2].removesuffix(".env").removesuffix(".conf")
+        yield Alarm("configuration-error", error, subject=location if "/hb/" in location else name)
     if problems.journal:
         problem = f"the event journal cannot be written: {problems.journal}"
         yield Alarm("journal-unwritable", f"{problem}; look:", "df -h /var/log/opensvc", severity=WARNING)

@@ -28,13 +28,13 @@ def failing_fence_devices(inputs: AlarmInput) -> Iterator[Alarm]:
 def different_etcd(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report a live node that has never written to the etcd that this node uses."""
     for link in inputs.state.config.links:
-        peer, counters = inputs.state.peers.get(link.node), inputs.counters.get(link.id)
-        if link.type is not LinkType.ETCD or peer is None or counters is None:
+        peer, link_counters = inputs.state.peers.get(link.node), inputs.counters.get(link.id)
+        if link.type is not LinkType.ETCD or peer is None or link_counters is None:
             continue
         is_starting = inputs.now < inputs.state.started_at + 2 * link.timeout_s
-        if is_starting or peer.liveness is not Liveness.ALIVE or counters.failing:
+        if is_starting or peer.liveness is not Liveness.ALIVE or link_counters.failing:
             continue
-        if counters.note == SlotProblem.NEVER_WRITTEN.value:
+        if link_counters.note == SlotProblem.NEVER_WRITTEN.value:
             text = (
                 f"{link.node} is alive, but does not write to the etcd at {link.device}: neither node "
                 "could take over from the other: both must use the same etcd. Type hbmgr check on both"

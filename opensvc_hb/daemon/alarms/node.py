@@ -22,12 +22,12 @@ def is_for_third_node(state: NodeState, link: Link) -> bool:
 
 def failing_links(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report links that cannot be used here, each cause once."""
-    causes: dict[str, list[str]] = {}
+    links_by_cause: dict[str, list[str]] = {}
     for link in inputs.state.config.links:
-        counters = inputs.counters.get(link.id)
-        if counters is not None and counters.failing and not is_for_third_node(inputs.state, link):
-            causes.setdefault(counters.last_error, []).append(link.id)
-    for cause, links in causes.items():
+        link_counters = inputs.counters.get(link.id)
+        if link_counters is not None and link_counters.failing and not is_for_third_node(inputs.state, link):
+            links_by_cause.setdefault(link_counters.last_error, []).append(link.id)
+    for cause, links in links_by_cause.items():
         names = ", ".join(links)
         problem = f"{names}: DOWN here, and tried again: {cause}; look:"
         yield Alarm("link-unusable", problem, "hbmgr links", subject=names, severity=WARNING)

@@ -24,9 +24,9 @@ _STOP = "systemctl stop opensvc-hb"
 _START_DAEMON = "systemctl start opensvc-hb"
 
 
-def speaks_openha(link: Link, counters: Optional[LinkCounters], now: float) -> bool:
+def speaks_openha(link: Link, link_counters: Optional[LinkCounters], now: float) -> bool:
     """Tell whether OpenHA packets arrive on a link although `protocol = native` cannot read them."""
-    seen_at = counters.openha_at if counters else None
+    seen_at = link_counters.openha_at if link_counters else None
     return seen_at is not None and now < seen_at + link.timeout_s
 
 
@@ -68,15 +68,15 @@ def unheard_peers(inputs: AlarmInput) -> Iterator[Alarm]:
         if has_other_config(inputs.state, peer) and not missing_services(inputs.state, peer):
             yield _config_mismatch_text(inputs.state, peer)
         config = inputs.state.config
-        directed = {link.id for link in config.links if config.reaches_one_peer(link)}
-        down = [
+        directed_links = {link.id for link in config.links if config.reaches_one_peer(link)}
+        down_links = [
             name
             for name, link in peer.links.items()
-            if _is_down(peer, link, inputs.now) and not (name in directed and link.heard_at is None)
+            if _is_down(peer, link, inputs.now) and not (name in directed_links and link.heard_at is None)
         ]
-        if down and peer.liveness is Liveness.ALIVE:
-            names = ", ".join(down)
-            problem = f"{peer.node} is not heard on {names}{_firewall_hint(inputs, peer, down)}"
+        if down_links and peer.liveness is Liveness.ALIVE:
+            names = ", ".join(down_links)
+            problem = f"{peer.node} is not heard on {names}{_firewall_hint(inputs, peer, down_links)}"
             yield Alarm("link-down", f"{problem}; look:", "hbmgr links", subject=names, severity=WARNING)
 
 
@@ -93,22 +93,22 @@ def _lease_depends_on_slot(state: NodeState, peer: Peer) -> Iterator[Alarm]:
 
 def _is_down(peer: Peer, link: PeerLink, now: float) -> bool:
     """Tell whether a link is down, not counting one that still waits for its first heartbeat."""
-    was_due = link.heard_at is not None or now >= peer.heard_since + link.timeout_s
-    return not link.up and (was_due or bool(link.error))
+    beat_was_due = link.heard_at is not None or now >= peer.heard_since + link.timeout_s
+    return not link.up and (beat_was_due or bool(link.error))
 
 
-def _firewall_hint(inputs: AlarmInput, peer: Peer, down: Sequence[str]) -> str:
+def _firewall_hint(inputs: AlarmInput, peer: Peer, down_links: Sequence[str]) -> str:
     """Return a hint about a firewall, naming the ports on which a live node was never heard."""
-    unheard = {i for i in down if peer.links[i].heard_at is None and not peer.links[i].error}
+    unheard = {i for i in down_links if peer.links[i].heard_at is None and not peer.links[i].error}
     links = [link for link in inputs.state.config.links if link.id in unheard and not link.type.is_slot]
     ports = ", ".join(str(link.port) for link in links)
     return ports and f", and never was: a firewall or a switch may stop UDP {ports} on the way here"
 
 
 def _config_mismatch_text(state: NodeState, peer: Peer) -> Alarm:
-    extra = sorted(set(peer.table) - set(state.instances))
-    if extra and len(state.config.nodes) <= 2 and peer.liveness is Liveness.ALIVE:
-        problem = f"{peer.node} has {', '.join(extra)}, which this node does not have, and cannot take over"
+    unknown = sorted(set(peer.table) - set(state.instances))
+    if unknown and len(state.config.nodes) <= 2 and peer.liveness is Liveness.ALIVE:
+        problem = f"{peer.node} has {', '.join(unknown)}, which this node does not have, and cannot take over"
         return Alarm("configuration-differs", f"{problem}; there:", "hbmgr status", subject=peer.node)
     if len(state.config.nodes) > 2:
         problem = f"{peer.node} has other files in /etc/opensvc/hb than this node: compare nodes and monitor"
@@ -156,10 +156,10 @@ def _liveness_text(inputs: AlarmInput, peer: Peer) -> Optional[Alarm]:
         return Alarm("peer-one-way", f"{peer.node} {text}; look:", "hbmgr links")
     if peer.liveness is Liveness.WAITING:
         text = "its slot tells what may start here"
-        proof = proof_state(inputs.state, peer, inputs.now)
-        if proof in (ProofState.FENCE, ProofState.FENCING):
+        death_proof = proof_state(inputs.state, peer, inputs.now)
+        if death_proof in (ProofState.FENCE, ProofState.FENCING):
             text = "its device is asked whether it is off"
-        elif proof is ProofState.NONE:
+        elif death_proof is ProofState.NONE:
             left_s = inputs.state.started_at + inputs.state.config.policies.wait_for_peer_s - inputs.now
             text = f"waiting for it for another {max(0.0, left_s):.0f} s"
         text = f"{peer.node} was not heard since this daemon started: {text}"

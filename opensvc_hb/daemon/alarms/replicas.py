@@ -32,16 +32,16 @@ If nobody forced anything, they were only disconnected: "drbdadm adjust {res}" o
 def replica_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report replicated disks that need an operator, or cannot be used here."""
     state = inputs.state
-    for name, instance, replica, other in _replicated(state):
+    for name, instance, replica, peer in _replicated_instances(state):
         if replica.report.is_split:
-            text = _SPLIT_BRAIN_TEXT.format(here=state.config.node, there=other)
+            text = _SPLIT_BRAIN_TEXT.format(here=state.config.node, there=peer)
             yield Alarm("replica-split-brain", text, service=name)
         elif instance.state not in RUNNING:
             if replica.problem:
                 yield Alarm("replica-unusable", f"it could not start here: {replica.problem}", service=name)
         elif _blocks_writes(inputs, name, replica):
-            text = f"its writes wait: the copy on {other} is not connected, and that node not known to be off"
-            advice = or_confirm_dead(f"{text}; repair the networks: hbmgr links", other)
+            text = f"its writes wait: the copy on {peer} is not connected, and that node not known to be off"
+            advice = or_confirm_dead(f"{text}; repair the networks: hbmgr links", peer)
             yield Alarm("replica-writes-wait", *advice, name)
 
 
@@ -49,21 +49,21 @@ def recovery_commands(state: NodeState) -> list[str]:
     """Return the recovery commands for each replicated disk with a split brain."""
     commands = []
     own_node = state.config.node
-    for name, instance, replica, peer_node in _replicated(state):
+    for name, instance, replica, peer_node in _replicated_instances(state):
         if not replica.report.is_split:
             continue
-        runs_there = any(
+        runs_on_peer = any(
             name in peer.table and peer.table[name].state in RUNNING for peer in copy_peers(state, instance)
         )
-        survivor, victim = (peer_node, own_node) if runs_there else (own_node, peer_node)
-        is_up = runs_there or instance.state in RUNNING
+        survivor, victim = (peer_node, own_node) if runs_on_peer else (own_node, peer_node)
+        is_up = runs_on_peer or instance.state in RUNNING
         why = "has the service, and its copy stays" if is_up else f"keeps its copy here, or {victim}: choose"
         for res in state.config.services[name].replicates:
             commands.append(_RECOVERY_STEPS.format(name=name, kept=survivor, lost=victim, res=res, why=why))
     return commands
 
 
-def _replicated(state: NodeState) -> Iterator[tuple[str, Instance, Replica, str]]:
+def _replicated_instances(state: NodeState) -> Iterator[tuple[str, Instance, Replica, str]]:
     """Yield each service with a known replica: its name, instance, replica, and the other replica's node."""
     for name in state.config.replicated:
         instance = state.instances.get(name)
@@ -73,5 +73,5 @@ def _replicated(state: NodeState) -> Iterator[tuple[str, Instance, Replica, str]
 
 
 def _blocks_writes(inputs: AlarmInput, name: str, replica: Replica) -> bool:
-    is_cut = replica.report.is_cut and inputs.now >= replica.disconnected_at + SETTLE_S
-    return is_cut and write_proof(inputs.state, name, inputs.now) is Proof.NONE
+    is_disconnected = replica.report.is_cut and inputs.now >= replica.disconnected_at + SETTLE_S
+    return is_disconnected and write_proof(inputs.state, name, inputs.now) is Proof.NONE

@@ -19,9 +19,9 @@ from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb
 from opensvc_hb.core.queries.takeover_candidates import may_report, reason_of
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput
 
-_HEARD = frozenset({Liveness.ALIVE, Liveness.ONE_WAY})
+_HEARD_STATES = frozenset({Liveness.ALIVE, Liveness.ONE_WAY})
 _RUNNING = frozenset({State.STARTED, State.FROZEN_START})
-_FAILED = frozenset({State.START_FAILED, State.STOP_FAILED})
+_FAILED_STATES = frozenset({State.START_FAILED, State.STOP_FAILED})
 
 
 def peer_file_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
@@ -58,28 +58,28 @@ def is_same_file(state: NodeState, instance: Instance, peer: Peer) -> Optional[b
 
 def compare_copies(state: NodeState, instance: Instance) -> dict[str, Optional[str]]:
     """Compare a service's file with each peer's: `same`, `other`, `none`, or None if unknown."""
-    results: dict[str, Optional[str]] = {}
+    verdict_by_node: dict[str, Optional[str]] = {}
     for node in state.config.services[instance.service].nodes:
         peer = state.peers.get(node)
         if peer is not None:
-            is_same = is_same_file(state, instance, peer)
-            result = None if is_same is None else "same" if is_same else "other"
-            results[node] = "none" if instance.service in missing_services(state, peer) else result
-    return results
+            is_same_copy = is_same_file(state, instance, peer)
+            verdict = None if is_same_copy is None else "same" if is_same_copy else "other"
+            verdict_by_node[node] = "none" if instance.service in missing_services(state, peer) else verdict
+    return verdict_by_node
 
 
 def newer_copies(state: NodeState, instance: Instance) -> list[str]:
     """Return the nodes that have a newer version of a service's file."""
     own_time = state.config.services[instance.service].file_at
-    others = [node for node, result in compare_copies(state, instance).items() if result == "other"]
-    return [node for node in others if own_time < state.peers[node].table[instance.service].file_mtime]
+    differing = [node for node, verdict in compare_copies(state, instance).items() if verdict == "other"]
+    return [node for node in differing if own_time < state.peers[node].table[instance.service].file_mtime]
 
 
 def missing_services(state: NodeState, peer: Peer) -> tuple[str, ...]:
     """Return the services that another node does not have, although it should."""
     # A daemon that has just started reports no service until it has probed them.
-    reported = peer.heard and bool(peer.config_digest) and not may_report(state.config, peer, state.step_at)
-    if not reported or peer.liveness not in _HEARD or peer.is_openha:
+    is_sent = peer.heard and bool(peer.config_digest) and not may_report(state.config, peer, state.step_at)
+    if not is_sent or peer.liveness not in _HEARD_STATES or peer.is_openha:
         return ()
     services = state.config.services
     return tuple(name for name in services if peer.node in services[name].nodes and name not in peer.table)
@@ -99,16 +99,16 @@ def _peer_problem(state: NodeState, instance: Instance, peer: Peer, file: str) -
             return Alarm("peer-lacks-service", text)
         text = f"{node} does not have {file}, or has it disabled, and cannot take it over"
         return Alarm("peer-lacks-service", f"{text}: send it with:", _copy_cmd(instance, service, node, file))
-    if entry is None or peer.liveness not in _HEARD:
+    if entry is None or peer.liveness not in _HEARD_STATES:
         return None
-    if entry.state in _FAILED and instance.state in _RUNNING:
+    if entry.state in _FAILED_STATES and instance.state in _RUNNING:
         verb = "start" if entry.state is State.START_FAILED else "stop"
         effect = "may fail to take it over" if verb == "start" else "does not take it over"
         text = f"its {verb} failed on {node}, which {effect}"
-        retry = f"hbmgr {retry_verb(instance)} {instance.service}"
+        retry_command = f"hbmgr {retry_verb(instance)} {instance.service}"
         if not peer.follows_targets:
-            retry = command_for_peer(peer, instance.service)
-        return Alarm("peer-action-failed", f"{text}; after the repair there:", retry)
+            retry_command = command_for_peer(peer, instance.service)
+        return Alarm("peer-action-failed", f"{text}; after the repair there:", retry_command)
     if entry.failed_check:
         return Alarm("peer-check-failed", f"on {node} {entry.failed_check}")
     if entry.file_digest == CANNOT_START:
@@ -124,21 +124,21 @@ def _peer_problem(state: NodeState, instance: Instance, peer: Peer, file: str) -
     if service.file.startswith(NO_FILE_PREFIX):
         text = f"{node} has another line for it: compare /etc/opensvc/hb/services"
         return Alarm("service-file-differs", text)
-    runs_there = entry.state in _RUNNING and instance.state not in _RUNNING
-    peer_text = f"{node}, where it runs," if runs_there else node
-    sync, send = _SYNC_COMMAND.format(service.svcname), _copy_cmd(instance, service, node, file)
-    has_times = entry.file_mtime or peer.mac_addresses  # a node of an older release sends neither
+    runs_on_peer = entry.state in _RUNNING and instance.state not in _RUNNING
+    peer_text = f"{node}, where it runs," if runs_on_peer else node
+    sync, send_command = _SYNC_COMMAND.format(service.svcname), _copy_cmd(instance, service, node, file)
+    has_mtimes = entry.file_mtime or peer.mac_addresses  # a node of an older release sends neither
     times = f"there {_format_time(entry.file_mtime)}, here {_format_time(service.file_at)}"
-    if service.file_at == entry.file_mtime or not has_times:
-        advice = "if that is right, there:" if runs_there else "if the one here is right:"
-        text, command = f"another version of {file}; {advice}", sync if runs_there else send
+    if service.file_at == entry.file_mtime or not has_mtimes:
+        advice = "if that is right, there:" if runs_on_peer else "if the one here is right:"
+        text, command = f"another version of {file}; {advice}", sync if runs_on_peer else send_command
     elif service.file_at > entry.file_mtime:
         text = f"an older version of {file} ({times}); if the one here is right:"
-        command = f"{send} && ssh {node} {sync}" if runs_there else send
+        command = f"{send_command} && ssh {node} {sync}" if runs_on_peer else send_command
     else:
-        text = f"a newer version of {file} ({times}); if that is right{', there' if runs_there else ''}:"
+        text = f"a newer version of {file} ({times}); if that is right{', there' if runs_on_peer else ''}:"
         fetch = f"scp -p {node}:/etc/opensvc/{file} /etc/opensvc/"
-        command = sync if runs_there else f"{fetch} && {sync}" if instance.state in _RUNNING else fetch
+        command = sync if runs_on_peer else f"{fetch} && {sync}" if instance.state in _RUNNING else fetch
     return Alarm("service-file-differs", f"{peer_text} has {text}", command)
 
 

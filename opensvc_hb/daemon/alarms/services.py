@@ -26,8 +26,8 @@ from opensvc_hb.daemon.alarms.commands import rule_advice
 from opensvc_hb.daemon.alarms.slow_actions import long_actions
 
 SETTLE_S = 10.0  # time for a repeated probe to answer, before an alarm is raised
-_STOPPED = frozenset({State.STOPPED, State.FROZEN_STOP})
-_UP = frozenset({Avail.UP, Avail.MIXED})
+_STOPPED_STATES = frozenset({State.STOPPED, State.FROZEN_STOP})
+_UP_STATUSES = frozenset({Avail.UP, Avail.MIXED})
 _MAY_RUN = frozenset({State.UNKNOWN, State.FROZEN_STOP})
 
 
@@ -41,12 +41,12 @@ def rule_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
         elif rule.alarm:
             if instance.state.name.endswith("FAILED"):
                 # resources that are down after a failure are its result, and are not listed
-                cause = f"hbmgr events {name} tells why"  # an earlier daemon saw the failure
+                cause_text = f"hbmgr events {name} tells why"  # an earlier daemon saw the failure
                 if instance.health.detail:
-                    cause = failure_cause(instance.health.detail, state.config.services[name].svcname)
-                advice = rule_advice(state, name, rule, cause)
-                is_stop = instance.state is State.STOP_FAILED
-                yield Alarm("stop-failed" if is_stop else "start-failed", *advice, name, rule.id)
+                    cause_text = failure_cause(instance.health.detail, state.config.services[name].svcname)
+                advice_text = rule_advice(state, name, rule, cause_text)
+                stop_failed = instance.state is State.STOP_FAILED
+                yield Alarm("stop-failed" if stop_failed else "start-failed", *advice_text, name, rule.id)
             else:
                 broken = summary(unmonitored_problems(state.config.services[name], instance))
                 msg, command = rule_advice(state, name, rule)
@@ -65,12 +65,12 @@ def rule_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
             yield Alarm("service-stays", instance.move.text, service=name, subject=instance.move.rule_id)
         for resource, row in monitor_rows(state, instance, inputs.now):
             if row.alarm:
-                monitored = instance.monitored.resource(resource.rid)
-                detail = f" ({monitored.detail})" if monitored.detail else ""
-                takers = candidates(state, name) if row.taker is not None else ()
-                reasons = "; ".join(taker.why for taker in takers if taker.why)
-                why = f" ({reasons})" if reasons else ""
-                msg = f"{resource.rid} is {monitored.status_text}{detail}: {row.sentence}{why}"
+                resource_record = instance.monitored.resource(resource.rid)
+                detail_text = f" ({resource_record.detail})" if resource_record.detail else ""
+                takeover_nodes = candidates(state, name) if row.taker is not None else ()
+                reasons = "; ".join(candidate.why for candidate in takeover_nodes if candidate.why)
+                suffix = f" ({reasons})" if reasons else ""
+                msg = f"{resource.rid} is {resource_record.status_text}{detail_text}: {row.sentence}{suffix}"
                 yield Alarm("resource-failed", msg, service=name, subject=f"{resource.rid} {row.id}")
 
 
@@ -85,12 +85,12 @@ def _retry_text(state: NodeState, instance: Instance, now: float) -> Alarm:
     """Return the alarm for a failed start: its cause, the attempts so far, and the next retry."""
     failure, name = instance.next_start.failure, instance.service
     assert failure is not None, "it is tried again"
-    cause = failure_cause(instance.health.detail, state.config.services[name].svcname)
-    problem = f"its start failed here{f' ({cause})' if cause else ''}"
+    cause_text = failure_cause(instance.health.detail, state.config.services[name].svcname)
+    problem = f"its start failed here{f' ({cause_text})' if cause_text else ''}"
     times = "1 time" if failure.count == 1 else f"{failure.count} times"
-    blocked = retry_blocker(state, instance, now)
+    blocker = retry_blocker(state, instance, now)
     left_s = max(0.0, (failure.retry_at or now) - now)
-    when = f"not now: {blocked}" if blocked else f"the next try in {left_s:.0f} s"
+    when = f"not now: {blocker}" if blocker else f"the next try in {left_s:.0f} s"
     return Alarm("start-retried", f"{problem}, tried {times}; {when}; at once:", f"hbmgr retry {name}", name)
 
 
@@ -102,15 +102,15 @@ def failed_earlier(inputs: AlarmInput) -> Iterator[Alarm]:
         is_off = instance.target is not None and instance.target.state is TargetState.OFF
         if len(service.nodes) < 2 or is_off:
             continue
-        advice = "so a takeover may fail; after the repair, test a start with:"
-        if error is not None and instance.state in _STOPPED:
-            cause = f" ({failure_cause(error, service.svcname)})" if error else ""
-            problem = f"its last start here failed{cause}, {advice}"
+        advice_text = "so a takeover may fail; after the repair, test a start with:"
+        if error is not None and instance.state in _STOPPED_STATES:
+            cause_text = f" ({failure_cause(error, service.svcname)})" if error else ""
+            problem = f"its last start here failed{cause_text}, {advice_text}"
             yield Alarm("start-failed-earlier", problem, _trial(service, state.config.node), name)
         for peer in listed_peers(state, name):
             entry = peer.table.get(name)
-            if entry is not None and entry.start_failed and entry.state in _STOPPED:
-                problem = f"its last start on {peer.node} failed (see hbmgr status there), {advice}"
+            if entry is not None and entry.start_failed and entry.state in _STOPPED_STATES:
+                problem = f"its last start on {peer.node} failed (see hbmgr status there), {advice_text}"
                 yield Alarm("peer-start-failed-earlier", problem, _trial(service, peer.node), name, peer.node)
 
 
@@ -125,17 +125,17 @@ def unknown_status(inputs: AlarmInput) -> Iterator[Alarm]:
     for name, instance in inputs.state.instances.items():
         may_run = instance.verified and instance.resources is Avail.UNKNOWN and instance.state in _MAY_RUN
         if may_run and inputs.now >= instance.since + SETTLE_S:
-            why = f" ({instance.health.detail})" if instance.health.detail else ""
+            reason_text = f" ({instance.health.detail})" if instance.health.detail else ""
             svcname = inputs.state.config.services[name].svcname
-            problem = f"whether it runs here is unknown{why}, so this node does not take it over:"
+            problem = f"whether it runs here is unknown{reason_text}, so this node does not take it over:"
             yield Alarm("status-unknown", problem, f"svcmgr -s {svcname} print status", name)
 
 
 def up_though_stopped(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report services that were started manually here, because another node will also start them."""
     for name, instance in inputs.state.instances.items():
-        is_stopped = instance.verified and instance.action is None and instance.state in _STOPPED
-        if is_stopped and instance.resources in _UP and inputs.now >= instance.since + SETTLE_S:
+        is_stopped = instance.verified and instance.action is None and instance.state in _STOPPED_STATES
+        if is_stopped and instance.resources in _UP_STATUSES and inputs.now >= instance.since + SETTLE_S:
             svcname = inputs.state.config.services[name].svcname
             extent = "all" if instance.resources is Avail.UP else "a part"
             problem = (
@@ -150,7 +150,7 @@ def resource_problems(inputs: AlarmInput) -> Iterator[Alarm]:
     for alarm in inputs.problems.resources:
         instance = inputs.state.instances.get(alarm.service)
         # Where the service runs, its rules report what is down. After a boot, the start takes a moment.
-        is_idle = instance is not None and instance.state in _STOPPED and instance.action is None
+        is_idle = instance is not None and instance.state in _STOPPED_STATES and instance.action is None
         if alarm.id != "standby-down" or (is_idle and inputs.now >= inputs.state.started_at + SETTLE_S):
             yield alarm
 
@@ -159,8 +159,8 @@ def resource_alarms(name: str, svcname: str, document: Mapping[str, Any]) -> Ite
     """Report the dangers in a service's status document, and its `always_on` resources that are down."""
     for rid, text in alarms_of(document):
         yield Alarm("resource-danger", f"{rid}: {text}", service=name, subject=rid)
-    standby = (part for part in probes_of(document) if part.standby)
-    down = ", ".join(part.rid for part in standby if part.status is AgentStatus.DOWN)
+    standby = (probe for probe in probes_of(document) if probe.standby)
+    down = ", ".join(probe.rid for probe in standby if probe.status is AgentStatus.DOWN)
     if down and not document.get("in_hand"):
         problem = f"{down}: down, but must stay up on this node without the service (always_on); to start it:"
         yield Alarm("standby-down", problem, f"svcmgr -s {svcname} startstandby", name, down)
@@ -169,9 +169,9 @@ def resource_alarms(name: str, svcname: str, document: Mapping[str, Any]) -> Ite
 def missing_prerequisites(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report services that this node could not take over, because something is missing here."""
     for name, instance in inputs.state.instances.items():
-        missing = instance.health.missing_prerequisite
-        if missing and instance.state in _STOPPED and instance.action is None:
-            yield Alarm("cannot-start", f"it could not start here: {missing}", service=name)
+        prerequisite = instance.health.missing_prerequisite
+        if prerequisite and instance.state in _STOPPED_STATES and instance.action is None:
+            yield Alarm("cannot-start", f"it could not start here: {prerequisite}", service=name)
     names = {service.svcname: name for name, service in inputs.state.config.services.items()}
     for svcname, node, text in inputs.problems.differences:
         yield Alarm("nodes-differ", text, service=names.get(svcname, svcname), subject=node)
@@ -181,10 +181,10 @@ def frozen_everywhere(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report services that are to run, but that operators have frozen on one node after the other."""
     state = inputs.state
     for name, instance in state.instances.items():
-        is_wanted = instance.target is not None and instance.target.state is TargetState.ON
+        should_run = instance.target is not None and instance.target.state is TargetState.ON
         is_frozen = instance.state is State.FROZEN_STOP and inputs.now >= instance.since + SETTLE_S
         has_own_alarm = instance.freeze and instance.freeze.who in (BY_HEALING, BY_MONITOR)
-        if is_wanted and is_frozen and not has_own_alarm:
+        if should_run and is_frozen and not has_own_alarm:
             takers = [state.peers[node] for node in state.config.services[name].nodes if node in state.peers]
             if all(peer.state_of(name) is State.FROZEN_STOP for peer in takers):
                 problem = "its target is on, but it is frozen on all its nodes; to start it here:"
@@ -212,8 +212,8 @@ def without_a_file(inputs: AlarmInput) -> Iterator[Alarm]:
             "is unmanaged now. Put the file back; or, if it has ended or has another name now:"
         )
         yield Alarm("service-unmanaged", problem, "hbmgr reload --force", name)
-    unreadable = [name for name, _svcname in state.inherited if name not in state.instances]
-    for name in unreadable if state.phase is Phase.RUNNING else ():
+    unreadable_names = [name for name, _svcname in state.inherited if name not in state.instances]
+    for name in unreadable_names if state.phase is Phase.RUNNING else ():
         problem = (
             "it ran here when this daemon started, and its file cannot be read: the guardian stops "
             "it when the lease expires. Fix the file, then check the service"

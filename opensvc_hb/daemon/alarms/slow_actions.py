@@ -74,7 +74,7 @@ def awaited_programs(root: Root, state: Optional[NodeState], now: float) -> Mapp
     actions = [] if state is None else list(long_actions(state, now))
     programs: dict[str, str] = {}
 
-    def scan() -> None:
+    def scan_processes() -> None:
         if not _SCAN_LOCK.acquire(blocking=False):
             return  # the last scan still hangs, and this one would too
         try:
@@ -87,7 +87,7 @@ def awaited_programs(root: Root, state: Optional[NodeState], now: float) -> Mapp
             _SCAN_LOCK.release()
 
     if actions:
-        thread = threading.Thread(target=scan, name="look at work", daemon=True)
+        thread = threading.Thread(target=scan_processes, name="look at work", daemon=True)
         thread.start()
         thread.join(POLL_S)
     return dict(programs)
@@ -96,19 +96,19 @@ def awaited_programs(root: Root, state: Optional[NodeState], now: float) -> Mapp
 def awaited_program(root: Root, svcname: str, verb: str, processes: Processes) -> Optional[SlowProgram]:
     """Return the program that a service's action waits for, None for none."""
     worker = f"{verb}:{svcname}".encode()[:_NAME_BYTES].decode(errors="replace")
-    expected = {f"{SERVICE_TAG}={svcname}", f"{ROOT_TAG}={root.top}"}
+    expected_tags = {f"{SERVICE_TAG}={svcname}", f"{ROOT_TAG}={root.top}"}
     workers = [process.pid for process in processes.values() if process.name == worker]
     children = [process for process in processes.values() if process.parent in workers]
     awaited = [processes[pid] for waiter in workers for pid in _awaited_by(waiter) if pid in processes]
-    tags = TagReader(str(root.run))
-    tags.reload()
+    tag_reader = TagReader(str(root.run))
+    tag_reader.reload()
     for process in (*children, *awaited):
         if not process.alive:
             continue
-        variables = _proc_args(process.pid, "environ")
-        tag = tags.from_timer_slack(process.pid)
-        if expected <= set(variables) or (tag is not None and tag.svcname == svcname):
-            rid = next((tag.partition("=")[2] for tag in variables if tag.startswith(f"{RESOURCE_TAG}=")), "")
+        environ = _proc_args(process.pid, "environ")
+        tag = tag_reader.from_timer_slack(process.pid)
+        if expected_tags <= set(environ) or (tag is not None and tag.svcname == svcname):
+            rid = next((tag.partition("=")[2] for tag in environ if tag.startswith(f"{RESOURCE_TAG}=")), "")
             return SlowProgram(process, program_name(_proc_args(process.pid, "cmdline")) or process.name, rid)
     return None
 
@@ -121,31 +121,31 @@ def _awaited_by(pid: int) -> list[int]:
     return [int(line[4:]) for line in lines if line.startswith("Pid:")]
 
 
-def kill_awaited_program(root: Root, svcname: str, verb: str, fallback: Callable[[], None]) -> None:
+def kill_awaited_program(root: Root, svcname: str, verb: str, on_no_program: Callable[[], None]) -> None:
     """Kill the program that an action waits for, with everything it started; the action continues."""
 
-    # `fallback`: called if the action waits for no program.
-    def kill() -> None:
+    # `on_no_program`: called if the action waits for no program.
+    def kill_tree() -> None:
         processes = list_processes()
         program = awaited_program(root, svcname, verb, processes)
         if program is None:
-            fallback()
+            on_no_program()
             return
         log.warning("%s: an operator ends %s", svcname, program.text)
-        tree = [processes[pid] for pid in with_descendants([program.process.pid], processes)]
-        for process in tree:
+        process_tree = [processes[pid] for pid in with_descendants([program.process.pid], processes)]
+        for process in process_tree:
             signal_process(process, signal.SIGTERM)
         with contextlib.suppress(OSError):
             ended_within(program.process.pid, GRACE_S)
-        for process in tree:
+        for process in process_tree:
             signal_process(process, signal.SIGKILL)
 
-    threading.Thread(target=kill, name="end a tool", daemon=True).start()
+    threading.Thread(target=kill_tree, name="end a tool", daemon=True).start()
 
 
 def _proc_args(pid: int, file: str) -> list[str]:
     try:
-        with open(f"/proc/{pid}/{file}", "rb", buffering=0) as opened:  # noqa: PTH123  # of many processes
-            return opened.read(_READ_BYTES).decode(errors="replace").split("\0")
+        with open(f"/proc/{pid}/{file}", "rb", buffering=0) as proc_file:  # noqa: PTH123  # of many processes
+            return proc_file.read(_READ_BYTES).decode(errors="replace").split("\0")
     except OSError:
         return []

@@ -55,16 +55,16 @@ def combine(
     node: str,
     files: ClusterFiles,
     answer: DeclareAnswer,
-    previous: Optional[Loaded] = None,
+    previous_config: Optional[Loaded] = None,
     now: float = 0.0,
     forget_s: Callable[[str], float] = lambda _name: math.inf,
     is_final: bool = False,
 ) -> Loaded:
     """Combine the cluster's files and the declared services with the current configuration."""
-    # `previous`: the configuration in force; None when the daemon starts. `is_final`: an operator accepts the
-    # services' files as they are.
-    in_force = previous.config.services if previous is not None else {}
-    old_holdings = previous.holdings if previous is not None else {}
+    # `previous_config`: the configuration in force; None when the daemon starts. `is_final`: an operator
+    # accepts the services' files as they are.
+    in_force = previous_config.config.services if previous_config is not None else {}
+    old_holdings = previous_config.holdings if previous_config is not None else {}
     if isinstance(answer, NotEvaluated):
         config = compose(node, files, tuple(in_force.values()))
         return Loaded(config, files, (answer.reason,), answered=False, complete=False, holdings=old_holdings)
@@ -75,19 +75,19 @@ def combine(
         disabled=answer.disabled,
         nodes=files.nodes,
     )
-    gone = previous.gone_since if previous is not None else {}
-    kept = merge_services({} if is_final else in_force, answer.services, facts, now, gone, forget_s)
-    holdings = {name: old_holdings.get(name, ()) for name in (s.svcname for s in kept.services)}
+    gone_since = previous_config.gone_since if previous_config is not None else {}
+    merged = merge_services({} if is_final else in_force, answer.services, facts, now, gone_since, forget_s)
+    holdings = {name: old_holdings.get(name, ()) for name in (svc.svcname for svc in merged.services)}
     # A service whose file is invalid or gone declares no holdings, so its last known ones count.
-    declared = {service.svcname for service in answer.services}
-    reported = {name for name in declared & set(holdings) if name in answer.held or name not in errors}
+    declared_names = {service.svcname for service in answer.services}
+    reported = {name for name in declared_names & set(holdings) if name in answer.held or name not in errors}
     holdings.update((name, answer.held.get(name, ())) for name in reported)
-    problems = (*unread_notes(root), *files.settings.late, *limit_per_file(answer.errors), *kept.problems)
-    problems = (*problems, *unmanaged_service_notes(files, kept.services))
-    config = compose(node, files, kept.services)
+    problems = (*unread_notes(root), *files.settings.late, *limit_per_file(answer.errors), *merged.problems)
+    problems = (*problems, *unmanaged_service_notes(files, merged.services))
+    config = compose(node, files, merged.services)
     # When a daemon starts, a file may just be late, so a service's stored state is not dropped at once.
-    complete = previous is not None and not answer.errors and not kept.gone_since
-    return Loaded(config, files, problems, complete=complete, holdings=holdings, gone_since=kept.gone_since)
+    complete = previous_config is not None and not answer.errors and not merged.gone_since
+    return Loaded(config, files, problems, complete=complete, holdings=holdings, gone_since=merged.gone_since)
 
 
 _ERROR_FILE_PREFIX = re.compile(r"(?:[^:\s]*/)?(?P<svcname>[^/\s:]+?)(?:\.env|\.conf)?:")
@@ -121,24 +121,24 @@ def protocol_errors(root: Root, files: ClusterFiles, config: Config) -> tuple[Co
 
 def compose(node: str, files: ClusterFiles, services: tuple[Service, ...]) -> Config:
     """Return the configuration for the core. Services with an unknown node are left out."""
-    named: dict[str, Service] = {
-        s.name: s if s.file or len(files.nodes) <= 2 else replace(s, file=_line_digest(s))
-        for s in services
-        if node in s.nodes and all(n in files.nodes for n in s.nodes)
+    by_name: dict[str, Service] = {
+        svc.name: svc if svc.file or len(files.nodes) <= 2 else replace(svc, file=_line_digest(svc))
+        for svc in services
+        if node in svc.nodes and all(name in files.nodes for name in svc.nodes)
     }
     policies = files.settings.policies
     if policies.leave_within_s == Policies.leave_within_s:  # the default must not cut a longer stop short
-        limits_s = (policies.leave_within_s, *(service.stop_limit_s for service in named.values()))
+        limits_s = (policies.leave_within_s, *(service.stop_limit_s for service in by_name.values()))
         policies = replace(policies, leave_within_s=max(limits_s))
     return Config(
         node=node,
         nodes=files.nodes,
         links=files.links,
-        services=named,
+        services=by_name,
         policies=policies,
-        digest=_digest(files, named),
+        digest=_digest(files, by_name),
         protocol=files.settings.protocol,
-        fenced=frozenset(device.node for device in devices_of(node, files.settings.fences, named.values())),
+        fenced=frozenset(device.node for device in devices_of(node, files.settings.fences, by_name.values())),
     )
 
 
@@ -153,8 +153,8 @@ def _digest(files: ClusterFiles, services: Mapping[str, Service]) -> bytes:
         lines.append(f"protocol {settings.protocol.value}\n")
     # Nodes must agree on fencing: a node that can be powered off, but cannot do the same, is not safe
     # from a start of its services here.
-    if fenced := sorted({device.node for device in settings.fences}):
-        lines.append(f"fenced {' '.join(fenced)}\n")
+    if fenced_nodes := sorted({device.node for device in settings.fences}):
+        lines.append(f"fenced {' '.join(fenced_nodes)}\n")
     if settings.policies.lease is LeasePolicy.NO:
         lines.append("lease no\n")
     digest = shared_digest(files.nodes, files.links, services)
@@ -167,13 +167,13 @@ def unmanaged_service_notes(files: ClusterFiles, services: tuple[Service, ...]) 
     """Return one line for each declared service that cannot be managed."""
     lines = []
     for service in services:
-        unknown_nodes = [n for n in service.nodes if n not in files.nodes]
+        unknown_nodes = [name for name in service.nodes if name not in files.nodes]
         if unknown_nodes:
-            source = "DEFAULT.nodes"
+            keyword = "DEFAULT.nodes"
             if any(line.name == service.name and line.nodes == service.nodes for line in files.service_lines):
-                source = "/etc/opensvc/hb/services"
+                keyword = "/etc/opensvc/hb/services"
             lines.append(
-                f"{service.svcname}: {source}: {', '.join(unknown_nodes)} not in /etc/opensvc/hb/nodes: "
+                f"{service.svcname}: {keyword}: {', '.join(unknown_nodes)} not in /etc/opensvc/hb/nodes: "
                 "the heartbeat does not care for it"
             )
     for line in files.service_lines:

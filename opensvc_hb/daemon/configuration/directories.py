@@ -40,50 +40,50 @@ def separate_from_agent(root: Root) -> Root:
     Otherwise the files would be deleted when the agent is removed.
     """
     # Raises HbError if a file cannot be moved; the next attempt finds the files that were moved already.
-    own, documented = root.top / "etc" / OWN_NAME, root.top / "etc" / SHARED / "hb"
-    if own.is_dir():
-        _link_to(own, documented)
-    if own.is_dir() or find_agent(root.top) is None:
+    own_dir, documented_dir = root.top / "etc" / OWN_NAME, root.top / "etc" / SHARED / "hb"
+    if own_dir.is_dir():
+        _link_to(own_dir, documented_dir)
+    if own_dir.is_dir() or find_agent(root.top) is None:
         return root.pinned()
     try:
-        for parent, patterns in (("var/lib", STATE_FILES), ("var/log", LOG_FILES)):
-            _move_files(root.top / parent / SHARED, root.top / parent / OWN_NAME, patterns)
-        if documented.is_dir():
-            _move(documented, own)
-            _link_to(own, documented)
+        for parent_dir, patterns in (("var/lib", STATE_FILES), ("var/log", LOG_FILES)):
+            _move_files(root.top / parent_dir / SHARED, root.top / parent_dir / OWN_NAME, patterns)
+        if documented_dir.is_dir():
+            _move_file(documented_dir, own_dir)
+            _link_to(own_dir, documented_dir)
     except OSError as error:
         why = f"{error.filename}: {error.strerror}"
         text = f"an OpenSVC agent is installed, and our files cannot be moved out of its directories: {why}"
         raise HbError(text) from error
-    log.info("an OpenSVC agent is installed: what is ours is in %s and its likes now", own)
+    log.info("an OpenSVC agent is installed: what is ours is in %s and its likes now", own_dir)
     return root.pinned()
 
 
-def _link_to(own: Path, documented: Path) -> None:
+def _link_to(own_dir: Path, documented_dir: Path) -> None:
     with contextlib.suppress(OSError):
-        if documented.is_dir() and not documented.is_symlink():
-            documented.rmdir()
-        if documented.parent.is_dir() and not os.path.lexists(documented):
-            documented.symlink_to(os.path.relpath(own, documented.parent.resolve()))
+        if documented_dir.is_dir() and not documented_dir.is_symlink():
+            documented_dir.rmdir()
+        if documented_dir.parent.is_dir() and not os.path.lexists(documented_dir):
+            documented_dir.symlink_to(os.path.relpath(own_dir, documented_dir.parent.resolve()))
 
 
 def unread_notes(root: Root) -> tuple[str, ...]:
     """Return a warning if etc/opensvc/hb is not in use and has files that differ from those in use."""
-    documented = root.etc / "hb"
-    if documented.resolve() == root.hb.resolve() or not documented.is_dir():
+    shared_dir = root.etc / "hb"
+    if shared_dir.resolve() == root.hb.resolve() or not shared_dir.is_dir():
         return ()
-    files = [path for path in sorted(documented.rglob("*")) if path.is_file()]
-    differing = [path for path in files if not _is_same(path, root.hb / path.relative_to(documented))]
-    if not differing:
+    files = [path for path in sorted(shared_dir.rglob("*")) if path.is_file()]
+    differing_files = [path for path in files if not _is_same(path, root.hb / path.relative_to(shared_dir))]
+    if not differing_files:
         return ()
-    names = ", ".join(str(path.relative_to(documented)) for path in differing)
+    names = ", ".join(str(path.relative_to(shared_dir)) for path in differing_files)
     problem = f"not read, since {root.hb} is in force, and otherwise there: {names}"
-    return (f"{documented}: {problem}; move there what is meant, then: rm -r {documented}; hbmgr reload",)
+    return (f"{shared_dir}: {problem}; move there what is meant, then: rm -r {shared_dir}; hbmgr reload",)
 
 
-def _is_same(path: Path, other: Path) -> bool:
+def _is_same(path: Path, other_path: Path) -> bool:
     try:
-        return path.read_bytes() == other.read_bytes()
+        return path.read_bytes() == other_path.read_bytes()
     except OSError:
         return False
 
@@ -94,42 +94,42 @@ def make_folders(root: Root) -> None:
         try:
             if folder != root.outputs:
                 folder.mkdir(mode=0o755, parents=True, exist_ok=True)
-            elif moved := own_folder(folder):
-                log.warning("%s", moved)
+            elif moved_note := own_folder(folder):
+                log.warning("%s", moved_note)
         except OSError as error:
             log.error("%s: cannot be made: %s", folder, error.strerror)
     restrict_folder(root.legacy_locks)
 
 
-def _move_files(old: Path, new: Path, patterns: tuple[str, ...]) -> None:
-    new.mkdir(mode=0o755, parents=True, exist_ok=True)
+def _move_files(old_path: Path, new_path: Path, patterns: tuple[str, ...]) -> None:
+    new_path.mkdir(mode=0o755, parents=True, exist_ok=True)
     for pattern in patterns:
-        for path in sorted(old.glob(pattern)):
+        for path in sorted(old_path.glob(pattern)):
             if path.is_file():
-                _move(path, new / path.name)
+                _move_file(path, new_path / path.name)
 
 
-def _move(old: Path, new: Path) -> None:
+def _move_file(old_path: Path, new_path: Path) -> None:
     """Rename, or copy to another file system; the old file stays until the new one is complete."""
     try:
-        old.rename(new)
+        old_path.rename(new_path)
     except OSError as error:
         if error.errno != errno.EXDEV:
             raise
-        partial = new.with_name(f"{new.name}.moving")
-        shutil.rmtree(partial, ignore_errors=True)
-        if old.is_dir():
-            shutil.copytree(old, partial, symlinks=True, copy_function=_copy)
+        temp_path = new_path.with_name(f"{new_path.name}.moving")
+        shutil.rmtree(temp_path, ignore_errors=True)
+        if old_path.is_dir():
+            shutil.copytree(old_path, temp_path, symlinks=True, copy_function=_copy_file)
         else:
-            _copy(str(old), str(partial))
-        partial.replace(new)
-        sync_directory(new.parent)
-        shutil.rmtree(old) if old.is_dir() else old.unlink()
-    sync_directory(new.parent)
+            _copy_file(str(old_path), str(temp_path))
+        temp_path.replace(new_path)
+        sync_directory(new_path.parent)
+        shutil.rmtree(old_path) if old_path.is_dir() else old_path.unlink()
+    sync_directory(new_path.parent)
 
 
-def _copy(old: str, new: str) -> None:
+def _copy_file(old_path: str, new_path: str) -> None:
     """Copy a file, and sync the copy to disk."""
-    shutil.copy2(old, new)
-    with Path(new).open("rb") as file:
+    shutil.copy2(old_path, new_path)
+    with Path(new_path).open("rb") as file:
         os.fsync(file)

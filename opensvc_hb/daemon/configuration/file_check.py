@@ -39,17 +39,17 @@ class FileCheck(threading.Thread):
             if files.links != loaded.files.links:  # only then are disks opened
                 read_cluster_files(root, node, may_be_late=lambda _link: True)
             config = compose(node, files, services)
-            if lost := lost_protections(loaded.config, config, loaded.files.keyring, files.keyring):
-                raise LostProtectionError(lost)
+            if protections := lost_protections(loaded.config, config, loaded.files.keyring, files.keyring):
+                raise LostProtectionError(protections)
         except HbError as error:
             errors = tuple(limit_per_file(error.each_line()))
         else:
             errors = tuple(map(str, (*files.settings.late, *files.services.errors[:1])))
-            seen = (directory_state(root), loaded.refused)
-            if seen not in ((loaded.listing, False), self._last_seen):
+            files_state = (directory_state(root), loaded.refused)
+            if files_state not in ((loaded.listing, False), self._last_seen):
                 # If the files are as they were, a complete reload only ends the alarm of a refused one.
                 self._configuration.reload(only_services=files != loaded.files)
-            self._last_seen = seen
+            self._last_seen = files_state
         self.errors, self._last_errors = errors if self._last_errors else (), errors
 
     def run(self) -> None:

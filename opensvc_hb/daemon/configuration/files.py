@@ -50,9 +50,9 @@ def read_cluster_files(
     # missing, not even a group. Raises ConfigurationErrors with every error, in the order of the files.
     errors: list[ConfigurationError] = []
 
-    def attempt(read: Callable[[], T]) -> Optional[T]:
+    def try_read(read_file: Callable[[], T]) -> Optional[T]:
         try:
-            return read()
+            return read_file()
         except ConfigurationErrors as error_list:
             errors.extend(error_list.errors)
         except ConfigurationError as error:
@@ -60,10 +60,10 @@ def read_cluster_files(
         return None
 
     monitor = root.hb / "monitor"
-    nodes = attempt(lambda: read_nodes(root.hb / "nodes"))
-    links = attempt(lambda: read_monitor(monitor, nodes)) if nodes is not None else None
-    keyring = attempt(lambda: keys.read(root.hb / "key"))
-    settings = attempt(lambda: read_settings(root.hb, root.top != Path("/"), may_be_late is not None))
+    nodes = try_read(lambda: read_nodes(root.hb / "nodes"))
+    links = try_read(lambda: read_monitor(monitor, nodes)) if nodes is not None else None
+    keyring = try_read(lambda: keys.read(root.hb / "key"))
+    settings = try_read(lambda: read_settings(root.hb, root.top != Path("/"), may_be_late is not None))
     protocol = settings.protocol if settings is not None else Protocol.NATIVE
     notes = (*settings.contradictions, *settings.advice) if settings is not None else ()
     if links is not None:

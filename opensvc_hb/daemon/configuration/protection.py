@@ -20,12 +20,12 @@ def lost_protections(
     """Return one line for each protection that the new configuration would remove."""
     # `without_key`: live nodes that could not open beats sealed with the new first key.
     lost: list[str] = []
-    removed = [node for node in before.nodes if node not in after.nodes]
-    if removed:
-        lost.append(f"{', '.join(removed)} would be no node of the cluster any more (nodes)")
+    removed_nodes = [node for node in before.nodes if node not in after.nodes]
+    if removed_nodes:
+        lost.append(f"{', '.join(removed_nodes)} would be no node of the cluster any more (nodes)")
     if before.lease_links and not after.lease_links:
-        slotless = [node for node in after.nodes if not any(k.type.is_slot for k in after.links_from(node))]
-        cause = f"no disk or etcd line of {', '.join(slotless)} in monitor" if slotless else "hb.conf"
+        diskless = [node for node in after.nodes if not any(k.type.is_slot for k in after.links_from(node))]
+        cause = f"no disk or etcd line of {', '.join(diskless)} in monitor" if diskless else "hb.conf"
         lost.append(f"the lease would be lost, so both nodes may run a service at once ({cause})")
     via_services = {node for service in before.services.values() if service.fences for node in service.nodes}
     bare = sorted(n for n in before.fenced - after.fenced - via_services if n in after.nodes)

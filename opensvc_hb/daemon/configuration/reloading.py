@@ -60,26 +60,26 @@ def declare_now(runner: Runner, at_once: bool = False) -> DeclareAnswer:
 def save_run_history(root: Root, config: Config, has_run: Callable[[str], bool]) -> None:
     """Save which services have run, and the files that they may be started from."""
     services = config.services
-    startable = {
-        name: run_history.RunRecord(service.svcname, service.file, _suffix(root, service.svcname))
+    run_records = {
+        name: run_history.RunRecord(service.svcname, service.file, _file_suffix(root, service.svcname))
         for name, service in services.items()
         if not service.obstacle
     }
-    run_history.update(root, startable, services.keys() - startable.keys(), has_run)
+    run_history.update(root, run_records, services.keys() - run_records.keys(), has_run)
 
 
-def _suffix(root: Root, svcname: str) -> str:
+def _file_suffix(root: Root, svcname: str) -> str:
     """Return the suffix of a service's file; "" if there is no file, or both .env and .conf exist."""
-    found = [suffix for suffix in (".env", ".conf") if Path(root.service_stem(svcname) + suffix).exists()]
-    return found[0] if len(found) == 1 else ""
+    suffixes = [suffix for suffix in (".env", ".conf") if Path(root.service_stem(svcname) + suffix).exists()]
+    return suffixes[0] if len(suffixes) == 1 else ""
 
 
 class LostProtectionError(HbError):
     """The files are valid, but would remove protection, so an operator must confirm the change."""
 
-    def __init__(self, lost: Sequence[str]) -> None:
+    def __init__(self, losses: Sequence[str]) -> None:
         remedy = "undo the edit, or take it anyway: hbmgr reload --force"
-        super().__init__(f"/etc/opensvc/hb/: {'; '.join(lost)}; {remedy}")
+        super().__init__(f"/etc/opensvc/hb/: {'; '.join(losses)}; {remedy}")
 
 
 class RefusedFenceError(HbError):
@@ -105,7 +105,7 @@ class Configuration:
     peers_lacking_key: Callable[[bytes], Sequence[str]]
 
     def __post_init__(self) -> None:
-        self._initial = self.loaded.files.settings
+        self._start_settings = self.loaded.files.settings
         self._has_reloaded = False
         self._compared: dict[str, tuple[list[str], list[str]]] = {}  # used by the statuses thread
         self._requests: TimedQueue[Optional[Callable[[], None]]] = TimedQueue()  # None: the thread ends
@@ -118,18 +118,18 @@ class Configuration:
         self,
         on_done: Callable[[Loaded], None] = lambda _loaded: None,
         is_final: bool = False,
-        forget: tuple[str, ...] = (),
+        names_to_forget: tuple[str, ...] = (),
         only_services: bool = False,
     ) -> None:
         """Request a reload of the whole configuration; safe in a signal handler."""
         # `is_final`: accept the files even if protection is lost, or services are forgotten. `forget`: hb
         # names of services that were removed, and are not waited for. `only_services`: the cluster's files
         # are not read again.
-        self._requests.put(partial(self._serve, on_done, is_final, forget, only_services))
+        self._requests.put(partial(self._serve, on_done, is_final, names_to_forget, only_services))
 
-    def compare_holdings(self, svcname: str, found: list[str]) -> None:
+    def compare_holdings(self, svcname: str, held_names: list[str]) -> None:
         """Read the services again if a status has found other holdings than the guardian knows."""
-        pair = (found, comparable_names(self.loaded.holdings.get(svcname, ())))
+        pair = (held_names, comparable_names(self.loaded.holdings.get(svcname, ())))
         # If one reload has not removed a difference, a second one would not.
         if pair[0] != pair[1] and self._compared.get(svcname) != pair and self._requests.empty():
             self._compared[svcname] = pair
@@ -168,7 +168,7 @@ class Configuration:
         self, on_done: Callable[[Loaded], None], is_final: bool, forget: tuple[str, ...], only_services: bool
     ) -> None:
         try:
-            self._reload(is_final, forget, only_services)
+            self._reload_files(is_final, forget, only_services)
             on_done(self.loaded)
         except Exception:
             log.exception("the configuration could not be read again; the last one stays in force")
@@ -181,9 +181,9 @@ class Configuration:
         is_settled = self.loaded.complete or (self._has_reloaded and not self.loaded.gone_since)
         return None if is_settled else FORGET_S
 
-    def _reload(self, is_final: bool, forget: tuple[str, ...], only_services: bool) -> None:
-        gone = {**self.loaded.gone_since, **dict.fromkeys(forget, float("-inf"))}
-        old = replace(self.loaded, gone_since=gone)
+    def _reload_files(self, is_final: bool, names_to_forget: tuple[str, ...], only_services: bool) -> None:
+        gone_since = {**self.loaded.gone_since, **dict.fromkeys(names_to_forget, float("-inf"))}
+        old = replace(self.loaded, gone_since=gone_since)
         self._has_reloaded = True
         try:
             # Only a known link may lack its disk or interface; on a new line that is probably a mistake.
@@ -194,23 +194,23 @@ class Configuration:
             if not is_final:
                 self._validate_fences(files.settings.fences, old.files.settings.fences)
         except HbError as error:
-            self._refuse(error)
+            self._refuse_reload(error)
             return
-        listing = directory_state(self.root)
+        dir_listing = directory_state(self.root)
         save_run_history(self.root, old.config, self.has_run)  # the declaration reads this history
         answer = declare_now(self.runner)
         node, now = old.config.node, self.clock()
         loaded = combine(self.root, node, files, answer, old, now, self.forget_s, is_final)
         if errors := protocol_errors(self.root, files, loaded.config):
-            self._refuse(ConfigurationErrors(errors))
+            self._refuse_reload(ConfigurationErrors(errors))
             return
-        without_key = self.peers_lacking_key(files.keyring.sealing_key.fingerprint)
-        lost = lost_protections(old.config, loaded.config, old.files.keyring, files.keyring, without_key)
-        if lost and not is_final:
-            self._refuse(LostProtectionError(lost), lost)
+        keyless_peers = self.peers_lacking_key(files.keyring.sealing_key.fingerprint)
+        losses = lost_protections(old.config, loaded.config, old.files.keyring, files.keyring, keyless_peers)
+        if losses and not is_final:
+            self._refuse_reload(LostProtectionError(losses), losses)
             return
-        needs_restart = waiting_for_restart(files.settings, self._initial)
-        loaded = replace(loaded, needs_restart=needs_restart, listing=listing)
+        needs_restart = waiting_for_restart(files.settings, self._start_settings)
+        loaded = replace(loaded, needs_restart=needs_restart, listing=dir_listing)
         if only_services and old.refused:
             loaded = replace(loaded, problems=old.problems, refused=True, losses=old.losses)
         links: Optional[Links] = None
@@ -224,24 +224,24 @@ class Configuration:
         self.loaded = loaded
         self.on_changed(loaded)
         save_run_history(self.root, loaded.config, self.has_run)
-        is_new = (loaded.config, loaded.complete) != (old.config, old.complete)
-        if links is not None or is_new or is_final:
+        has_changed = (loaded.config, loaded.complete) != (old.config, old.complete)
+        if links is not None or has_changed or is_final:
             event = ConfigurationChanged(loaded.config, loaded.complete, is_final, links is not None)
             self.inbox.put(Reconfigured(event, links))
         if links is not None:
             self.start_links(links)  # after the core has their configuration, or it would ignore their events
 
-    def _validate_fences(self, fences: Sequence[Device], previous: Sequence[Device]) -> None:
+    def _validate_fences(self, fences: Sequence[Device], old_fences: Sequence[Device]) -> None:
         """Let the fence agents check each section of hb.conf that is new or changed."""
         # Raises RefusedFenceError if an agent rejects its settings.
-        known = {replace(device, line=0) for device in previous}
-        errors = validate_devices([device for device in fences if replace(device, line=0) not in known])
+        old_devices = {replace(device, line=0) for device in old_fences}
+        errors = validate_devices([device for device in fences if replace(device, line=0) not in old_devices])
         if errors:
             raise RefusedFenceError("\n".join(errors))
 
-    def _refuse(self, error: HbError, lost: tuple[str, ...] = ()) -> None:
+    def _refuse_reload(self, error: HbError, losses: tuple[str, ...] = ()) -> None:
         log.error("nothing was changed: %s", error)
         service_problems = (line for line in self.loaded.problems if "etc/opensvc/hb/" not in line)
         problems = (*service_problems, *limit_per_file(error.each_line()))
-        self.loaded = replace(self.loaded, problems=problems, refused=True, losses=lost)
+        self.loaded = replace(self.loaded, problems=problems, refused=True, losses=losses)
         self.on_changed(self.loaded)

@@ -20,7 +20,7 @@ from opensvc_hb.node.agent_wording import TO_REMOVE
 # A stopped service is forgotten this long after its file has gone; moving files about takes less.
 FORGET_S = 60.0
 
-DISABLED = "its file disables it, or its heartbeat: nobody takes it over"
+DISABLED_TEXT = "its file disables it, or its heartbeat: nobody takes it over"
 _FORCE_HINT = "to take it as it stands there: hbmgr reload --force"
 
 
@@ -47,47 +47,47 @@ class ManagedServices:
 
 
 def merge_services(
-    current: Mapping[str, Service],
-    declared: Sequence[Service],
+    current_services: Mapping[str, Service],
+    declared_services: Sequence[Service],
     files: FileFacts,
     now: float,
-    gone: Mapping[str, float] = MappingProxyType({}),
+    gone_since: Mapping[str, float] = MappingProxyType({}),
     forget_s: Callable[[str], float] = lambda _name: math.inf,
 ) -> ManagedServices:
     """Merge the currently managed services with those that the files declare now."""
     # `forget_s`: how long after its file is gone a service is forgotten; infinite if it may run here.
-    by_svcname = {service.svcname: service for service in current.values()}
+    by_svcname = {service.svcname: service for service in current_services.values()}
     services: dict[str, Service] = {}
     problems: list[str] = []
-    for service in declared:
+    for service in declared_services:
         old = by_svcname.get(service.svcname)
         if old is not None:
             service = _merge_service(old, service, files.nodes, problems)  # noqa: PLW2901  # the same service
-        holder = current.get(service.name)
+        holder = current_services.get(service.name)
         if holder is not None and holder.svcname != service.svcname and files.exists(holder.svcname):
             continue  # two files claim one hb name: the existing service keeps it
         services[service.name] = service
     missing_since: dict[str, float] = {}
-    for name, old in current.items():
+    for name, old in current_services.items():
         if name in services:
             continue
         if old.svcname in files.disabled:
             if forget_s(name) == math.inf:
                 missing_since[name] = now
-                services[name] = replace(old, obstacle=f"{old.svcname}: {DISABLED}", is_disabled=True)
+                services[name] = replace(old, obstacle=f"{old.svcname}: {DISABLED_TEXT}", is_disabled=True)
             continue
         reason = _why_absent(old, files)
         if reason is None:
-            missing_since[name] = gone.get(name, now)
+            missing_since[name] = gone_since.get(name, now)
             if now - missing_since[name] >= forget_s(name):
                 del missing_since[name]
                 continue
             reason = "its file is gone: put it back"
         # a service that is forgotten while it runs has no lease, so another node would start it too
         remedy = _FORCE_HINT if forget_s(name) < math.inf else f"{TO_REMOVE} hbmgr off {name}"
-        obstacle = f"{old.svcname}: {reason}"
-        problems.append(f"{obstacle}; until then it stays as it was, and is not started; {remedy}")
-        services[name] = replace(old, obstacle=obstacle)
+        obstacle_text = f"{old.svcname}: {reason}"
+        problems.append(f"{obstacle_text}; until then it stays as it was, and is not started; {remedy}")
+        services[name] = replace(old, obstacle=obstacle_text)
     return ManagedServices(tuple(services.values()), tuple(problems), missing_since)
 
 
@@ -97,15 +97,15 @@ def _merge_service(old: Service, service: Service, cluster: Sequence[str], probl
         text = f"its name in the heartbeat is {service.name} now, and stays {old.name}"
         problems.append(f"{service.svcname}: {text}; {_FORCE_HINT}")
         service = replace(service, name=old.name)
-    unknown = [node for node in service.nodes if cluster and node not in cluster]
-    missing = [node for node in old.nodes if node not in service.nodes]
-    if unknown:
-        text = f"{', '.join(unknown)} not in /etc/opensvc/hb/nodes: it stays on {', '.join(old.nodes)}"
+    unknown_nodes = [node for node in service.nodes if cluster and node not in cluster]
+    lost_nodes = [node for node in old.nodes if node not in service.nodes]
+    if unknown_nodes:
+        text = f"{', '.join(unknown_nodes)} not in /etc/opensvc/hb/nodes: it stays on {', '.join(old.nodes)}"
         problems.append(f"{service.svcname}: DEFAULT.nodes: {text}")
-    elif missing:
-        text = f"DEFAULT.nodes has no {', '.join(missing)} any more, which may run it: it stays its node"
+    elif lost_nodes:
+        text = f"DEFAULT.nodes has no {', '.join(lost_nodes)} any more, which may run it: it stays its node"
         problems.append(f"{service.svcname}: {text}; {_FORCE_HINT}")
-    if unknown or missing:
+    if unknown_nodes or lost_nodes:
         service = replace(service, nodes=old.nodes)
     if service.obstacle and not (service.fences or service.reserves or service.replicates):
         # a broken file cannot declare these, so keep the known values
@@ -113,10 +113,10 @@ def _merge_service(old: Service, service: Service, cluster: Sequence[str], probl
     return service
 
 
-def _why_absent(previous: Service, files: FileFacts) -> Optional[str]:
+def _why_absent(old_service: Service, files: FileFacts) -> Optional[str]:
     """Return why a service is not declared any more; None when its file is gone."""
-    if not files.exists(previous.svcname):
+    if not files.exists(old_service.svcname):
         return None
-    error = files.error_of(previous.svcname)
-    undeclared = "its file does not give it to the heartbeat any more: fix its nodes, or [hb#N]"
-    return f"fix its file ({error})" if error else undeclared
+    error = files.error_of(old_service.svcname)
+    undeclared_text = "its file does not give it to the heartbeat any more: fix its nodes, or [hb#N]"
+    return f"fix its file ({error})" if error else undeclared_text

@@ -32,7 +32,7 @@ from opensvc_hb.parsing.text_file import non_ascii_hint
 from opensvc_hb.parsing.unsafe_methods import tie_breaker_refusal
 from opensvc_hb.parsing.values import Kind, one_word, parse_number, parse_value
 
-SECTION = "hb"
+HB_SECTION = "hb"
 
 Record = TypeVar("Record")
 
@@ -78,33 +78,33 @@ class Settings:
 READ_AT_START = ("status_interval_s", "monitor_interval_s", "max_parallel", "agent")
 
 
-def waiting_for_restart(current: Settings, at_start: Settings) -> tuple[str, ...]:
+def waiting_for_restart(current_settings: Settings, at_start: Settings) -> tuple[str, ...]:
     """Return the changed keywords that take effect only when the daemon restarts."""
-    changed = (name for name in READ_AT_START if getattr(current, name) != getattr(at_start, name))
+    changed = (name for name in READ_AT_START if getattr(current_settings, name) != getattr(at_start, name))
     return tuple(name.removesuffix("_s") for name in changed)
 
 
-def _seconds_in(low: float, high: float) -> Callable[[str], float]:
-    def convert(text: str) -> float:
-        value = parse_number(text, f"seconds ({low:g} to {high:g})")
-        if not low <= value <= high:
-            raise ValueError(f"{text} is out of range ({low:g} to {high:g} seconds)")
+def _seconds_in(min_s: float, max_s: float) -> Callable[[str], float]:
+    def parse_value(text: str) -> float:
+        value = parse_number(text, f"seconds ({min_s:g} to {max_s:g})")
+        if not min_s <= value <= max_s:
+            raise ValueError(f"{text} is out of range ({min_s:g} to {max_s:g} seconds)")
         return value
 
-    return convert
+    return parse_value
 
 
 def _one_of(kind: type[Enum]) -> Callable[[str], Enum]:
-    return lambda text: kind(_choice(*(member.value for member in kind))(text))
+    return lambda text: kind(_choice_parser(*(member.value for member in kind))(text))
 
 
-def _choice(*allowed: str) -> Callable[[str], str]:
-    def convert(text: str) -> str:
-        if text.lower() not in allowed:
-            raise ValueError(f"'{text}' is not one of {', '.join(allowed)}")
+def _choice_parser(*allowed_words: str) -> Callable[[str], str]:
+    def parse_value(text: str) -> str:
+        if text.lower() not in allowed_words:
+            raise ValueError(f"'{text}' is not one of {', '.join(allowed_words)}")
         return text.lower()
 
-    return convert
+    return parse_value
 
 
 def _yes_or_no(text: str) -> bool:
@@ -128,23 +128,23 @@ class _UnknownAccountError(ValueError):
 
 def _account(kind: str, name: str) -> str:
     """Return the name of a user or a group, if it is empty or the name service knows it."""
-    look_up, database = (gid_of, "group") if kind == "group" else (uid_of, "passwd")
-    if_late = "has no rights yet" if kind == "group" else "is not known yet"
+    look_up, nss_database = (gid_of, "group") if kind == "group" else (uid_of, "passwd")
+    late_text = "has no rights yet" if kind == "group" else "is not known yet"
     try:
         if name:
             look_up(name)
     except KeyError:
-        raise _UnknownAccountError(f"there is no {kind} '{name}': see getent {database}") from None
+        raise _UnknownAccountError(f"there is no {kind} '{name}': see getent {nss_database}") from None
     except LookupTimedOutError as error:
-        raise _UnknownAccountError(f"{kind} '{name}' {if_late}: {error}") from None
+        raise _UnknownAccountError(f"{kind} '{name}' {late_text}: {error}") from None
     return name
 
 
-def _group(text: str) -> Optional[str]:
+def _parse_group(text: str) -> Optional[str]:
     return _account("group", text) or None
 
 
-def _device(text: str) -> str:
+def _parse_device(text: str) -> str:
     if text and not text.startswith("/dev/"):
         raise ValueError(f"'{text}' is not a device (such as /dev/watchdog)")
     return text
@@ -209,7 +209,7 @@ OPTIONS: tuple[Option, ...] = (
     ),
     Option(
         "watchdog",
-        _device,
+        _parse_device,
         "",
         "Watchdog device, opened and fed while an instance is guarded: it also resets a node that "
         "hangs. With reset = auto a node that wakes and was taken over from is reset at once.",
@@ -241,7 +241,7 @@ OPTIONS: tuple[Option, ...] = (
     ),
     Option(
         "agent",
-        _choice(AUTO, *(driver.value for driver in Driver)),
+        _choice_parser(AUTO, *(driver.value for driver in Driver)),
         AUTO,
         "Who starts and stops the services: auto is the OpenSVC agent that is installed here, else the "
         "embedded one; none has services of scripts alone.",
@@ -259,14 +259,14 @@ OPTIONS: tuple[Option, ...] = (
     Option("max_parallel", _action_count, "0", "The most actions at a time; 0 is no bound."),
     Option(
         "control_group",
-        _group,
+        _parse_group,
         "",
         "Group whose members may ask the daemon, and read its journal; without control_admin_group they may "
         "give orders, too.",
     ),
     Option(
         "control_admin_group",
-        _group,
+        _parse_group,
         "",
         "Group whose members may give the daemon orders; those of control_group only ask then.",
     ),
@@ -294,76 +294,76 @@ def read_settings(directory: Path, under_root: bool = False, allows_late: bool =
     # `under_root`: the node has its own root directory (OSVC_ROOT), and shares its machine. `allows_late`: an
     # unavailable group or certificate is no error, but goes into `late`. Raises ConfigurationErrors with
     # every error of all files, each with file, line and keyword.
-    values: dict[str, Any] = {o.name: o.convert(o.default) for o in OPTIONS}
-    values.update(etcd=NO_ACCESS, fences=())
+    by_option: dict[str, Any] = {o.name: o.convert(o.default) for o in OPTIONS}
+    by_option.update(etcd=NO_ACCESS, fences=())
     errors: list[ConfigurationError] = []
     late: list[ConfigurationError] = []
     contradictions: list[str] = []
     for path in (directory / "hb.conf", *sorted((directory / "conf.d").glob("*.conf"))):
         if path.exists():
-            contradictions += _read_file(path, values, under_root, errors, late if allows_late else errors)
+            contradictions += _read_file(path, by_option, under_root, errors, late if allows_late else errors)
     if errors:
         raise ConfigurationErrors(errors)
-    devices = reject_shared_devices(values["fences"])
+    devices = reject_shared_devices(by_option["fences"])
     contradictions += (device.refusal for device in devices if device.wrong)
-    values["resets_at_once"] = _resets_at_once(values["reset"], values["watchdog"])
-    values.update(fences=devices, contradictions=tuple(contradictions), late=tuple(map(str, late)))
-    return _build_record(Settings, {**values, "policies": _build_record(Policies, values)})
+    by_option["resets_at_once"] = _resets_at_once(by_option["reset"], by_option["watchdog"])
+    by_option.update(fences=devices, contradictions=tuple(contradictions), late=tuple(map(str, late)))
+    return _build_record(Settings, {**by_option, "policies": _build_record(Policies, by_option)})
 
 
 def _read_file(
     path: Path,
-    values: dict[str, Any],
+    by_option: dict[str, Any],
     under_root: bool,
     errors: list[ConfigurationError],
-    late: list[ConfigurationError],
+    late_errors: list[ConfigurationError],
 ) -> tuple[str, ...]:
-    """Read the settings of one file into `values`; return the file's contradictions."""
+    """Read the settings of one file into `by_option`; return the file's contradictions."""
     known = {o.name: o for o in OPTIONS}
     try:
-        configuration = read(path, known=Keywords(frozenset(known)))
-    except ConfigurationErrors as unreadable:
-        errors.extend(unreadable.errors)
+        config_file = read(path, known=Keywords(frozenset(known)))
+    except ConfigurationErrors as read_errors:
+        errors.extend(read_errors.errors)
         return ()
-    for section in configuration.sections:
+    for section in config_file.sections:
         if is_device_section(section):
-            device, section_errors = read_device(configuration, section)
+            device, section_errors = read_device(config_file, section)
             errors.extend(section_errors)
-            values["fences"] += () if device is None else (device,)
+            by_option["fences"] += () if device is None else (device,)
             continue
         if section == credentials.SECTION:
-            values[section], section_errors, unusable = read_access(configuration)
+            by_option[section], section_errors, access_errors = read_access(config_file)
             errors.extend(section_errors)
-            late.extend(unusable)
+            late_errors.extend(access_errors)
             continue
-        for entry in configuration.entries(section):
-            error_here = partial(ConfigurationError, str(path), entry.line, f"{section}.{entry.key}")
+        for entry in config_file.entries(section):
+            entry_error = partial(ConfigurationError, str(path), entry.line, f"{section}.{entry.key}")
             option = known.get(entry.key)
-            if section != SECTION:
-                text = f"unknown section [{section}]; only [{SECTION}], [etcd] and [fence#N] are read here"
-                errors.append(error_here(tie_breaker_refusal(section) or text))
+            if section != HB_SECTION:
+                text = f"unknown section [{section}]; only [{HB_SECTION}], [etcd] and [fence#N] are read here"
+                errors.append(entry_error(tie_breaker_refusal(section) or text))
             elif option is None:
                 text = tie_breaker_refusal(entry.key) or f"unknown keyword (have {', '.join(sorted(known))})"
-                errors.append(error_here(text))
+                errors.append(entry_error(text))
             else:
                 try:
                     _check_program(option.name, entry.value)
                     value = option.convert(one_word(entry.value))
                     _check_reset(option.name, value, under_root)
                 except _UnknownAccountError as error:
-                    values[option.name] = one_word(entry.value)
-                    late.append(error_here(str(error)))
+                    by_option[option.name] = one_word(entry.value)
+                    late_errors.append(entry_error(str(error)))
                 except ValueError as error:
-                    errors.append(error_here(f"{error}{non_ascii_hint(entry.value)}"))
+                    errors.append(entry_error(f"{error}{non_ascii_hint(entry.value)}"))
                 else:
-                    values[option.name] = value
-    return tuple(str(notice) for notice in configuration.contradictions)
+                    by_option[option.name] = value
+    return tuple(str(notice) for notice in config_file.contradictions)
 
 
-def _check_program(name: str, raw: str) -> None:
+def _check_program(name: str, raw_value: str) -> None:
     """Refuse arguments after the `notify` program, which is called without any."""
     # Raises ValueError: with the remedy.
-    text, _, is_quoted = parse_value(raw, Kind.PATH)
+    text, _, is_quoted = parse_value(raw_value, Kind.PATH)
     if name == "notify" and len(text.split()) > 1 and not is_quoted:
         program = text.split()[0]
         raise ValueError(f"{program} gets no arguments here: name a script that calls it with them")
@@ -395,5 +395,5 @@ def _resets_at_once(kind: ResetKind, watchdog: str) -> bool:
 def _build_record(kind: Callable[..., Record], values: Mapping[str, Any]) -> Record:
     """Build a record from the keywords that match its fields; a field's suffix `_s` is ignored."""
     names = inspect.signature(kind).parameters
-    known = {name: values[name.removesuffix("_s")] for name in names if name.removesuffix("_s") in values}
-    return kind(**known)
+    kwargs = {name: values[name.removesuffix("_s")] for name in names if name.removesuffix("_s") in values}
+    return kind(**kwargs)

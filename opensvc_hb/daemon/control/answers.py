@@ -37,7 +37,7 @@ from opensvc_hb.linux.user_lookup import user_name
 from opensvc_hb.node.status_types import NodeStatus, Origin, runs_on
 from opensvc_hb.parsing.printable import printable
 
-JOURNAL = "journal"  # sent before reading the journal; answered when all entries are written
+JOURNAL_REQUEST = "journal"  # sent before reading the journal; answered when all entries are written
 
 # Verbs that could start a service here while it runs on a peer whose protocol we cannot read.
 _STARTING_VERBS = frozenset({Verb.UNFREEZE, Verb.START, Verb.ON})
@@ -83,9 +83,9 @@ def full_status(sources: Sources, state: NodeState) -> NodeStatus:
 class _Refused(Exception):
     """The request is refused, and the client is told why."""
 
-    def __init__(self, code: ExitCode, reason: str) -> None:
+    def __init__(self, exit_code: ExitCode, reason: str) -> None:
         super().__init__(reason)
-        self.code = code
+        self.code = exit_code
 
 
 class RequestHandler:
@@ -97,40 +97,40 @@ class RequestHandler:
         self._rights = rights
         self._ids = itertools.count(1)
 
-    def use(self, rights: Rights) -> None:
+    def use(self, access_rights: Rights) -> None:
         """Apply these access rights from now on, including to open connections."""
-        self._rights = rights
+        self._rights = access_rights
 
     def handle(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         try:
             self._answer(request, peer, lambda answer: reply(self._sources.adapt_commands(answer)))
-        except _Refused as refused:
-            reply(error_answer(refused.code, str(refused)))
+        except _Refused as refusal:
+            reply(error_answer(refusal.code, str(refusal)))
 
     def _answer(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         if not self._rights.may_read(peer):
-            why = f"{user_name(peer.uid)} may not ask any more: control_group (hb.conf)"
-            raise _Refused(ExitCode.REFUSED, why)
+            refusal = f"{user_name(peer.uid)} may not ask any more: control_group (hb.conf)"
+            raise _Refused(ExitCode.REFUSED, refusal)
         for name, value in request.items():
             if isinstance(value, list) and len(value) > NAMES_MAX:
-                why = f"{printable(name, NAME_MAX)}: {len(value)} of them, at most {NAMES_MAX} are taken"
-                raise _Refused(ExitCode.USAGE, why)
+                refusal = f"{printable(name, NAME_MAX)}: {len(value)} of them, at most {NAMES_MAX} are taken"
+                raise _Refused(ExitCode.USAGE, refusal)
         kind = str(request.get("request", ""))
         if kind in _ORDERS:
             if not self._rights.may_act(peer):
                 user = user_name(peer.uid)
-                why = f"{user} may look, not act: that is for root and control_admin_group (hb.conf)"
-                raise _Refused(ExitCode.REFUSED, why)
+                refusal = f"{user} may look, not act: that is for root and control_admin_group (hb.conf)"
+                raise _Refused(ExitCode.REFUSED, refusal)
             _ORDERS[kind](self, request, peer, reply)
         elif kind in _QUERIES:
             reply(_QUERIES[kind](self, self._state(), request))
         elif kind == "compare":
             self._sources.compare(reply)
-        elif kind == JOURNAL:
+        elif kind == JOURNAL_REQUEST:
             self._inbox.put(JournalDue(lambda: reply({"ok": True})))
         else:
-            known = ", ".join(sorted([*_QUERIES, *_ORDERS, "compare", JOURNAL]))
-            raise _Refused(ExitCode.USAGE, f"unknown request '{printable(kind)}' (have {known})")
+            known_requests = ", ".join(sorted([*_QUERIES, *_ORDERS, "compare", JOURNAL_REQUEST]))
+            raise _Refused(ExitCode.USAGE, f"unknown request '{printable(kind)}' (have {known_requests})")
 
     def _state(self) -> NodeState:
         state = self._sources.state()
@@ -143,36 +143,36 @@ class RequestHandler:
     def _status(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         return {"ok": True, "status": full_status(self._sources, state)}
 
-    def _instances(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
+    def _query_instances(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         """Answer `{"request": "instances", "services": [..]}`; without `services`, for all services."""
-        requested = request.get("services")
+        wanted_names = request.get("services")
         names: Iterable[str] = state.instances
-        if isinstance(requested, list):
-            known = _hb_names(state.config.services)
-            names = [known[str(name)] for name in requested if str(name) in known]
-        found = {name: state.instances[name] for name in names if name in state.instances}
-        return {"ok": True, "instances": {n: instance_document(state, i) for n, i in found.items()}}
+        if isinstance(wanted_names, list):
+            hb_names = _hb_names(state.config.services)
+            names = [hb_names[str(name)] for name in wanted_names if str(name) in hb_names]
+        by_name = {name: state.instances[name] for name in names if name in state.instances}
+        return {"ok": True, "instances": {n: instance_document(state, i) for n, i in by_name.items()}}
 
-    def _instance(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
+    def _query_instance(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         instance = _instance_named(state, request)
         service = state.config.services[instance.service]
         nodes = {node: shown_state(state, instance, node).name for node in service.nodes}
-        eligible = list(may_run_on(state, instance))
-        return {"ok": True, "nodes": nodes, "may_run_on": eligible, **instance_document(state, instance)}
+        allowed_nodes = list(may_run_on(state, instance))
+        return {"ok": True, "nodes": nodes, "may_run_on": allowed_nodes, **instance_document(state, instance)}
 
     def _ran(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         """Answer `{"request": "ran", "service": S}`; see `Sources.ran_elsewhere`."""
         name = _hb_names(state.config.services).get(str(request.get("service", "")))
         return {"ok": True, "elsewhere_until": None if name is None else self._sources.ran_elsewhere(name)}
 
-    def _statuses(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
+    def _query_statuses(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         services = {
-            name: {"age_s": round(fresh.age_s, 3), "status": fresh.document}
-            for name, fresh in self._sources.statuses().items()
+            name: {"age_s": round(cached_status.age_s, 3), "status": cached_status.document}
+            for name, cached_status in self._sources.statuses().items()
         }
         return {"ok": True, "services": services}
 
-    def _replica(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
+    def _query_replica(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         """Answer `{"request": "replica", "resource": R}`: may this DRBD disk be written without its peer?
 
         `status` is the exit status for the `fence-peer` handler; None means "not known yet, ask again".
@@ -183,11 +183,11 @@ class RequestHandler:
             return {"ok": True, "ways_out": recovery_commands(state)}
         for name, service in state.config.services.items():
             if resource in service.replicates and name in state.instances:
-                found = write_proof(state, name, self._sources.clock())
-                status = EXIT_STATUS.get(found)
-                return {"ok": True, "service": name, "proof": found.value, "status": status}
-        why = f"{printable(resource, NAME_MAX)}: no service here has a disk of this name ([disk#N] res)"
-        raise _Refused(ExitCode.NOT_RUNNING, why)
+                proof = write_proof(state, name, self._sources.clock())
+                status = EXIT_STATUS.get(proof)
+                return {"ok": True, "service": name, "proof": proof.value, "status": status}
+        refusal = f"{printable(resource, NAME_MAX)}: no service here has a disk of this name ([disk#N] res)"
+        raise _Refused(ExitCode.NOT_RUNNING, refusal)
 
     # -- orders --------------------------------------------------------------------------
 
@@ -201,27 +201,27 @@ class RequestHandler:
         try:
             verb = Verb(str(request.get("verb", "")))
         except ValueError:
-            known = ", ".join(v.value for v in Verb)
+            known_verbs = ", ".join(v.value for v in Verb)
             kind = printable(str(request.get("verb")))
-            raise _Refused(ExitCode.USAGE, f"unknown verb '{kind}' (have {known})") from None
-        requested = request.get("services")
-        if requested is not None and not isinstance(requested, list):
+            raise _Refused(ExitCode.USAGE, f"unknown verb '{kind}' (have {known_verbs})") from None
+        raw_names = request.get("services")
+        if raw_names is not None and not isinstance(raw_names, list):
             raise _Refused(ExitCode.USAGE, "services: a list of names, or null for all")
         inputs = AlarmInput(state, self._sources.clock(), counters=self._sources.counters())
         openha_alarms = [alarm.line for alarm in openha_peers(inputs)]
         if openha_alarms and verb in _STARTING_VERBS and not request.get("force"):
             raise _Refused(ExitCode.REFUSED, f"{verb.value}: {'; '.join(openha_alarms)}")
         services = state.config.services
-        names = sorted(state.instances) if requested is None else list(dict.fromkeys(map(str, requested)))
+        names = sorted(state.instances) if raw_names is None else list(dict.fromkeys(map(str, raw_names)))
 
-        def submit(services: Mapping[str, Service]) -> None:
+        def submit_for(services: Mapping[str, Service]) -> None:
             self._submit_command(verb, names, services, request, peer, reply)
 
-        unknown = set(names) - _hb_names(services).keys()
-        if unknown and self._sources.is_outdated():  # the service's file may have just been created
-            self._sources.reload(lambda loaded: submit(loaded.config.services), False, ())
+        unknown_names = set(names) - _hb_names(services).keys()
+        if unknown_names and self._sources.is_outdated():  # the service's file may have just been created
+            self._sources.reload(lambda loaded_config: submit_for(loaded_config.config.services), False, ())
         else:
-            submit(services)
+            submit_for(services)
 
     def _submit_command(
         self,
@@ -234,15 +234,15 @@ class RequestHandler:
     ) -> None:
         """Pass a command for the named services to the core. May also run in the configuration thread."""
         known_names = _hb_names(services)
-        unknown = [name for name in names if name not in known_names]
-        if unknown and len(names) > 1:
-            available = abbreviate_names(sorted(services)) or "none"
-            problem = f"no such service on this node (have {available}): nothing was done"
-            reply(error_answer(ExitCode.NOT_RUNNING, f"{abbreviate_names(unknown)}: {problem}"))
+        unknown_names = [name for name in names if name not in known_names]
+        if unknown_names and len(names) > 1:
+            known_text = abbreviate_names(sorted(services)) or "none"
+            problem = f"no such service on this node (have {known_text}): nothing was done"
+            reply(error_answer(ExitCode.NOT_RUNNING, f"{abbreviate_names(unknown_names)}: {problem}"))
             return
-        collector = _Collector(len(names), reply)
+        reply_collector = _Collector(len(names), reply)
         if not names:
-            collector.close()
+            reply_collector.close()
         orders = []
         for name in names:
             event = ev.CommandGiven(
@@ -256,16 +256,16 @@ class RequestHandler:
                 waits=request.get("wait") is not False,
                 to=printable(str(request.get("to") or "")).lower(),
             )
-            orders.append(OperatorRequest(event, collector.add))
+            orders.append(OperatorRequest(event, reply_collector.add))
         self._inbox.put(*orders)
 
-    def _monitor(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
+    def _handle_monitor(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         """Handle `{"request": "monitor", "service": S, "avail": A, "resources": [[rid, answer, detail]]}`."""
         # The client has already tried in vain to restart the resources that are down.
         name = _instance_named(self._state(), request).service
         resources = request.get("resources")
         try:
-            avail = Avail(str(request.get("avail")))
+            avail_status = Avail(str(request.get("avail")))
             reports = tuple(
                 ev.ResourceReport(printable(str(rid)), ProbeStatus(answer), printable(str(detail)))
                 for rid, answer, detail in (resources if isinstance(resources, list) else ())
@@ -274,7 +274,7 @@ class RequestHandler:
             reason = printable(f"not a report on monitored resources: {error}")
             raise _Refused(ExitCode.USAGE, reason) from None
         self._journal_order(f"resources of {name} reported", peer)
-        self._inbox.put(ev.ResourcesReported(name, avail, reports, restarts_spent=True))
+        self._inbox.put(ev.ResourcesReported(name, avail_status, reports, restarts_spent=True))
         reply({"ok": True})
 
     def _changed(self, request: Mapping[str, object], _peer: PeerCredentials, reply: ReplyTo) -> None:
@@ -293,7 +293,7 @@ class RequestHandler:
         )
         self._inbox.put(OperatorRequest(event, _Collector(1, reply).add))
 
-    def _standby(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
+    def _handle_standby(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         """Handle `{"request": "standby" | "online"}`. Optional keys: "node", "force" and "reason"."""
         node = printable(str(request.get("node") or self._state().config.node).lower(), NAME_MAX)
         stage = Stage.FORCED if request.get("force") is True else Stage.ENTERING
@@ -302,17 +302,17 @@ class RequestHandler:
         event = ev.StandbyGiven(next(self._ids), order)
         self._inbox.put(OperatorRequest(event, _Collector(1, reply).add))
 
-    def _leave(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
+    def _handle_leave(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         self._journal_order("leave", peer)
         kind = ev.StopKind.TRY_LEAVE if request.get("may_stay") is True else ev.StopKind.LEAVE
         self._inbox.put(OperatorRequest(ev.DaemonStopping(kind, next(self._ids)), _Collector(1, reply).add))
 
-    def _reload(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
+    def _handle_reload(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         force = request.get("force") is True
         self._journal_order("reload --force" if force else "reload", peer)
-        removed = request.get("removed")
-        names = tuple(map(str, removed)) if isinstance(removed, list) else ()
-        self._sources.reload(lambda loaded: reply(_reload_result(loaded)), force, names)
+        removed_names = request.get("removed")
+        names = tuple(map(str, removed_names)) if isinstance(removed_names, list) else ()
+        self._sources.reload(lambda loaded_config: reply(_reload_result(loaded_config)), force, names)
 
     def _split_brain(self, request: Mapping[str, object], peer: PeerCredentials, reply: ReplyTo) -> None:
         """Handle `{"request": "split-brain", "resource": R}`: DRBD has detected a split brain."""
@@ -328,24 +328,24 @@ class RequestHandler:
 class _Collector:
     """Joins the replies of one request into one answer. `add` runs only in the event loop."""
 
-    def __init__(self, expected: int, reply: ReplyTo) -> None:
-        self._expected = expected
+    def __init__(self, expected_count: int, reply: ReplyTo) -> None:
+        self._expected_count = expected_count
         self._reply = reply
         self._replies: list[Reply] = []
 
     def add(self, answer: Reply) -> None:
         """Record one service's reply; the last one sends the answer."""
         self._replies.append(answer)
-        if len(self._replies) == self._expected:
+        if len(self._replies) == self._expected_count:
             self.close()
 
     def close(self) -> None:
         """Send the combined answer: done, partly done, or the highest error code if all failed."""
         text = "\n".join(answer.text for answer in self._replies)
-        codes = {answer.code for answer in self._replies}
-        failed = codes - {ExitCode.DONE}
-        code = ExitCode.PARTLY if failed and failed != codes else max(failed, default=ExitCode.DONE)
-        self._reply({"ok": not failed, "code": int(code), "text": text, "error": text if failed else ""})
+        exit_codes = {answer.code for answer in self._replies}
+        errors = exit_codes - {ExitCode.DONE}
+        exit_code = ExitCode.PARTLY if errors and errors != exit_codes else max(errors, default=ExitCode.DONE)
+        self._reply({"ok": not errors, "code": int(exit_code), "text": text, "error": text if errors else ""})
 
 
 def _reload_result(loaded: Loaded) -> Mapping[str, object]:
@@ -364,39 +364,39 @@ def _reload_result(loaded: Loaded) -> Mapping[str, object]:
 
 _QUERIES: Mapping[str, Callable[[RequestHandler, NodeState, Mapping[str, object]], dict[str, Any]]] = {
     "status": RequestHandler._status,
-    "instances": RequestHandler._instances,
-    "instance": RequestHandler._instance,
-    "statuses": RequestHandler._statuses,
-    "replica": RequestHandler._replica,
+    "instances": RequestHandler._query_instances,
+    "instance": RequestHandler._query_instance,
+    "statuses": RequestHandler._query_statuses,
+    "replica": RequestHandler._query_replica,
     "ran": RequestHandler._ran,
 }
 
 _ORDERS: Mapping[str, Callable[[RequestHandler, Mapping[str, object], PeerCredentials, ReplyTo], None]] = {
     "command": RequestHandler._command,
-    "monitor": RequestHandler._monitor,
+    "monitor": RequestHandler._handle_monitor,
     "changed": RequestHandler._changed,
     "confirm-dead": RequestHandler._confirm_dead,
-    "leave": RequestHandler._leave,
-    "standby": RequestHandler._standby,
-    "online": RequestHandler._standby,
-    "reload": RequestHandler._reload,
+    "leave": RequestHandler._handle_leave,
+    "standby": RequestHandler._handle_standby,
+    "online": RequestHandler._handle_standby,
+    "reload": RequestHandler._handle_reload,
     "split-brain": RequestHandler._split_brain,
 }
 
 
 def abbreviate_names(names: Sequence[str]) -> str:
     """Return the first few names, and the number of the remaining ones."""
-    shown = ", ".join(printable(name, NAME_MAX) for name in names[:NAMES_SHOWN])
-    remaining = len(names) - NAMES_SHOWN
-    return f"{shown} and {remaining} more" if remaining > 0 else shown
+    shown_text = ", ".join(printable(name, NAME_MAX) for name in names[:NAMES_SHOWN])
+    hidden_count = len(names) - NAMES_SHOWN
+    return f"{shown_text} and {hidden_count} more" if hidden_count > 0 else shown_text
 
 
 def _instance_named(state: NodeState, request: Mapping[str, object]) -> Instance:
     """Return this node's instance of the service that a request names."""
-    requested = str(request.get("service"))
-    name = _hb_names(state.config.services).get(requested)
+    requested_name = str(request.get("service"))
+    name = _hb_names(state.config.services).get(requested_name)
     if name is None or name not in state.instances:
-        raise _Refused(ExitCode.NOT_RUNNING, f"{printable(requested)}: no such service here")
+        raise _Refused(ExitCode.NOT_RUNNING, f"{printable(requested_name)}: no such service here")
     return state.instances[name]
 
 

@@ -29,7 +29,7 @@ from opensvc_hb.core.queries.takeover_candidates import start_obstacles
 from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.services.resource_monitor import monitor_rows
 from opensvc_hb.daemon.advice.instance_warnings import warnings_of
-from opensvc_hb.daemon.advice.settings import UNGUARDED, guard_notes, has_guard, standing_notes
+from opensvc_hb.daemon.advice.settings import UNGUARDED_TEXT, guard_notes, has_guard, standing_notes
 from opensvc_hb.daemon.alarms import alarms
 from opensvc_hb.daemon.alarms.alarm_input import Alarm, AlarmInput, DaemonProblems
 from opensvc_hb.daemon.alarms.node import is_for_third_node
@@ -41,18 +41,18 @@ from opensvc_hb.links.wire.keyring import accepted_key_ids
 from opensvc_hb.linux.network.addresses import MAC_BYTES
 from opensvc_hb.node import status_types as st
 
-SCHEMA = "opensvc.hb.status/1"
+STATUS_SCHEMA = "opensvc.hb.status/1"
 # A link's status, its last beat, and the peers that miss it.
 _Traffic = tuple[str, Optional[float], list[str]]
-_TRUSTED = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Liveness.LEFT)  # their states count
+_TRUSTED_STATES = (Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Liveness.LEFT)  # their states count
 
 
 def status_document(
-    state: NodeState, counters: Mapping[str, LinkCounters], problems: DaemonProblems, now: float
+    state: NodeState, link_counters: Mapping[str, LinkCounters], problems: DaemonProblems, now: float
 ) -> st.NodeStatus:
-    inputs = AlarmInput(state, now, problems, counters)
+    inputs = AlarmInput(state, now, problems, link_counters)
     return {
-        "schema": SCHEMA,
+        "schema": STATUS_SCHEMA,
         "node": state.config.node,
         "phase": state.phase.value,
         "ails": state.degraded_reason or problems.store or problems.folders or problems.memory_only,
@@ -62,12 +62,12 @@ def status_document(
         "key_ids": list(problems.keys),
         "lease": _lease_document(state, now),
         "fences": {
-            node: {"text": fence.text, "asked_s_ago": _age(fence.at, now), "ok": fence.is_healthy}
+            node: {"text": fence.text, "asked_s_ago": _age_s(fence.at, now), "ok": fence.is_healthy}
             for node, fence in problems.fences.items()
         },
         "peers": {node: _peer_doc(state, peer, problems.keys, now) for node, peer in state.peers.items()},
         "links": [
-            link_document(state, link, counters.get(link.id), now, problems.pid)
+            link_document(state, link, link_counters.get(link.id), now, problems.pid)
             for link in state.config.links
             if not is_for_third_node(state, link)
         ],
@@ -93,8 +93,8 @@ def alarm_document(alarm: Alarm) -> st.AlarmStatus:
     return cast(st.AlarmStatus, {**alarm._asdict(), "text": alarm.line, "severity": alarm.severity.value})
 
 
-def _age(at: Optional[float], now: float) -> Optional[float]:
-    return None if at is None else round(max(0.0, now - at), 3)
+def _age_s(timestamp: Optional[float], now: float) -> Optional[float]:
+    return None if timestamp is None else round(max(0.0, now - timestamp), 3)
 
 
 def _left_s(until: Optional[float], now: float) -> Optional[float]:
@@ -110,7 +110,7 @@ def _lease_document(state: NodeState, now: float) -> Optional[st.LeaseStatus]:
         "left_s": _left_s(lease.until, now),
         "lasts_s": END_SHARE * state.config.longest_timeout_s,
         "renewed_by": lease.renewed_by,
-        "renewed_s_ago": _age(lease.renewed_at, now),
+        "renewed_s_ago": _age_s(lease.renewed_at, now),
         "needed": any(needs_lease(state, instance) for instance in state.instances.values()),
         "broken": lease.is_expired,
     }
@@ -122,7 +122,7 @@ def _peer_doc(state: NodeState, peer: Peer, keys: Mapping[int, bytes], now: floa
     return {
         "liveness": peer.liveness.value,
         "incarnation": peer.incarnation,
-        "last_beat_age_s": _age(max(heard_times, default=None), now),
+        "last_beat_age_s": _age_s(max(heard_times, default=None), now),
         "hears_us": peer.acked_at is not None and peer.liveness is Liveness.ALIVE,
         "same_configuration": not peer.config_digest or peer.config_digest == state.config.digest,
         "runs_openha": peer.is_openha,
@@ -135,27 +135,27 @@ def _peer_doc(state: NodeState, peer: Peer, keys: Mapping[int, bytes], now: floa
 
 
 def link_document(
-    state: NodeState, link: Link, counters: Optional[LinkCounters], now: float, pid: int = 0
+    state: NodeState, link: Link, link_counters: Optional[LinkCounters], now: float, pid: int = 0
 ) -> st.LinkStatus:
     """Return the state of one line of the monitor file on this node."""
     # `pid` in the result is the sender's process: this daemon on our own links; on a peer's link only if the
     # peer sends it, as OpenHA does.
-    own = link.node == state.config.node
-    counts = counters or LinkCounters(link.id, LinkRole.SENDER if own else LinkRole.LISTENER)
-    status, at, deaf = _tx_status(state, link, counts.last_at, now) if own else _rx_status(state, link, now)
+    is_tx = link.node == state.config.node
+    counts = link_counters or LinkCounters(link.id, LinkRole.SENDER if is_tx else LinkRole.LISTENER)
+    status, at, deaf = _tx_status(state, link, counts.last_at, now) if is_tx else _rx_status(state, link, now)
     return {
         "id": link.id,
         "type": link.type.value,
-        "role": "sender" if own else "listener",
+        "role": "sender" if is_tx else "listener",
         "node": link.node,
         "device": link.device,
         "address": link.address,
         "port": link.port or None,
         "timeout_s": link.timeout_s,
         "line": link.line,
-        "pid": (pid if own else _sender_pid(state, link)) or None,
+        "pid": (pid if is_tx else _sender_pid(state, link)) or None,
         "status": status,
-        "age_s": _age(at, now),
+        "age_s": _age_s(at, now),
         "not_heard_by": deaf,
         "sent": counts.sent,
         "received": counts.received,
@@ -172,33 +172,33 @@ def _sender_pid(state: NodeState, link: Link) -> int:
     peer = state.peers.get(link.node)
     if peer is None or peer.openha is None or not peer.is_openha:
         return 0
-    stamp = peer.openha.last_packets.get(link.id)
-    return stamp[1] if stamp is not None else 0
+    last_packet = peer.openha.last_packets.get(link.id)
+    return last_packet[1] if last_packet is not None else 0
 
 
-def _tx_status(state: NodeState, link: Link, at: Optional[float], now: float) -> _Traffic:
+def _tx_status(state: NodeState, link: Link, beat_at: Optional[float], now: float) -> _Traffic:
     """Return the status of one of our sending links, and the peers that do not hear it."""
-    tag = link_tag(link.id)
-    alive = [p for p in state.peers.values() if p.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)]
+    link_hash = link_tag(link.id)
+    alive_peers = [p for p in state.peers.values() if p.liveness in (Liveness.ALIVE, Liveness.ONE_WAY)]
     # OpenHA does not report which links it hears.
-    deaf = sorted(
+    deaf_peers = sorted(
         p.node
-        for p in alive
+        for p in alive_peers
         if not p.is_openha
-        and now - max(p.acked_links.get(tag, 0.0), p.heard_since, p.silent_from) > link.timeout_s
+        and now - max(p.acked_links.get(link_hash, 0.0), p.heard_since, p.silent_from) > link.timeout_s
     )
-    if state.config.reaches_one_peer(link) and len(deaf) < len(alive):
-        deaf = []
-    is_fresh = at is not None and now - at < max(link.timeout_s, 2 * state.config.beat_interval_s)
-    return "DOWN" if not is_fresh else "ONE-WAY" if deaf else "UP", at, deaf
+    if state.config.reaches_one_peer(link) and len(deaf_peers) < len(alive_peers):
+        deaf_peers = []
+    is_fresh = beat_at is not None and now - beat_at < max(link.timeout_s, 2 * state.config.beat_interval_s)
+    return "DOWN" if not is_fresh else "ONE-WAY" if deaf_peers else "UP", beat_at, deaf_peers
 
 
 def _rx_status(state: NodeState, link: Link, now: float) -> _Traffic:
     peer = state.peers.get(link.node)
     peer_link = peer.links.get(link.id) if peer else None
-    at = peer_link.heard_at if peer_link else None
-    up = at is not None and now < at + link.timeout_s
-    return "UP" if up else "DOWN", at, []
+    timestamp = peer_link.heard_at if peer_link else None
+    is_up = timestamp is not None and now < timestamp + link.timeout_s
+    return "UP" if is_up else "DOWN", timestamp, []
 
 
 def service_document(
@@ -206,7 +206,7 @@ def service_document(
 ) -> st.ServiceStatus:
     """Return a service's state on each node and its rule; `rule` is None until the first probe ends."""
     service = state.config.services[instance.service]
-    because = f": {obstacle(service, instance)}" if rule is not None and rule.when.obstructed else ""
+    cause_text = f": {obstacle(service, instance)}" if rule is not None and rule.when.obstructed else ""
     if rule is not None and instance.action is not None and instance.action.awaited_child:
         rule = replace(rule, id="R12", sentence=f"its child stops first: {instance.action.awaited_child}")
     instances = {}
@@ -222,25 +222,25 @@ def service_document(
         "instances": instances,
         "rule": {
             "id": rule.id if rule else "",
-            "sentence": f"{rule.sentence}{because}" if rule else "the agent is being asked what runs here",
+            "sentence": f"{rule.sentence}{cause_text}" if rule else "the agent is being asked what runs here",
         },
         "monitored": _monitored_resources(state, instance, now),
         "checks": {check.rid: check.status.value for check in instance.health.checks},
-        "placement": _placement(state, instance, now),
+        "placement": _placement_status(state, instance, now),
         "relations": list(_relations(state, instance.service)),
         "cannot_start": start_obstacles(state, instance),
     }
 
 
-def _placement(state: NodeState, instance: Instance, now: float) -> Optional[st.RuleStatus]:
+def _placement_status(state: NodeState, instance: Instance, now: float) -> Optional[st.RuleStatus]:
     """Return why a service moves or stays, or else that it is away from its first node."""
     name, move, nodes = instance.service, instance.move, state.config.services[instance.service].nodes
     if move is not None:
-        when = f": it moves to {move.to} in {max(0.0, move.due_at - now):.0f} s" if move.to else ""
-        return {"id": move.rule_id, "sentence": f"{move.text}{when}"}
-    is_away = any(shown_state(state, instance, node) is State.STARTED for node in nodes[1:])
+        move_text = f": it moves to {move.to} in {max(0.0, move.due_at - now):.0f} s" if move.to else ""
+        return {"id": move.rule_id, "sentence": f"{move.text}{move_text}"}
+    runs_off_home = any(shown_state(state, instance, node) is State.STARTED for node in nodes[1:])
     advice = "" if start_obstacles(state, instance).get(nodes[0]) else f": hbmgr giveback {name}"
-    return {"id": "", "sentence": f"away from its first node, {nodes[0]}{advice}"} if is_away else None
+    return {"id": "", "sentence": f"away from its first node, {nodes[0]}{advice}"} if runs_off_home else None
 
 
 def _relations(state: NodeState, name: str) -> Iterator[st.RelationStatus]:
@@ -304,7 +304,7 @@ def _own_instance(state: NodeState, instance: Instance, now: float) -> st.Instan
 def _peer_instance(peer: Optional[Peer], name: str) -> st.InstanceStatus:
     """Return a peer's instance; as in OpenHA, its state is UNKNOWN as soon as the peer is silent."""
     entry = peer.table.get(name) if peer is not None else None
-    if peer is None or entry is None or peer.liveness not in _TRUSTED:
+    if peer is None or entry is None or peer.liveness not in _TRUSTED_STATES:
         last = entry.state.name if entry is not None else None
         return {"state": State.UNKNOWN.name, "last_heard_state": last, "epoch": entry.epoch if entry else 0}
     return {
@@ -347,17 +347,17 @@ def _peers_by_mac(state: NodeState, service: str) -> dict[str, dict[str, Any]]:
 
 
 def _standby_notes(state: NodeState, name: str) -> list[str]:
-    orders = (order for order in state.standby if order.node in state.config.services[name].nodes)
-    return [f"{order.text} (since {order.wall})" for order in orders if order.is_standby]
+    standby_orders = (order for order in state.standby if order.node in state.config.services[name].nodes)
+    return [f"{order.text} (since {order.wall})" for order in standby_orders if order.is_standby]
 
 
 def _instance_notes(state: NodeState) -> list[str]:
     """Return the warnings to show with the status of a service on this node."""
     if not has_guard(state.config):
-        return [UNGUARDED]
-    silent = [peer.node for peer in state.peers.values() if peer.liveness is Liveness.UNKNOWN]
-    if silent and not are_peers_dead(state) and uses_lease(state):
-        names = ", ".join(silent)
+        return [UNGUARDED_TEXT]
+    silent_nodes = [peer.node for peer in state.peers.values() if peer.liveness is Liveness.UNKNOWN]
+    if silent_nodes and not are_peers_dead(state) and uses_lease(state):
+        names = ", ".join(silent_nodes)
         device = state.config.lease_links[state.config.node].device
         return [f"{names} is silent: if {device} fails as well, this node ends its services"]
     return []

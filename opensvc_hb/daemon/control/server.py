@@ -7,8 +7,8 @@ A UNIX stream socket; one JSON object per line, each with its `version`:
     {"version": 1, "ok": false, "code": 5, "error": "why, in one line"}
 
 Each client has a thread, which reads a line, waits for the answer, writes it, and reads the next line. What a
-request means is decided by `handle`: it returns at once, and its answer may come later, from any thread. A
-client that is idle, slow, writes nonsense or goes away costs its own connection and nothing else.
+request means is decided by `handle_request`: it returns at once, and its answer may come later, from any
+thread. A client that is idle, slow, writes nonsense or goes away costs its own connection and nothing else.
 
 Who may connect is decided by the socket file's mode: root, and the groups that are named (`rights`).
 
@@ -66,14 +66,14 @@ class Limits:
 class ControlServer:
     """The control socket of one daemon: made at once, answered from `start` to `stop`."""
 
-    # The caller holds the daemon's lock. `path`: a socket left by a dead daemon is replaced. `handle`: one
-    # call at a time; an `HbError` that it raises becomes the answer. `rights`: the groups that may connect,
-    # besides root. Raises ControlError if the socket cannot be made.
+    # The caller holds the daemon's lock. `path`: a socket left by a dead daemon is replaced.
+    # `handle_request`: one call at a time; an `HbError` that it raises becomes the answer. `rights`: the
+    # groups that may connect, besides root. Raises ControlError if the socket cannot be made.
     def __init__(
-        self, path: Path, handle: Handler, rights: Rights = ROOT_ONLY, limits: Limits = Limits()
+        self, path: Path, handle_request: Handler, rights: Rights = ROOT_ONLY, limits: Limits = Limits()
     ) -> None:
         self._path = path
-        self._handle = handle
+        self._handle = handle_request
         self._rights = rights
         self._limits = limits
         self._clients: dict[ClientConnection, threading.Thread] = {}
@@ -83,7 +83,7 @@ class ControlServer:
         self._is_stopping = threading.Event()
         self._stops_within_s = 0.0
         self._thread = threading.Thread(target=self._run, name="control", daemon=True)
-        self._listener = self._listen()
+        self._listener = self._open_listener()
         # A forked child that outlives us would keep callers of a dead daemon waiting.
         self_ref = weakref.ref(self)
         os.register_at_fork(after_in_child=lambda: _close_in_child(self_ref()))
@@ -98,11 +98,11 @@ class ControlServer:
         """Begin to answer, including clients that connected earlier and are waiting."""
         self._is_open.set()
 
-    def use(self, rights: Rights) -> None:
+    def use(self, access_rights: Rights) -> None:
         """Let these groups connect from now on; raises OSError."""
-        if rights != self._rights:
-            self._rights = rights
-            restrict_access(self._path, rights.groups, READ_AND_WRITE if rights.groups else 0)
+        if access_rights != self._rights:
+            self._rights = access_rights
+            restrict_access(self._path, access_rights.groups, READ_AND_WRITE if access_rights.groups else 0)
 
     def stop(self, limit_s: float = 2.0) -> None:
         """Deliver the pending answers, for at most `limit_s` seconds, and close the socket."""
@@ -127,18 +127,18 @@ class ControlServer:
     def is_alive(self) -> bool:
         return self._thread.is_alive()
 
-    def _listen(self) -> socket.socket:
+    def _open_listener(self) -> socket.socket:
         """Return the listening socket; its owner and mode are set before it gets its final name."""
-        temporary = self._path.with_name(f".{self._path.name}.new")
+        temp_path = self._path.with_name(f".{self._path.name}.new")
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
             self._path.parent.mkdir(parents=True, exist_ok=True)
-            temporary.unlink(missing_ok=True)
-            with_address(str(temporary), listener.bind)
-            groups = self._rights.groups
-            restrict_access(temporary, groups, READ_AND_WRITE if groups else 0)
+            temp_path.unlink(missing_ok=True)
+            with_address(str(temp_path), listener.bind)
+            group_ids = self._rights.groups
+            restrict_access(temp_path, group_ids, READ_AND_WRITE if group_ids else 0)
             listener.listen(self._limits.connections)
-            temporary.replace(self._path)
+            temp_path.replace(self._path)
         except OSError as error:
             listener.close()
             raise ControlError(f"{self._path}: cannot be made: {error.strerror or error}") from error
@@ -148,7 +148,7 @@ class ControlServer:
         self._is_open.wait()
         try:
             while not self._is_stopping.is_set():
-                self._accept()
+                self._accept_client()
         except Exception:  # top of the thread: the services run on without commands
             log.exception("the control thread ended; no command is answered any more")
         finally:
@@ -156,17 +156,17 @@ class ControlServer:
             self._listener.close()
             self._shut_down_clients()
 
-    def _accept(self) -> None:
+    def _accept_client(self) -> None:
         """Wait for a client, and start its thread."""
         try:
-            accepted, _ = self._listener.accept()
+            client_socket, _ = self._listener.accept()
             if not self._has_room():
-                busy = error_answer(ExitCode.TIMED_OUT, "the daemon has too many callers: try again")
-                with accepted:
-                    accepted.setblocking(False)
-                    accepted.send(encode_answer(busy))
+                busy_answer = error_answer(ExitCode.TIMED_OUT, "the daemon has too many callers: try again")
+                with client_socket:
+                    client_socket.setblocking(False)
+                    client_socket.send(encode_answer(busy_answer))
                 return
-            client = ClientConnection(accepted)
+            client = ClientConnection(client_socket)
         except ConnectionError:
             return
         except OSError as error:
@@ -188,11 +188,11 @@ class ControlServer:
         if len(clients) < self._limits.connections:
             return True
         idle = {client: client.idle_since for client in clients if client.idle_since is not None}
-        victims = [client for client in clients if client.is_closed()] or sorted(idle, key=lambda c: idle[c])
-        for client in victims[:1]:
+        to_drop = [client for client in clients if client.is_closed()] or sorted(idle, key=lambda c: idle[c])
+        for client in to_drop[:1]:
             self._clients.pop(client, None)
             client.shut_down(socket.SHUT_RDWR)
-        return bool(victims)
+        return bool(to_drop)
 
     def _shut_down_clients(self) -> None:
         """Let each client read its answer, for a limited time."""
@@ -219,9 +219,9 @@ class ControlServer:
                 if answer is None:
                     return
                 with self._work_lock:
-                    data = encode_answer(answer)
+                    answer_bytes = encode_answer(answer)
                 client.socket.settimeout(limits.slow_s)
-                client.socket.sendall(data)
+                client.socket.sendall(answer_bytes)
                 if only_once or len(line) > limits.line_bytes:
                     return  # after a line that was too long, the start of the next request is unknown
         except OSError:

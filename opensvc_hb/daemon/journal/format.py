@@ -29,22 +29,22 @@ def wall_s() -> float:
     return time.time()
 
 
-_ENCODER = json.JSONEncoder(ensure_ascii=True, separators=(",", ":"))
+_JSON_ENCODER = json.JSONEncoder(ensure_ascii=True, separators=(",", ":"))
 
 
 def encode_record(record: JournalRecord) -> bytes:
     """Return the line of a record, with its line end."""
-    return _ENCODER.encode(record.as_json()).encode() + b"\n"
+    return _JSON_ENCODER.encode(record.as_json()).encode() + b"\n"
 
 
 def decode_record(line: bytes) -> Optional[JournalRecord]:
     """Return the record of a line, None if it is incomplete or foreign."""
     try:
-        fields = json.loads(line)
-        texts: dict[str, Any] = {name: str(fields[name]) for name in TEXT_KEYS}
-        inputs = tuple((name, str(value)) for name, value in fields["inputs"].items())
-        record = JournalRecord(float(fields["at"]), inputs=inputs, **texts)
-        facts = parse_facts(fields["facts"]) if "facts" in fields else facts_from_text(record)
+        record_json = json.loads(line)
+        text_fields: dict[str, Any] = {name: str(record_json[name]) for name in TEXT_KEYS}
+        inputs = tuple((name, str(value)) for name, value in record_json["inputs"].items())
+        record = JournalRecord(float(record_json["at"]), inputs=inputs, **text_fields)
+        facts = parse_facts(record_json["facts"]) if "facts" in record_json else facts_from_text(record)
         has_valid_times = math.isfinite(record.at_s) and math.isfinite(facts.seconds or 0.0)
         return replace(record, facts=facts) if has_valid_times else None
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError, OverflowError):

@@ -28,10 +28,10 @@ def last_reset(journal: Path, guardian_log: Path, timeout_s: float) -> Optional[
 
 def _reset_in_journal(journal: Path, timeout_s: float) -> Optional[str]:
     records = [record for record in map(decode_record, tail_lines(journal)) if record is not None]
-    notices = [record for record in records if record.text.startswith(RESET_NOTICE)]
-    if not notices or records[-1].at_s - notices[-1].at_s > (1.0 - NOTICE_SHARE) * timeout_s:
+    reset_notices = [record for record in records if record.text.startswith(RESET_NOTICE)]
+    if not reset_notices or records[-1].at_s - reset_notices[-1].at_s > (1.0 - NOTICE_SHARE) * timeout_s:
         return None
-    return f"{notices[-1].wall}: {notices[-1].text.partition(': ')[2]}"
+    return f"{reset_notices[-1].wall}: {reset_notices[-1].text.partition(': ')[2]}"
 
 
 def _reset_in_guardian_log(guardian_log: Path) -> Optional[str]:

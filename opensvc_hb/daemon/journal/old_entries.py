@@ -11,19 +11,19 @@ from typing import Callable, Mapping, Match, Optional
 from opensvc_hb.core.model.journal_entry import BOOTED, HEARD, NO_FACTS, RESTARTED, Facts, JournalRecord
 
 _RUNNING_STATES = frozenset({"STARTED", "STARTING", "STOPPING", "FROZEN_START"})
-_AGE = re.compile(r"(?:last beat )?([\d.]+) s(?: ago)?")
-_WHO = re.compile(r"\S+ by (\S+)(?: on \S+?)?(?:: .*)?", re.DOTALL)
+_AGE_PATTERN = re.compile(r"(?:last beat )?([\d.]+) s(?: ago)?")
+_USER_PATTERN = re.compile(r"\S+ by (\S+)(?: on \S+?)?(?:: .*)?", re.DOTALL)
 
 
 def _age_s(text: str) -> Optional[float]:
-    match = _AGE.fullmatch(text)
+    match = _AGE_PATTERN.fullmatch(text)
     return None if match is None else float(match[1])
 
 
 def _silence_s(record: JournalRecord) -> Optional[float]:
     """Return the age of the newest beat in a decision's inputs, None if none was ever heard."""
-    ages = (_age_s(value) for name, value in record.inputs if name.startswith("last beat "))
-    return min((age for age in ages if age is not None), default=None)
+    beat_ages = (_age_s(value) for name, value in record.inputs if name.startswith("last beat "))
+    return min((age_s for age_s in beat_ages if age_s is not None), default=None)
 
 
 def _state_change_facts(record: JournalRecord, match: Match[str]) -> Facts:
@@ -56,7 +56,7 @@ def _link_facts(record: JournalRecord, match: Match[str]) -> Facts:
 _Form = tuple[str, Callable[[JournalRecord, Match[str]], Facts]]  # the pattern of a text, and its reader
 _CHANGE: _Form = (r"([A-Z_]+) -> ([A-Z_]+)", _state_change_facts)
 _RESOURCE: _Form = (r"(?s)(\S+) is (up|down|unknown)(?: .*|:.*)?", lambda _, m: Facts(part=m[1], after=m[2]))
-_FORMS: Mapping[str, list[_Form]] = {
+_FORMS_BY_KIND: Mapping[str, list[_Form]] = {
     "adopt": [_CHANGE, (r"([A-Z_]+)", lambda _, m: Facts(before=m[1], after=m[1]))],
     "peer state": [(r"(\S+): ([A-Z_]+) -> ([A-Z_]+)", lambda _, m: Facts(m[1], before=m[2], after=m[3]))],
     "node": [(r"daemon started, incarnation (\d+)", _daemon_start_facts)],
@@ -67,7 +67,7 @@ _FORMS: Mapping[str, list[_Form]] = {
     ],
     "action": [(r"(\w+) (.+) in ([\d.]+) s", lambda _, m: Facts(part=m[1], after=m[2], seconds=float(m[3])))],
     "operator": [_CHANGE, (r"(\S+) by (.+)", lambda _, m: Facts(part=m[1], who=m[2]))],
-    "wish": [(r".*", lambda r, _m: Facts(who=m[1] if (m := _WHO.fullmatch(r.reason)) else ""))],
+    "wish": [(r".*", lambda r, _m: Facts(who=m[1] if (m := _USER_PATTERN.fullmatch(r.reason)) else ""))],
     "monitor": [_RESOURCE],
     "alarm": [_CHANGE, _RESOURCE],
 }
@@ -75,7 +75,7 @@ _FORMS: Mapping[str, list[_Form]] = {
 
 def facts_from_text(record: JournalRecord) -> Facts:
     """Return the facts of an entry of an earlier release, read from its text."""
-    for pattern, read in _FORMS.get(record.kind, [_CHANGE] if record.service else []):
+    for pattern, read_facts in _FORMS_BY_KIND.get(record.kind, [_CHANGE] if record.service else []):
         if match := re.fullmatch(pattern, record.text):
-            return read(record, match)
+            return read_facts(record, match)
     return NO_FACTS

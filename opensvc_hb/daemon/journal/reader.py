@@ -25,14 +25,14 @@ class JournalUnreadable(HbError):
         super().__init__(f"{path}: cannot be read: {error.strerror or error}")
 
 
-def _identity(path: Path) -> tuple[int, ...]:
+def _file_id(path: Path) -> tuple[int, ...]:
     """Return a file's inode and device numbers; () if there is no such file."""
     with contextlib.suppress(FileNotFoundError):
         return path.stat()[1:3]
     return ()
 
 
-def _open_files(path: Path, stack: contextlib.ExitStack) -> list[BinaryIO]:
+def _open_files(path: Path, exit_stack: contextlib.ExitStack) -> list[BinaryIO]:
     """Open all files of a journal, newest first; try again if they were rotated in between.
 
     Rotation renames the oldest file first and we open the newest first, so no file is missed, but the order
@@ -40,14 +40,14 @@ def _open_files(path: Path, stack: contextlib.ExitStack) -> list[BinaryIO]:
     file is deleted, as a different file under the newest name.
     """
     while True:
-        newest = _identity(path)
+        newest = _file_id(path)
         files: list[BinaryIO] = []
         for name in journal_files(path):
             with contextlib.suppress(FileNotFoundError):
-                files.append(stack.enter_context(name.open("rb")))
-        if len({os.fstat(file.fileno())[1:3] for file in files}) == len(files) and _identity(path) == newest:
+                files.append(exit_stack.enter_context(name.open("rb")))
+        if len({os.fstat(file.fileno())[1:3] for file in files}) == len(files) and _file_id(path) == newest:
             return files
-        stack.close()
+        exit_stack.close()
 
 
 def _lines_of(file: BinaryIO) -> Iterator[bytes]:
@@ -68,16 +68,16 @@ def read_entries(
     """Return the entries of a journal, rotated files included, oldest first."""
     # Raises JournalUnreadable: a file is there but cannot be read.
     records: list[JournalRecord] = []
-    matches = re.compile(pattern).search
+    matches_pattern = re.compile(pattern).search
     try:
-        with contextlib.ExitStack() as stack:
-            for file in _open_files(path, stack):
+        with contextlib.ExitStack() as exit_stack:
+            for file in _open_files(path, exit_stack):
                 if newest_bytes is not None:
                     size = os.fstat(file.fileno()).st_size
                     file.seek(max(0, size - newest_bytes))
                     newest_bytes = max(0, newest_bytes - size)
-                found = (decode_record(line) for line in _lines_of(file) if matches(line))
-                records[:0] = [record for record in found if record]
+                file_records = (decode_record(line) for line in _lines_of(file) if matches_pattern(line))
+                records[:0] = [record for record in file_records if record]
     except OSError as error:
         raise JournalUnreadable(path, error) from error
     return records

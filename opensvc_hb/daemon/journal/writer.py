@@ -35,7 +35,7 @@ from typing import Callable, Iterable
 from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.core.reporting.history import ALIVE, ALIVE_EVERY_S
-from opensvc_hb.daemon.access.rights import READ, restrict_access
+from opensvc_hb.daemon.access.rights import READ_BIT, restrict_access
 from opensvc_hb.daemon.journal.format import decode_record, encode_record, journal_files, wall_text
 from opensvc_hb.linux.clock import boottime
 
@@ -80,9 +80,9 @@ class JournalWriter:
     def __post_init__(self) -> None:
         assert self.rotated_files >= 1, "a full file must have a name to go to"
         self._is_shared = False
-        self._unwritten: deque[bytes] = deque()
-        self._lost = 0
-        self._failing = False
+        self._unwritten_lines: deque[bytes] = deque()
+        self._lost_count = 0
+        self._is_failing = False
 
     def stamp(self, entry: Journal) -> JournalRecord:
         """Return the entry as a record with the current time. Runs in: any thread."""
@@ -98,29 +98,29 @@ class JournalWriter:
 
     def write_lines(self, lines: Iterable[bytes]) -> None:
         """Append encoded entries, after those that are queued. Never fails."""
-        self._unwritten.extend(lines)
+        self._unwritten_lines.extend(lines)
         try:
-            while self._unwritten and self._fill_file():
-                self._rotate()
+            while self._unwritten_lines and self._fill_file():
+                self._rotate_files()
         except OSError as error:
-            if not self._failing:
+            if not self._is_failing:
                 log.error("event journal %s: %s; entries wait in memory", self.path, error.strerror)
-            self._failing = True
+            self._is_failing = True
         else:
-            if self._failing:
-                log.warning("event journal %s: written again, %d entries lost", self.path, self._lost)
-            self._failing = False
-        while len(self._unwritten) > UNWRITTEN_MAX:
-            self._unwritten.popleft()
-            self._lost += 1
+            if self._is_failing:
+                log.warning("event journal %s: written again, %d entries lost", self.path, self._lost_count)
+            self._is_failing = False
+        while len(self._unwritten_lines) > UNWRITTEN_MAX:
+            self._unwritten_lines.popleft()
+            self._lost_count += 1
 
     def write_alive(self) -> None:
         """Append a "node is alive" record, or overwrite the last line if it is one. Never fails."""
         line = encode_record(self.stamp(_ALIVE_ENTRY))[:-1].ljust(_ALIVE_BYTES - 1) + b"\n"
         with contextlib.suppress(OSError), self.path.open("r+b") as file:
             offset = max(0, file.seek(0, os.SEEK_END) - _ALIVE_BYTES)
-            last = decode_record(os.pread(file.fileno(), _ALIVE_BYTES, offset))
-            if last is not None and last.kind == ALIVE:
+            last_record = decode_record(os.pread(file.fileno(), _ALIVE_BYTES, offset))
+            if last_record is not None and last_record.kind == ALIVE:
                 os.pwrite(file.fileno(), line, offset)
                 os.fdatasync(file.fileno())
                 return
@@ -129,61 +129,61 @@ class JournalWriter:
     @property
     def statistics(self) -> JournalStatistics:
         """Return how many entries wait, and how many were lost."""
-        return JournalStatistics(len(self._unwritten), self._lost)
+        return JournalStatistics(len(self._unwritten_lines), self._lost_count)
 
     def _fill_file(self) -> bool:
         """Write queued records to the newest file as long as they fit; tell whether the file is full."""
         self.path.parent.mkdir(parents=True, exist_ok=True)
         # Opened again each time, in case somebody has moved or removed the file.
-        descriptor = os.open(self.path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o640)
+        journal_fd = os.open(self.path, os.O_RDWR | os.O_APPEND | os.O_CREAT | os.O_CLOEXEC, 0o640)
         try:
-            size = os.fstat(descriptor).st_size
-            if size == 0 or not self._is_shared:
+            file_size = os.fstat(journal_fd).st_size
+            if file_size == 0 or not self._is_shared:
                 self._grant_read_access()
-            if size > 0 and os.pread(descriptor, 1, size - 1) != b"\n":
+            if file_size > 0 and os.pread(journal_fd, 1, file_size - 1) != b"\n":
                 # End a torn line, so that readers skip only that line.
-                size += os.write(descriptor, b"\n")
-            while self._unwritten:
-                line = self._unwritten[0]
-                if size > 0 and size + len(line) > self.rotate_bytes:
+                file_size += os.write(journal_fd, b"\n")
+            while self._unwritten_lines:
+                line = self._unwritten_lines[0]
+                if file_size > 0 and file_size + len(line) > self.rotate_bytes:
                     return True
-                written = os.write(descriptor, line)
-                if written < len(line):
+                written_bytes = os.write(journal_fd, line)
+                if written_bytes < len(line):
                     # The next write raises the error, or finds space again and writes the whole line.
-                    os.write(descriptor, b"\n")
-                    size += written + 1
+                    os.write(journal_fd, b"\n")
+                    file_size += written_bytes + 1
                     continue
-                size += written
-                self._unwritten.popleft()
-            os.fdatasync(descriptor)
+                file_size += written_bytes
+                self._unwritten_lines.popleft()
+            os.fdatasync(journal_fd)
         finally:
-            os.close(descriptor)
+            os.close(journal_fd)
         return False
 
     def _grant_read_access(self) -> None:
         """Give only the configured groups read access to the journal, including its rotated files."""
         for path in [self.path] if self._is_shared else journal_files(self.path):
             try:
-                restrict_access(path, self.readers, READ)
+                restrict_access(path, self.readers, READ_BIT)
             except FileNotFoundError:
                 continue
             except OSError as error:  # writing the entry matters more than access to it
                 log.warning("%s: not opened to the control groups: %s", path, error.strerror)
         self._is_shared = True
 
-    def set_readers(self, readers: tuple[int, ...]) -> None:
+    def set_readers(self, reader_gids: tuple[int, ...]) -> None:
         """Change which groups may read the existing and future journal files."""
-        if readers != self.readers:
-            self.readers, self._is_shared = readers, False
+        if reader_gids != self.readers:
+            self.readers, self._is_shared = reader_gids, False
             self._grant_read_access()
 
-    def _rotate(self) -> None:
+    def _rotate_files(self) -> None:
         """Rename each file to the next older name, the oldest first; the last one is deleted."""
         # In this order a reader that opens the newest name first meets every file at least once.
         names = journal_files(self.path)
-        for number in range(self.rotated_files, 0, -1):
+        for file_number in range(self.rotated_files, 0, -1):
             with contextlib.suppress(FileNotFoundError):
-                names[number - 1].replace(names[number])
+                names[file_number - 1].replace(names[file_number])
 
 
 class JournalThread:
@@ -221,24 +221,24 @@ class JournalThread:
                 self._dropped += 1
             self._changed.notify()
 
-    def when_written(self, written: Callable[[], None]) -> None:
-        """Call `written` in the journal thread once all queued records are written, or have failed."""
+    def when_written(self, on_written: Callable[[], None]) -> None:
+        """Call `on_written` in the journal thread once all queued records are written, or have failed."""
         with self._changed:
-            self._callbacks.append(written)
+            self._callbacks.append(on_written)
             self._changed.notify()
 
-    def set_readers(self, readers: tuple[int, ...]) -> None:
+    def set_readers(self, reader_gids: tuple[int, ...]) -> None:
         """Let the members of these groups read the files from now on, and no others."""
-        self.when_written(lambda: self._writer.set_readers(readers))
+        self.when_written(lambda: self._writer.set_readers(reader_gids))
 
     def statistics(self) -> JournalStatistics:
         """Return how many entries wait (for the thread, or for space), and how many were lost."""
         with self._changed:
-            waiting = len(self._queue) + self._writer_statistics.unwritten
+            waiting_count = len(self._queue) + self._writer_statistics.unwritten
             waited_s = self._writer.clock() - self._queue[0].at_s if self._queue else 0.0
             if self._writer_statistics.unwritten or len(self._queue) >= self._queue_max:
                 waited_s = float("inf")
-            return JournalStatistics(waiting, self._dropped + self._writer_statistics.lost, waited_s)
+            return JournalStatistics(waiting_count, self._dropped + self._writer_statistics.lost, waited_s)
 
     def stop(self, limit_s: float = 2.0) -> None:
         """Write the queued records, for at most `limit_s` seconds, and stop the thread."""

@@ -21,13 +21,13 @@ from opensvc_hb.node.status_types import NodeStatus, NotifyStatus
 
 
 class EventDispatcher:
-    """Passes events to the log, the `notify` command and the metrics."""
+    """Passes events to the log, the `run_notify` command and the metrics."""
 
     def __init__(
         self,
         node: str,
         settings: Settings,
-        notify: Notify,  # has the runner run the command
+        run_notify: Notify,  # has the runner run the command
         # gives the document of `hbmgr status`, None before there is one
         status: Callable[[], Optional[NodeStatus]],
         # returns a service's svcname, given its hb name
@@ -35,7 +35,7 @@ class EventDispatcher:
     ) -> None:
         self._svcname_of = svcname_of
         self._filter = EventFilter()
-        self._notifications = NotificationQueue(settings.notify, notify, settings.notify_user)
+        self._notifications = NotificationQueue(settings.notify, run_notify, settings.notify_user)
         self._observer = Observer(node, status, self._notifications, settings.metrics_directory)
         self.takeovers = 0  # begun here since the daemon started; written by the event loop
 

@@ -19,19 +19,19 @@ SERVICE_LOGGER_PREFIX = "service."  # followed by a svcname: the logger for the 
 
 def log_entry(record: JournalRecord, svcname: str = "") -> None:
     """Log a journal entry; `svcname` is the name of the service's file, which may not be its hb name."""
-    level = logging.WARNING if record.kind in ("alarm", "stall") else logging.INFO
-    subject = f"{record.service}: " if record.service else ""
+    log_level = logging.WARNING if record.kind in ("alarm", "stall") else logging.INFO
+    service_prefix = f"{record.service}: " if record.service else ""
     rule = f" [{record.rule}]" if record.rule else ""
     reason = f": {record.reason}" if record.reason else ""
     names = [name for name in dict.fromkeys((record.service, svcname)) if name]
-    fields = [("OPENSVC_SVC", name) for name in names]
-    fields += [("OPENSVC_KIND", record.kind), ("OPENSVC_RULE", record.rule)]
-    log.log(level, "%s%s%s%s", subject, record.text, rule, reason, extra={"fields": fields})
+    log_fields = [("OPENSVC_SVC", name) for name in names]
+    log_fields += [("OPENSVC_KIND", record.kind), ("OPENSVC_RULE", record.rule)]
+    log.log(log_level, "%s%s%s%s", service_prefix, record.text, rule, reason, extra={"fields": log_fields})
 
 
 def journald_fields(record: logging.LogRecord) -> list[tuple[str, str]]:
     """Return the journald fields of a log record, other than its text and level."""
-    fields: list[tuple[str, str]] = list(getattr(record, "fields", ()))
+    log_fields: list[tuple[str, str]] = list(getattr(record, "fields", ()))
     if record.name.startswith(SERVICE_LOGGER_PREFIX):
-        fields.append(("OPENSVC_SVC", record.name[len(SERVICE_LOGGER_PREFIX) :]))
-    return [(name, value) for name, value in fields if value]
+        log_fields.append(("OPENSVC_SVC", record.name[len(SERVICE_LOGGER_PREFIX) :]))
+    return [(name, value) for name, value in log_fields if value]

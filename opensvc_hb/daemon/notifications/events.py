@@ -28,7 +28,7 @@ _RETRY_STATES = frozenset({"STOPPED", "START_READY", "STARTING", "START_FAILED"}
 _HISTORY_LENGTH = 16  # this many runs and failures of a service are enough to find its last outage
 
 Event = dict[str, Any]  # the object that the command reads from its standard input
-_Key = tuple[str, str, str, int]  # an alarm's ID, service and subject, and a number among equal ones
+_AlarmKey = tuple[str, str, str, int]  # an alarm's ID, service and subject, and a number among equal ones
 
 
 def make_event(
@@ -76,24 +76,24 @@ class EventFilter:
 
     def __init__(self) -> None:
         self._historian = HistoryBuilder(limit=_HISTORY_LENGTH)
-        self._retrying: set[str] = set()
+        self._retrying_services: set[str] = set()
 
     def event_for(self, record: JournalRecord, svcname: str) -> Optional[Event]:
         """Return the event of a journal record; None if no state has changed."""
         self._historian.add(record.at_s, record)
-        service, node, before, after = record.service, record.node, record.facts.before, record.facts.after
+        service, node, old_state, after = record.service, record.node, record.facts.before, record.facts.after
         if not service or record.kind in ("peer state", "adopt") or not after.isupper():
             return None
         if record.rule == RETRY_NOW:
-            self._retrying.add(service)
-        if service in self._retrying:
+            self._retrying_services.add(service)
+        if service in self._retrying_services:
             if after in _RETRY_STATES:
                 return None
-            self._retrying.discard(service)
-        outages = self._historian.history_of(service).outages if "STARTING" in (before, after) else ()
+            self._retrying_services.discard(service)
+        outages = self._historian.history_of(service).outages if "STARTING" in (old_state, after) else ()
         outage = next((outage for outage in reversed(outages) if not outage.resource), None)
         if outage is None or not outage.is_takeover:
-            return make_event(STATE, record, svcname, f"{svcname} on {node}: {before} -> {after}")
+            return make_event(STATE, record, svcname, f"{svcname} on {node}: {old_state} -> {after}")
         peer = outage.source
         if outage.end is not None:
             away_s = round(outage.away_s(record.at_s), 1)
@@ -113,31 +113,31 @@ class AlarmChanges:
 
     def __init__(self, node: str) -> None:
         self._node = node
-        self._sent: dict[_Key, AlarmStatus] = {}
-        self._seen: dict[_Key, AlarmStatus] = {}
+        self._sent: dict[_AlarmKey, AlarmStatus] = {}
+        self._seen: dict[_AlarmKey, AlarmStatus] = {}
         self.has_unconfirmed = False  # an alarm was seen only once, so another check is due soon
 
-    def update(self, alarms: Sequence[AlarmStatus], at_s: float, wall: str) -> list[Event]:
+    def update(self, alarms: Sequence[AlarmStatus], at_s: float, wall_time: str) -> list[Event]:
         """Return events for the new alarms, then for the cleared alarms."""
-        current = {key: alarm for key, alarm in self._seen.items() if alarm in alarms}
-        for alarm in [alarm for alarm in alarms if alarm not in current.values()]:
-            keys = ((alarm["id"], alarm["service"], alarm["subject"], n) for n in itertools.count())
-            current[next(key for key in keys if key not in current)] = alarm
-        new = {key: alarm for key, alarm in current.items() if key in self._seen and key not in self._sent}
-        cleared = {key: alarm for key, alarm in self._sent.items() if key not in current}
-        self._seen = current
-        self._sent = {key: alarm for key, alarm in {**self._sent, **new}.items() if key in current}
-        self.has_unconfirmed = len(self._sent) < len(current)
+        active = {key: alarm for key, alarm in self._seen.items() if alarm in alarms}
+        for alarm in [alarm for alarm in alarms if alarm not in active.values()]:
+            free_keys = ((alarm["id"], alarm["service"], alarm["subject"], n) for n in itertools.count())
+            active[next(key for key in free_keys if key not in active)] = alarm
+        raised = {key: alarm for key, alarm in active.items() if key in self._seen and key not in self._sent}
+        cleared_alarms = {key: alarm for key, alarm in self._sent.items() if key not in active}
+        self._seen = active
+        self._sent = {key: alarm for key, alarm in {**self._sent, **raised}.items() if key in active}
+        self.has_unconfirmed = len(self._sent) < len(active)
 
         def to_event(kind: str, alarm: AlarmStatus) -> Event:
             service, text = alarm["service"], alarm["text"]
-            record = JournalRecord(at_s, wall, self._node, service, kind, "", text, "")
+            record = JournalRecord(at_s, wall_time, self._node, service, kind, "", text, "")
             line = f"{service}: {text}" if service else text
             line, command = (line, alarm["command"]) if kind == ALARM else (f"over: {line}", "")
             facts = {"alarm": alarm["id"], "subject": alarm["subject"], "severity": alarm["severity"]}
             return {**make_event(kind, record, service, line), **facts, "command": command}
 
         return [
-            *(to_event(ALARM, alarm) for alarm in new.values()),
-            *(to_event(ALARM_OVER, alarm) for alarm in cleared.values()),
+            *(to_event(ALARM, alarm) for alarm in raised.values()),
+            *(to_event(ALARM_OVER, alarm) for alarm in cleared_alarms.values()),
         ]

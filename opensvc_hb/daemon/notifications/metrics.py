@@ -18,7 +18,7 @@ FILE_NAME = "opensvc_hb.prom"
 
 Samples = Sequence[tuple[Mapping[str, object], float]]  # labels and a value
 
-_HELP = {
+_METRIC_HELP = {
     "up": "Whether the daemon answered when this was written.",
     "info": "The node and the version of its program.",
     "written_timestamp_seconds": "When this was written; old where the daemon is gone.",
@@ -47,10 +47,10 @@ _HELP = {
 
 def metrics_text(document: NodeStatus, now_s: float) -> str:
     """Return all metrics of a status; `now_s` is in seconds since 1970, as Prometheus counts them."""
-    peers, lease, standby = document["peers"], document["lease"], document.get("standby", ())
-    notify: Mapping[str, object] = document.get("notify") or {}
+    peers, lease, standby_nodes = document["peers"], document["lease"], document.get("standby", ())
+    notify_stats: Mapping[str, object] = document.get("notify") or {}
     ages = {name: peer["last_beat_age_s"] for name, peer in peers.items()}
-    return _render(
+    return _render_metrics(
         {
             "up": [({}, 1)],
             "info": [({"node": document["node"], "version": __version__}, 1)],
@@ -58,14 +58,14 @@ def metrics_text(document: NodeStatus, now_s: float) -> str:
             "started_timestamp_seconds": [({}, round(now_s - document["running_for_s"], 3))],
             "alarms": [({}, len(document["alarms"]))],
             "takeovers_total": [({}, document.get("takeovers", 0))],
-            "node_standby": [({"node": n}, n in standby) for n in (document["node"], *peers)],
+            "node_standby": [({"node": n}, n in standby_nodes) for n in (document["node"], *peers)],
             "peer_alive": [({"peer": name}, peer["liveness"] == "alive") for name, peer in peers.items()],
             "peer_last_beat_age_seconds": [({"peer": n}, age) for n, age in ages.items() if age is not None],
             "lease_left_seconds": [({}, lease["left_s"])] if lease and lease["left_s"] is not None else [],
             **_link_samples(document["links"]),
             **_service_samples(document["node"], document["services"]),
             "notifications_total": [
-                ({"result": kind}, n) for kind, n in notify.items() if isinstance(n, int)
+                ({"result": kind}, n) for kind, n in notify_stats.items() if isinstance(n, int)
             ],
         }
     )
@@ -73,28 +73,28 @@ def metrics_text(document: NodeStatus, now_s: float) -> str:
 
 def daemon_down_text() -> str:
     """Return the metrics for a daemon that does not answer."""
-    return _render({"up": [({}, 0)]})
+    return _render_metrics({"up": [({}, 0)]})
 
 
 def _link_samples(links: Iterable[LinkStatus]) -> dict[str, Samples]:
-    labelled = [
+    labelled_rows = [
         ({"link": link["id"], "type": link["type"], "role": link["role"], "from": link["node"]}, link)
         for link in links
     ]
     return {
-        "link_up": [(labels, link["status"] == "UP") for labels, link in labelled],
-        "link_beats_total": [(labels, link["sent"] + link["received"]) for labels, link in labelled],
+        "link_up": [(labels, link["status"] == "UP") for labels, link in labelled_rows],
+        "link_beats_total": [(labels, link["sent"] + link["received"]) for labels, link in labelled_rows],
         "link_rejected_total": [
             ({**labels, "reason": reason}, count)
-            for labels, link in labelled
+            for labels, link in labelled_rows
             for reason, count in sorted(link["rejected"].items())
         ],
-        "link_errors_total": [(labels, link["errors"]) for labels, link in labelled],
+        "link_errors_total": [(labels, link["errors"]) for labels, link in labelled_rows],
     }
 
 
 def _service_samples(node: str, services: Mapping[str, ServiceStatus]) -> dict[str, Samples]:
-    labelled = [
+    labelled_rows = [
         ({"service": name, "nodes": " ".join(svc["nodes"])}, svc["instances"][node]["state"], svc["wish"])
         for name, svc in services.items()
     ]
@@ -102,39 +102,39 @@ def _service_samples(node: str, services: Mapping[str, ServiceStatus]) -> dict[s
     rules = [(name, move["id"]) for name, svc in services.items() if (move := svc.get("placement"))]
     checks = [(name, *check) for name, svc in services.items() for check in svc.get("checks", {}).items()]
     return {
-        "service_running": [(labels, state in UP) for labels, state, _target in labelled],
+        "service_running": [(labels, state in UP) for labels, state, _target in labelled_rows],
         "service_wanted": [
             (labels, state != "FROZEN_STOP" if target is None else target["word"] == "on")
-            for labels, state, target in labelled
+            for labels, state, target in labelled_rows
         ],
         "service_relation_holds": [
             ({"service": name, "keyword": it["keyword"], "other": it["service"]}, it["holds"])
             for name, svc in services.items()
             for it in svc.get("relations", ())
         ],
-        "service_state": [({**labels, "state": state}, 1) for labels, state, _target in labelled],
+        "service_state": [({**labels, "state": state}, 1) for labels, state, _target in labelled_rows],
         "service_on_first_node": [({"service": name}, node == first) for name, first in firsts],
         "service_move": [({"service": name, "rule": rule}, 1) for name, rule in rules if rule],
         "check_passes": [({"service": name, "check": rid}, result == "up") for name, rid, result in checks],
     }
 
 
-def _render(metrics: Mapping[str, Samples]) -> str:
+def _render_metrics(metrics: Mapping[str, Samples]) -> str:
     lines = []
     for name, samples in metrics.items():
         if samples:
             kind = "counter" if name.endswith("_total") else "gauge"
-            lines += [f"# HELP opensvc_hb_{name} {_HELP[name]}", f"# TYPE opensvc_hb_{name} {kind}"]
-            lines += [f"opensvc_hb_{name}{_labels(labels)} {_number(value)}" for labels, value in samples]
+            lines += [f"# HELP opensvc_hb_{name} {_METRIC_HELP[name]}", f"# TYPE opensvc_hb_{name} {kind}"]
+            lines += [f"opensvc_hb_{name}{_labels_str(labels)} {_number(value)}" for labels, value in samples]
     return "\n".join(lines) + "\n"
 
 
-def _labels(labels: Mapping[str, object]) -> str:
-    pairs = ",".join(f'{name}="{_escaped(str(value))}"' for name, value in labels.items())
-    return f"{{{pairs}}}" if pairs else ""
+def _labels_str(labels: Mapping[str, object]) -> str:
+    pairs_text = ",".join(f'{name}="{_escape_label(str(value))}"' for name, value in labels.items())
+    return f"{{{pairs_text}}}" if pairs_text else ""
 
 
-def _escaped(value: str) -> str:
+def _escape_label(value: str) -> str:
     return value.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
 
 

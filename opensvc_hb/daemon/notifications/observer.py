@@ -61,9 +61,9 @@ class Observer:
     def use(self, directory: Optional[Path]) -> None:
         """Write the metrics file to this directory from now on, and delete the previous file."""
         with self._changed:
-            previous, self.directory = self.directory, directory
-            if previous is not None and previous != directory:
-                self._obsolete_files.append(previous / FILE_NAME)
+            old_directory, self.directory = self.directory, directory
+            if old_directory is not None and old_directory != directory:
+                self._obsolete_files.append(old_directory / FILE_NAME)
                 self.problem = ""
             self._is_woken = True
             self._changed.notify()
@@ -107,7 +107,7 @@ class Observer:
                     with contextlib.suppress(OSError):
                         self._obsolete_files.pop().unlink()
                 if self._is_needed():
-                    self._check()
+                    self._check_status()
                 self._send_summary()
         except Exception:  # top of the thread: the status can still be queried
             log.exception("the observer thread ended: alarms are not told, and metrics grow old")
@@ -127,7 +127,7 @@ class Observer:
             self._is_woken = False
             return not self._stopping
 
-    def _check(self) -> None:
+    def _check_status(self) -> None:
         document = self.status()
         if document is None or document["phase"] != "running":
             return

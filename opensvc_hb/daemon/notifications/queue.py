@@ -61,9 +61,9 @@ class NotificationQueue:
         self._number = 0
         self._newly_dropped = 0  # events dropped since the last submitted one
         self._stats = NotificationStats()
-        self._lost: Optional[Event] = None  # the last event, if it was given up
+        self._lost_event: Optional[Event] = None  # the last event, if it was given up
         self._resend_at = 0.0  # the earliest time to send it again, because reloads can be frequent
-        self._stopping = False
+        self._is_stopping = False
 
     def use(self, command: Optional[Path], user: str = "") -> None:
         """Send events to this command from now on, as this user; try the last lost event once more."""
@@ -72,23 +72,23 @@ class NotificationQueue:
             if command is None:
                 self._queue.clear()
                 self._stats = NotificationStats()
-            elif self._lost is not None:  # only a delivery ends the alarm about the command
+            elif self._lost_event is not None:  # only a delivery ends the alarm about the command
                 self._in_flight += 1
-                self._submit(self._lost, len(self.delays_s) + 2, self._resend_at)
+                self._submit_event(self._lost_event, len(self.delays_s) + 2, self._resend_at)
                 self._resend_at = max(boottime(), self._resend_at) + RETRY_DELAYS_S[-1]
-            self._lost = None
+            self._lost_event = None
 
     def put(self, event: Event) -> None:
         """Queue an event. Never waits, never fails."""
         with self._lock:
-            if self.command is None or self._stopping:
+            if self.command is None or self._is_stopping:
                 return
             self._queue.append(event)
             self._submit_queued()
             if len(self._queue) > self.queue_max:
                 self._queue.popleft()
                 self._newly_dropped += 1
-                self._count(dropped=1)
+                self._update_stats(dropped=1)
                 if self._newly_dropped == 1:
                     log.warning("events are dropped: %s does not keep up", self.command)
 
@@ -99,11 +99,11 @@ class NotificationQueue:
     def close(self) -> None:
         """Pass all queued events to the runner, which delivers them even after the daemon has exited."""
         with self._lock:
-            self._stopping = True
+            self._is_stopping = True
             self._submit_queued()
 
     def _submit_queued(self) -> None:
-        while self._queue and (self._stopping or self._in_flight < IN_FLIGHT_MAX):
+        while self._queue and (self._is_stopping or self._in_flight < IN_FLIGHT_MAX):
             event = self._queue.popleft()
             self._in_flight += 1
             self._number += 1
@@ -111,31 +111,31 @@ class NotificationQueue:
             if self._newly_dropped:
                 event["text"] += f" ({self._newly_dropped} events before it are lost)"
             self._newly_dropped = 0
-            self._submit(event, 1)
+            self._submit_event(event, 1)
 
-    def _submit(self, event: Event, attempt: int, due_at: float = 0.0) -> None:
+    def _submit_event(self, event: Event, attempt: int, due_at: float = 0.0) -> None:
         request = Request("", "", 0, ActionVerb.NOTIFY, self.limit_s, due_at=due_at, user=self.user)
         request = replace(request, command=str(self.command), event={**event, "attempt": attempt})
         self.notify(request, partial(self._on_finished, event, attempt))
 
-    def _on_finished(self, event: Event, attempt: int, finished: Finished) -> None:
+    def _on_finished(self, event: Event, attempt: int, run_result: Finished) -> None:
         """Count the result of a delivery attempt, and retry a failed one. Runs in: the runner thread."""
-        is_sent = finished.outcome is ActionResult.DONE
+        is_sent = run_result.outcome is ActionResult.DONE
         with self._lock:
-            is_final = is_sent or attempt > len(self.delays_s) or self._stopping or self.command is None
+            is_final = is_sent or attempt > len(self.delays_s) or self._is_stopping or self.command is None
             if is_final:
-                self._lost = None if is_sent else event
+                self._lost_event = None if is_sent else event
                 self._in_flight -= 1
                 self._submit_queued()
             else:
-                self._submit(event, attempt + 1, boottime() + self.delays_s[attempt - 1])
+                self._submit_event(event, attempt + 1, boottime() + self.delays_s[attempt - 1])
             is_lost = is_final and not is_sent and attempt <= len(self.delays_s) + 1  # counted only once
-            self._count("" if is_sent else finished.detail, told=is_sent, failed=is_lost)
+            self._update_stats("" if is_sent else run_result.detail, told=is_sent, failed=is_lost)
         if not is_sent:
-            outcome = "given up" if is_final else "tried again"
-            log.warning("%s: %s: %s (%s)", self.command, finished.detail, event["text"], outcome)
+            next_step = "given up" if is_final else "tried again"
+            log.warning("%s: %s: %s (%s)", self.command, run_result.detail, event["text"], next_step)
 
-    def _count(self, problem: Optional[str] = None, **increments: int) -> None:
+    def _update_stats(self, problem: Optional[str] = None, **increments: int) -> None:
         stats = self._stats
-        counts = {name: getattr(stats, name) + count for name, count in increments.items()}
-        self._stats = replace(stats, problem=stats.problem if problem is None else problem, **counts)
+        new_counts = {name: getattr(stats, name) + count for name, count in increments.items()}
+        self._stats = replace(stats, problem=stats.problem if problem is None else problem, **new_counts)

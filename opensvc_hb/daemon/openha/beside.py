@@ -34,21 +34,21 @@ START_LINKS = ("etc/systemd/system/*.wants/*openha.service", "etc/rc[2-5].d/S*op
 CACHE_S = 10.0  # how long a scan of all processes is cached
 
 
-def running_programs(proc: Path = Path("/proc")) -> tuple[tuple[int, str], ...]:
+def running_programs(proc_dir: Path = Path("/proc")) -> tuple[tuple[int, str], ...]:
     """Return pid and name of OpenHA's daemons on this node, excluding those in its containers."""
     programs = []
-    for entry in proc.iterdir():
+    for entry in proc_dir.iterdir():
         if not entry.name.isdigit():
             continue
         name = text_of(entry / "comm").strip()  # empty if it has ended meanwhile
-        if name in PROGRAMS and _is_of_this_node(proc, entry):
+        if name in PROGRAMS and _is_of_this_node(proc_dir, entry):
             programs.append((int(entry.name), name))
     return tuple(sorted(programs))
 
 
-def _is_of_this_node(proc: Path, entry: Path) -> bool:
+def _is_of_this_node(proc_dir: Path, entry: Path) -> bool:
     try:
-        return (entry / "ns/pid").readlink() == (proc / "self/ns/pid").readlink()
+        return (entry / "ns/pid").readlink() == (proc_dir / "self/ns/pid").readlink()
     except OSError:
         return True
 
@@ -77,10 +77,10 @@ def openha_warnings(root: Root, programs: Programs, daemon_runs: bool = True) ->
         warnings.append(Alarm("openha-runs", f"{text}: {remedy}", f"kill {pids}"))
     links = [path for pattern in START_LINKS for path in sorted(root.top.glob(pattern))]
     directories = program_directories(root)
-    executable = [directory for directory in directories if is_executable(directory)]
-    if links and executable:
+    enabled_dirs = [directory for directory in directories if is_executable(directory)]
+    if links and enabled_dirs:
         text = f"OpenHA starts at boot ({links[0]}), and would start services a second time: switch it off:"
-        command = f"cd {executable[0]} && chmod a-x hb service nmond heart*"
+        command = f"cd {enabled_dirs[0]} && chmod a-x hb service nmond heart*"
         warnings.append(Alarm("openha-starts-at-boot", text, command))
     elif links and not directories:
         text = (
@@ -110,13 +110,13 @@ class OpenHaDetector:
             now = self.clock()
             if now - self._checked_at >= CACHE_S:
                 self._checked_at = now
-                previous, self._warnings = self._warnings, self._detect()
+                old_warnings, self._warnings = self._warnings, self._find_warnings()
                 for alarm in self._warnings:
-                    if alarm not in previous:
+                    if alarm not in old_warnings:
                         log.error("%s", alarm.line)
             return self._warnings
 
-    def _detect(self) -> Sequence[Alarm]:
+    def _find_warnings(self) -> Sequence[Alarm]:
         try:
             return openha_warnings(self.root, self.programs())
         except OSError as error:

@@ -20,8 +20,8 @@ FILE_MODE = 0o644
 DIRECTORY_MODE = 0o755
 
 
-def state_file(tree: Path, service: str, node: str) -> Path:
-    return tree / "services" / service / f"STATE.{node}"
+def state_file(compat_dir: Path, service: str, node: str) -> Path:
+    return compat_dir / "services" / service / f"STATE.{node}"
 
 
 def content_of(state: State) -> bytes:
@@ -31,18 +31,18 @@ def content_of(state: State) -> bytes:
 
 def write_state(path: Path, state: State) -> None:
     """Overwrite a state file's two bytes in place; a missing directory is created."""
-    flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW
+    open_flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW
     try:
-        descriptor = os.open(path, flags, FILE_MODE)
+        state_fd = os.open(path, open_flags, FILE_MODE)
     except FileNotFoundError:
         path.parent.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
-        descriptor = os.open(path, flags, FILE_MODE)
+        state_fd = os.open(path, open_flags, FILE_MODE)
     try:
-        content = content_of(state)
-        os.pwrite(descriptor, content, 0)
-        os.ftruncate(descriptor, len(content))
+        state_bytes = content_of(state)
+        os.pwrite(state_fd, state_bytes, 0)
+        os.ftruncate(state_fd, len(state_bytes))
     finally:
-        os.close(descriptor)
+        os.close(state_fd)
 
 
 def make_new_state_files(tree: Path, service: str, nodes: Sequence[str]) -> tuple[bool, tuple[Path, ...]]:
@@ -50,17 +50,17 @@ def make_new_state_files(tree: Path, service: str, nodes: Sequence[str]) -> tupl
     # Returns whether the service's directory was created, and the created files. Raises OSError if a file
     # cannot be created.
     directory = state_file(tree, service, "").parent
-    is_new = not directory.is_dir()
+    is_new_dir = not directory.is_dir()
     directory.mkdir(mode=DIRECTORY_MODE, parents=True, exist_ok=True)
     created = tuple(path for path in (state_file(tree, service, node) for node in nodes) if not path.exists())
     for path in created:
         write_state(path, State.FROZEN_STOP)
-    return is_new, created
+    return is_new_dir, created
 
 
-def remove_state_files(tree: Path, service: str) -> None:
+def remove_state_files(compat_dir: Path, service: str) -> None:
     """Remove the state files of a service and their directory; raises OSError."""
-    directory = state_file(tree, service, "").parent
+    directory = state_file(compat_dir, service, "").parent
     for path in directory.glob("STATE.*"):
         path.unlink(missing_ok=True)
     with contextlib.suppress(FileNotFoundError):

@@ -43,9 +43,9 @@ class StateFiles:
     """The thread that keeps the state files up to date, from `start` to `close`."""
 
     # `clock`: seconds of CLOCK_BOOTTIME.
-    def __init__(self, tree: Optional[Path], clock: Callable[[], float] = boottime) -> None:
+    def __init__(self, compat_dir: Optional[Path], clock: Callable[[], float] = boottime) -> None:
         self._clock = clock
-        self._tree = tree
+        self._tree = compat_dir
         self._state: Optional[NodeState] = None
         self._is_changed = False
         self._closing = False
@@ -66,24 +66,24 @@ class StateFiles:
         if self._tree is None:
             return
         with self._condition:
-            before, self._state = self._state, state
-            if before is None or not _gives_same_files(before, state):
+            old_state, self._state = self._state, state
+            if old_state is None or not _gives_same_files(old_state, state):
                 self._is_changed = True
                 self._condition.notify()
 
-    def use(self, tree: Optional[Path]) -> None:
-        if tree == self._tree:
+    def use(self, compat_dir: Optional[Path]) -> None:
+        if compat_dir == self._tree:
             return
-        is_idle = self._write_lock.acquire(timeout=CLOSE_S)
+        has_write_lock = self._write_lock.acquire(timeout=CLOSE_S)
         try:
             with self._condition:
-                self._tree = tree
+                self._tree = compat_dir
                 self._rewrite_at = 0.0
                 self.problem = ""
                 self._is_changed = True
                 self._condition.notify()
         finally:
-            if is_idle:
+            if has_write_lock:
                 self._write_lock.release()
 
     def close(self) -> None:
@@ -95,15 +95,15 @@ class StateFiles:
             self._thread.join(CLOSE_S)
 
     def _run(self) -> None:
-        closing = False
+        is_closing = False
         try:
-            while not closing:
+            while not is_closing:
                 with self._condition:
                     self._condition.wait_for(lambda: self._is_changed or self._closing, self._wait_s())
                     self._is_changed = False
-                    tree, state, closing = self._tree, self._state, self._closing
-                if tree is not None and state is not None:
-                    self._write(tree, states_to_write(state))
+                    compat_dir, state, is_closing = self._tree, self._state, self._closing
+                if compat_dir is not None and state is not None:
+                    self._write(compat_dir, states_to_write(state))
         except Exception:  # the top of the thread: the only harm is that scripts read old states
             log.exception("the state files are no longer kept up to date")
             self.problem = "the thread failed, see the daemon's log"
@@ -114,10 +114,10 @@ class StateFiles:
             return None
         return max(0.0, self._rewrite_at - self._clock())
 
-    def _write(self, tree: Path, states: Mapping[Key, State]) -> None:
+    def _write(self, compat_dir: Path, states: Mapping[Key, State]) -> None:
         """Write the changed states; at regular intervals, rewrite all of them."""
         with self._write_lock:
-            if self._tree != tree:
+            if self._tree != compat_dir:
                 return
             now = self._clock()
             is_due = now >= self._rewrite_at
@@ -127,36 +127,36 @@ class StateFiles:
             for key, state in states.items():
                 if self._written.get(key) is state:
                     continue
-                path = state_file(tree, *key)
+                path = state_file(compat_dir, *key)
                 try:
                     write_state(path, state)
                     self._written[key] = state
                 except OSError as error:
                     problem = problem or f"{path}: {error.strerror or error}"
-            self._remove_obsolete(tree, {service for service, _ in states})
+            self._remove_obsolete(compat_dir, {service for service, _ in states})
             if problem and problem != self.problem:
                 log.error("state files cannot be written: %s", problem)
             self.problem = problem
             if is_due or problem:
                 self._rewrite_at = now + (RETRY_S if problem else REPEAT_S)
 
-    def _remove_obsolete(self, tree: Path, current: set[str]) -> None:
+    def _remove_obsolete(self, compat_dir: Path, service_names: set[str]) -> None:
         """Remove the files of services that were taken out of the configuration."""
-        for service in self._services - current:
+        for service in self._services - service_names:
             with contextlib.suppress(OSError):  # a directory with foreign files stays
-                remove_state_files(tree, service)
-        self._written = {key: state for key, state in self._written.items() if key[0] in current}
-        self._services = current
+                remove_state_files(compat_dir, service)
+        self._written = {key: state for key, state in self._written.items() if key[0] in service_names}
+        self._services = service_names
 
 
-def _gives_same_files(before: NodeState, after: NodeState) -> bool:
+def _gives_same_files(old_state: NodeState, new_state: NodeState) -> bool:
     """Tell whether two node states give the same files; unchanged parts are identical objects."""
     return (
-        before.instances is after.instances
-        and before.config is after.config
-        and before.peers.keys() == after.peers.keys()
+        old_state.instances is new_state.instances
+        and old_state.config is new_state.config
+        and old_state.peers.keys() == new_state.peers.keys()
         and all(
-            peer.table is before.peers[name].table and peer.liveness is before.peers[name].liveness
-            for name, peer in after.peers.items()
+            peer.table is old_state.peers[name].table and peer.liveness is old_state.peers[name].liveness
+            for name, peer in new_state.peers.items()
         )
     )

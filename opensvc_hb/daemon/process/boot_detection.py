@@ -29,30 +29,30 @@ class BootUnknownError(HbError):
         super().__init__(f"{path}: cannot tell which boot of the node this is: {reason}; is /proc mounted?")
 
 
-def boot_identity(proc: Path = Path("/proc")) -> str:
+def boot_identity(proc_dir: Path = Path("/proc")) -> str:
     """Return a text that differs between any two boots of this node."""
     # Source: random(4) for the boot id; proc(5), field 22 of stat, for the start of process 1 in clock
     # ticks since the boot of the machine.
     # Raises BootUnknownError: one of the two cannot be read.
-    boot_id_path, stat_path = proc / "sys/kernel/random/boot_id", proc / "1/stat"
+    boot_id_path, stat_path = proc_dir / "sys/kernel/random/boot_id", proc_dir / "1/stat"
     try:
         boot_id = boot_id_path.read_text().strip()
         # The second field is the program's name in parentheses, and may hold any character.
-        fields = stat_path.read_bytes().rpartition(b")")[2].split()
+        stat_fields = stat_path.read_bytes().rpartition(b")")[2].split()
     except OSError as error:
-        raise BootUnknownError(proc, str(error)) from error
-    if not boot_id or len(fields) < 20:
-        raise BootUnknownError(proc, f"{boot_id_path} or {stat_path} is not as proc(5) says")
-    return f"{boot_id} {int(fields[19])}"
+        raise BootUnknownError(proc_dir, str(error)) from error
+    if not boot_id or len(stat_fields) < 20:
+        raise BootUnknownError(proc_dir, f"{boot_id_path} or {stat_path} is not as proc(5) says")
+    return f"{boot_id} {int(stat_fields[19])}"
 
 
-def remember_boot(path: Path, identity: str) -> None:
-    replace_file(path, f"{identity}\n".encode(), mode=0o644)
+def remember_boot(path: Path, boot_id: str) -> None:
+    replace_file(path, f"{boot_id}\n".encode(), mode=0o644)
 
 
-def was_booted(path: Path, identity: str) -> bool:
+def was_booted(path: Path, boot_id: str) -> bool:
     """Tell whether the node has booted since `remember_boot`; True if the record is unreadable."""
-    return text_of(path).strip() != identity
+    return text_of(path).strip() != boot_id
 
 
 def shutdown_in_progress(run: Optional[Callable[[Sequence[str], float], str]] = None) -> bool:

@@ -36,28 +36,28 @@ class LockError(HbError):
 class DaemonLock:
     """The lock, held; made by `take_lock`. Forked children do not inherit it."""
 
-    def __init__(self, *descriptors: int) -> None:
-        self._descriptors = descriptors
+    def __init__(self, *lock_fds: int) -> None:
+        self._descriptors = lock_fds
         # A child shares the lock, and would hold it after the daemon's death: a runner in a long start must
         # not keep the next daemon out. Closing the child's copy unlocks nothing.
         os.register_at_fork(after_in_child=self.release)
 
     def release(self) -> None:
         """Release the lock, so that another daemon can start; process exit also releases it."""
-        descriptors, self._descriptors = self._descriptors, ()
-        for descriptor in descriptors:
-            os.close(descriptor)
+        lock_fds, self._descriptors = self._descriptors, ()
+        for lock_fd in lock_fds:
+            os.close(lock_fd)
 
 
-def _try_lock(descriptor: int) -> bool:
+def _try_lock(lock_fd: int) -> bool:
     """Lock the file; return False if a daemon holds the lock, but wait if a command is probing it."""
     deadline = time.monotonic() + PROBE_WAIT_S
-    while not try_lock(descriptor, fcntl.LOCK_EX):
+    while not try_lock(lock_fd, fcntl.LOCK_EX):
         # A command that probes for a starting daemon holds a shared lock for a moment. If we get a shared
         # lock too, the holder is such a command; if not, it is a daemon.
-        if not try_lock(descriptor, fcntl.LOCK_SH) or time.monotonic() >= deadline:
+        if not try_lock(lock_fd, fcntl.LOCK_SH) or time.monotonic() >= deadline:
             return False
-        fcntl.flock(descriptor, fcntl.LOCK_UN)
+        fcntl.flock(lock_fd, fcntl.LOCK_UN)
         time.sleep(PROBE_RETRY_S)
     return True
 
@@ -68,16 +68,16 @@ def take_lock(path: Path, root: Optional[Path] = None) -> DaemonLock:
     # holds the lock, LockError if the file cannot be made or locked.
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        descriptors = lock_singleton(path, _try_lock)
-        if descriptors is None:
+        lock_fds = lock_singleton(path, _try_lock)
+        if lock_fds is None:
             raise AlreadyRunning(_pid_in(path), root or path)
     except OSError as error:
         raise LockError(f"{path}: cannot be locked: {error.strerror or error}") from error
     # The pid is for people: a full disk must not keep the daemon from starting.
     with contextlib.suppress(OSError):
-        os.ftruncate(descriptors[0], 0)
-        os.pwrite(descriptors[0], f"{os.getpid()}\n".encode(), 0)
-    return DaemonLock(*descriptors)
+        os.ftruncate(lock_fds[0], 0)
+        os.pwrite(lock_fds[0], f"{os.getpid()}\n".encode(), 0)
+    return DaemonLock(*lock_fds)
 
 
 def _pid_in(path: Path) -> int:

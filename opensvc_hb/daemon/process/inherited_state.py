@@ -53,13 +53,13 @@ class Inherited:
 
     def first_events(self, loaded: Loaded) -> tuple[Union[DaemonStarted, GuardianActed], ...]:
         """Return the events that the event loop gets before all others."""
-        found = self.found_guardian if isinstance(self.found_guardian, FoundGuardian) else None
-        lease = (None, 0.0, ()) if found is None else found.lease
-        booted, config = bool(self.new_boot), loaded.config
-        started = DaemonStarted(config, self.stored, booted, *lease, loaded.complete, first_start=booted)
-        reports = () if found is None else found.reports
-        reset = () if self.reset is None else (self.reset,)
-        return (started, *reset, *(GuardianActed(r.services, r.what, r.alarm) for r in reports))
+        found_guardian = self.found_guardian if isinstance(self.found_guardian, FoundGuardian) else None
+        lease = (None, 0.0, ()) if found_guardian is None else found_guardian.lease
+        new_boot, config = bool(self.new_boot), loaded.config
+        started = DaemonStarted(config, self.stored, new_boot, *lease, loaded.complete, first_start=new_boot)
+        action_reports = () if found_guardian is None else found_guardian.reports
+        reset_events = () if self.reset is None else (self.reset,)
+        return (started, *reset_events, *(GuardianActed(r.services, r.what, r.alarm) for r in action_reports))
 
     def make_guardian(self, loaded: Loaded) -> Guardian:
         supervisor = self.supervisor
@@ -69,28 +69,28 @@ class Inherited:
         return guardian
 
 
-def inherit(root: Root, loaded: Loaded, inbox: Inbox) -> Inherited:
+def inherit(root: Root, loaded_config: Loaded, inbox: Inbox) -> Inherited:
     """Load the state that the previous daemon left, and start a guardian if none is running."""
     # A guardian of an older release is replaced here and not sooner: until now it can stop the services that
     # it guards, even if this daemon fails to start.
     new_boot = _new_boot(root)
     # read the logs before a guardian of this boot writes to its log
-    logs = (root.log / JOURNAL_NAME, root.log / GUARDIAN_LOG_NAME)
-    reset = last_reset(*logs, loaded.config.longest_timeout_s) if new_boot else None
-    store = SpareStore(root.var / STORE_NAME, root.run / STORE_NAME, len(loaded.config.services))
-    if store.damaged:
-        log.error("%s", store.damaged)
-    stored = store.read()
+    log_paths = (root.log / JOURNAL_NAME, root.log / GUARDIAN_LOG_NAME)
+    boot_reset = last_reset(*log_paths, loaded_config.config.longest_timeout_s) if new_boot else None
+    state_store = SpareStore(root.var / STORE_NAME, root.run / STORE_NAME, len(loaded_config.config.services))
+    if state_store.damaged:
+        log.error("%s", state_store.damaged)
+    stored_state = state_store.read()
     enter_scope = _enter_guardian_scope if under_systemd() else None
     supervisor = GuardianSupervisor(root, environment_for_actions(os.environ), inbox, enter_scope)
-    found = supervisor.connect_or_start(guard_config(loaded))
-    if isinstance(found, FoundGuardian):
-        found = supervisor.await_idle(found)
-    return Inherited(store, stored, new_boot, supervisor, found, reset)
+    found_guardian = supervisor.connect_or_start(guard_config(loaded_config))
+    if isinstance(found_guardian, FoundGuardian):
+        found_guardian = supervisor.await_idle(found_guardian)
+    return Inherited(state_store, stored_state, new_boot, supervisor, found_guardian, boot_reset)
 
 
-def guard_config(loaded: Loaded) -> Know:
-    settings = loaded.files.settings
+def guard_config(loaded_config: Loaded) -> Know:
+    settings = loaded_config.files.settings
     return Know(
         number=0,
         stop=(sys.executable, "-m", "opensvc_hb.cli.svcmgr", "-s", SERVICE_PLACEHOLDER, "--cluster", "stop"),
@@ -99,14 +99,14 @@ def guard_config(loaded: Loaded) -> Know:
         environment={**environment_for_actions(os.environ), AT_ONCE_VARIABLE: "1"},
         reset=settings.reset.value,
         watchdog=settings.watchdog,
-        held=loaded.holdings,
+        held=loaded_config.holdings,
     )
 
 
-def remember_boot(root: Root, identity: str) -> None:
+def remember_boot(root: Root, boot_id: str) -> None:
     """Record that a daemon has sent heartbeats since this boot; the write may be slow."""
     try:
-        boot_detection.remember_boot(root.run / BOOT_NAME, identity)
+        boot_detection.remember_boot(root.run / BOOT_NAME, boot_id)
     except WriteError as error:
         log.error("a restart of the daemon will look like a boot of the node: %s", error)
 
@@ -118,6 +118,6 @@ def _enter_guardian_scope(pid: int) -> str:
 
 def _new_boot(root: Root) -> str:
     """Return the boot's identity if the node was booted, "" if only the daemon was restarted."""
-    identity = boot_detection.boot_identity()
-    dirs = (root.run, root.var)  # the second is that of release 0.1.0
-    return identity if all(boot_detection.was_booted(path / BOOT_NAME, identity) for path in dirs) else ""
+    boot_id = boot_detection.boot_identity()
+    dirs = (root.run, root.var)  # release 0.1.0 kept the boot ID in root.var
+    return boot_id if all(boot_detection.was_booted(path / BOOT_NAME, boot_id) for path in dirs) else ""

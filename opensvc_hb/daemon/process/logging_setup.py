@@ -22,43 +22,43 @@ from typing import Iterable, Mapping, Optional, TextIO
 from opensvc_hb.daemon.notifications.entry_log import journald_fields
 from opensvc_hb.parsing.printable import sanitize
 
-SOCKET = "/run/systemd/journal/socket"
+JOURNALD_SOCKET = "/run/systemd/journal/socket"
 WRITE_WAIT_S = 0.02
 LINE_BYTES_MAX = 4096  # PIPE_BUF: a write up to this size to a pipe with room is atomic and does not block
 TEXT_MAX = 32_768  # characters in an entry with fields, so that its datagram fits journald's limit
-IDENTIFIER = "hbmgr"  # the program's name, which journald also gives to our lines on stderr
+SYSLOG_IDENTIFIER = "hbmgr"  # the program's name, which journald also gives to our lines on stderr
 # From quiet to verbose; the daemon starts at INFO.
-LEVELS = (logging.ERROR, logging.WARNING, logging.INFO, logging.DEBUG)
+LOG_LEVELS = (logging.ERROR, logging.WARNING, logging.INFO, logging.DEBUG)
 _SYSLOG_LEVELS = {"CRITICAL": 2, "ERROR": 3, "WARNING": 4, "INFO": 6, "DEBUG": 7}
 _JOURNALD_FORMAT = "%(name)s: %(message)s"
 
 
-def encode_fields(fields: Iterable[tuple[str, str]]) -> bytes:
+def encode_fields(field_pairs: Iterable[tuple[str, str]]) -> bytes:
     """Return the datagram of one entry; a field name may be repeated."""
     # Source: systemd's "Native Journal Protocol". A value of several lines has its length in front.
-    parts = []
-    for name, value in fields:
+    byte_chunks = []
+    for name, value in field_pairs:
         encoded = value.encode("utf-8", "backslashreplace")
         if b"\n" in encoded:
-            parts.append(name.encode() + b"\n" + struct.pack("<Q", len(encoded)) + encoded + b"\n")
+            byte_chunks.append(name.encode() + b"\n" + struct.pack("<Q", len(encoded)) + encoded + b"\n")
         else:
-            parts.append(name.encode() + b"=" + encoded + b"\n")
-    return b"".join(parts)
+            byte_chunks.append(name.encode() + b"=" + encoded + b"\n")
+    return b"".join(byte_chunks)
 
 
 class Journald:
     """Sends to journald's socket, which may be unavailable at times."""
 
-    def __init__(self, address: str = SOCKET) -> None:
+    def __init__(self, address: str = JOURNALD_SOCKET) -> None:
         self._address = address
 
-    def send(self, fields: Iterable[tuple[str, str]]) -> bool:
+    def send(self, field_pairs: Iterable[tuple[str, str]]) -> bool:
         """Send an entry without waiting; tell whether journald has accepted it."""
-        datagram = encode_fields(fields)
+        datagram = encode_fields(field_pairs)
         try:
-            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
-                sender.setblocking(False)
-                sender.sendto(datagram, self._address)
+            with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+                sock.setblocking(False)
+                sock.sendto(datagram, self._address)
         except OSError:
             return False
         return True
@@ -84,41 +84,41 @@ class ConsoleFormatter(logging.Formatter):
 
     def formatTime(self, record: logging.LogRecord, datefmt: Optional[str] = None) -> str:  # noqa: N802  # its name there
         """Format a record's time; the text is cached per second, because records come in thousands."""
-        second = int(record.created)
-        if self._cached_time[0] != second:
-            self._cached_time = (second, super().formatTime(record, datefmt))
+        epoch_second = int(record.created)
+        if self._cached_time[0] != epoch_second:
+            self._cached_time = (epoch_second, super().formatTime(record, datefmt))
         return self._cached_time[1]
 
 
 class FieldsHandler(logging.Handler):
     """Writes to journald with fields; if journald does not accept a record, another handler gets it."""
 
-    def __init__(self, journald: Journald, fallback: logging.Handler) -> None:
+    def __init__(self, journald: Journald, fallback_handler: logging.Handler) -> None:
         super().__init__()
         self._journald = journald
-        self._fallback = fallback
+        self._fallback = fallback_handler
 
     def emit(self, record: logging.LogRecord) -> None:
         """Write one record, a traceback included, as one entry."""
         text = sanitize(self.format(record))[:TEXT_MAX]
-        fields = [
+        field_pairs = [
             ("MESSAGE", text),
             ("PRIORITY", str(_SYSLOG_LEVELS.get(record.levelname, 6))),
-            ("SYSLOG_IDENTIFIER", IDENTIFIER),
+            ("SYSLOG_IDENTIFIER", SYSLOG_IDENTIFIER),
             *((name, sanitize(value)) for name, value in journald_fields(record)),
         ]
-        if not self._journald.send(fields):
+        if not self._journald.send(field_pairs):
             self._fallback.emit(record)
 
 
 class NonBlockingHandler(logging.Handler):
     """Writes lines to a file descriptor, and drops them rather than wait for its reader."""
 
-    def __init__(self, descriptor: int) -> None:
+    def __init__(self, stream_fd: int) -> None:
         super().__init__()
-        self._descriptor = descriptor
+        self._descriptor = stream_fd
         self._poll = select.poll()
-        self._poll.register(descriptor, select.POLLOUT)
+        self._poll.register(stream_fd, select.POLLOUT)
         self._dropped = 0
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -130,22 +130,22 @@ class NonBlockingHandler(logging.Handler):
         if not self._poll.poll(0 if self._dropped else WRITE_WAIT_S * 1000):
             self._dropped += 1
             return
-        encoded = line.encode("utf-8", "backslashreplace")
+        utf8_bytes = line.encode("utf-8", "backslashreplace")
         if self._dropped:
             # The count goes after the text, because journald expects the level first.
-            encoded = encoded[: LINE_BYTES_MAX - 64] + b" (%d log lines dropped before)" % self._dropped
+            utf8_bytes = utf8_bytes[: LINE_BYTES_MAX - 64] + b" (%d log lines dropped before)" % self._dropped
         try:
-            os.write(self._descriptor, encoded[: LINE_BYTES_MAX - 1] + b"\n")
+            os.write(self._descriptor, utf8_bytes[: LINE_BYTES_MAX - 1] + b"\n")
         except OSError:
             self._dropped += 1  # the reader is gone, so the error cannot be reported
         else:
             self._dropped = 0
 
 
-def is_journald(descriptor: int, environment: Mapping[str, str]) -> bool:
+def is_journald(stream_fd: int, environment: Mapping[str, str]) -> bool:
     # Source: systemd.exec(5), JOURNAL_STREAM: device and inode of the stream it was given.
     try:
-        status = os.fstat(descriptor)
+        status = os.fstat(stream_fd)
     except OSError:
         return False
     return environment.get("JOURNAL_STREAM") == f"{status.st_dev}:{status.st_ino}"
@@ -159,10 +159,10 @@ def set_up_logging(
 ) -> None:
     """Send the log to `stream`, and nowhere else."""
     # `stream`: default stderr; must have a file descriptor.
-    descriptor = (sys.stderr if stream is None else stream).fileno()
-    variables = os.environ if environment is None else environment
-    handler: logging.Handler = NonBlockingHandler(descriptor)
-    to_journald = is_journald(descriptor, variables)
+    stream_fd = (sys.stderr if stream is None else stream).fileno()
+    environ = os.environ if environment is None else environment
+    handler: logging.Handler = NonBlockingHandler(stream_fd)
+    to_journald = is_journald(stream_fd, environ)
     handler.setFormatter(JournaldFormatter(_JOURNALD_FORMAT) if to_journald else ConsoleFormatter())
     if to_journald and journald is not None:
         handler = FieldsHandler(journald, handler)
@@ -170,17 +170,17 @@ def set_up_logging(
     # Our lines name no thread and no source line; looking these up costs as much as the line itself.
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
     logging._srcfile = None
-    target = logging.getLogger() if logger is None else logger
-    target.handlers[:] = [handler]
-    target.setLevel(logging.INFO)
+    target_logger = logging.getLogger() if logger is None else logger
+    target_logger.handlers[:] = [handler]
+    target_logger.setLevel(logging.INFO)
 
 
 def change_level(steps: int, logger: Optional[logging.Logger] = None) -> None:
     """Make the log so many levels more verbose, or less for a negative number, and log the change."""
     target = logging.getLogger() if logger is None else logger
     old = target.level
-    index = LEVELS.index(old) if old in LEVELS else LEVELS.index(logging.INFO)
-    new = LEVELS[max(0, min(len(LEVELS) - 1, index + steps))]
+    index = LOG_LEVELS.index(old) if old in LOG_LEVELS else LOG_LEVELS.index(logging.INFO)
+    new = LOG_LEVELS[max(0, min(len(LOG_LEVELS) - 1, index + steps))]
     target.setLevel(new)
     # Logged at the new level, so that it shows after a change in either direction.
     target.log(new, "log level changed from %s to %s", logging.getLevelName(old), logging.getLevelName(new))

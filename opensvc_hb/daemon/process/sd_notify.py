@@ -42,10 +42,10 @@ class Notifier:
     def from_environment(cls, environment: Optional[MutableMapping[str, str]] = None) -> Notifier:
         """Create the notifier from systemd's environment variables, and remove these variables."""
         # Source: sd_notify(3), sd_watchdog_enabled(3).
-        variables = os.environ if environment is None else environment
-        address = variables.pop("NOTIFY_SOCKET", "")
-        microseconds_text = variables.pop("WATCHDOG_USEC", "")
-        pid_text = variables.pop("WATCHDOG_PID", "")
+        environ = os.environ if environment is None else environment
+        address = environ.pop("NOTIFY_SOCKET", "")
+        microseconds_text = environ.pop("WATCHDOG_USEC", "")
+        pid_text = environ.pop("WATCHDOG_PID", "")
         watchdog_s = None
         if microseconds_text.isdecimal() and pid_text in ("", str(os.getpid())):
             watchdog_s = int(microseconds_text) / 1e6 or None
@@ -58,36 +58,36 @@ class Notifier:
 
     def ready(self, status: str = "") -> None:
         """Report that start-up, or a reload, is finished."""
-        self._send("READY=1", *_status_line(status))
+        self._send_lines("READY=1", *_status_line(status))
 
     def status(self, status: str) -> None:
-        self._send(*_status_line(status))
+        self._send_lines(*_status_line(status))
 
     def reloading(self) -> None:
         """Report that the configuration is being read again; `ready` must follow."""
         # systemd compares with its own CLOCK_MONOTONIC: BOOTTIME would be another clock.
-        microseconds = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
-        self._send("RELOADING=1", f"MONOTONIC_USEC={microseconds}")
+        monotonic_us = time.clock_gettime_ns(time.CLOCK_MONOTONIC) // 1000
+        self._send_lines("RELOADING=1", f"MONOTONIC_USEC={monotonic_us}")
 
     def stopping(self, status: str = "") -> None:
         """Report that the daemon is ending."""
-        self._send("STOPPING=1", *_status_line(status))
+        self._send_lines("STOPPING=1", *_status_line(status))
 
     def extend_timeout(self, seconds: float) -> None:
-        self._send(f"EXTEND_TIMEOUT_USEC={seconds * 1e6:.0f}")
+        self._send_lines(f"EXTEND_TIMEOUT_USEC={seconds * 1e6:.0f}")
 
     def feed_watchdog(self) -> None:
         """Report that the event loop runs; do nothing without a watchdog."""
         if self.watchdog_s is not None:
-            self._send("WATCHDOG=1")
+            self._send_lines("WATCHDOG=1")
 
-    def _send(self, *lines: str) -> None:
+    def _send_lines(self, *lines: str) -> None:
         if not self._address or not lines:
             return
         message = "\n".join(lines).encode("utf-8", "replace")
-        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
-            sender.setblocking(False)
-            sender.sendto(message, self._address)
+        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
+            sock.setblocking(False)
+            sock.sendto(message, self._address)
 
 
 def _status_line(status: str) -> list[str]:
@@ -117,10 +117,10 @@ class SystemdStatus:
             return
         if now - self._reported_at <= STATUS_PERIOD_S:
             return
-        current = (state.instances, *(peer.liveness for peer in state.peers.values()))
-        if current != self._reported_state or now - self._reported_at > STATUS_REFRESH_S:
+        snapshot = (state.instances, *(peer.liveness for peer in state.peers.values()))
+        if snapshot != self._reported_state or now - self._reported_at > STATUS_REFRESH_S:
             self._reported_at = now
-            self._reported_state = current
+            self._reported_state = snapshot
             self.notifier.status(_summary(state, now))
 
     def feed(self) -> None:
@@ -134,6 +134,6 @@ class SystemdStatus:
 
 def _summary(state: NodeState, now: float) -> str:
     peers = ", ".join(f"{node} {peer.liveness.value}" for node, peer in state.peers.items()) or "no peers"
-    running = sum(i.state.name in ("STARTED", "FROZEN_START") for i in state.instances.values())
+    running_count = sum(i.state.name in ("STARTED", "FROZEN_START") for i in state.instances.values())
     alarm_count = len(alarms(AlarmInput(state, now)))
-    return f"{running} of {len(state.instances)} services run here; {peers}; {alarm_count} alarms"
+    return f"{running_count} of {len(state.instances)} services run here; {peers}; {alarm_count} alarms"

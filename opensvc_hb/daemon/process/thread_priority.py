@@ -20,16 +20,16 @@ from opensvc_hb.linux.process import priority as realtime
 log = logging.getLogger("daemon")
 
 
-def become_realtime(before: Sequence[realtime.Grant]) -> str:
-    """Give the threads real-time priority; return one line on what was granted, including `before`."""
-    grants = realtime.become_realtime(before=before)
+def become_realtime(earlier_grants: Sequence[realtime.Grant]) -> str:
+    """Give the threads real-time priority; return one line on what was granted, with `earlier_grants`."""
+    realtime_grants = realtime.become_realtime(before=earlier_grants)
     _raise_priorities()
-    for grant in grants:
+    for grant in realtime_grants:
         if not grant.granted:
             log.info("goes on without %s: %s", grant.name, grant.detail)
     return "; ".join(
         f"{grant.name}: {grant.detail}" if grant.granted else f"no {grant.name}: {grant.detail}"
-        for grant in grants
+        for grant in realtime_grants
     )
 
 

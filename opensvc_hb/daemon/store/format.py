@@ -21,8 +21,8 @@ from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.stored_state import Stored, StoredInstance, StoredPeer
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 
-MAGIC = b"OSVCHBst"
-FORMAT = 1
+FILE_MAGIC = b"OSVCHBst"
+FORMAT_VERSION = 1
 # Magic, format, bytes per copy, generation, bytes of payload; then the checksum, then the payload.
 HEADER = struct.Struct(">8sIIQI")
 CHECKSUM_BYTES = 16
@@ -56,54 +56,54 @@ class Unreadable:
 
 def copy_bytes_for(services: int) -> int:
     """Return the bytes of one copy: whole blocks, with room for twice this many services."""
-    needed = BYTES_FOR_PEERS + BYTES_PER_SERVICE * max(SERVICES_MIN, 2 * services)
-    return -(-needed // BLOCK_BYTES) * BLOCK_BYTES
+    needed_bytes = BYTES_FOR_PEERS + BYTES_PER_SERVICE * max(SERVICES_MIN, 2 * services)
+    return -(-needed_bytes // BLOCK_BYTES) * BLOCK_BYTES
 
 
 def _instance_as_json(instance: StoredInstance, text_length: Optional[int]) -> dict[str, Any]:
-    fields: dict[str, Any] = {
+    json_fields: dict[str, Any] = {
         "state": instance.state.name,
         "sequence": instance.state_sequence,
         "epoch": instance.epoch,
         "highest_epoch": instance.highest_epoch,
     }
-    fields.update(_texts_of(instance, ("frozen_by", "frozen_reason", "frozen_wall"), text_length))
+    json_fields.update(_texts_of(instance, ("frozen_by", "frozen_reason", "frozen_wall"), text_length))
     if instance.frozen_taken:  # its presence drives decisions, so it is never shortened to ""
-        fields["frozen_taken"] = instance.frozen_taken[:text_length] or "taken"
+        json_fields["frozen_taken"] = instance.frozen_taken[:text_length] or "taken"
     if instance.lease_exempt:
-        fields["excused"] = True
+        json_fields["excused"] = True
     if instance.until_on:
-        fields["until_on"] = True
+        json_fields["until_on"] = True
     if instance.ends_as is not None:
-        fields["ends_as"] = instance.ends_as.name
+        json_fields["ends_as"] = instance.ends_as.name
     if instance.uninformed_peers:
-        fields["unaware"] = list(instance.uninformed_peers)
+        json_fields["unaware"] = list(instance.uninformed_peers)
     if instance.owed_to:
-        fields["owed_to"] = list(instance.owed_to)
+        json_fields["owed_to"] = list(instance.owed_to)
     if instance.moves:
-        fields["moves"] = list(instance.moves)
+        json_fields["moves"] = list(instance.moves)
     if instance.start_error is not None:
-        fields["start_error"] = instance.start_error[:text_length]
+        json_fields["start_error"] = instance.start_error[:text_length]
     if instance.target is not None:
-        fields["wish"] = _target_as_json(instance.target, text_length)
-    return fields
+        json_fields["wish"] = _target_as_json(instance.target, text_length)
+    return json_fields
 
 
-def _target_as_json(target: TargetOrder, text_length: Optional[int]) -> dict[str, Any]:
-    texts = _texts_of(target, ("who", "reason", "wall"), text_length)
-    return {"word": target.state.value, "count": target.count, "node": target.node, **texts}
+def _target_as_json(target_order: TargetOrder, text_length: Optional[int]) -> dict[str, Any]:
+    texts = _texts_of(target_order, ("who", "reason", "wall"), text_length)
+    return {"word": target_order.state.value, "count": target_order.count, "node": target_order.node, **texts}
 
 
 def _texts_of(record: object, names: Iterable[str], text_length: Optional[int]) -> dict[str, str]:
     return {name: text for name in names if (text := getattr(record, name)[:text_length])}
 
 
-def _target_from_json(fields: Optional[Mapping[str, Any]]) -> Optional[TargetOrder]:
+def _target_from_json(json_fields: Optional[Mapping[str, Any]]) -> Optional[TargetOrder]:
     """Return a stored target; None if there is none, or only a later release knows its value."""
-    if fields is None or fields["word"] not in _TARGET_STATES:
+    if json_fields is None or json_fields["word"] not in _TARGET_STATES:
         return None
-    texts = [fields.get(name, "") for name in ("who", "reason", "wall")]
-    return TargetOrder(_TARGET_STATES[fields["word"]], fields["count"], fields["node"], *texts)
+    texts = [json_fields.get(name, "") for name in ("who", "reason", "wall")]
+    return TargetOrder(_TARGET_STATES[json_fields["word"]], json_fields["count"], json_fields["node"], *texts)
 
 
 class RecordCache:
@@ -119,34 +119,34 @@ class RecordCache:
 
     def encode(self, instances: Mapping[str, StoredInstance]) -> str:
         """Return the records as one JSON object, without shortening their texts."""
-        names, new = list(instances), list(instances.values())
-        changed: Iterable[int] = range(len(names))
+        names, new_records = list(instances), list(instances.values())
+        changed_indexes: Iterable[int] = range(len(names))
         if names == self._names:
             # no Python loop: a takeover of a thousand services compares them all at every write
-            changed = compress(changed, map(is_not, self._instances, new))
+            changed_indexes = compress(changed_indexes, map(is_not, self._instances, new_records))
         else:
             self._texts = [""] * len(names)
-        self._names, self._instances = names, new
-        for index in changed:
-            self._texts[index] = _json_member(names[index], new[index], None)
+        self._names, self._instances = names, new_records
+        for index in changed_indexes:
+            self._texts[index] = _json_member(names[index], new_records[index], None)
         return "{" + ",".join(self._texts) + "}"
 
 
 def _json_member(name: str, instance: StoredInstance, text_length: Optional[int]) -> str:
-    return f"{_json(name)}:{_json(_instance_as_json(instance, text_length))}"
+    return f"{_to_json(name)}:{_to_json(_instance_as_json(instance, text_length))}"
 
 
-def _json(content: object) -> str:
-    return json.dumps(content, ensure_ascii=False, separators=(",", ":"))
+def _to_json(value: object) -> str:
+    return json.dumps(value, ensure_ascii=False, separators=(",", ":"))
 
 
-def _payload(stored: Stored, text_length: Optional[int], cache: RecordCache) -> bytes:
+def _encode_payload(stored: Stored, text_length: Optional[int], record_cache: RecordCache) -> bytes:
     if text_length is None:
-        instances = cache.encode(stored.instances)
+        instances = record_cache.encode(stored.instances)
     else:
         members = [_json_member(name, instance, text_length) for name, instance in stored.instances.items()]
         instances = "{" + ",".join(members) + "}"
-    peers = _json(
+    peers = _to_json(
         {
             name: {
                 "incarnation": peer.incarnation,
@@ -162,88 +162,88 @@ def _payload(stored: Stored, text_length: Optional[int], cache: RecordCache) -> 
             for name, peer in stored.peers.items()
         }
     )
-    orders = [order._replace(reason=order.reason[:text_length]) for order in stored.standby]
-    standby = f',"standby":{_json(orders)}' if orders else ""
-    content = f'{{"incarnation":{stored.incarnation},"instances":{instances},"peers":{peers}{standby}}}'
+    standby_orders = [order._replace(reason=order.reason[:text_length]) for order in stored.standby]
+    standby_json = f',"standby":{_to_json(standby_orders)}' if standby_orders else ""
+    content = f'{{"incarnation":{stored.incarnation},"instances":{instances},"peers":{peers}{standby_json}}}'
     # An operator's text may hold bytes that were no UTF-8 on the command line: keep them.
     return content.encode("utf-8", "surrogatepass")
 
 
 def _decode_payload(payload: bytes) -> Stored:
     """Decode a payload; raises LookupError, TypeError, ValueError or AttributeError."""
-    content = json.loads(payload.decode("utf-8", "surrogatepass"))
+    payload_json = json.loads(payload.decode("utf-8", "surrogatepass"))
     return Stored(
-        incarnation=content["incarnation"],
-        standby=orders_from_json(content.get("standby", ())),
+        incarnation=payload_json["incarnation"],
+        standby=orders_from_json(payload_json.get("standby", ())),
         instances={
             name: StoredInstance(
-                state=State[fields["state"]],
-                state_sequence=fields["sequence"],
-                epoch=fields["epoch"],
-                highest_epoch=fields["highest_epoch"],
-                frozen_by=fields.get("frozen_by", ""),
-                frozen_reason=fields.get("frozen_reason", ""),
-                frozen_wall=fields.get("frozen_wall", ""),
-                frozen_taken=fields.get("frozen_taken", ""),
-                lease_exempt=bool(fields.get("excused", False)),
-                until_on=bool(fields.get("until_on", False)),
-                target=_target_from_json(fields.get("wish")),
-                ends_as=State[fields["ends_as"]] if "ends_as" in fields else None,
-                uninformed_peers=tuple(fields.get("unaware", ())),
-                moves=tuple(map(float, fields.get("moves", ()))),
-                owed_to=tuple(fields.get("owed_to", ())),
-                start_error=fields.get("start_error"),
+                state=State[json_fields["state"]],
+                state_sequence=json_fields["sequence"],
+                epoch=json_fields["epoch"],
+                highest_epoch=json_fields["highest_epoch"],
+                frozen_by=json_fields.get("frozen_by", ""),
+                frozen_reason=json_fields.get("frozen_reason", ""),
+                frozen_wall=json_fields.get("frozen_wall", ""),
+                frozen_taken=json_fields.get("frozen_taken", ""),
+                lease_exempt=bool(json_fields.get("excused", False)),
+                until_on=bool(json_fields.get("until_on", False)),
+                target=_target_from_json(json_fields.get("wish")),
+                ends_as=State[json_fields["ends_as"]] if "ends_as" in json_fields else None,
+                uninformed_peers=tuple(json_fields.get("unaware", ())),
+                moves=tuple(map(float, json_fields.get("moves", ()))),
+                owed_to=tuple(json_fields.get("owed_to", ())),
+                start_error=json_fields.get("start_error"),
             )
-            for name, fields in content["instances"].items()
+            for name, json_fields in payload_json["instances"].items()
         },
         peers={
             name: StoredPeer(
-                incarnation=fields["incarnation"],
-                restarting_for_s=fields["restarting_for_s"],
-                maintenance=tuple(fields["maintenance"]),
-                confirmed_dead=bool(fields.get("confirmed_dead", False)),
-                longest_timeout_s=float(fields.get("longest_timeout_s", 0.0)),
-                sequence=int(fields.get("sequence", 0)),
-                acquired_incarnation=fields.get("taken_life"),
-                has_reset_us=bool(fields.get("has_reset_us", False)),
-                failed_to_stop=tuple(fields.get("unended", ())),
+                incarnation=json_fields["incarnation"],
+                restarting_for_s=json_fields["restarting_for_s"],
+                maintenance=tuple(json_fields["maintenance"]),
+                confirmed_dead=bool(json_fields.get("confirmed_dead", False)),
+                longest_timeout_s=float(json_fields.get("longest_timeout_s", 0.0)),
+                sequence=int(json_fields.get("sequence", 0)),
+                acquired_incarnation=json_fields.get("taken_life"),
+                has_reset_us=bool(json_fields.get("has_reset_us", False)),
+                failed_to_stop=tuple(json_fields.get("unended", ())),
             )
-            for name, fields in content["peers"].items()
+            for name, json_fields in payload_json["peers"].items()
         },
     )
 
 
 def encode_copy(
-    stored: Stored, generation: int, copy_bytes: int, cache: Optional[RecordCache] = None
+    stored_state: Stored, generation: int, copy_bytes: int, record_cache: Optional[RecordCache] = None
 ) -> Optional[bytes]:
     """Encode one copy in at most `copy_bytes`; None if it does not fit even with shortened texts."""
-    # `cache` is kept between the writes to one store.
-    cache = RecordCache() if cache is None else cache
+    # `record_cache` is kept between the writes to one store.
+    record_cache = RecordCache() if record_cache is None else record_cache
     for text_length in NOTE_LENGTHS:
-        payload = _payload(stored, text_length, cache)
-        header = HEADER.pack(MAGIC, FORMAT, copy_bytes, generation, len(payload))
+        payload = _encode_payload(stored_state, text_length, record_cache)
+        header = HEADER.pack(FILE_MAGIC, FORMAT_VERSION, copy_bytes, generation, len(payload))
         checksum = hashlib.blake2b(header + payload, digest_size=CHECKSUM_BYTES).digest()
-        encoded = header + checksum + payload
-        if len(encoded) <= copy_bytes:
-            return encoded
+        record_bytes = header + checksum + payload
+        if len(record_bytes) <= copy_bytes:
+            return record_bytes
     return None
 
 
-def decode_copy(data: bytes) -> Union[Copy, Unreadable]:
-    """Return the copy at the start of `data`, or why there is none. Accepts any bytes."""
-    head = data[: HEADER.size + CHECKSUM_BYTES]
-    if len(head) < HEADER.size + CHECKSUM_BYTES:
+def decode_copy(raw_copy: bytes) -> Union[Copy, Unreadable]:
+    """Return the copy at the start of `raw_copy`, or why there is none. Accepts any bytes."""
+    header_bytes = raw_copy[: HEADER.size + CHECKSUM_BYTES]
+    if len(header_bytes) < HEADER.size + CHECKSUM_BYTES:
         return Unreadable("cut short")
-    if not any(head):
+    if not any(header_bytes):
         return Unreadable("never written", never_written=True)
-    magic, version, copy_bytes, generation, payload_bytes = HEADER.unpack_from(head)
-    if magic != MAGIC:
+    magic, version, copy_bytes, generation, payload_bytes = HEADER.unpack_from(header_bytes)
+    if magic != FILE_MAGIC:
         return Unreadable("not a store of opensvc_hb")
-    if version != FORMAT:
+    if version != FORMAT_VERSION:
         return Unreadable(f"format {version}, of another version of opensvc_hb")
-    payload = data[len(head) : len(head) + payload_bytes]
-    checksum = hashlib.blake2b(head[: HEADER.size] + payload, digest_size=CHECKSUM_BYTES).digest()
-    if len(payload) != payload_bytes or checksum != head[HEADER.size :]:
+    payload = raw_copy[len(header_bytes) : len(header_bytes) + payload_bytes]
+    checksum = hashlib.blake2b(header_bytes[: HEADER.size] + payload, digest_size=CHECKSUM_BYTES).digest()
+    if len(payload) != payload_bytes or checksum != header_bytes[HEADER.size :]:
         return Unreadable("checksum does not match")
     try:
         return Copy(generation, copy_bytes, _decode_payload(payload))
@@ -273,25 +273,25 @@ def _both_copies(data: bytes) -> tuple[Union[Copy, Unreadable], Union[Copy, Unre
     return first, decode_copy(data[copy_bytes:]), copy_bytes
 
 
-def valid_copies(data: bytes) -> list[Copy]:
-    return [copy for copy in _both_copies(data)[:2] if isinstance(copy, Copy)]
+def valid_copies(file_bytes: bytes) -> list[Copy]:
+    return [copy for copy in _both_copies(file_bytes)[:2] if isinstance(copy, Copy)]
 
 
-def parse_store(data: bytes) -> StoreContent:
+def parse_store(raw_bytes: bytes) -> StoreContent:
     """Find the newest valid copy in the bytes of a whole store."""
-    first, second, copy_bytes = _both_copies(data)
-    newest, latest = 0, first
-    if isinstance(second, Copy) and not (isinstance(first, Copy) and first.generation > second.generation):
-        newest, latest = 1, second
+    copy1, copy2, copy_bytes = _both_copies(raw_bytes)
+    newest_index, latest = 0, copy1
+    if isinstance(copy2, Copy) and not (isinstance(copy1, Copy) and copy1.generation > copy2.generation):
+        newest_index, latest = 1, copy2
     if isinstance(latest, Copy):
-        if len(data) == 2 * latest.copy_bytes:
-            return StoreContent(latest.copy_bytes, newest, latest, has_right_size=True)
-        damaged = f"{len(data)} bytes instead of {2 * latest.copy_bytes}: its record may not be the last"
-        return StoreContent(latest.copy_bytes, newest, latest, has_right_size=False, damaged=damaged)
-    assert isinstance(first, Unreadable), "a first copy that counts is found above"
-    assert isinstance(second, Unreadable), "a second copy that counts is found above"
-    has_right_size = copy_bytes >= copy_bytes_for(0) and len(data) % (2 * BLOCK_BYTES) == 0
-    if has_right_size and first.never_written and second.never_written:
+        if len(raw_bytes) == 2 * latest.copy_bytes:
+            return StoreContent(latest.copy_bytes, newest_index, latest, has_right_size=True)
+        problem = f"{len(raw_bytes)} bytes instead of {2 * latest.copy_bytes}: its record may not be the last"
+        return StoreContent(latest.copy_bytes, newest_index, latest, has_right_size=False, damaged=problem)
+    assert isinstance(copy1, Unreadable), "a first copy that counts is found above"
+    assert isinstance(copy2, Unreadable), "a second copy that counts is found above"
+    has_right_size = copy_bytes >= copy_bytes_for(0) and len(raw_bytes) % (2 * BLOCK_BYTES) == 0
+    if has_right_size and copy1.never_written and copy2.never_written:
         return StoreContent(copy_bytes, 1, None, has_right_size, is_fresh=True)
-    damaged = f"no copy can be read (first: {first.reason}; second: {second.reason})"
-    return StoreContent(copy_bytes, 1, None, has_right_size, damaged=damaged)
+    problem = f"no copy can be read (first: {copy1.reason}; second: {copy2.reason})"
+    return StoreContent(copy_bytes, 1, None, has_right_size, damaged=problem)

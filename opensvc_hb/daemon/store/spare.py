@@ -32,10 +32,10 @@ STORE_NAME = "hb.store"  # below `var/lib/opensvc`, and the spare below `run/ope
 RETRY_S = 10.0  # the delay before a failed disk is tried again: each attempt may take long
 
 
-def read_newest(path: Path, spare: Path) -> Stored:
+def read_newest(path: Path, spare_path: Path) -> Stored:
     """Return the newest record in a store or its spare, or an empty record; changes no file."""
-    copies = [copy for file in (path, spare) for copy in valid_copies(bytes_of(file))]
-    return max(copies, key=lambda copy: copy.generation).stored if copies else Stored()
+    store_copies = [copy for file in (path, spare_path) for copy in valid_copies(bytes_of(file))]
+    return max(store_copies, key=lambda copy: copy.generation).stored if store_copies else Stored()
 
 
 @dataclass(eq=False)
@@ -53,16 +53,16 @@ class SpareStore:
         self.damaged: Optional[str] = None
         self._retry_at = 0.0
         self._disk: Optional[Store] = None
-        self._stored = Stored()
+        self._stored_state = Stored()
         self._on_disk: list[Stored] = []  # the records of which a power cut would bring back one
         self._generation = 0
         self._has_spare = self.spare.exists()
         was_removed = not self.path.exists()
         self.disk_problem = self._open()  # why the disk cannot be written, "" if it can
         if self._disk is not None:
-            self.damaged, self._stored = self._disk.damaged, self._disk.read()
+            self.damaged, self._stored_state = self._disk.damaged, self._disk.read()
             self._generation = self._disk.generation
-            self._on_disk = [self._stored]
+            self._on_disk = [self._stored_state]
             if was_removed:  # an operator who removes the store wants the states forgotten
                 self.spare.unlink(missing_ok=True)
         else:
@@ -70,21 +70,21 @@ class SpareStore:
             self._load_read_only()
         spare_copy = decode_copy(bytes_of(self.spare))
         if isinstance(spare_copy, Copy) and spare_copy.generation >= self._generation:
-            self._stored, self._generation = spare_copy.stored, spare_copy.generation
+            self._stored_state, self._generation = spare_copy.stored, spare_copy.generation
 
     def read(self) -> Stored:
         """Return the newest record, whether it was read at startup or written since."""
-        return self._stored
+        return self._stored_state
 
-    def write(self, stored: Stored) -> None:
+    def write(self, stored_state: Stored) -> None:
         """Store a record on the disk, or in the spare file if the disk cannot be written."""
         # Raises StoreError if the record may not be announced.
-        is_safe = all(can_lose(old, stored) for old in self._on_disk)
+        is_safe = all(can_lose(saved, stored_state) for saved in self._on_disk)
         problem = self.disk_problem
         if not is_safe or not problem or self.clock() >= self._retry_at:
-            problem = self._write_to_disk(stored)
+            problem = self._write_to_disk(stored_state)
         if problem:
-            self._write_spare(stored)
+            self._write_spare(stored_state)
         elif self._has_spare:
             self.spare.unlink(missing_ok=True)
             self._has_spare = False
@@ -94,7 +94,7 @@ class SpareStore:
         self.disk_problem = problem
         if problem and not is_safe:
             raise StoreError(self.path, f"{problem}, and another node relies on what is new")
-        self._stored = stored
+        self._stored_state = stored_state
 
     def reserve(self, services: int) -> None:
         """Enlarge the store for this many services; raises StoreError if that fails."""
@@ -115,7 +115,7 @@ class SpareStore:
             return error.reason
         return ""
 
-    def _write_to_disk(self, stored: Stored) -> str:
+    def _write_to_disk(self, stored_state: Stored) -> str:
         """Write a record to the disk; return the error text, "" on success."""
         self._retry_at = self.clock() + RETRY_S
         if self._disk is None:
@@ -124,29 +124,29 @@ class SpareStore:
                 return problem
         self._disk.raise_generation(self._generation)
         try:
-            self._disk.write(stored)
+            self._disk.write(stored_state)
         except StoreError as error:
-            if not any(can_lose(old, stored) and can_lose(stored, old) for old in self._on_disk):
-                self._on_disk.append(stored)
+            if not any(can_lose(old, stored_state) and can_lose(stored_state, old) for old in self._on_disk):
+                self._on_disk.append(stored_state)
             return error.reason
         finally:
             self._generation = max(self._generation, self._disk.generation)
-        self._on_disk = [stored]
+        self._on_disk = [stored_state]
         return ""
 
     def _load_read_only(self) -> None:
         """Read a store that cannot be opened for writing; its newest copy may be only in the page cache."""
-        copies = sorted(valid_copies(bytes_of(self.path)), key=lambda copy: copy.generation)
-        if copies:
-            self._stored, self._generation = copies[-1].stored, copies[-1].generation
+        store_copies = sorted(valid_copies(bytes_of(self.path)), key=lambda copy: copy.generation)
+        if store_copies:
+            self._stored_state, self._generation = store_copies[-1].stored, store_copies[-1].generation
         elif self.path.exists():
             self.damaged = f"{self.path}: it has no valid copy, and cannot be written"
-        self._on_disk = [copy.stored for copy in copies] or [Stored()]
+        self._on_disk = [copy.stored for copy in store_copies] or [Stored()]
 
-    def _write_spare(self, stored: Stored) -> None:
+    def _write_spare(self, stored_state: Stored) -> None:
         """Write a record to the spare file; raises StoreError."""
         self._generation += 1
-        encoded = encode_copy(stored, self._generation, copy_bytes_for(len(stored.instances)))
+        encoded = encode_copy(stored_state, self._generation, copy_bytes_for(len(stored_state.instances)))
         assert encoded is not None, "a copy is as large as it must be"
         self._has_spare = True
         try:

@@ -33,11 +33,11 @@ class StoreError(HbError):
         super().__init__(f"{path}: {reason}")
 
 
-def _write_all(descriptor: int, data: bytes, offset: int) -> None:
-    while data:
-        written = os.pwrite(descriptor, data, offset)
-        data = data[written:]
-        offset += written
+def _write_all(store_fd: int, file_bytes: bytes, offset: int) -> None:
+    while file_bytes:
+        written_bytes = os.pwrite(store_fd, file_bytes, offset)
+        file_bytes = file_bytes[written_bytes:]
+        offset += written_bytes
 
 
 class Store:
@@ -53,7 +53,7 @@ class Store:
         self._copy_bytes = 0
         self._newest_index = 1
         self._generation = 0
-        self._stored = Stored()
+        self._stored_state = Stored()
         self._cache = RecordCache()
         self._is_name_synced = True
 
@@ -66,7 +66,7 @@ class Store:
         # file descriptor survive a power cut. Raises StoreError: the file can neither be opened nor made.
         store = cls(path, sync)
         try:
-            store._prepare(capacity_services)
+            store._prepare_file(capacity_services)
         except StoreError:
             store.close()
             raise
@@ -74,7 +74,7 @@ class Store:
 
     def read(self) -> Stored:
         """Return the newest valid record, whether it was read by `open` or written since."""
-        return self._stored
+        return self._stored_state
 
     @property
     def generation(self) -> int:
@@ -85,41 +85,41 @@ class Store:
         """Make the next write's generation higher than that of a write to the spare file."""
         self._generation = max(self._generation, generation)
 
-    def write(self, stored: Stored) -> None:
-        """Write `stored` in place and sync it, so that it survives a power cut; blocks on a slow disk."""
+    def write(self, stored_state: Stored) -> None:
+        """Write `stored_state` in place and sync it, to survive a power cut; blocks on a slow disk."""
         # Raises StoreError if the record may not be announced. The previous record then still counts, also
         # after a power cut.
-        encoded = encode_copy(stored, self._generation + 1, self._copy_bytes, self._cache)
-        if encoded is None:
+        record_bytes = encode_copy(stored_state, self._generation + 1, self._copy_bytes, self._cache)
+        if record_bytes is None:
             raise StoreError(
                 self.path,
-                f"{len(stored.instances)} services do not fit in {self._copy_bytes} bytes: "
+                f"{len(stored_state.instances)} services do not fit in {self._copy_bytes} bytes: "
                 "free some space on its file system, then reload the daemon",
             )
         # A failed write may have left a valid copy with its generation, so never use one twice.
         self._generation += 1
-        target = 1 - self._newest_index
+        target_index = 1 - self._newest_index
         try:
             if os.fstat(self._descriptor).st_nlink == 0:
                 # Somebody removed or replaced the file. Our record is newer.
-                self._replace(self._copy_bytes, stored)
+                self._replace(self._copy_bytes, stored_state)
                 return
             if not self._is_name_synced:
                 sync_directory(self.path.parent)
                 self._is_name_synced = True
-            _write_all(self._descriptor, encoded, target * self._copy_bytes)
+            _write_all(self._descriptor, record_bytes, target_index * self._copy_bytes)
             self._sync(self._descriptor)
         except OSError as error:
             raise StoreError(self.path, f"cannot be written: {error.strerror or error}") from error
-        self._newest_index = target
-        self._stored = stored
+        self._newest_index = target_index
+        self._stored_state = stored_state
 
     def reserve(self, capacity_services: int) -> None:
         """Enlarge the file for twice this number of services; it never shrinks."""
         # Raises StoreError: the file could not be enlarged and is used as it is.
-        needed = copy_bytes_for(capacity_services)
-        if needed > self._copy_bytes:
-            self._replace(needed, None if self._generation == 0 else self._stored)
+        needed_bytes = copy_bytes_for(capacity_services)
+        if needed_bytes > self._copy_bytes:
+            self._replace(needed_bytes, None if self._generation == 0 else self._stored_state)
 
     def close(self) -> None:
         """Close the file; the store cannot be used any more."""
@@ -127,7 +127,7 @@ class Store:
             os.close(self._descriptor)
             self._descriptor = -1
 
-    def _prepare(self, capacity_services: int) -> None:
+    def _prepare_file(self, capacity_services: int) -> None:
         """Open or create the file; repair it if it is damaged, and enlarge it if needed and possible."""
         content = self._read_file()
         if content is None:
@@ -137,7 +137,7 @@ class Store:
         self.fresh, self.damaged = content.is_fresh, content.damaged
         self._copy_bytes, self._newest_index = content.copy_bytes, content.newest_index
         if content.copy is not None:
-            self._generation, self._stored = content.copy.generation, content.copy.stored
+            self._generation, self._stored_state = content.copy.generation, content.copy.stored
         if not content.has_right_size:
             stored, old_bytes = (content.copy.stored, content.copy_bytes) if content.copy else (None, 0)
             self._replace(max(copy_bytes_for(capacity_services), old_bytes), stored)
@@ -172,20 +172,20 @@ class Store:
             self._sync(self._descriptor)
             os.posix_fadvise(self._descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
             with open(self._descriptor, "rb", buffering=0, closefd=False) as file:
-                data = file.readall()
+                file_bytes = file.readall()
         except OSError as error:
             self.close()
             raise StoreError(self.path, f"cannot be read: {error.strerror or error}") from error
-        return parse_store(data) if data else None
+        return parse_store(file_bytes) if file_bytes else None
 
-    def _replace(self, copy_bytes: int, stored: Optional[Stored]) -> None:
-        """Replace the file by a new, fully allocated file with `stored` as its first copy."""
-        generation = self._generation + (stored is not None)
-        encoded = b"" if stored is None else encode_copy(stored, generation, copy_bytes)
-        assert encoded is not None, "a new file is never smaller than what it must hold"
+    def _replace(self, copy_bytes: int, stored_state: Optional[Stored]) -> None:
+        """Replace the file by a new, fully allocated file with `stored_state` as its first copy."""
+        generation = self._generation + (stored_state is not None)
+        record_bytes = b"" if stored_state is None else encode_copy(stored_state, generation, copy_bytes)
+        assert record_bytes is not None, "a new file is never smaller than what it must hold"
         problem: Optional[WriteError] = None
         try:
-            replace_file(self.path, encoded.ljust(2 * copy_bytes, b"\0"))
+            replace_file(self.path, record_bytes.ljust(2 * copy_bytes, b"\0"))
             self._is_name_synced = True
         except WriteError as error:
             problem = error
@@ -194,9 +194,9 @@ class Store:
             reason = problem.error.strerror if problem else "it was replaced meanwhile"
             raise StoreError(self.path, f"cannot be made with {2 * copy_bytes} bytes: {reason}") from problem
         self._copy_bytes, self._generation = copy_bytes, generation
-        self._newest_index = 1 if stored is None else 0
-        if stored is not None:
-            self._stored = stored
+        self._newest_index = 1 if stored_state is None else 0
+        if stored_state is not None:
+            self._stored_state = stored_state
         if problem is not None:
             self._is_name_synced = False
             raise StoreError(self.path, f"may not survive a power cut: {problem}") from problem
@@ -204,16 +204,16 @@ class Store:
     def _adopt_file(self, copy_bytes: int) -> bool:
         """Switch to the file at `path` if it is a new file of the expected size; tell whether it is."""
         try:
-            descriptor = os.open(self.path, os.O_RDWR | os.O_CLOEXEC)
+            store_fd = os.open(self.path, os.O_RDWR | os.O_CLOEXEC)
         except OSError:
             return False
-        if os.fstat(descriptor).st_size != 2 * copy_bytes or self._is_open_file(descriptor):
-            os.close(descriptor)
+        if os.fstat(store_fd).st_size != 2 * copy_bytes or self._is_open_file(store_fd):
+            os.close(store_fd)
             return False
         self.close()
-        self._descriptor = descriptor
+        self._descriptor = store_fd
         return True
 
-    def _is_open_file(self, descriptor: int) -> bool:
-        """Tell whether `descriptor` refers to the file that this store has open."""
-        return self._descriptor >= 0 and os.path.samestat(os.fstat(descriptor), os.fstat(self._descriptor))
+    def _is_open_file(self, store_fd: int) -> bool:
+        """Tell whether `store_fd` refers to the file that this store has open."""
+        return self._descriptor >= 0 and os.path.samestat(os.fstat(store_fd), os.fstat(self._descriptor))

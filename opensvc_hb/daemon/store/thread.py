@@ -56,8 +56,8 @@ class StoreThread:
     def problem(self) -> str:
         """Why states cannot be stored, in one line; "" if writes succeed without a long delay."""
         with self._changed:
-            since = self._writing_since
-            took_s = 0.0 if since is None else self.clock() - since
+            writing_since = self._writing_since
+            took_s = 0.0 if writing_since is None else self.clock() - writing_since
             if took_s > max(1.0, self.quick_s):
                 return f"{self.store.path}: a write takes {took_s:.0f} s by now: see what else uses its disk"
             return self._problem
@@ -72,15 +72,15 @@ class StoreThread:
         with self._changed:
             return self._written
 
-    def write(self, number: int, stored: Stored) -> None:
+    def write(self, write_number: int, stored_state: Stored) -> None:
         """Queue a record for writing, and wait briefly for the write."""
         with self._changed:
-            self._queued = (number, stored)
+            self._queued = (write_number, stored_state)
             self._changed.notify_all()
             if self._writing_since is not None:
                 return
             self._is_awaited = True
-            self._changed.wait_for(lambda: number in self._written, self.quick_s)
+            self._changed.wait_for(lambda: write_number in self._written, self.quick_s)
             self._is_awaited = False
 
     def flush(self, limit_s: float = 1.0) -> None:
@@ -88,11 +88,11 @@ class StoreThread:
         with self._changed:
             self._changed.wait_for(lambda: self._queued is None and self._writing_since is None, limit_s)
 
-    def write_again(self, stored: Stored) -> None:
+    def write_again(self, stored_state: Stored) -> None:
         """Queue the stored record for writing again, to detect a disk that no longer accepts writes."""
         with self._changed:
             if self._queued is None and self._writing_since is None:
-                self._queued = (self._written[0], stored)
+                self._queued = (self._written[0], stored_state)
                 self._changed.notify_all()
 
     def make_room(self, services: int) -> None:
@@ -119,7 +119,7 @@ class StoreThread:
                     return
                 self._writing_since = began_at = self.clock()
             if services is not None:
-                self._reserve(services)
+                self._reserve_space(services)
             problem = self._write(record[1]) if record is not None else self._problem
             if (took_s := self.clock() - began_at) > SLOW_S:
                 text = "%s: a write took %.1f s, and decisions had to wait: see what else uses its disk"
@@ -137,10 +137,10 @@ class StoreThread:
             if should_notify:
                 self.put_event(StatesStored())
 
-    def _write(self, stored: Stored) -> str:
+    def _write(self, stored_state: Stored) -> str:
         """Write a record; return the error text, "" on success."""
         try:
-            self.store.write(stored)
+            self.store.write(stored_state)
         except StoreError as error:
             return str(error)
         except Exception as error:  # top of the thread: if it died, nothing would start here any more
@@ -148,7 +148,7 @@ class StoreThread:
             return f"{self.store.path}: {error!r}"
         return ""
 
-    def _reserve(self, services: int) -> None:
+    def _reserve_space(self, services: int) -> None:
         try:
             self.store.reserve(services)
         except StoreError as error:

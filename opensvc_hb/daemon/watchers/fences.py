@@ -28,7 +28,7 @@ from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.daemon.alarms.alarm_input import FenceStatus
 from opensvc_hb.fencing.device import Device, device_of_service
 from opensvc_hb.fencing.power import PowerState, with_limits
-from opensvc_hb.fencing.run_agent import CANCELLED, CancelToken, run, terminate
+from opensvc_hb.fencing.run_agent import CANCELLED_TEXT, CancelToken, run, terminate
 from opensvc_hb.fencing.tried import FenceLog, is_still_heard
 from opensvc_hb.fencing.worker import encode_request, parse_reply
 from opensvc_hb.linux.clock import boottime
@@ -45,18 +45,18 @@ ARGV = (sys.executable, "-m", "opensvc_hb.fencing.worker")
 
 
 def perform(
-    verb: str, devices: Sequence[Device], cancel: Optional[CancelToken] = None, argv: Sequence[str] = ARGV
+    verb: str, devices: Sequence[Device], token: Optional[CancelToken] = None, argv: Sequence[str] = ARGV
 ) -> PowerState:
     """Run a fencing operation on a node's devices in a worker process, and wait for the result."""
     limit_s = sum(device.within_s for device in devices) + SLACK_S
     # -m finds this very package, wherever it is installed.
-    variables = {"PYTHONPATH": HOME}
-    result = run(argv, encode_request(verb, devices), limit_s, variables, cancel)
-    if result.status == 0:
-        return parse_reply(result.output)
-    if cancel is not None and cancel.is_cancelled:
-        return PowerState(False, CANCELLED)  # cancelled before the worker did anything
-    return PowerState(False, result.why, is_known=False)
+    worker_env = {"PYTHONPATH": HOME}
+    worker_result = run(argv, encode_request(verb, devices), limit_s, worker_env, token)
+    if worker_result.status == 0:
+        return parse_reply(worker_result.output)
+    if token is not None and token.is_cancelled:
+        return PowerState(False, CANCELLED_TEXT)  # cancelled before the worker did anything
+    return PowerState(False, worker_result.why, is_known=False)
 
 
 def validate_devices(devices: Sequence[Device]) -> tuple[str, ...]:
@@ -71,12 +71,12 @@ def validate_devices(devices: Sequence[Device]) -> tuple[str, ...]:
 def devices_of(node: str, devices: Iterable[Device], services: Iterable[Service]) -> tuple[Device, ...]:
     """Return the fence devices for the other nodes: first those of hb.conf, then those of services."""
     # Each service with [stonith#N] is its own level, after those of hb.conf: one working level is enough.
-    found = [device for device in devices if device.node != node]
-    fencing = [service for service in services if service.fences]
-    for level, service in enumerate(sorted(fencing, key=lambda service: service.name), SERVICE_LEVEL):
-        for other in (other for other in service.nodes if other != node):
-            found += [device_of_service(other, fence, service.svcname, level) for fence in service.fences]
-    return tuple(found)
+    remote = [device for device in devices if device.node != node]
+    fenced_services = [service for service in services if service.fences]
+    for level, service in enumerate(sorted(fenced_services, key=lambda service: service.name), SERVICE_LEVEL):
+        for peer in (peer for peer in service.nodes if peer != node):
+            remote += [device_of_service(peer, fence, service.svcname, level) for fence in service.fences]
+    return tuple(remote)
 
 
 class _PoweredOff(NamedTuple):
@@ -143,31 +143,31 @@ class Fences:
 
     def follow(self, state: NodeState) -> None:
         """Detect nodes whose heartbeats arrive although a device reported them as off. Never blocks."""
-        for node, off in list(self._off.items()):
+        for node, power_off in list(self._off.items()):
             heard_at, peer = self.heard_at(node), state.peers.get(node)
-            if peer is None or heard_at is None or heard_at < off.at + LATE_BEAT_S:
+            if peer is None or heard_at is None or heard_at < power_off.at + LATE_BEAT_S:
                 continue
             del self._off[node]
-            if peer.incarnation == off.incarnation and not peer.is_openha:  # OpenHA has no incarnations
+            if peer.incarnation == power_off.incarnation and not peer.is_openha:  # OpenHA has no incarnations
                 with self._changed:
-                    self._falsely_off[node] = off.power
+                    self._falsely_off[node] = power_off.power
                     self._is_due = True
                     self._changed.notify()
 
     def request(self, effect: Union[fx.FenceNode, fx.CancelFencing]) -> None:
         """Begin or cancel a power-off or a power query; `FenceResult` reports the result. Never blocks."""
         if isinstance(effect, fx.CancelFencing):
-            if (cancel := self._cancel_tokens.get(effect.token)) is not None:
-                cancel.cancel()
+            if (token := self._cancel_tokens.get(effect.token)) is not None:
+                token.cancel()
             return
-        cancel = self._cancel_tokens[effect.token] = CancelToken(terminate)
+        token = self._cancel_tokens[effect.token] = CancelToken(terminate)
         name = f"fence-{effect.node}"
-        threading.Thread(target=self._run_request, args=(effect, cancel), name=name, daemon=True).start()
+        threading.Thread(target=self._run_request, args=(effect, token), name=name, daemon=True).start()
 
-    def _run_request(self, effect: fx.FenceNode, cancel: CancelToken) -> None:
+    def _run_request(self, effect: fx.FenceNode, cancel_token: CancelToken) -> None:
         power = PowerState(False, "no thread ended well", is_known=False)
         try:
-            power = self._run_operation("look" if effect.status_only else "off", effect.node, cancel)
+            power = self._run_operation("look" if effect.status_only else "off", effect.node, cancel_token)
             if power.is_off:
                 self._off[effect.node] = _PoweredOff(power, boottime(), self.incarnation_of(effect.node))
                 status = FenceStatus(power.detail, boottime(), is_healthy=True, can_power_off=True)
@@ -177,18 +177,18 @@ class Fences:
             power = PowerState(False, f"{type(error).__name__}: {error}", is_known=False)
         finally:
             self._cancel_tokens.pop(effect.token, None)
-            result = (power.is_off, power.detail, power.is_on, power.taken_by)
-            self.put_event(FenceResult(effect.token, effect.node, *result))
+            result_fields = (power.is_off, power.detail, power.is_on, power.taken_by)
+            self.put_event(FenceResult(effect.token, effect.node, *result_fields))
 
-    def _run_operation(self, verb: str, node: str, cancel: Optional[CancelToken] = None) -> PowerState:
+    def _run_operation(self, verb: str, node: str, cancel_token: Optional[CancelToken] = None) -> PowerState:
         devices = self._devices_for(node)
         if not devices:
             return PowerState(False, "hb.conf names no device for it any more", is_known=False)
         devices = devices if verb == "check" else with_limits(self.history.trusted(devices), self._needs_s)
-        power = self.perform(verb, devices, cancel)
-        self._needs_s = {**self._needs_s, **power.needs_s}
-        log.info("%s: %s: %s", node, verb, power.detail)
-        return power
+        power_state = self.perform(verb, devices, cancel_token)
+        self._needs_s = {**self._needs_s, **power_state.needs_s}
+        log.info("%s: %s: %s", node, verb, power_state.detail)
+        return power_state
 
     def _poll_devices(self) -> None:
         while True:
@@ -215,8 +215,8 @@ class Fences:
         return [device for device in self.devices if device.node == node]
 
     def _is_heard(self, node: str) -> bool:
-        def wait(seconds: float) -> None:
+        def sleep_for(seconds: float) -> None:
             with self._changed:
                 self._changed.wait_for(lambda: self._is_closed, seconds)
 
-        return is_still_heard(partial(self.heard_at, node), wait)
+        return is_still_heard(partial(self.heard_at, node), sleep_for)

@@ -27,7 +27,7 @@ _IN_MOVED = 0x40 | 0x80
 _IN_CREATE = 0x100
 _IN_DELETE = 0x200
 _MASK = _IN_CLOSE_WRITE | _IN_MOVED | _IN_CREATE | _IN_DELETE
-_UNNOTICED = "changes of services are not noticed by themselves, type hbmgr reload after each: %s"
+_NO_WATCH_WARNING = "changes of services are not noticed by themselves, type hbmgr reload after each: %s"
 
 
 # Path, size and ctime of each of the services' files at one moment.
@@ -75,31 +75,31 @@ class DirectoryWatch:
 
     def _report_changes(self) -> None:
         """Call `on_change` after each burst of changes, until closed."""
-        descriptor = int(libc().inotify_init1(os.O_CLOEXEC))
-        if descriptor < 0:
-            log.warning(_UNNOTICED, last_error().strerror)
+        inotify_fd = int(libc().inotify_init1(os.O_CLOEXEC))
+        if inotify_fd < 0:
+            log.warning(_NO_WATCH_WARNING, last_error().strerror)
             return
-        self._watch_all(descriptor)
+        self._watch_all(inotify_fd)
         self.on_ready()
-        poll = select.poll()
-        poll.register(descriptor, select.POLLIN)
-        poll.register(self._wake_reader, select.POLLIN | select.POLLHUP)
-        pending = False
+        poller = select.poll()
+        poller.register(inotify_fd, select.POLLIN)
+        poller.register(self._wake_reader, select.POLLIN | select.POLLHUP)
+        has_changes = False
         while True:
-            ready = {fd for fd, _ in poll.poll(QUIET_S * 1000 if pending else None)}
-            if self._wake_reader in ready:
+            ready_fds = {fd for fd, _ in poller.poll(QUIET_S * 1000 if has_changes else None)}
+            if self._wake_reader in ready_fds:
                 break
-            if descriptor in ready:
-                os.read(descriptor, 65536)
-                pending = True
-            elif pending:
-                pending = False
-                self._watch_all(descriptor)
+            if inotify_fd in ready_fds:
+                os.read(inotify_fd, 65536)
+                has_changes = True
+            elif has_changes:
+                has_changes = False
+                self._watch_all(inotify_fd)
                 self.on_change()
-        os.close(descriptor)
+        os.close(inotify_fd)
         os.close(self._wake_reader)
 
-    def _watch_all(self, descriptor: int) -> None:
+    def _watch_all(self, inotify_fd: int) -> None:
         for directory in (*self.directories, *self.extra_directories()):  # a second watch is harmless
-            if libc().inotify_add_watch(descriptor, os.fsencode(directory), _MASK) < 0 and directory.is_dir():
-                log.warning(_UNNOTICED, f"{directory}: {last_error().strerror}")
+            if libc().inotify_add_watch(inotify_fd, os.fsencode(directory), _MASK) < 0 and directory.is_dir():
+                log.warning(_NO_WATCH_WARNING, f"{directory}: {last_error().strerror}")

@@ -37,15 +37,15 @@ class NodeAgent:
         self._lock = threading.Lock()
         self._services: Mapping[str, Service] = {}
         self._last_reported: Optional[AgentFlagsSeen] = None
-        self._watched: tuple[Path, ...] = ()
+        self._watched_dirs: tuple[Path, ...] = ()
         self._watch: Optional[DirectoryWatch] = None
         self._last_shown: dict[str, tuple[object, ...]] = {}
 
-    def actions_max(self, configured: Optional[int]) -> Optional[int]:
+    def actions_max(self, configured_max: Optional[int]) -> Optional[int]:
         """Return the limit on parallel actions, None for no limit; an installed agent lowers the limit."""
         if self._agent is None:
-            return configured
-        return min(configured or self._agent.actions_max, self._agent.actions_max)
+            return configured_max
+        return min(configured_max or self._agent.actions_max, self._agent.actions_max)
 
     def directories(self) -> tuple[Path, ...]:
         """Return directories that change when the agent is removed or installed."""
@@ -64,11 +64,11 @@ class NodeAgent:
     def watch_frozen(self, services: Mapping[str, Service]) -> None:
         """Report which of these services are frozen, by hb name, now and after each change."""
         self._services = services
-        flags = (self._node_flag, *(self._flag(service.svcname) for service in services.values()))
-        directories = tuple(dict.fromkeys(flag.parent for flag in flags if flag.parent.is_dir()))
-        if directories != self._watched:
+        flag_files = (self._node_flag, *(self._flag(service.svcname) for service in services.values()))
+        directories = tuple(dict.fromkeys(flag.parent for flag in flag_files if flag.parent.is_dir()))
+        if directories != self._watched_dirs:
             self.close()
-            self._watched, self._watch = directories, DirectoryWatch(directories, self._check_flags)
+            self._watched_dirs, self._watch = directories, DirectoryWatch(directories, self._check_flags)
             self._watch.start()
         self._check_flags()
 
@@ -80,9 +80,9 @@ class NodeAgent:
             return
         for name, instance in state.instances.items():
             if instance.action is None and name in state.config.services:
-                shown = (instance.state, *warnings_of(state, instance))
-                if self._last_shown.get(name) != shown:
-                    self._last_shown[name] = shown
+                shown_status = (instance.state, *warnings_of(state, instance))
+                if self._last_shown.get(name) != shown_status:
+                    self._last_shown[name] = shown_status
                     probe_next(state.config.services[name].svcname)
 
     def close(self) -> None:
@@ -109,9 +109,9 @@ class NodeAgent:
 
 def record_agent_choice(root: Root) -> None:
     """Log which agent runs this node's services, and record that in case the agent is removed."""
-    choice = choose_agent(root)
-    log.info("agent: %s: %s", choice.driver.value, choice.reason)
+    agent_choice = choose_agent(root)
+    log.info("agent: %s: %s", agent_choice.driver.value, agent_choice.reason)
     try:
-        record_choice(root, choice)
+        record_choice(root, agent_choice)
     except WriteError as error:
         log.warning("who drives the services here is not kept: %s", error)

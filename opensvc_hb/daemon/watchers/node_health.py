@@ -56,7 +56,7 @@ class NodeHealth:
         self.folder_problem = ""  # the result of the last `check_folders`
         self.processes = ""  # the last result of `process_problem`
         self._mac_addresses = b""
-        self._reported = self._last_reason = ""
+        self._reported_reason = self._last_reason = ""
         self._closing = threading.Event()
 
     def start(self) -> None:
@@ -69,10 +69,10 @@ class NodeHealth:
         """Check the node once; a change is reported when the next check confirms it."""
         self.shorten_outputs()
         self.folder_problem, self.processes = self.check_folders(), process_problem()
-        reason, previous = self.start_risk(self.folder_problem), self._last_reason
+        reason, old_reason = self.start_risk(self.folder_problem), self._last_reason
         self._last_reason = reason
-        if bool(reason) is bool(previous) is not bool(self._reported):
-            self._reported = reason
+        if bool(reason) is bool(old_reason) is not bool(self._reported_reason):
+            self._reported_reason = reason
             self.put_event(NodeHealthChanged(reason))
         with contextlib.suppress(OSError):
             addresses = self.read_mac_addresses()

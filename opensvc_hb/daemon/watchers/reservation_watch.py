@@ -26,7 +26,7 @@ from opensvc_hb.linux.process.child import Child
 
 log = logging.getLogger("disks")
 
-ARGV = (sys.executable, "-m", "opensvc_hb.agent.disk_watch")
+WATCHER_ARGV = (sys.executable, "-m", "opensvc_hb.agent.disk_watch")
 RESTART_AFTER_S = 5.0  # a process that has ended by itself is restarted after this time
 
 
@@ -39,27 +39,27 @@ class WatchedDisks:
 
     @property
     def line(self) -> bytes:
-        services = [[svcname, epoch, mode] for _, svcname, epoch, mode in self.services]
+        services = [[svcname, epoch, watch_mode] for _, svcname, epoch, watch_mode in self.services]
         return json.dumps({"every_s": self.every_s, "services": services}).encode() + b"\n"
 
 
 def disks_to_watch(state: NodeState, names: Sequence[str]) -> WatchedDisks:
     """Return the disks to watch: replicated disks, and reservations that this node holds or has lost."""
-    watched = []
+    watch_list = []
     for name in names:
         instance = state.instances.get(name)
         if instance is None:
             continue
         service = state.config.services[name]
         if service.replicates:
-            is_old = instance.replica is not None and instance.replica.must_outdate
-            watched.append((name, service.svcname, service.file_at, "old" if is_old else "copy"))
+            is_outdated = instance.replica is not None and instance.replica.must_outdate
+            watch_list.append((name, service.svcname, service.file_at, "old" if is_outdated else "copy"))
         if not service.reserves or not instance.verified or instance.health.force_started:
             continue
         if instance.state in HAS_DISKS or lost_disks(instance):
-            mode = _MODE_BY_STATE.get(instance.state, "started")
-            watched.append((name, service.svcname, instance.epoch, mode))
-    return WatchedDisks(state.config.beat_interval_s, tuple(watched)) if watched else WatchedDisks()
+            watch_mode = _MODE_BY_STATE.get(instance.state, "started")
+            watch_list.append((name, service.svcname, instance.epoch, watch_mode))
+    return WatchedDisks(state.config.beat_interval_s, tuple(watch_list)) if watch_list else WatchedDisks()
 
 
 _REPLICA_MODES = ("copy", "old")
@@ -74,7 +74,7 @@ class ReservationWatch:
         # puts an event into the event loop's queue
         put_event: Callable[[Union[DisksTaken, DisksReleased, ReplicaReported]], None],
         environment: Mapping[str, str],  # the watcher process's environment
-        argv: Sequence[str] = ARGV,  # the watcher's command; tests replace it
+        argv: Sequence[str] = WATCHER_ARGV,  # the watcher's command; tests replace it
         retry_s: float = RESTART_AFTER_S,  # see `RESTART_AFTER_S`
     ) -> None:
         self._put_event = put_event
@@ -99,9 +99,9 @@ class ReservationWatch:
             services = sorted(state.config.services.items())
             self._names = [name for name, s in services if s.replicates or (s.reserves and len(s.nodes) > 1)]
         self._last_input = (state.config, state.instances)
-        wanted = disks_to_watch(state, self._names) if self._names else WatchedDisks()
-        if wanted != self._wanted:
-            self._wanted = wanted
+        wanted_disks = disks_to_watch(state, self._names) if self._names else WatchedDisks()
+        if wanted_disks != self._wanted:
+            self._wanted = wanted_disks
             self._child.wake()
 
     def close(self) -> None:
@@ -111,45 +111,45 @@ class ReservationWatch:
     @property
     def problems(self) -> Mapping[str, str]:
         """By hb name, why the disks of a running service may not be reserved for this node."""
-        running = {name for name, _, _, mode in self._wanted.services if mode in ("starting", "started")}
-        return {name: why for name, why in self._problems.items() if name in running}
+        active_names = {name for name, _, _, mode in self._wanted.services if mode in ("starting", "started")}
+        return {name: reason for name, reason in self._problems.items() if name in active_names}
 
     # -- the thread that supervises the process ---------------------------------------------------
 
     def _next_order(self) -> Optional[bytes]:
         """Return the next line for the watcher process: b"" if unchanged, None if nothing is watched."""
-        wanted, last_sent = self._wanted, self._last_sent
-        self._last_sent = wanted if wanted.services else None
-        if not wanted.services:
+        wanted_disks, last_sent = self._wanted, self._last_sent
+        self._last_sent = wanted_disks if wanted_disks.services else None
+        if not wanted_disks.services:
             return None
         if last_sent is None:
             self._problems = {}
-        return b"" if wanted == last_sent else wanted.line
+        return b"" if wanted_disks == last_sent else wanted_disks.line
 
-    def _on_failure(self, why: str) -> None:
+    def _on_failure(self, reason: str) -> None:
         self._last_sent = None
-        log.error("the disks of services: their watch %s", why)
-        self._problems = {name: f"their watch {why}" for name, _, _, _ in self._wanted.services}
+        log.error("the disks of services: their watch %s", reason)
+        self._problems = {name: f"their watch {reason}" for name, _, _, _ in self._wanted.services}
 
     def _on_result(self, line: bytes) -> None:
         """Process the result of a check; ignore it if its service is no longer watched."""
-        result: Mapping[str, object] = json.loads(line)
+        result_json: Mapping[str, object] = json.loads(line)
         names: dict[tuple[object, ...], str] = {
-            (svcname, epoch, mode): name for name, svcname, epoch, mode in self._wanted.services
+            (svcname, epoch, watch_mode): name for name, svcname, epoch, watch_mode in self._wanted.services
         }
-        name = names.get((result["svcname"], result["epoch"], result["how"]))
+        name = names.get((result_json["svcname"], result_json["epoch"], result_json["how"]))
         if name is None:
             return
-        detail, epoch = str(result["what"]), int(str(result["epoch"]))
-        if result["how"] in _REPLICA_MODES and detail.startswith("{"):
-            wall = time.strftime("%Y-%m-%d %H:%M")
-            self._put_event(ReplicaReported(name, wall=wall, **json.loads(detail)))
+        detail, epoch = str(result_json["what"]), int(str(result_json["epoch"]))
+        if result_json["how"] in _REPLICA_MODES and detail.startswith("{"):
+            wall_time = time.strftime("%Y-%m-%d %H:%M")
+            self._put_event(ReplicaReported(name, wall=wall_time, **json.loads(detail)))
             return  # an unreadable replica keeps its last known state: DRBD is queried before each use
-        if result["is_news"]:
-            is_away = result["how"] == "away"
+        if result_json["is_news"]:
+            is_away = result_json["how"] == "away"
             self._put_event(DisksReleased(name, epoch) if is_away else DisksTaken(name, epoch, detail))
             return
         if detail:
             log.warning("%s: %s", name, detail)
-        others = {other: why for other, why in self._problems.items() if other != name}
-        self._problems = {**others, name: detail} if detail else others
+        other_problems = {other_name: why for other_name, why in self._problems.items() if other_name != name}
+        self._problems = {**other_problems, name: detail} if detail else other_problems

@@ -29,7 +29,7 @@ SUSPENDED_S = 60.0
 SILENCE_FACTOR = 3.0  # the timeout should be this multiple of the longest silence: two more beats may be lost
 # The same for the longest disk write: two must fit into the 0.6 T after which a node stops its services.
 DISK_FACTOR = 3.5
-DISK = "/disk"  # stands for the shared disk in place of a node's name, which never has a slash
+DISK_AS_NODE = "/disk"  # stands for the shared disk in place of a node's name, which never has a slash
 
 
 class Silence(NamedTuple):
@@ -37,12 +37,12 @@ class Silence(NamedTuple):
 
     hour: int  # hours since 1970, by the wall clock
     seconds: float  # the silence beyond the normal pause between two beats
-    node: str  # the silent node, or `DISK`
+    node: str  # the silent node, or `DISK_AS_NODE`
 
     @property
     def timeout_s(self) -> float:
         """Return the shortest timeout that is safe for a silence of this length."""
-        return self.seconds * (DISK_FACTOR if self.node == DISK else SILENCE_FACTOR)
+        return self.seconds * (DISK_FACTOR if self.node == DISK_AS_NODE else SILENCE_FACTOR)
 
 
 def silences_path(root: Root) -> Path:
@@ -55,13 +55,13 @@ def read_silences(path: Path) -> list[Silence]:
     with contextlib.suppress(OSError):
         for line in path.read_text(encoding="utf-8", errors="replace").splitlines():
             with contextlib.suppress(ValueError):
-                hour, seconds, node = line.split()
-                silences.append(Silence(int(hour), float(seconds), node))
+                epoch_hour, seconds, node = line.split()
+                silences.append(Silence(int(epoch_hour), float(seconds), node))
     return silences[-KEPT_HOURS:]
 
 
-def _add_in_thread(path: Path, worst: Silence) -> None:
-    threading.Thread(target=add_silence, args=(path, worst), name="silences", daemon=True).start()
+def _add_in_thread(path: Path, worst_silence: Silence) -> None:
+    threading.Thread(target=add_silence, args=(path, worst_silence), name="silences", daemon=True).start()
 
 
 @dataclass(eq=False)
@@ -81,27 +81,27 @@ class Silences:
 
     def follow(self, state: NodeState) -> None:
         """Update this hour's longest silence from a new state."""
-        hour = int(self.wall_clock() // HOUR_S)
-        if hour != self._worst.hour:
+        epoch_hour = int(self.wall_clock() // HOUR_S)
+        if epoch_hour != self._worst.hour:
             if self._worst.node:
                 self.write(self.path, self._worst)
-            self._worst = Silence(hour, 0.0, "")
+            self._worst = Silence(epoch_hour, 0.0, "")
         for node, peer in state.peers.items():
             if peer.liveness is not Liveness.ALIVE:
                 self._last_beats.pop(node, None)
                 continue
-            at = max((link.heard_at or 0.0 for link in peer.links.values()), default=0.0)
-            incarnation, previous_at = self._last_beats.get(node, (peer.incarnation, at))
-            if at == previous_at and node in self._last_beats:
+            heard_at = max((link.heard_at or 0.0 for link in peer.links.values()), default=0.0)
+            incarnation, previous_at = self._last_beats.get(node, (peer.incarnation, heard_at))
+            if heard_at == previous_at and node in self._last_beats:
                 continue
-            self._last_beats[node] = (peer.incarnation, at)
-            silent_s = at - previous_at - state.config.beat_interval_s
+            self._last_beats[node] = (peer.incarnation, heard_at)
+            silent_s = heard_at - previous_at - state.config.beat_interval_s
             if incarnation == peer.incarnation:
-                self._record(Silence(hour, max(0.0, silent_s), node))
-        written = state.last_write
-        if written is not None and written.verified_at != self._proven_at:
-            self._proven_at = written.verified_at
-            self._record(Silence(hour, written.verified_at - written.began_at, DISK))
+                self._record(Silence(epoch_hour, max(0.0, silent_s), node))
+        last_write = state.last_write
+        if last_write is not None and last_write.verified_at != self._proven_at:
+            self._proven_at = last_write.verified_at
+            self._record(Silence(epoch_hour, last_write.verified_at - last_write.began_at, DISK_AS_NODE))
 
     def _record(self, silence: Silence) -> None:
         is_worse = silence.timeout_s > self._worst.timeout_s or not self._worst.node
@@ -109,8 +109,8 @@ class Silences:
             self._worst = silence
 
 
-def add_silence(path: Path, worst: Silence) -> None:
+def add_silence(path: Path, silence: Silence) -> None:
     """Append an hour's longest silence to the file; if the write fails, that hour is lost."""
-    lines = [f"{hour} {seconds:.3f} {node}\n" for hour, seconds, node in (*read_silences(path), worst)]
+    lines = [f"{hour} {seconds:.3f} {node}\n" for hour, seconds, node in (*read_silences(path), silence)]
     with contextlib.suppress(WriteError):
         replace_file(path, "".join(lines[-KEPT_HOURS:]).encode(), 0o644)

@@ -100,11 +100,11 @@ class Statuses:
 
     def watch(self, svcnames: Iterable[str]) -> None:
         """Check exactly these services at the resource monitoring interval from now on."""
-        watched = tuple(svcnames)
-        self._tasks.put(lambda: self._schedule.set_watched(watched, self.clock()))
+        watched_names = tuple(svcnames)
+        self._tasks.put(lambda: self._schedule.set_watched(watched_names, self.clock()))
 
-    def probe_next(self, svcname: str, discards: bool = True) -> None:
-        self._tasks.put(lambda: self._schedule.probe_next(svcname, self.clock(), discards))
+    def probe_next(self, svcname: str, invalidate: bool = True) -> None:
+        self._tasks.put(lambda: self._schedule.probe_next(svcname, self.clock(), invalidate))
 
     def action_ended(self, svcname: str) -> None:
         """Record that an action has ended, and check its service next."""
@@ -128,29 +128,29 @@ class Statuses:
     def _run(self) -> None:
         while True:
             try:
-                if not self._turn():
+                if not self._run_once():
                     return
             except Exception:  # the top of the thread
                 self.log.exception("the statuses thread failed on one event; it goes on with the next")
 
-    def _turn(self) -> bool:
+    def _run_once(self) -> bool:
         """Start the due checks, then wait for results and process them; return False to stop."""
-        while (at := self._schedule.next_at()) is not None and at <= self.clock():
+        while (due_at := self._schedule.next_at()) is not None and due_at <= self.clock():
             self.request_status(self._schedule.take_due(self.clock()), self._on_answer, self.limit_s)
         with contextlib.suppress(queue.Empty):
-            task = self._tasks.get(timeout=None if at is None else max(0.0, at - self.clock()))
+            task = self._tasks.get(timeout=None if due_at is None else max(0.0, due_at - self.clock()))
             while task is not None:
                 task()
                 task = self._tasks.get_nowait()
             return False
-        self._publish()
+        self._publish_snapshot()
         return True
 
     def _set_names(self, names: Mapping[str, str]) -> None:
         self._names = names
         self._schedule.set_services(names, self.clock())
-        self._documents = {n: cached for n, cached in self._documents.items() if n in names}
-        self._failing = {n: reason for n, reason in self._failing.items() if n in names}
+        self._documents = {name: cached_doc for name, cached_doc in self._documents.items() if name in names}
+        self._failing = {name: reason for name, reason in self._failing.items() if name in names}
         self._update_common_error()
         self._is_dirty = True
 
@@ -173,27 +173,27 @@ class Statuses:
         if self._failing.pop(answer.svcname, None) is not None:
             self._update_common_error()
             self.log.info("%s is evaluated again", answer.svcname)
-        old, (content, _, timestamps) = self._documents.get(answer.svcname), answer.text.partition("\n")
-        if old is not None and (old.content, old.report.service) == (content, name):  # the common case
-            cached = replace(old, timestamps=timestamps, began_at=began_at - answer.age_s)
+        old, (document_text, _, timestamps) = self._documents.get(answer.svcname), answer.text.partition("\n")
+        if old is not None and (old.content, old.report.service) == (document_text, name):  # the common case
+            cached_doc = replace(old, timestamps=timestamps, began_at=began_at - answer.age_s)
         else:
             document = read_status(answer.text)
-            cached = _Document(
-                *(content, timestamps, began_at - answer.age_s, service_report(name, document)),
+            cached_doc = _Document(
+                *(document_text, timestamps, began_at - answer.age_s, service_report(name, document)),
                 alarms=tuple(resource_alarms(name, answer.svcname, document)),
                 holds=document.get("holds"),
             )
-        self._documents[answer.svcname] = cached
-        if cached.holds is not None:
-            self.on_holdings(answer.svcname, cached.holds)
+        self._documents[answer.svcname] = cached_doc
+        if cached_doc.holds is not None:
+            self.on_holdings(answer.svcname, cached_doc.holds)
         self._is_dirty = True
-        self._pending_reports.append(cached.report)
+        self._pending_reports.append(cached_doc.report)
 
     def _update_common_error(self) -> None:
-        reasons = [self._failing.get(svcname, "") for svcname in self._names]
-        self.common_error = reasons[0] if reasons and all(reasons) else ""
+        failure_reasons = [self._failing.get(svcname, "") for svcname in self._names]
+        self.common_error = failure_reasons[0] if failure_reasons and all(failure_reasons) else ""
 
-    def _publish(self) -> None:
+    def _publish_snapshot(self) -> None:
         if self._is_dirty:
             self._is_dirty = False
             self._snapshot = MappingProxyType(dict(self._documents))

@@ -47,17 +47,17 @@ class StatusSchedule:
 
     def __post_init__(self) -> None:
         self.watch_interval_s = min(self.watch_interval_s, self.interval_s)
-        self._watched: frozenset[str] = frozenset()
+        self._watched_names: frozenset[str] = frozenset()
         self._origin = 0.0
         self._offsets: dict[str, float] = {}
         self._due_at: dict[str, float] = {}
-        self._running: dict[str, _Group] = {}
-        self._quick: set[str] = set()
+        self._running_groups: dict[str, _Group] = {}
+        self._quick_names: set[str] = set()
         self._slow_once: set[str] = set()  # quick services whose last check was slow
         self._urgent: set[str] = set()
         self._isolated: set[str] = set()
         self._in_action: set[str] = set()
-        self._invalidated: set[str] = set()
+        self._stale_names: set[str] = set()
 
     def set_services(self, svcnames: Iterable[str], now: float) -> None:
         """Replace the services; known services keep their due time, and new ones are checked soon."""
@@ -65,27 +65,27 @@ class StatusSchedule:
         if names == sorted(self._offsets):
             return
         self._origin = now
-        groups = -(-len(names) // self.group_max)
-        step = self.interval_s / max(1, groups)
-        self._offsets = {name: number * groups // len(names) * step for number, name in enumerate(names)}
-        new = [name for name in names if name not in self._due_at]
+        group_count = -(-len(names) // self.group_max)
+        step = self.interval_s / max(1, group_count)
+        self._offsets = {name: index * group_count // len(names) * step for index, name in enumerate(names)}
+        new_names = [name for name in names if name not in self._due_at]
         first_step = min(_FIRST_PASS_STEP_S, step)
         first_group = min(self.group_max, SLOW_GROUP_MAX)
-        first_due = {name: now + number // first_group * first_step for number, name in enumerate(new)}
+        first_due = {name: now + index // first_group * first_step for index, name in enumerate(new_names)}
         self._due_at = {name: self._due_at.get(name, first_due.get(name, now)) for name in names}
-        for subset in (self._in_action, self._urgent, self._isolated, self._quick, self._slow_once):
-            subset &= set(names)
+        for name_set in (self._in_action, self._urgent, self._isolated, self._quick_names, self._slow_once):
+            name_set &= set(names)
 
     def set_watched(self, svcnames: Iterable[str], now: float) -> None:
         """Set the services that are checked at the resource monitoring interval."""
-        self._watched = frozenset(svcnames)
-        for name in self._watched & self._due_at.keys():
+        self._watched_names = frozenset(svcnames)
+        for name in self._watched_names & self._due_at.keys():
             self._due_at[name] = min(self._due_at[name], self._next_regular_at(name, now))
 
-    def probe_next(self, svcname: str, now: float, discards: bool = True) -> None:
-        """Check a service next, even if a check is running now; `discards`: that check's result is stale."""
+    def probe_next(self, svcname: str, now: float, invalidate: bool = True) -> None:
+        """Check a service next, even if a check is running; `invalidate`: that check's result is stale."""
         if svcname in self._offsets:
-            if discards:
+            if invalidate:
                 self._invalidate(svcname)
             self._make_urgent(svcname, now)
 
@@ -101,8 +101,8 @@ class StatusSchedule:
         self.probe_next(svcname, now)
 
     def _invalidate(self, svcname: str) -> None:
-        if svcname in self._running:
-            self._invalidated.add(svcname)
+        if svcname in self._running_groups:
+            self._stale_names.add(svcname)
 
     def _make_urgent(self, svcname: str, now: float) -> None:
         self._urgent.add(svcname)
@@ -111,77 +111,77 @@ class StatusSchedule:
     def take_due(self, now: float) -> tuple[str, ...]:
         """Return the next group of due services, most overdue first, and mark their checks as running."""
         # Call this repeatedly, until it returns no service.
-        at = self.next_at()
-        if at is None or at > now:
+        due_at = self.next_at()
+        if due_at is None or due_at > now:
             return ()
-        unavailable = self._unavailable()
-        waiting = sorted([(due, name) for name, due in self._due_at.items() if name not in unavailable])
-        first = waiting[0][1]
-        selected = [first] if first in self._isolated else self._pick_group(waiting, now)
-        group = _Group(now, now)
-        for name in selected:
-            self._running[name] = group
+        busy_names = self._busy_names()
+        due_queue = sorted([(due, name) for name, due in self._due_at.items() if name not in busy_names])
+        first_name = due_queue[0][1]
+        selected_names = [first_name] if first_name in self._isolated else self._pick_group(due_queue, now)
+        probe_group = _Group(now, now)
+        for name in selected_names:
+            self._running_groups[name] = probe_group
             self._due_at[name] = self._next_regular_at(name, max(now, self._due_at[name]))
             self._urgent.discard(name)
-        return tuple(selected)
+        return tuple(selected_names)
 
-    def _pick_group(self, waiting: Sequence[tuple[float, str]], now: float) -> list[str]:
-        first = waiting[0][1]
-        is_quick = first in self._quick
-        candidates = [name for due, name in waiting if due <= now and name not in self._isolated]
-        if first in self._urgent:
-            candidates = [name for name in candidates if name in self._urgent]
-        candidates = [name for name in candidates if (name in self._quick) is is_quick]
-        return candidates[: self.group_max if is_quick else min(self.group_max, SLOW_GROUP_MAX)]
+    def _pick_group(self, due_queue: Sequence[tuple[float, str]], now: float) -> list[str]:
+        first_name = due_queue[0][1]
+        is_quick = first_name in self._quick_names
+        due_names = [name for due_at, name in due_queue if due_at <= now and name not in self._isolated]
+        if first_name in self._urgent:
+            due_names = [name for name in due_names if name in self._urgent]
+        due_names = [name for name in due_names if (name in self._quick_names) is is_quick]
+        return due_names[: self.group_max if is_quick else min(self.group_max, SLOW_GROUP_MAX)]
 
     def on_result(self, svcname: str, now: float, retry_alone: bool = False) -> Optional[float]:
         """Record the end of a check; return its start time, or None if its result is invalid."""
         # `retry_alone`: the check failed, perhaps because of another service of its group, so it is repeated
         # next, separately.
-        group = self._running.pop(svcname)
-        self._record_speed(svcname, group, now, was_evaluated=not retry_alone)
+        probe_group = self._running_groups.pop(svcname)
+        self._record_speed(svcname, probe_group, now, was_evaluated=not retry_alone)
         if svcname not in self._offsets:
-            self._invalidated.discard(svcname)
+            self._stale_names.discard(svcname)
             return None
         if retry_alone:
             self._isolated.add(svcname)
         else:
             self._isolated.discard(svcname)
-        if svcname in self._invalidated or retry_alone:
-            self._invalidated.discard(svcname)
+        if svcname in self._stale_names or retry_alone:
+            self._stale_names.discard(svcname)
             self._make_urgent(svcname, now)
             return None
-        return group.began_at
+        return probe_group.began_at
 
-    def _record_speed(self, svcname: str, group: _Group, now: float, was_evaluated: bool) -> None:
+    def _record_speed(self, svcname: str, probe_group: _Group, now: float, was_evaluated: bool) -> None:
         """Record whether the check of a service was quick, which decides how checks are grouped."""
         # A quick service counts as slow only after two slow checks in a row: one may be the fault of the
         # node, or of other services whose results arrived together with it.
-        took_s, group.last_result_at = now - group.last_result_at, now
+        took_s, probe_group.last_result_at = now - probe_group.last_result_at, now
         if took_s <= QUICK_S and was_evaluated:
-            self._quick.add(svcname)
+            self._quick_names.add(svcname)
             self._slow_once.discard(svcname)
-        elif was_evaluated and svcname in self._quick - self._slow_once:
+        elif was_evaluated and svcname in self._quick_names - self._slow_once:
             self._slow_once.add(svcname)
         else:
-            self._quick.discard(svcname)
+            self._quick_names.discard(svcname)
 
     def next_at(self) -> Optional[float]:
         """Return when the next check is due; None if no check can begin until an event occurs."""
-        if len(set(self._running.values())) >= self.parallel:
+        if len(set(self._running_groups.values())) >= self.parallel:
             return None
-        unavailable = self._unavailable()
-        return min([due for name, due in self._due_at.items() if name not in unavailable], default=None)
+        busy_names = self._busy_names()
+        return min([due_at for name, due_at in self._due_at.items() if name not in busy_names], default=None)
 
-    def _unavailable(self) -> AbstractSet[str]:
+    def _busy_names(self) -> AbstractSet[str]:
         """Return the services that cannot be checked now."""
-        return self._running.keys() | self._in_action
+        return self._running_groups.keys() | self._in_action
 
     def _next_regular_at(self, svcname: str, now: float) -> float:
         """Return the time of the service's next regular check; missed checks are skipped."""
-        is_watched = svcname in self._watched
+        is_watched = svcname in self._watched_names
         interval_s = self.watch_interval_s if is_watched else self.interval_s
-        first = self._origin + (0.0 if is_watched else self._offsets[svcname])
-        if first > now:
-            return first
-        return first + ((now - first) // interval_s + 1) * interval_s
+        first_due_at = self._origin + (0.0 if is_watched else self._offsets[svcname])
+        if first_due_at > now:
+            return first_due_at
+        return first_due_at + ((now - first_due_at) // interval_s + 1) * interval_s

@@ -47,23 +47,23 @@ class DiskCarrier(DioCarrier):
             self._drop_cache(extent)
             return self.file.read(extent.start * BLOCK_BYTES, (extent.end - extent.start) * BLOCK_BYTES)
 
-    def write_slot(self, content: bytes) -> int:
+    def write_slot(self, slot_data: bytes) -> int:
         """Write by direct I/O if possible; otherwise write, sync, and drop the cached pages."""
         if not self._is_buffered:
-            return super().write_slot(content)
+            return super().write_slot(slot_data)
         with self._describe_errors("written"):
             self._drop_cache(self.extent)
-            written = self.file.write(self.position_bytes, content)
+            written_bytes = self.file.write(self.position_bytes, slot_data)
             self.file.sync()
             self._drop_cache(self.extent)
-        return written
+        return written_bytes
 
     def _open_buffered(self, role: LinkRole) -> None:
-        mode = os.O_RDONLY if role is LinkRole.LISTENER else os.O_RDWR
+        open_flags = os.O_RDONLY if role is LinkRole.LISTENER else os.O_RDWR
         self._is_buffered = True
         self.note = BUFFERED_NOTE
         with self._describe_errors("opened"):
-            self.file.open(self.link.device, mode)
+            self.file.open(self.link.device, open_flags)
 
     def _drop_cache(self, extent: Extent) -> None:
         """Drop the pages of these blocks from the cache; pages are dropped whole or not at all."""

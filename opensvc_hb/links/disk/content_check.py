@@ -47,19 +47,19 @@ _SIGNATURES = (
 
 def foreign_data_at(read: ReadBlocks, target: Extent, others: Sequence[Extent], node: str, tag: bytes) -> str:
     """Describe the data that a first write to `target` would damage; "" if there is none."""
-    found = _slots_at(read, target, node, tag)
-    is_ours = any(slot.is_ours for slot in found)
-    if is_ours and all(_slots_at(read, other, node, tag) or _is_empty(read(other)) for other in others):
+    found_slots = _slots_at(read, target, node, tag)
+    is_our_slot = any(slot.is_ours for slot in found_slots)
+    if is_our_slot and all(_slots_at(read, other, node, tag) or _is_empty(read(other)) for other in others):
         return ""
-    if not is_ours and any(slot.extent.end > target.start for slot in found):
+    if not is_our_slot and any(slot.extent.end > target.start for slot in found_slots):
         return "a slot of another cluster, or of this one under an earlier key"
-    head = read(DISK_HEAD)
-    slots = list(slots_in(head, 0, node, tag))
-    is_heartbeat_disk = any(slot.is_ours for slot in slots) or not foreign_extents(head, 0, slots)
-    if not is_ours and is_heartbeat_disk and _is_empty(read(target)):
+    disk_head = read(DISK_HEAD)
+    slots = list(slots_in(disk_head, 0, node, tag))
+    is_heartbeat_disk = any(slot.is_ours for slot in slots) or not foreign_extents(disk_head, 0, slots)
+    if not is_our_slot and is_heartbeat_disk and _is_empty(read(target)):
         return ""
-    formats = (name for offset, signature, name in _SIGNATURES if head.startswith(signature, offset))
-    return next(formats, "data of an unknown kind")
+    fs_names = (name for offset, signature, name in _SIGNATURES if disk_head.startswith(signature, offset))
+    return next(fs_names, "data of an unknown kind")
 
 
 def _slots_at(read: ReadBlocks, target: Extent, node: str, tag: bytes) -> list[FoundSlot]:
@@ -67,52 +67,52 @@ def _slots_at(read: ReadBlocks, target: Extent, node: str, tag: bytes) -> list[F
     return [slot for slot in slots_in(read(area), area.start, node, tag) if slot.extent.start < target.end]
 
 
-def _is_empty(data: bytes) -> bool:
-    return not data.strip(b"\0")
+def _is_empty(disk_bytes: bytes) -> bool:
+    return not disk_bytes.strip(b"\0")
 
 
-def slots_in(data: bytes, first_block: int, node: str, tag: bytes) -> Iterator[FoundSlot]:
+def slots_in(disk_bytes: bytes, first_block: int, node: str, cluster_tag: bytes) -> Iterator[FoundSlot]:
     """Yield the slots that begin in these blocks, and whether each is of this cluster."""
     pos = 0
-    while pos < len(data):
-        length = 1
-        if data.startswith(SLOT_MAGIC, pos):
-            length = SLOT_BLOCKS
-            is_ours = cluster_tag_of(data[pos : pos + BLOCK_BYTES]) in (tag, None)
-            yield FoundSlot(_extent(first_block, pos, length), is_ours)
-        elif data[pos] and packet.is_plausible(data[pos : pos + packet.PACKET_BYTES], node):
-            length = packet.SLOT_BLOCKS
-            yield FoundSlot(_extent(first_block, pos, length), is_ours=True)
-        pos += length * BLOCK_BYTES
+    while pos < len(disk_bytes):
+        slot_length = 1
+        if disk_bytes.startswith(SLOT_MAGIC, pos):
+            slot_length = SLOT_BLOCKS
+            is_our_slot = cluster_tag_of(disk_bytes[pos : pos + BLOCK_BYTES]) in (cluster_tag, None)
+            yield FoundSlot(_extent(first_block, pos, slot_length), is_our_slot)
+        elif disk_bytes[pos] and packet.is_plausible(disk_bytes[pos : pos + packet.PACKET_BYTES], node):
+            slot_length = packet.SLOT_BLOCKS
+            yield FoundSlot(_extent(first_block, pos, slot_length), is_ours=True)
+        pos += slot_length * BLOCK_BYTES
 
 
-def foreign_extents(data: bytes, first_block: int, slots: Sequence[FoundSlot]) -> list[Extent]:
+def foreign_extents(disk_bytes: bytes, first_block: int, slots: Sequence[FoundSlot]) -> list[Extent]:
     """Return the ranges of blocks that contain data and belong to none of these slots."""
-    found: list[Extent] = []
-    for offset in range(0, len(data), BLOCK_BYTES):
+    extents: list[Extent] = []
+    for offset in range(0, len(disk_bytes), BLOCK_BYTES):
         block = first_block + offset // BLOCK_BYTES
-        is_slot = any(slot.extent.start <= block < slot.extent.end for slot in slots)
-        if not is_slot and not _is_empty(data[offset : offset + BLOCK_BYTES]):
-            start = found.pop().start if found and found[-1].end == block else block
-            found.append(Extent(start, block + 1))
-    return found
+        is_in_slot = any(slot.extent.start <= block < slot.extent.end for slot in slots)
+        if not is_in_slot and not _is_empty(disk_bytes[offset : offset + BLOCK_BYTES]):
+            start_block = extents.pop().start if extents and extents[-1].end == block else block
+            extents.append(Extent(start_block, block + 1))
+    return extents
 
 
 def extents_to_erase(read: ReadBlocks, targets: Sequence[Extent], node: str, tag: bytes) -> list[Extent]:
     """Return the blocks that must be erased before heartbeats can be written to these places."""
     # The slots of other nodes are kept, and those of other clusters that do not overlap: they may be in use.
-    found: list[Extent] = []
+    extents: list[Extent] = []
     for region in (DISK_HEAD, *targets):
-        data = read(region)
+        disk_bytes = read(region)
         slots = [
             slot
-            for slot in slots_in(data, region.start, node, tag)
+            for slot in slots_in(disk_bytes, region.start, node, tag)
             if slot.is_ours or sector_conflict(slot.extent, targets, BLOCK_BYTES) is None
         ]
-        found += foreign_extents(data, region.start, slots)
-    return found
+        extents += foreign_extents(disk_bytes, region.start, slots)
+    return extents
 
 
-def _extent(first_block: int, offset: int, length: int) -> Extent:
-    start = first_block + offset // BLOCK_BYTES
-    return Extent(start, start + length)
+def _extent(first_block: int, offset: int, length_bytes: int) -> Extent:
+    start_block = first_block + offset // BLOCK_BYTES
+    return Extent(start_block, start_block + length_bytes)

@@ -40,9 +40,9 @@ class DioCarrier(SlotCarrier):
         make_file: Callable[[], DiskFile] = DiskFile,  # creates the object that does the I/O
     ) -> None:
         super().__init__(link, cluster_tag, wire_format)
-        start = int(link.address)
-        self.extent = Extent(start, start + wire_format.slot_blocks)
-        self.position_bytes = start * BLOCK_BYTES
+        start_block = int(link.address)
+        self.extent = Extent(start_block, start_block + wire_format.slot_blocks)
+        self.position_bytes = start_block * BLOCK_BYTES
         self.file = make_file()
         self._sector_bytes = BLOCK_BYTES
 
@@ -54,39 +54,39 @@ class DioCarrier(SlotCarrier):
             self._check_before_write()
 
     def read(self) -> bytes:
-        content = self.read_blocks(self.extent)
-        if len(content) != self.slot_bytes:
-            size = f"{len(content)} of {self.slot_bytes} bytes at {self.link.address}"
+        slot_content = self.read_blocks(self.extent)
+        if len(slot_content) != self.slot_bytes:
+            size = f"{len(slot_content)} of {self.slot_bytes} bytes at {self.link.address}"
             raise OSError(errno.EIO, f"{self.link.device}: {size}: too small")
-        return content
+        return slot_content
 
-    def write(self, content: bytes) -> None:
+    def write(self, slot_content: bytes) -> None:
         """Write the slot, and return only when other nodes can read the new content."""
-        written = self.write_slot(content)
-        if written != self.slot_bytes:
-            raise OSError(errno.EIO, f"{self.link.device}: {written} of {self.slot_bytes} bytes written")
+        n_bytes = self.write_slot(slot_content)
+        if n_bytes != self.slot_bytes:
+            raise OSError(errno.EIO, f"{self.link.device}: {n_bytes} of {self.slot_bytes} bytes written")
 
     def close(self) -> None:
         self.file.close()
 
     def _check_before_write(self) -> None:
         """Raise OSError if the first write would damage anything but a heartbeat's slot."""
-        content = self.read()
+        slot_content = self.read()
         neighbours, device = self.wire_format.neighbours, self.link.device
-        found = foreign_data_at(self.read_blocks, self.extent, neighbours, self.link.node, self.cluster_tag)
-        if found:
+        foreign = foreign_data_at(self.read_blocks, self.extent, neighbours, self.link.node, self.cluster_tag)
+        if foreign:
             remedy = f"Is it the heartbeat's disk, and may that be lost? hbmgr clear-disk {device}"
-            raise OSError(errno.EMEDIUMTYPE, f"{device} holds {found}: nothing is written there. {remedy}")
-        packet = openha_packet.decode(content[: openha_packet.PACKET_BYTES])
+            raise OSError(errno.EMEDIUMTYPE, f"{device} holds {foreign}: nothing is written there. {remedy}")
+        packet = openha_packet.decode(slot_content[: openha_packet.PACKET_BYTES])
         if isinstance(packet, openha_packet.OpenHaPacket) and packet.node.lower() != self.link.node:
             self.note = f"replaced a slot: OpenHA's, of {packet.node}"
 
     def open_device(self, role: LinkRole) -> None:
         """Open the device with O_DIRECT, and determine its sector size; a listener only reads it."""
-        mode = os.O_RDONLY if role is LinkRole.LISTENER else os.O_RDWR
+        open_flags = os.O_RDONLY if role is LinkRole.LISTENER else os.O_RDWR
         try:
             with self._describe_errors("opened"):
-                self.file.open(self.link.device, mode | os.O_DIRECT)
+                self.file.open(self.link.device, open_flags | os.O_DIRECT)
         except OSError as error:
             if error.errno == errno.EINVAL:
                 raise self._no_direct_io() from error
@@ -101,10 +101,10 @@ class DioCarrier(SlotCarrier):
         """Return these blocks, using a single read of their sectors; fewer at the end of the disk."""
         sectors = whole_sectors(extent, self._sector_bytes)
         skip_bytes = (extent.start - sectors.start) * BLOCK_BYTES
-        content = self._read_sectors(sectors)
-        return content[skip_bytes : skip_bytes + (extent.end - extent.start) * BLOCK_BYTES]
+        sector_data = self._read_sectors(sectors)
+        return sector_data[skip_bytes : skip_bytes + (extent.end - extent.start) * BLOCK_BYTES]
 
-    def write_slot(self, content: bytes) -> int:
+    def write_slot(self, slot_data: bytes) -> int:
         """Write the slot with a single write, preserving other data in its sectors."""
         # Returns how many bytes of the slot were written.
         sectors = whole_sectors(self.extent, self._sector_bytes)
@@ -112,15 +112,15 @@ class DioCarrier(SlotCarrier):
         skip_bytes = self.position_bytes - start_bytes
         if sectors != self.extent:
             sector_data = self._read_sectors(sectors).ljust(sectors.end * BLOCK_BYTES - start_bytes, b"\0")
-            content = sector_data[:skip_bytes] + content + sector_data[skip_bytes + self.slot_bytes :]
+            slot_data = sector_data[:skip_bytes] + slot_data + sector_data[skip_bytes + self.slot_bytes :]
         with self._describe_errors("written"):
-            count = self.file.write(start_bytes, content)
-        return max(0, min(count - skip_bytes, self.slot_bytes))
+            written_bytes = self.file.write(start_bytes, slot_data)
+        return max(0, min(written_bytes - skip_bytes, self.slot_bytes))
 
     def _read_sectors(self, sectors: Extent) -> bytes:
         with self._describe_errors("read"):
-            length = (sectors.end - sectors.start) * BLOCK_BYTES
-            return self.file.read(sectors.start * BLOCK_BYTES, length)
+            length_bytes = (sectors.end - sectors.start) * BLOCK_BYTES
+            return self.file.read(sectors.start * BLOCK_BYTES, length_bytes)
 
     def _detect_sector_size(self) -> None:
         """Find the smallest sector size that works; raise OSError if another slot shares a sector."""
@@ -138,8 +138,8 @@ class DioCarrier(SlotCarrier):
         raise self._no_direct_io()
 
     def _no_direct_io(self) -> OSError:
-        problem = f"{self.link.device}: no direct I/O: use a block device, or a file on ext4 or xfs"
-        return OSError(errno.EINVAL, problem)
+        problem_text = f"{self.link.device}: no direct I/O: use a block device, or a file on ext4 or xfs"
+        return OSError(errno.EINVAL, problem_text)
 
     @contextlib.contextmanager
     def _describe_errors(self, operation: str) -> Iterator[None]:
@@ -147,5 +147,5 @@ class DioCarrier(SlotCarrier):
         try:
             yield
         except OSError as error:
-            why = os.strerror(error.errno or errno.EIO)
-            raise OSError(error.errno, f"{self.link.device} cannot be {operation}: {why}") from error
+            reason = os.strerror(error.errno or errno.EIO)
+            raise OSError(error.errno, f"{self.link.device} cannot be {operation}: {reason}") from error

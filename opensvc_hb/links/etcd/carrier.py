@@ -67,7 +67,7 @@ class EtcdCarrier(SlotCarrier):
         self._client: Optional[EtcdClient] = None
         # The key's revision as last seen: 0 if the key does not exist, None before the first read.
         self._revision: Optional[int] = None
-        self._content = bytes(self.slot_bytes)
+        self._slot_content = bytes(self.slot_bytes)
 
     def open(self, role: LinkRole) -> None:
         """Create the client; a sender sets a note if its first write will replace foreign data."""
@@ -79,9 +79,9 @@ class EtcdCarrier(SlotCarrier):
             urls, self._access, limit_s, self._addresses, identity=self._identity, distrust_s=self._distrust_s
         )
         if role is LinkRole.SENDER:
-            found = decode_slot(self.read(), self.cluster_tag)
-            if found in (SlotProblem.FOREIGN, SlotProblem.OTHER_CLUSTER):
-                self.note = f"replaced a slot: {found.value}"
+            stored_slot = decode_slot(self.read(), self.cluster_tag)
+            if stored_slot in (SlotProblem.FOREIGN, SlotProblem.OTHER_CLUSTER):
+                self.note = f"replaced a slot: {stored_slot.value}"
 
     @_expect_etcd_reply()
     def read(self) -> bytes:
@@ -97,28 +97,28 @@ class EtcdCarrier(SlotCarrier):
         self._identity.note_revision(self._revision)
         if self._role is LinkRole.LISTENER and self._identity.is_inherited(self._revision):
             return bytes(self.slot_bytes)
-        return self._content
+        return self._slot_content
 
     @_expect_etcd_reply()
-    def write(self, content: bytes) -> None:
+    def write(self, slot_content: bytes) -> None:
         """Write the slot if it is unchanged since our last read; return when a quorum has stored it."""
         if self._revision is None:
             self.read()
-        value = base64.b64encode(content.rstrip(b"\0")).decode()
-        put = {"request_put": {"key": self._key, "value": value}}
+        value = base64.b64encode(slot_content.rstrip(b"\0")).decode()
+        put_op = {"request_put": {"key": self._key, "value": value}}
         read_key = _range_request(self.link.address)
         peer_reads = self._peer_reads if self._identity.lacks_peers else []
-        request = {"compare": [self._unchanged()], "success": [put, *peer_reads], "failure": [read_key]}
+        request = {"compare": [self._unchanged()], "success": [put_op, *peer_reads], "failure": [read_key]}
         reply = self._request("kv/txn", request)
         if reply.get("succeeded"):
-            self._revision, self._content = int(reply["header"]["revision"]), content
+            self._revision, self._slot_content = int(reply["header"]["revision"]), slot_content
             self._identity.note_revision(self._revision, writes=1)
             if self._identity.lacks_peers:
                 pairs = [item["response_range"].get("kvs") for item in reply["responses"][1:]]
                 self._identity.note_peer_keys([int(item[0]["mod_revision"]) if item else 0 for item in pairs])
         else:  # the change may be this very write: its reply was lost, and the request was repeated
             self._remember_key(reply["responses"][0]["response_range"])
-            if self._content != content:
+            if self._slot_content != slot_content:
                 text = "written by another machine at the same moment" if self._revision else "deleted there"
                 raise OSError(errno.EIO, f"{self.link.address} was {text}")
         if self._identity.lacks_peers:  # the write succeeded, but proves nothing
@@ -128,9 +128,9 @@ class EtcdCarrier(SlotCarrier):
     def check_writable(self) -> None:
         """Test write access with a transaction that never applies; raises OSError if etcd refuses."""
         # etcd checks permission and free space before it evaluates the condition.
-        never = {"key": self._key, "target": "VERSION", "result": "LESS", "version": "0"}
-        put = {"request_put": {"key": self._key, "value": ""}}
-        self._request("kv/txn", {"compare": [never], "success": [put]})
+        false_compare = {"key": self._key, "target": "VERSION", "result": "LESS", "version": "0"}
+        put_request = {"request_put": {"key": self._key, "value": ""}}
+        self._request("kv/txn", {"compare": [false_compare], "success": [put_request]})
 
     def close(self) -> None:
         self._revision = None
@@ -146,31 +146,31 @@ class EtcdCarrier(SlotCarrier):
         """Return the condition that the key has not changed since our last read."""
         return {"key": self._key, "target": "MOD", "result": "EQUAL", "mod_revision": str(self._revision)}
 
-    def _remember_key(self, found: dict[str, Any]) -> None:
+    def _remember_key(self, range_reply: dict[str, Any]) -> None:
         """Remember the state of the key that was just read."""
-        pairs = found.get("kvs", ())
-        value = base64.b64decode(pairs[0].get("value", "")) if pairs else b""
+        key_values = range_reply.get("kvs", ())
+        value = base64.b64decode(key_values[0].get("value", "")) if key_values else b""
         if len(value) > self.slot_bytes:
             value = b"?" * self.slot_bytes  # too long for a slot: treat it as foreign content
-        writes = int(pairs[0]["version"]) if pairs else 0
-        if self._identity.has_lost_writes(writes) and self._was_deleted():
+        write_count = int(key_values[0]["version"]) if key_values else 0
+        if self._identity.has_lost_writes(write_count) and self._was_deleted():
             self._identity.note_deleted()
-        self._revision = int(pairs[0]["mod_revision"]) if pairs else 0
-        self._identity.note_key(writes, self._revision)
+        self._revision = int(key_values[0]["mod_revision"]) if key_values else 0
+        self._identity.note_key(write_count, self._revision)
         assert self._client is not None, "it has answered"
         self._client.require_trusted()
-        self._content = value.ljust(self.slot_bytes, b"\0")
+        self._slot_content = value.ljust(self.slot_bytes, b"\0")
 
     def _was_deleted(self) -> bool:
         """Tell whether the key was deleted since our last read, in the same etcd."""
         # Operators delete the key of a node that is gone. Another etcd never had that key at that revision.
         read_revision, revision = self._identity.last_revisions
         try:
-            found = self._request("kv/range", {"key": self._key, "revision": str(read_revision)})
+            range_reply = self._request("kv/range", {"key": self._key, "revision": str(read_revision)})
         except RefusedError:  # that revision is in the future, or compacted
             return False
-        pairs = found.get("kvs", ())
-        return bool(pairs) and int(pairs[0]["mod_revision"]) == revision
+        key_values = range_reply.get("kvs", ())
+        return bool(key_values) and int(key_values[0]["mod_revision"]) == revision
 
 
 def encode_key(name: str) -> dict[str, str]:

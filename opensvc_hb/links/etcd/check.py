@@ -30,7 +30,7 @@ HISTORY_MAX_S = 6 * 3600.0  # an etcd that compacts keeps minutes or an hour of 
 EXPIRY_WARNING_S = 30 * 86400.0
 _PEM_BEGIN = b"-----BEGIN CERTIFICATE-----"
 SLOW_SHARE = 0.02  # a write takes three round trips, and a timeout has nine writes
-_LOOPBACK = ("127.", "::1")
+_LOOPBACK_PREFIXES = ("127.", "::1")
 
 SendRequest = Callable[[str, Mapping[str, Any]], dict[str, Any]]
 SlotReplies = Mapping[Link, Mapping[str, Any]]  # etcd's reply for each link's key
@@ -49,24 +49,24 @@ def check_etcd(links: Sequence[Link], node: str, access: Access, own_ips: Collec
     found = EtcdFindings()
     for path in filter(None, (access.ca, access.certificate)):
         found.notes.extend(_expiry_notes(path, _file_expiry(path)))
-    lines = [link for link in links if link.type is LinkType.ETCD]
-    for urls in dict.fromkeys(link.device for link in lines):
-        lines_of_etcd = [link for link in lines if link.device == urls]
+    etcd_links = [link for link in links if link.type is LinkType.ETCD]
+    for urls in dict.fromkeys(link.device for link in etcd_links):
+        lines_of_etcd = [link for link in etcd_links if link.device == urls]
         found.notes.extend(placement_notes(urls.split(","), links, node, access, own_ips))
         _check_members(urls.split(","), lines_of_etcd, node, access, found)
-    if len({link.device for link in lines}) > 1:
+    if len({link.device for link in etcd_links}) > 1:
         found.notes.append("the etcd lines of monitor do not all name the same URLs: each of them is needed")
     return found
 
 
 def placement_notes(
-    urls: Sequence[str], links: Sequence[Link], node: str, access: Access, local_ips: Collection[str]
+    urls: Sequence[str], links: Sequence[Link], node: str, etcd_access: Access, local_ips: Collection[str]
 ) -> list[str]:
     """Return warnings if etcd runs on a cluster node, or if its password is sent unencrypted."""
     notes: list[str] = []
     hosts = [urlsplit(url).hostname or "" for url in urls]
     node_hosts = {link.node for link in links} | {k.address for k in links if k.type is LinkType.UNICAST}
-    local = [host for host in hosts if host == "localhost" or host.startswith(_LOOPBACK)]
+    local = [host for host in hosts if host == "localhost" or host.startswith(_LOOPBACK_PREFIXES)]
     on_nodes = [host for host in hosts if host in local_ips or host in node_hosts]
     if local:
         notes.append(
@@ -74,48 +74,48 @@ def placement_notes(
             "a third machine"
         )
     elif on_nodes and 2 * len(on_nodes) >= len(hosts):
-        where = "this node" if on_nodes[0] in local_ips or on_nodes[0] == node else "one of the nodes"
+        host_text = "this node" if on_nodes[0] in local_ips or on_nodes[0] == node else "one of the nodes"
         notes.append(
-            f"etcd at {on_nodes[0]} runs on {where}: if that dies, etcd dies with it, and the other "
+            f"etcd at {on_nodes[0]} runs on {host_text}: if that dies, etcd dies with it, and the other "
             "node stops its services. Run etcd on a third machine"
         )
-    if access.user and any(url.startswith("http:") for url in urls):
+    if etcd_access.user and any(url.startswith("http:") for url in urls):
         notes.append("etcd by http: the password of [etcd] in hb.conf crosses the network in clear")
     return notes
 
 
 def _check_members(
-    urls: Sequence[str], lines: Sequence[Link], node: str, access: Access, findings: EtcdFindings
+    urls: Sequence[str], etcd_links: Sequence[Link], node: str, etcd_access: Access, findings: EtcdFindings
 ) -> None:
-    clusters: dict[str, str] = {}
+    cluster_ids: dict[str, str] = {}
     for url in urls:
-        client = EtcdClient([url], access, ANSWER_LIMIT_S, member_urls=urls)
+        client = EtcdClient([url], etcd_access, ANSWER_LIMIT_S, member_urls=urls)
         try:
-            first_reply = client.request("kv/range", encode_key(lines[0].address))
+            first_reply = client.request("kv/range", encode_key(etcd_links[0].address))
             began_at = time.monotonic()
-            slots = {link: client.request("kv/range", encode_key(link.address)) for link in lines}
-            took_s = (time.monotonic() - began_at) / len(lines)
-            clusters[first_reply["header"]["cluster_id"]] = url
-            if len(clusters) == 1:
-                _report_unwritten(url, slots, node, findings)
-            _check_room(url, client.request, slots, findings)
+            slot_replies = {link: client.request("kv/range", encode_key(link.address)) for link in etcd_links}
+            took_s = (time.monotonic() - began_at) / len(etcd_links)
+            cluster_ids[first_reply["header"]["cluster_id"]] = url
+            if len(cluster_ids) == 1:
+                _report_unwritten(url, slot_replies, node, findings)
+            _check_room(url, client.request, slot_replies, findings)
             if client.certificate_expiry:
                 findings.notes.extend(_expiry_notes(url, ssl.cert_time_to_seconds(client.certificate_expiry)))
         except OSError as error:
-            page = "" if DOCS in str(error.strerror) else f"; what to do: {DOCS}"
-            findings.obstacles.append(f"etcd: {error.strerror}{page}")
+            docs_hint = "" if DOCS in str(error.strerror) else f"; what to do: {DOCS}"
+            findings.obstacles.append(f"etcd: {error.strerror}{docs_hint}")
             continue
         finally:
             client.close()
-        shortest_s = min(link.timeout_s for link in lines)
+        shortest_s = min(link.timeout_s for link in etcd_links)
         if took_s > SLOW_SHARE * shortest_s:
             findings.notes.append(
                 f"etcd: {url} answers in {1000 * took_s:.0f} ms: slow for a timeout of {shortest_s:g} s; set "
                 f"{took_s / SLOW_SHARE:.0f} s or more in /etc/opensvc/hb/monitor"
             )
-    if len(clusters) > 1:
+    if len(cluster_ids) > 1:
         findings.obstacles.append(
-            f"etcd: {' and '.join(clusters.values())} are independent, so each node could win at one "
+            f"etcd: {' and '.join(cluster_ids.values())} are independent, so each node could win at one "
             "of them: name members of one etcd"
         )
 
@@ -126,28 +126,28 @@ def _file_expiry(path: str) -> float:
 
     expiries = []
     with contextlib.suppress(OSError, ValueError):  # reported by `read_access`
-        for part in Path(path).read_bytes().split(_PEM_BEGIN)[1:]:
-            certificate = x509.load_pem_x509_certificate(_PEM_BEGIN + part)
+        for pem_block in Path(path).read_bytes().split(_PEM_BEGIN)[1:]:
+            certificate = x509.load_pem_x509_certificate(_PEM_BEGIN + pem_block)
             at = getattr(certificate, "not_valid_after_utc", None)  # cryptography 42 deprecates the other one
             expiries.append(at or certificate.not_valid_after.replace(tzinfo=timezone.utc))
     return min((at.timestamp() for at in expiries), default=math.inf)
 
 
-def _expiry_notes(name: str, at: float) -> list[str]:
+def _expiry_notes(name: str, expires_at: float) -> list[str]:
     """Return a note if a certificate expires within weeks: both nodes would lose etcd at once."""
-    if at - time.time() > EXPIRY_WARNING_S:
+    if expires_at - time.time() > EXPIRY_WARNING_S:
         return []
-    day = time.strftime("%Y-%m-%d", time.gmtime(at))
+    expiry_date = time.strftime("%Y-%m-%d", time.gmtime(expires_at))
     effect = "and then neither node can use etcd"
-    return [f"etcd: a certificate of {name} ends on {day}, {effect}: renew it ({DOCS})"]
+    return [f"etcd: a certificate of {name} ends on {expiry_date}, {effect}: renew it ({DOCS})"]
 
 
 def _report_unwritten(url: str, slots: SlotReplies, node: str, findings: EtcdFindings) -> None:
     """Report the nodes that have not written their slots to this etcd."""
     missing = [link for link, reply in slots.items() if not any(k.get("value") for k in reply.get("kvs", ()))]
     if any(link.node == node for link in missing):
-        remedy = "hbmgr reload here, or start the daemon"
-        findings.notes.append(f"etcd: {url} has no heartbeat of this node yet: {remedy}")
+        remedy_text = "hbmgr reload here, or start the daemon"
+        findings.notes.append(f"etcd: {url} has no heartbeat of this node yet: {remedy_text}")
         return
     findings.obstacles.extend(
         f"etcd: {url} has nothing of {link.node} ({link.address}): start its daemon; if that runs, hbmgr "
@@ -156,15 +156,15 @@ def _report_unwritten(url: str, slots: SlotReplies, node: str, findings: EtcdFin
     )
 
 
-def _check_room(url: str, request: SendRequest, slots: SlotReplies, findings: EtcdFindings) -> None:
+def _check_room(url: str, request: SendRequest, slot_replies: SlotReplies, findings: EtcdFindings) -> None:
     """Report an etcd whose database is full, or will be, because old revisions are never removed."""
-    status: Mapping[str, Any] = {}
+    etcd_status: Mapping[str, Any] = {}
     with contextlib.suppress(RefusedError):  # some releases refuse this to ordinary users
-        status = request("maintenance/status", {})
-    if any("NOSPACE" in str(error) for error in status.get("errors", ())):
+        etcd_status = request("maintenance/status", {})
+    if any("NOSPACE" in str(error) for error in etcd_status.get("errors", ())):
         findings.obstacles.append(f"etcd: {url}: its database is full, and takes no more writes: see {DOCS}")
         return
-    for link, reply in slots.items():
+    for link, reply in slot_replies.items():
         for slot in reply.get("kvs", ()):
             if int(slot["version"]) * beat_interval_for([link.timeout_s]) < HISTORY_MAX_S:
                 continue
@@ -180,4 +180,4 @@ def _check_room(url: str, request: SendRequest, slots: SlotReplies, findings: Et
 
 
 def local_addresses() -> tuple[str, ...]:
-    return tuple(str(entry.address) for entry in read_network().addresses)
+    return tuple(str(ip_entry.address) for ip_entry in read_network().addresses)

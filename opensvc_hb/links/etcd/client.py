@@ -33,11 +33,11 @@ from opensvc_hb.linux.process.bounded_io import LimitedStream, TooLongError
 
 ROUND_PAUSE_S = 0.2  # the pause after all URLs have failed
 ANSWER_BYTES_MAX = 4 << 20  # twice etcd's usual limit for one request
-_UNAVAILABLE = (4, 14)  # gRPC codes after which another member, or a retry, may succeed
+_RETRYABLE_CODES = (4, 14)  # gRPC codes after which another member, or a retry, may succeed
 # These texts mean the same, with other codes from etcd 3.6 on: the member is being added, or just started.
 _TRY_ANOTHER_TEXTS = ("not supported for learner", "not capable")
 _BAD_TOKEN_TEXTS = ("invalid auth token", "auth store is old", "user name is empty")
-_EXPLANATIONS = (
+_ERROR_HINTS = (
     ("space exceeded", "its database is full, and takes no more writes: see docs/vote.md"),
     ("no leader", "it has no leader: too few of its members reach each other"),
     ("leader changed", "it has no leader: too few of its members reach each other"),
@@ -106,25 +106,25 @@ class EtcdClient:
             self._connection.close()
             self._connection = None
 
-    def request(self, path: str, body: Mapping[str, Any]) -> dict[str, Any]:
+    def request(self, path: str, request_body: Mapping[str, Any]) -> dict[str, Any]:
         """Send a request, trying each URL in turn; raises OSError with a one-line message."""
         deadline = self.clock() + self.timeout_s
         attempt_s = self.timeout_s / max(2, len(self.urls))
         has_one_url = len(self.urls) == 1
         errors: dict[str, str] = {}
-        failed = 0
-        foreign: dict[str, ClusterError] = {}
+        failed_count = 0
+        cluster_errors: dict[str, ClusterError] = {}
         while True:
             is_reused = self._connection is not None
             # A new connection may have to log in, which takes long on a busy etcd: a retry would start all
             # over.
-            limit = deadline if has_one_url and not is_reused else min(deadline, self.clock() + attempt_s)
+            ends_at = deadline if has_one_url and not is_reused else min(deadline, self.clock() + attempt_s)
             try:
-                return self._request_current(path, body, limit)
+                return self._request_current(path, request_body, ends_at)
             except ClusterError as error:
-                explanation, foreign[self.url] = str(error.strerror), error
+                explanation, cluster_errors[self.url] = str(error.strerror), error
                 errors[self.url] = explanation.partition(": ")[2]
-                if len(foreign) == len(self.urls):
+                if len(cluster_errors) == len(self.urls):
                     self.close()
                     raise
             except (RefusedError, AccessError):
@@ -138,42 +138,42 @@ class EtcdClient:
             if is_reused and explanation != TIMEOUT_TEXT:
                 continue  # the connection was closed since the last answer, as by a restart
             self._url_index = (self._url_index + 1) % len(self.urls)
-            failed += 1
-            if failed % len(self.urls) == 0:
+            failed_count += 1
+            if failed_count % len(self.urls) == 0:
                 self.addresses.clear()
                 time.sleep(max(0.0, min(ROUND_PAUSE_S, deadline - self.clock())))
             if self.clock() >= deadline:
                 raise OSError(errno.EIO, "; ".join(f"{url}: {errors[url]}" for url in sorted(errors)))
 
-    def _request_current(self, path: str, body: Mapping[str, Any], deadline: float) -> dict[str, Any]:
+    def _request_current(self, path: str, request_body: Mapping[str, Any], deadline: float) -> dict[str, Any]:
         """Send a request to the current URL, with a token if there is a user; renew an expired token."""
         if self._connection is None or self._connection.sock is None:
             self._connect(deadline)
             if len(self._members) > 1:
                 self._count_members(deadline)
-        reply = self._request_as_user(path, body, deadline)
+        reply = self._request_as_user(path, request_body, deadline)
         header = reply["header"]
         if self.identity.note_header(str(header.get("cluster_id", "")), int(header.get("revision", 0))):
             self.addresses.clear()  # another etcd answers: the host name may resolve differently by now
         self.require_trusted()
         return reply
 
-    def _request_as_user(self, path: str, body: Mapping[str, Any], deadline: float) -> dict[str, Any]:
+    def _request_as_user(self, path: str, request_body: Mapping[str, Any], deadline: float) -> dict[str, Any]:
         if self.access.user and self._token is None:
             self._token = self._new_token(deadline)
         try:
-            return self._post(path, body, deadline)
+            return self._post(path, request_body, deadline)
         except RefusedError as error:
             if not self.access.user or not any(text in error.server_message for text in _BAD_TOKEN_TEXTS):
                 raise
         self._token = self._new_token(deadline)
-        return self._post(path, body, deadline)
+        return self._post(path, request_body, deadline)
 
     def _connect(self, deadline: float) -> None:
-        parts = urlsplit(self.url)
-        host, port = parts.hostname or "", parts.port or 0
+        url_parts = urlsplit(self.url)
+        host, port = url_parts.hostname or "", url_parts.port or 0
         sock = self._open_socket(host, port, deadline)
-        if parts.scheme == "https":
+        if url_parts.scheme == "https":
             if self._context is None:
                 self._context = self.access.context()
             try:
@@ -199,25 +199,25 @@ class EtcdClient:
             text = f"an etcd of {size}, while {len(self._members)} URLs are named"
             raise ClusterError(f"{self.url}: {text}: all must be members of one, or both nodes may win")
 
-    def _has_url_majority(self, cluster: str, deadline: float) -> bool:
+    def _has_url_majority(self, cluster_id: str, deadline: float) -> bool:
         """Tell whether more than half of the URLs lead to this etcd."""
-        others = [url for url in self._members if url != self.url]
-        agreeing = 1
-        for index, url in enumerate(others):
-            if 2 * agreeing > len(self._members):
+        other_urls = [url for url in self._members if url != self.url]
+        vote_count = 1
+        for index, url in enumerate(other_urls):
+            if 2 * vote_count > len(self._members):
                 break
             # share the time: a URL may hang, and the real request is still to come
-            limit_s = self._remaining_s(deadline) / (len(others) - index + 1)
-            other = EtcdClient([url], self.access, limit_s, clock=self.clock)
-            with contextlib.suppress(OSError), contextlib.closing(other):
-                agreeing += other.request("cluster/member/list", {})["header"]["cluster_id"] == cluster
-        return 2 * agreeing > len(self._members)
+            limit_s = self._remaining_s(deadline) / (len(other_urls) - index + 1)
+            client = EtcdClient([url], self.access, limit_s, clock=self.clock)
+            with contextlib.suppress(OSError), contextlib.closing(client):
+                vote_count += client.request("cluster/member/list", {})["header"]["cluster_id"] == cluster_id
+        return 2 * vote_count > len(self._members)
 
     def _open_socket(self, host: str, port: int, deadline: float) -> socket.socket:
         """Connect to a host, trying each of its addresses; the name is resolved unless it is cached."""
         if host not in self.addresses:
-            found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-            self.addresses[host] = list(dict.fromkeys(str(entry[4][0]) for entry in found))
+            address_infos = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+            self.addresses[host] = list(dict.fromkeys(str(entry[4][0]) for entry in address_infos))
         addresses = self.addresses[host]
         for index, address in enumerate(addresses, start=1):
             limit_s = self._remaining_s(deadline) / (len(addresses) - index + 1)
@@ -242,7 +242,7 @@ class EtcdClient:
                 return ""
             raise
 
-    def _post(self, path: str, body: Mapping[str, Any], deadline: float) -> dict[str, Any]:
+    def _post(self, path: str, request_body: Mapping[str, Any], deadline: float) -> dict[str, Any]:
         connection = self._connection
         assert connection is not None, "connected before anything is asked"
         headers = {"Content-Type": "application/json"}
@@ -253,29 +253,29 @@ class EtcdClient:
         connection.sock.settimeout(self._remaining_s(deadline))
         factory = functools.partial(_Response, lambda: self._remaining_s(deadline))
         connection.response_class = factory  # type: ignore[assignment]  # it is called as the class is
-        connection.request("POST", f"/v3/{path}", json.dumps(body), headers)
+        connection.request("POST", f"/v3/{path}", json.dumps(request_body), headers)
         with connection.getresponse() as response:
             if (response.length or 0) > ANSWER_BYTES_MAX:
                 raise TooLongError(ANSWER_BYTES_MAX)
-            content = response.read()
+            response_body = response.read()
         if response.status == http.client.OK:
-            reply = json.loads(content)
+            reply = json.loads(response_body)
             if isinstance(reply, dict) and isinstance(reply.get("header"), dict):
                 return reply
             raise ValueError("no answer of an etcd")
-        raise self._refusal(response.status, content)
+        raise self._http_error(response.status, response_body)
 
-    def _refusal(self, status: int, content: bytes) -> OSError:
+    def _http_error(self, status: int, response_body: bytes) -> OSError:
         """Return the exception for an HTTP status other than 200."""
         try:
-            body = json.loads(content)
+            body = json.loads(response_body)
             text = str(body["message"] if "message" in body else body["error"])  # older ones have both
-            code = int(body.get("code", 0))
+            grpc_code = int(body.get("code", 0))
         except (ValueError, KeyError, TypeError):
-            problem = f"no etcd of version 3.4 or newer answers there (HTTP status {status})"
-            return OSError(errno.EPROTO, problem)
-        explanation = next((explanation for part, explanation in _EXPLANATIONS if part in text), text)
-        if code in _UNAVAILABLE or any(part in text for part in _TRY_ANOTHER_TEXTS):
+            problem_text = f"no etcd of version 3.4 or newer answers there (HTTP status {status})"
+            return OSError(errno.EPROTO, problem_text)
+        explanation = next((explanation for fragment, explanation in _ERROR_HINTS if fragment in text), text)
+        if grpc_code in _RETRYABLE_CODES or any(fragment in text for fragment in _TRY_ANOTHER_TEXTS):
             return OSError(errno.EAGAIN, explanation)
         return RefusedError(f"{self.url}: {explanation}", text)
 
@@ -314,7 +314,7 @@ def _explain_error(error: Exception, scheme: str) -> str:
         if "EOF" in error.reason:
             return "hung up as TLS began; if it speaks none, write http:// in the monitor file"
         return f"no TLS with it: {error.reason.replace('_', ' ').lower()}"
-    if isinstance(error, (TimeoutError, socket.timeout)):  # one and the same from Python 3.10 on
+    if isinstance(error, (TimeoutError, socket.timeout)):  # the same class from Python 3.10 on
         return TIMEOUT_TEXT
     if isinstance(error, socket.gaierror):
         return "nobody knows an address of that name"

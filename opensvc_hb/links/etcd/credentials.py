@@ -55,28 +55,28 @@ class Access:
         import ssl
 
         try:
-            context = ssl.create_default_context(cafile=self.ca or None)
+            ssl_context = ssl.create_default_context(cafile=self.ca or None)
         except (OSError, ValueError) as error:
             raise _unusable_error(self.ca, "certificates in PEM format", error) from None
         if self.certificate:
             try:
                 # a key with a password of its own must be refused, not asked for on a terminal
-                context.load_cert_chain(self.certificate, self.key or None, password=lambda: b"")
+                ssl_context.load_cert_chain(self.certificate, self.key or None, password=lambda: b"")
             except (OSError, ValueError) as error:
-                expected = "certificate with its key, in PEM format and without a password"
-                files = " with ".join(filter(None, (self.certificate, self.key)))
-                raise _unusable_error(files, expected, error) from None
-        return context
+                expected_text = "certificate with its key, in PEM format and without a password"
+                file_names = " with ".join(filter(None, (self.certificate, self.key)))
+                raise _unusable_error(file_names, expected_text, error) from None
+        return ssl_context
 
     def password(self) -> str:
         """Return the user's password; raises AccessError, whose text never contains the password."""
         if self.password_file:
             try:
-                data = Path(self.password_file).read_bytes()
+                raw_password = Path(self.password_file).read_bytes()
             except OSError as error:
-                problem = f"{self.password_file} cannot be read: {error.strerror}"
-                raise AccessError(error.errno, problem) from None
-            return _password_in(data, f"{self.password_file} is empty")
+                problem_text = f"{self.password_file} cannot be read: {error.strerror}"
+                raise AccessError(error.errno, problem_text) from None
+            return _password_in(raw_password, f"{self.password_file} is empty")
         return _run_password_script(self.password_script)
 
 
@@ -98,73 +98,73 @@ def _run_password_script(script: str) -> str:
     import subprocess
 
     try:
-        done = run_bounded([script], SCRIPT_LIMIT_S, undecoded="surrogateescape", stderr=subprocess.DEVNULL)
+        result = run_bounded([script], SCRIPT_LIMIT_S, undecoded="surrogateescape", stderr=subprocess.DEVNULL)
     except subprocess.TimeoutExpired:
         raise AccessError(errno.ETIMEDOUT, f"{script} did not end within {SCRIPT_LIMIT_S:g} s") from None
     except OSError as error:
         raise AccessError(error.errno, f"{script} cannot be run: {error.strerror or error}") from None
-    if done.returncode:
-        raise AccessError(errno.EIO, f"{script} ended with status {done.returncode}")
-    return _password_in(done.stdout.encode("utf-8", "surrogateescape"), f"{script} has printed no password")
+    if result.returncode:
+        raise AccessError(errno.EIO, f"{script} ended with status {result.returncode}")
+    return _password_in(result.stdout.encode("utf-8", "surrogateescape"), f"{script} has printed no password")
 
 
-def _password_in(data: bytes, empty_text: str) -> str:
+def _password_in(raw_password: bytes, empty_text: str) -> str:
     """Return the first line without BOM and line ending; raises AccessError if it is empty."""
-    line = data.partition(b"\n")[0].removeprefix(codecs.BOM_UTF8).rstrip(b"\r")
+    line = raw_password.partition(b"\n")[0].removeprefix(codecs.BOM_UTF8).rstrip(b"\r")
     if not line:
         raise AccessError(errno.EINVAL, empty_text)
     return line.decode("utf-8", "surrogateescape")
 
 
-def read_access(file: Configuration) -> tuple[Access, list[ConfigurationError], list[ConfigurationError]]:
+def read_access(hb_conf: Configuration) -> tuple[Access, list[ConfigurationError], list[ConfigurationError]]:
     """Return the settings of the section, its errors, and which files cannot be used now."""
     # Unusable files may appear later: a daemon starts without them, and the link is DOWN.
     errors: list[ConfigurationError] = []
-    unusable: list[ConfigurationError] = []
-    entries: dict[str, Entry] = {entry.key: entry for entry in file.entries(SECTION)}
+    file_errors: list[ConfigurationError] = []
+    entries: dict[str, Entry] = {entry.key: entry for entry in hb_conf.entries(SECTION)}
 
-    def error(keyword: str, problem: str) -> ConfigurationError:
-        line = entries[keyword].line if keyword in entries else file.section_lines.get(SECTION, 0)
-        return ConfigurationError(str(file.path), line, f"{SECTION}.{keyword}", problem)
+    def error(keyword: str, problem_text: str) -> ConfigurationError:
+        line = entries[keyword].line if keyword in entries else hb_conf.section_lines.get(SECTION, 0)
+        return ConfigurationError(str(hb_conf.path), line, f"{SECTION}.{keyword}", problem_text)
 
-    values: dict[str, str] = {}
+    settings: dict[str, str] = {}
     for keyword, entry in entries.items():
         try:
-            values[keyword] = one_word(entry.value)
+            settings[keyword] = one_word(entry.value)
         except ValueError as reason:
             errors.append(error(keyword, str(reason)))
     if errors:
         return NO_ACCESS, errors, []
-    for keyword, value in values.items():
+    for keyword, value in settings.items():
         if keyword == "password":
             errors.append(error(keyword, "belongs into a file of its own: name that by password_file"))
         elif keyword not in _KEYWORDS:
             errors.append(error(keyword, f"unknown keyword (have {', '.join(_KEYWORDS)})"))
         elif keyword != "user" and value and not value.startswith("/"):
-            shown = "what stands there" if keyword.startswith("password") else f"'{value}'"
-            errors.append(error(keyword, f"{shown} is no absolute path"))
-    if values.get("key") and not values.get("certificate"):
+            shown_value = "what stands there" if keyword.startswith("password") else f"'{value}'"
+            errors.append(error(keyword, f"{shown_value} is no absolute path"))
+    if settings.get("key") and not settings.get("certificate"):
         errors.append(error("key", "is of no use without certificate"))
-    passwords = [name for name in ("password_file", "password_script") if values.get(name)]
-    if values.get("user") and len(passwords) != 1:
+    password_keys = [name for name in ("password_file", "password_script") if settings.get(name)]
+    if settings.get("user") and len(password_keys) != 1:
         errors.append(error("user", "one of password_file and password_script is needed"))
-    if passwords and not values.get("user"):
-        errors.append(error(passwords[0], "is of no use without user"))
+    if password_keys and not settings.get("user"):
+        errors.append(error(password_keys[0], "is of no use without user"))
     if errors:
         return NO_ACCESS, errors, []
-    access = Access(**values)
-    for keyword in ("ca", "certificate", "key", *passwords):
-        why = _file_problem(values.get(keyword, ""), keyword)
-        if why:
-            unusable.append(error(keyword, why))
-    if not unusable and (access.ca or access.certificate) and os.geteuid() == 0:
+    etcd_access = Access(**settings)
+    for keyword in ("ca", "certificate", "key", *password_keys):
+        cause = _file_problem(settings.get(keyword, ""), keyword)
+        if cause:
+            file_errors.append(error(keyword, cause))
+    if not file_errors and (etcd_access.ca or etcd_access.certificate) and os.geteuid() == 0:
         try:
-            access.context()
+            etcd_access.context()
         except OSError as failure:
-            why = str(failure.strerror)
-            is_about_ca = access.ca and why.startswith(f"{access.ca}:")
-            unusable.append(error("ca" if is_about_ca else "certificate", why))
-    return access, [], unusable
+            cause = str(failure.strerror)
+            is_about_ca = etcd_access.ca and cause.startswith(f"{etcd_access.ca}:")
+            file_errors.append(error("ca" if is_about_ca else "certificate", cause))
+    return etcd_access, [], file_errors
 
 
 def _file_problem(path: str, keyword: str) -> Optional[str]:
@@ -172,15 +172,15 @@ def _file_problem(path: str, keyword: str) -> Optional[str]:
     if not path:
         return None
     try:
-        status = Path(path).stat()
+        file_stat = Path(path).stat()
     except PermissionError:
         return None  # the daemon may have the permission that this command lacks
     except OSError as error:
         return f"{path}: {os.strerror(error.errno or errno.ENOENT)}"
-    if not stat.S_ISREG(status.st_mode):
+    if not stat.S_ISREG(file_stat.st_mode):
         return f"{path} is no file"
-    if keyword == "password_script" and not status.st_mode & 0o111:
+    if keyword == "password_script" and not file_stat.st_mode & 0o111:
         return f"{path} cannot be executed: chmod 700 {path}"
-    if keyword in ("key", "password_file") and status.st_mode & 0o007:
+    if keyword in ("key", "password_file") and file_stat.st_mode & 0o007:
         return f"everybody can read {path}: chmod 600 {path}"
     return None

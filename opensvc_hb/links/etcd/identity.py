@@ -38,7 +38,7 @@ class Endpoint:
     # `is_doubted`: the etcd at these URLs was replaced, and no peer has been seen at the new one. `save`:
     # called when that changes.
     def __init__(self, is_doubted: bool = False, save: Callable[[], None] = lambda: None) -> None:
-        self.replacements = 0  # how often the etcd at these URLs was replaced
+        self.replacement_count = 0  # how often the etcd at these URLs was replaced
         self.is_doubted = is_doubted
         self._save = save
 
@@ -56,7 +56,7 @@ class EtcdIdentity:
     def __init__(self, store: Optional[Endpoint] = None, clock: Callable[[], float] = time.monotonic) -> None:
         self._endpoint = store or Endpoint()
         self._clock = clock
-        self._replacements = self._endpoint.replacements
+        self._seen_replacements = self._endpoint.replacement_count
         self._change_text = ""
         self._changed_at = 0.0
         self._reset()
@@ -76,24 +76,24 @@ class EtcdIdentity:
         # Revisions of the other nodes' keys when ours was first written to this etcd.
         self._peer_revisions: tuple[int, ...] = ()
 
-    def note_header(self, cluster: str, revision: int) -> bool:
+    def note_header(self, cluster_id: str, revision: int) -> bool:
         """Record the header of an answer; tell whether the etcd has changed since the last answer."""
         # `revision`: 0 if the reply has none.
-        before = self._replacements
-        if before != self._endpoint.replacements:
+        old_count = self._seen_replacements
+        if old_count != self._endpoint.replacement_count:
             self._note_replacement(OTHER_ETCD_TEXT, is_first=False)
             return True  # this reply may come from the old etcd, over a connection that is still open
-        if self._cluster not in ("", cluster):
+        if self._cluster not in ("", cluster_id):
             self._note_replacement(OTHER_ETCD_TEXT)
         elif revision and revision < self._revision:
             self._note_replacement(OLDER_COPY_TEXT)
-        self._cluster = cluster
+        self._cluster = cluster_id
         self._revision = revision or self._revision
-        return self._replacements != before
+        return self._seen_replacements != old_count
 
-    def has_lost_writes(self, writes: int) -> bool:
+    def has_lost_writes(self, write_count: int) -> bool:
         """Tell whether the key's write count has dropped: the key was deleted, or the etcd replaced."""
-        return writes < self._writes
+        return write_count < self._writes
 
     def note_deleted(self) -> None:
         self._writes = 0
@@ -104,13 +104,13 @@ class EtcdIdentity:
         self.last_revisions = (self._revision, revision)
         self._writes += writes
 
-    def note_key(self, writes: int, revision: int) -> None:
+    def note_key(self, write_count: int, revision: int) -> None:
         """Record how often the line's key was written, and the revision of the last write; 0 for never."""
-        if writes < self._writes:
+        if write_count < self._writes:
             self._note_replacement(KEY_REPLACED_TEXT)
         elif self._is_new:
             self._inherited_revision, self._is_new = revision, False
-        self._writes = writes
+        self._writes = write_count
 
     def distrust_reason(self, distrust_s: float) -> str:
         """Return why the current etcd is not trusted yet; "" if it is trusted."""
@@ -123,16 +123,16 @@ class EtcdIdentity:
     def note_peer_keys(self, revisions: Sequence[int]) -> None:
         """Record when the other nodes' keys were last written; 0 for never."""
         self._peer_revisions = self._peer_revisions or tuple(revisions)
-        self.lacks_peers = any(now == before for now, before in zip(revisions, self._peer_revisions))
+        self.lacks_peers = any(new_rev == before for new_rev, before in zip(revisions, self._peer_revisions))
         self._endpoint.set_doubted(self.lacks_peers)
 
-    def _note_replacement(self, change: str, is_first: bool = True) -> None:
+    def _note_replacement(self, change_text: str, is_first: bool = True) -> None:
         self._reset()
-        self._change_text, self._changed_at = change, self._clock()
+        self._change_text, self._changed_at = change_text, self._clock()
         if is_first:  # a link that learns of the replacement from another one does not count it again
-            self._endpoint.replacements += 1
+            self._endpoint.replacement_count += 1
             self._endpoint.set_doubted(True)
-        self._replacements = self._endpoint.replacements
+        self._seen_replacements = self._endpoint.replacement_count
 
 
 class EtcdIdentities:
@@ -143,23 +143,23 @@ class EtcdIdentities:
         self._path = path
         self._clock = clock
         self._lock = threading.Lock()
-        doubted = [] if path is None else bytes_of(path).decode(errors="replace").splitlines()
-        self._endpoints = {urls: Endpoint(True, self._save) for urls in doubted}
+        doubted_urls = [] if path is None else bytes_of(path).decode(errors="replace").splitlines()
+        self._endpoints = {urls: Endpoint(True, self._save_doubted) for urls in doubted_urls}
         self._identities: dict[str, EtcdIdentity] = {}
 
     def for_link(self, link: Link) -> EtcdIdentity:
-        endpoint = self._endpoints.setdefault(link.device, Endpoint(save=self._save))
+        endpoint = self._endpoints.setdefault(link.device, Endpoint(save=self._save_doubted))
         return self._identities.setdefault(link.id, EtcdIdentity(endpoint, self._clock))
 
-    def _save(self) -> None:
+    def _save_doubted(self) -> None:
         """Save the URLs of each etcd in doubt for the next daemon; a failure is only logged."""
         if self._path is None:
             return
         with self._lock:
-            doubted = [urls for urls, endpoint in dict(self._endpoints).items() if endpoint.is_doubted]
+            doubted_urls = [urls for urls, endpoint in dict(self._endpoints).items() if endpoint.is_doubted]
             try:
-                if doubted:
-                    replace_file(self._path, "".join(f"{urls}\n" for urls in doubted).encode())
+                if doubted_urls:
+                    replace_file(self._path, "".join(f"{urls}\n" for urls in doubted_urls).encode())
                 else:
                     self._path.unlink(missing_ok=True)
             except (OSError, WriteError) as error:

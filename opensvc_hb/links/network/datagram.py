@@ -48,11 +48,11 @@ def datagram_age_s(ancillary: Sequence[tuple[int, int, bytes]], wall_s: float) -
     """Return how long before `wall_s` the kernel received a datagram; 0 if that is unknown."""
     # The kernel stamps by the wall clock, so an age that only a change of that clock explains is ignored.
     # `ancillary`: the datagram's ancillary data. `wall_s`: the wall clock, from after the read.
-    for level, kind, data in ancillary:
-        if (level, kind, len(data)) == (socket.SOL_SOCKET, SO_TIMESTAMPNS, _TIMESPEC.size):
-            seconds, nanoseconds = _TIMESPEC.unpack(data)
-            age = wall_s - seconds - nanoseconds / 1e9
-            return age if 0.0 <= age <= BACKDATE_MAX_S else 0.0
+    for cmsg_level, cmsg_type, cmsg_data in ancillary:
+        if (cmsg_level, cmsg_type, len(cmsg_data)) == (socket.SOL_SOCKET, SO_TIMESTAMPNS, _TIMESPEC.size):
+            seconds, nanoseconds = _TIMESPEC.unpack(cmsg_data)
+            age_s = wall_s - seconds - nanoseconds / 1e9
+            return age_s if 0.0 <= age_s <= BACKDATE_MAX_S else 0.0
     return 0.0
 
 
@@ -72,8 +72,8 @@ class SocketCarrier(Carrier):
     def fileno(self) -> Optional[int]:
         """Return the socket's descriptor; safe in other threads, even while the socket is being closed."""
         sock = self._socket
-        descriptor = -1 if sock is None else sock.fileno()
-        return None if descriptor < 0 else descriptor
+        socket_fd = -1 if sock is None else sock.fileno()
+        return None if socket_fd < 0 else socket_fd
 
 
 class DatagramCarrier(SocketCarrier):
@@ -104,8 +104,8 @@ class DatagramCarrier(SocketCarrier):
                 with contextlib.suppress(OSError):  # without timestamps a beat counts from its read
                     sock.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
-                granted = sock.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF)
-                self.backlog_max = granted // SMALLEST_CHARGE_BYTES + 1
+                granted_bytes = sock.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF)
+                self.backlog_max = granted_bytes // SMALLEST_CHARGE_BYTES + 1
                 self.set_up_listener(sock, self._interface_index)
         except OSError:
             sock.close()
@@ -128,19 +128,19 @@ class DatagramCarrier(SocketCarrier):
             return None
         return Arrival(datagram, age_s=datagram_age_s(ancillary, time.time()))
 
-    def set_filter(self, kinds: Optional[ForeignKind]) -> int:
+    def set_filter(self, dropped_kinds: Optional[ForeignKind]) -> int:
         """Attach a kernel filter that drops these datagrams; if that fails, they are read as before."""
         sock = self._socket
         if sock is None:
             return 0
         try:
-            previous, self._drop_count = self._drop_count, socket_filter.drop_count(sock)
-            if kinds is None:
+            old_drop_count, self._drop_count = self._drop_count, socket_filter.drop_count(sock)
+            if dropped_kinds is None:
                 socket_filter.detach(sock)
-                return (self._drop_count - previous) % (1 << 32)
+                return (self._drop_count - old_drop_count) % (1 << 32)
             tags, accepts_openha = (self.cluster_tag, link_tag(self.link.id)), self.wire_format.accepts_openha
-            program = socket_filter.build_filter(*tags, self.link.node, kinds, accepts_openha)
-            socket_filter.attach(sock, program)
+            bpf_program = socket_filter.build_filter(*tags, self.link.node, dropped_kinds, accepts_openha)
+            socket_filter.attach(sock, bpf_program)
         except OSError as error:
             LOG.debug("%s: no filter: %s", self.link.id, error.strerror)
         return 0

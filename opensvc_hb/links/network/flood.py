@@ -18,7 +18,7 @@ from opensvc_hb.links.wire.codec import RejectReason
 REFUSED_MAX = 100  # rejected datagrams in a quarter of a timeout, after which the filter is set
 
 # Reasons for which the kernel can refuse a datagram as well.
-_FILTERABLE = (
+_FILTERABLE_REASONS = (
     RejectReason.TOO_SHORT,
     RejectReason.NOT_OURS,
     RejectReason.VERSION,
@@ -36,7 +36,7 @@ class FloodGate:
         self._set_filter = set_filter
         self._window_s = window_s
         self._window_start = -math.inf
-        self._count = 0
+        self._rejected_count = 0
         self.opens_at: Optional[float] = None  # when the filter is removed; None without a filter
 
     def on_rejected(
@@ -45,19 +45,19 @@ class FloodGate:
         """Count a rejected datagram; after too many, let the kernel drop such datagrams for a while."""
         # `other_key_at`: when a beat with another key was last reported. `openha_at`: when an OpenHA packet
         # was last seen on a link that does not accept it.
-        if reason not in _FILTERABLE or self.opens_at is not None:
+        if reason not in _FILTERABLE_REASONS or self.opens_at is not None:
             return
         if now >= self._window_start + self._window_s:
-            self._window_start, self._count = now, 0
-        self._count += 1
-        if self._count < REFUSED_MAX:
+            self._window_start, self._rejected_count = now, 0
+        self._rejected_count += 1
+        if self._rejected_count < REFUSED_MAX:
             return
-        kinds = ForeignKind.NONE
+        dropped_kinds = ForeignKind.NONE
         if now < other_key_at + self._window_s:
-            kinds |= ForeignKind.DUPLICATE_NODE
+            dropped_kinds |= ForeignKind.DUPLICATE_NODE
         if openha_at is not None and now < openha_at + self._window_s:
-            kinds |= ForeignKind.OPENHA_PACKET
-        self._set_filter(kinds)
+            dropped_kinds |= ForeignKind.OPENHA_PACKET
+        self._set_filter(dropped_kinds)
         self.opens_at = now + self._window_s
 
     def update(self, now: float) -> int:

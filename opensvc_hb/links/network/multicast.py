@@ -27,7 +27,7 @@ class NetCarrier(DatagramCarrier):
     """Multicast, IPv4 or IPv6."""
 
     needs_interface = (LinkRole.SENDER, LinkRole.LISTENER)
-    _refreshes = 0
+    _refresh_count = 0
 
     def set_up_sender(self, sock: socket.socket, interface_index: int) -> None:
         """Send only on the link's interface, regardless of routing."""
@@ -47,7 +47,7 @@ class NetCarrier(DatagramCarrier):
         """Bind to the group and join it on the interface."""
         # A link is deaf for a moment while it joins the group again, so each link does that at another time.
         assert self.refresh_every_s is not None, "set by the constructor"
-        self._refreshes = link_tag(self.link.id) % int(REFRESH_MAX_S / self.refresh_every_s)
+        self._refresh_count = link_tag(self.link.id) % int(REFRESH_MAX_S / self.refresh_every_s)
         self.bind_to_device(sock)
         if not self.is_ipv6:
             # Receive only the groups that this socket joined, not those of every socket on the machine.
@@ -74,10 +74,10 @@ class NetCarrier(DatagramCarrier):
     def refresh(self) -> None:
         """Check that the interface still exists; once a minute, leave the group and join it again."""
         super().refresh()
-        self._refreshes += 1
+        self._refresh_count += 1
         assert self.refresh_every_s is not None, "set by the constructor"
-        if self._socket is not None and self._refreshes * self.refresh_every_s >= REFRESH_MAX_S:
-            self._refreshes = 0
+        if self._socket is not None and self._refresh_count * self.refresh_every_s >= REFRESH_MAX_S:
+            self._refresh_count = 0
             self._set_membership(self._socket, is_member=False)
             self._set_membership(self._socket, is_member=True)
 
@@ -87,11 +87,11 @@ class NetCarrier(DatagramCarrier):
         # busy machine the lock's holder may be descheduled, and `socket.setsockopt` would then block every
         # thread of this daemon, including the senders.
         if self.is_ipv6:
-            level, join, leave = socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, socket.IPV6_LEAVE_GROUP
+            ip_level, join, leave = socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, socket.IPV6_LEAVE_GROUP
         else:
-            level, join, leave = socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, socket.IP_DROP_MEMBERSHIP
+            ip_level, join, leave = socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP, socket.IP_DROP_MEMBERSHIP
         value = self._membership(self._interface_index)
-        if libc().setsockopt(sock.fileno(), level, join if is_member else leave, value, len(value)) != 0:
+        if libc().setsockopt(sock.fileno(), ip_level, join if is_member else leave, value, len(value)) != 0:
             raise last_error()
 
     def _membership(self, interface_index: int) -> bytes:

@@ -42,10 +42,10 @@ _IPV6_HEADER_BYTES = 40
 class PacketCarrier(SocketCarrier):
     """Listens for one multicast line of our own."""
 
-    def __init__(self, net: NetCarrier) -> None:
-        super().__init__(net.link, net.cluster_tag, net.wire_format)
-        self._net = net
-        self.poll_s = POLL_SHARE * net.link.timeout_s
+    def __init__(self, net_carrier: NetCarrier) -> None:
+        super().__init__(net_carrier.link, net_carrier.cluster_tag, net_carrier.wire_format)
+        self._net = net_carrier
+        self.poll_s = POLL_SHARE * net_carrier.link.timeout_s
 
     def open(self, role: LinkRole) -> None:
         """Join the multicast group, so that switches forward it here, and listen; raises OSError."""
@@ -84,23 +84,23 @@ class PacketCarrier(SocketCarrier):
     def refresh(self) -> None:
         """Raise OSError if the interface is missing, down, or has no carrier."""
         self._net.refresh()
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as ioctl_sock:
             request = struct.pack("16sH14x", self.link.device.encode(), 0)
-            (flags,) = struct.unpack_from("H", fcntl.ioctl(probe, _SIOCGIFFLAGS, request), 16)
+            (flags,) = struct.unpack_from("H", fcntl.ioctl(ioctl_sock, _SIOCGIFFLAGS, request), 16)
         if not flags & _IFF_RUNNING:
             raise OSError(errno.ENETDOWN, f"interface {self.link.device} has no connection")
 
 
 def line_filter(address: str, port: int) -> list[Instruction]:
     """Return the filter that passes whole UDP datagrams to one address and port."""
-    group = ipaddress.ip_address(address)
-    if group.version == 4:
-        code = require(_LOAD_BYTE, 9, _UDP) + require(_LOAD_WORD, 16, int(group))
-        code += [(_LOAD_HALF, 0, 0, 6), (_IF_ANY_BIT, 0, 1, 0x3FFF), (_RETURN, 0, 0, 0)]  # drop fragments
-        code += [(_LOAD_IP_LENGTH, 0, 0, 0), *require(_LOAD_HALF_AFTER_IP, 2, port)]
+    multicast_group = ipaddress.ip_address(address)
+    if multicast_group.version == 4:
+        bpf_code = require(_LOAD_BYTE, 9, _UDP) + require(_LOAD_WORD, 16, int(multicast_group))
+        bpf_code += [(_LOAD_HALF, 0, 0, 6), (_IF_ANY_BIT, 0, 1, 0x3FFF), (_RETURN, 0, 0, 0)]  # drop fragments
+        bpf_code += [(_LOAD_IP_LENGTH, 0, 0, 0), *require(_LOAD_HALF_AFTER_IP, 2, port)]
     else:
-        code = require(_LOAD_BYTE, 6, _UDP)
-        for index, word in enumerate(struct.unpack("!4I", group.packed)):
-            code += require(_LOAD_WORD, 24 + 4 * index, word)
-        code += require(_LOAD_HALF, _IPV6_HEADER_BYTES + 2, port)
-    return [*code, (_RETURN, 0, 0, READ_BYTES)]
+        bpf_code = require(_LOAD_BYTE, 6, _UDP)
+        for index, word in enumerate(struct.unpack("!4I", multicast_group.packed)):
+            bpf_code += require(_LOAD_WORD, 24 + 4 * index, word)
+        bpf_code += require(_LOAD_HALF, _IPV6_HEADER_BYTES + 2, port)
+    return [*bpf_code, (_RETURN, 0, 0, READ_BYTES)]

@@ -38,12 +38,12 @@ Instruction = tuple[int, int, int, int]
 
 
 def build_filter(
-    cluster_tag: bytes, link_tag: int, node: str, dropped: ForeignKind, accepts_openha: bool
+    cluster_tag: bytes, link_tag: int, node: str, dropped_kinds: ForeignKind, accepts_openha: bool
 ) -> list[Instruction]:
     """Return the BPF filter for one link of another node."""
-    # `dropped`: the kinds of datagrams to drop in addition to plain junk.
-    openha_verdict = 0 if ForeignKind.OPENHA_PACKET in dropped and not accepts_openha else _ACCEPT
-    other_key_verdict = 0 if ForeignKind.DUPLICATE_NODE in dropped else _ACCEPT
+    # `dropped_kinds`: the kinds of datagrams to drop in addition to plain junk.
+    openha_verdict = 0 if ForeignKind.OPENHA_PACKET in dropped_kinds and not accepts_openha else _ACCEPT
+    other_key_verdict = 0 if ForeignKind.DUPLICATE_NODE in dropped_kinds else _ACCEPT
     openha_length = _UDP_HEADER_BYTES + PACKET_BYTES
     name = node.encode()
     return [
@@ -71,26 +71,26 @@ def _load_and_skip(offset: int, wanted: bytes, skipped: int) -> list[Instruction
     return [(_LOADS[len(wanted)], 0, 0, _UDP_HEADER_BYTES + offset), (_IF_EQUAL, 0, skipped, value)]
 
 
-def require(load: int, offset: int, value: int) -> list[Instruction]:
-    """Return instructions that drop a packet unless the operation `load` finds this value at `offset`."""
-    return [(load, 0, 0, offset), (_IF_EQUAL, 1, 0, value), (_RETURN, 0, 0, 0)]
+def require(load_opcode: int, offset: int, value: int) -> list[Instruction]:
+    """Return instructions that drop a packet unless `load_opcode` finds this value at `offset`."""
+    return [(load_opcode, 0, 0, offset), (_IF_EQUAL, 1, 0, value), (_RETURN, 0, 0, 0)]
 
 
-def _drop_unless(offset: int, wanted: bytes) -> list[Instruction]:
-    """Return instructions that drop a datagram unless it has the bytes `wanted` at offset `offset`."""
-    code: list[Instruction] = []
-    while wanted:
-        size = next(size for size in _LOADS if size <= len(wanted))
-        code += require(_LOADS[size], _UDP_HEADER_BYTES + offset, int.from_bytes(wanted[:size], "big"))
-        offset, wanted = offset + size, wanted[size:]
-    return code
+def _drop_unless(offset: int, expected: bytes) -> list[Instruction]:
+    """Return instructions that drop a datagram unless it has the bytes `expected` at offset `offset`."""
+    bpf_code: list[Instruction] = []
+    while expected:
+        size = next(size for size in _LOADS if size <= len(expected))
+        bpf_code += require(_LOADS[size], _UDP_HEADER_BYTES + offset, int.from_bytes(expected[:size], "big"))
+        offset, expected = offset + size, expected[size:]
+    return bpf_code
 
 
 def attach(sock: socket.socket, instructions: list[Instruction]) -> None:
     """Attach a BPF filter to the socket, replacing any earlier filter; raises OSError."""
-    code = ctypes.create_string_buffer(b"".join(_INSTRUCTION.pack(*op) for op in instructions))
-    program = struct.pack("HP", len(instructions), ctypes.addressof(code))
-    sock.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
+    bpf_code = ctypes.create_string_buffer(b"".join(_INSTRUCTION.pack(*op) for op in instructions))
+    sock_fprog = struct.pack("HP", len(instructions), ctypes.addressof(bpf_code))
+    sock.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, sock_fprog)
 
 
 def detach(sock: socket.socket) -> None:

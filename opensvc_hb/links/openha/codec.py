@@ -59,16 +59,16 @@ def is_unreadable(result: ReadResult) -> bool:
 class OpenHaWriter:
     """Builds the OpenHA packets for one of our links."""
 
-    # `order`: names of our services, in file order.
-    def __init__(self, link: Link, host: Host, order: ServiceOrder) -> None:
+    # `service_order`: names of our services, in file order.
+    def __init__(self, link: Link, host: Host, service_order: ServiceOrder) -> None:
         self._link = link
         self._host = host
-        self._order = order
+        self._order = service_order
         self._has_sent_services = False
 
     def packet(self, beat: Beat) -> bytes:
         """Return the OpenHA packet with the service states of this heartbeat."""
-        services = self._services(beat)
+        services = self._service_states(beat)
         self._has_sent_services = self._has_sent_services or bool(services)
         is_disk = self._link.type.is_disk
         packet = OpenHaPacket(
@@ -83,12 +83,12 @@ class OpenHaWriter:
         )
         return openha_packet.encode(packet)
 
-    def _services(self, beat: Beat) -> tuple[tuple[str, State], ...]:
+    def _service_states(self, beat: Beat) -> tuple[tuple[str, State], ...]:
         """Return the names and states of services: first in the configured order, then the unlisted."""
-        states = {entry.service: entry.state.openha for entry in beat.table or ()}
-        listed = self._order()
-        names = [*listed, *(name for name in states if name not in listed)]
-        pairs = ((name, states.get(name, State.UNKNOWN)) for name in names[:SERVICES_MAX])
+        state_by_name = {entry.service: entry.state.openha for entry in beat.table or ()}
+        listed_names = self._order()
+        service_names = [*listed_names, *(name for name in state_by_name if name not in listed_names)]
+        pairs = ((name, state_by_name.get(name, State.UNKNOWN)) for name in service_names[:SERVICES_MAX])
         return tuple((name, UNKNOWN_IS_SENT_AS if state is State.UNKNOWN else state) for name, state in pairs)
 
 
@@ -104,8 +104,8 @@ class OpenHaSealer:
         packet = self._writer.packet(beat)
         if self._sealer is None:
             return [packet]
-        natives = self._sealer.seal(beat, with_table, min(limit_bytes, NATIVE_MAX_BYTES))
-        return [packet + native for native in natives]
+        native_datagrams = self._sealer.seal(beat, with_table, min(limit_bytes, NATIVE_MAX_BYTES))
+        return [packet + native_bytes for native_bytes in native_datagrams]
 
 
 class NativeReader:
@@ -117,13 +117,13 @@ class NativeReader:
     def __init__(self, opener: Opener) -> None:
         self._opener = opener
 
-    def read(self, data: bytes) -> tuple[ReadResult, ...]:
-        opened = self._opener.open(native_part(data))
-        if len(data) == PACKET_BYTES and isinstance(opened, Rejected):
-            packet = openha_packet.decode(data)
+    def read(self, datagram: bytes) -> tuple[ReadResult, ...]:
+        open_result = self._opener.open(native_part(datagram))
+        if len(datagram) == PACKET_BYTES and isinstance(open_result, Rejected):
+            packet = openha_packet.decode(datagram)
             if isinstance(packet, OpenHaPacket) and packet.node.lower() == self._opener.sender:
                 return (Rejected(RejectReason.OPENHA, f"{packet.node!a} runs the C program"),)
-        return (opened,)
+        return (open_result,)
 
     def reset(self) -> None:
         """Forget the accepted heartbeats."""
@@ -139,27 +139,27 @@ class OpenHaReader:
         self._node = node
         self._opener = opener
 
-    def read(self, data: bytes) -> tuple[ReadResult, ...]:
+    def read(self, datagram: bytes) -> tuple[ReadResult, ...]:
         """Decode the native heartbeat, or else the OpenHA packet; rejections are returned as well."""
         # A native beat without a packet is accepted too, if this link reads native beats.
-        packet, native = openha_packet.split(data)
-        if native is None and len(data) < PACKET_BYTES and data.startswith(MAGIC):
-            packet, native = b"", data
-        if native is None or self._opener is None:
+        packet, native_bytes = openha_packet.split(datagram)
+        if native_bytes is None and len(datagram) < PACKET_BYTES and datagram.startswith(MAGIC):
+            packet, native_bytes = b"", datagram
+        if native_bytes is None or self._opener is None:
             return (self.decode_packet(packet),)
-        opened = self._opener.open(native)
-        if packet and is_unreadable(opened):
-            return (opened, self.decode_packet(packet))
-        return (opened,)
+        open_result = self._opener.open(native_bytes)
+        if packet and is_unreadable(open_result):
+            return (open_result, self.decode_packet(packet))
+        return (open_result,)
 
     def reset(self) -> None:
         """Forget the accepted native heartbeats; OpenHA packets have no sequence to forget."""
         if self._opener is not None:
             self._opener.reset()
 
-    def decode_packet(self, data: bytes) -> Union[OpenHaBeatReceived, Rejected]:
+    def decode_packet(self, datagram: bytes) -> Union[OpenHaBeatReceived, Rejected]:
         """Return the heartbeat in an OpenHA packet; reject a malformed packet, or another sender's."""
-        packet = openha_packet.decode(data)
+        packet = openha_packet.decode(datagram)
         if isinstance(packet, Rejected):
             return packet
         if packet.node.lower() != self._link.node:

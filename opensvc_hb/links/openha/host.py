@@ -58,9 +58,9 @@ def this_host(node: str) -> Host:
 def hostid(name: str, path: Path = HOSTID_FILE, resolve: Callable[[str], str] = socket.gethostbyname) -> int:
     """Return what glibc's gethostid() would, as an unsigned 32-bit number; 0 if it is unknown."""
     # `path`: the file that `sethostid` writes; it need not exist.
-    stored = bytes_of(path)[:_HOSTID_BYTES]
-    if len(stored) == _HOSTID_BYTES:
-        return int.from_bytes(stored, sys.byteorder)
+    hostid_bytes = bytes_of(path)[:_HOSTID_BYTES]
+    if len(hostid_bytes) == _HOSTID_BYTES:
+        return int.from_bytes(hostid_bytes, sys.byteorder)
     try:
         address = int.from_bytes(socket.inet_aton(resolve(name)), "little")
     except (OSError, UnicodeError):

@@ -43,18 +43,18 @@ def slot_blocks(link: Link, protocol: Protocol, links: Sequence[Link]) -> int:
 
 def slot_extent(link: Link, protocol: Protocol, links: Sequence[Link]) -> Extent:
     """Return the blocks that the slot of a disk link occupies."""
-    start = int(link.address)
-    return Extent(start, start + slot_blocks(link, protocol, links))
+    start_block = int(link.address)
+    return Extent(start_block, start_block + slot_blocks(link, protocol, links))
 
 
 def has_native_slot(link: Link, links: Sequence[Link]) -> bool:
     """Tell whether a native slot fits between a disk link's OpenHA packet and the next slot."""
     # The monitor file alone decides, so that both ends of the link come to the same answer.
-    start = int(link.address)
+    start_block = int(link.address)
     return not any(
-        start < int(other.address) < start + BOTH_SLOT_BLOCKS
-        for other in links
-        if other.type.is_disk and other.device == link.device
+        start_block < int(other_link.address) < start_block + BOTH_SLOT_BLOCKS
+        for other_link in links
+        if other_link.type.is_disk and other_link.device == link.device
     )
 
 
@@ -65,15 +65,15 @@ def check_links(
     # `protocol`: the configured one; NATIVE has no limits.
     if protocol is Protocol.NATIVE:
         return (), ()
-    context = f"with protocol = {protocol.value} in hb.conf"
+    protocol_hint = f"with protocol = {protocol.value} in hb.conf"
     errors: list[ConfigurationError] = []
     notes: list[str] = []
     for index, link in enumerate(links):
-        for column, problem in _unsupported_columns(link, links[:index], protocol, context):
-            errors.append(ConfigurationError(path, link.line, column, problem))
+        for column, problem_text in _unsupported_columns(link, links[:index], protocol, protocol_hint):
+            errors.append(ConfigurationError(path, link.line, column, problem_text))
         if link.type.is_disk:
             notes.extend(_disk_notes(link, links, protocol, path))
-    errors.extend(_listener_errors(links, path, context))
+    errors.extend(_listener_errors(links, path, protocol_hint))
     return tuple(errors), tuple(notes)
 
 
@@ -86,16 +86,16 @@ def check_services(names: Iterable[str], protocol: Protocol, path: str) -> tuple
     if len(services) > packet.SERVICES_MAX:
         problems.append(f"{packet.SERVICES_MAX} services, this node has {len(services)}: have fewer of them")
     for name in services:
-        if (length := len(name.encode())) > packet.SERVICE_NAME_MAX_BYTES:
-            limit = f"service names of {packet.SERVICE_NAME_MAX_BYTES} bytes"
-            problems.append(f"{limit}, {name} has {length}: give it a shorter one")
-    remedy = "or set protocol = native once no node runs the C program"
-    texts = [f"{protocol.value} carries {problem}, {remedy}" for problem in problems]
-    return tuple(ConfigurationError(path, 0, "hb.protocol", text) for text in texts)
+        if (name_bytes := len(name.encode())) > packet.SERVICE_NAME_MAX_BYTES:
+            limit_text = f"service names of {packet.SERVICE_NAME_MAX_BYTES} bytes"
+            problems.append(f"{limit_text}, {name} has {name_bytes}: give it a shorter one")
+    remedy_text = "or set protocol = native once no node runs the C program"
+    error_texts = [f"{protocol.value} carries {problem_text}, {remedy_text}" for problem_text in problems]
+    return tuple(ConfigurationError(path, 0, "hb.protocol", text) for text in error_texts)
 
 
 def _unsupported_columns(
-    link: Link, earlier: Sequence[Link], protocol: Protocol, context: str
+    link: Link, earlier_links: Sequence[Link], protocol: Protocol, context: str
 ) -> Iterator[tuple[str, str]]:
     """Yield each column of a line that OpenHA does not support, with the reason."""
     if link.type is LinkType.ETCD:
@@ -103,22 +103,22 @@ def _unsupported_columns(
             yield "type", f"etcd carries native beats only: leave this line out, {context}"
         return
     if link.timeout_s < TIMEOUT_MIN_S or link.timeout_s != int(link.timeout_s):
-        why = f"the C program counts whole seconds, {TIMEOUT_MIN_S} or more"
-        yield "timeout", f"{link.timeout_s:g} is not allowed {context}: {why}"
+        reason = f"the C program counts whole seconds, {TIMEOUT_MIN_S} or more"
+        yield "timeout", f"{link.timeout_s:g} is not allowed {context}: {reason}"
     if link.type.is_disk:
-        yield from (("offset", problem) for problem in _spacing_errors(link, earlier, context))
+        yield from (("offset", problem) for problem in _spacing_errors(link, earlier_links, context))
     elif ipaddress.ip_address(link.address).version != 4:
         yield "address", f"{link.address} is not an IPv4 address: the C program, {context}, knows no other"
 
 
-def _spacing_errors(link: Link, earlier: Sequence[Link], context: str) -> Iterator[str]:
+def _spacing_errors(link: Link, earlier_links: Sequence[Link], context: str) -> Iterator[str]:
     """Yield an error for each earlier slot that overlaps this one only in OpenHA's larger format."""
-    for other in earlier:
+    for other in earlier_links:
         if not other.type.is_disk or other.device != link.device:
             continue
-        distance = abs(int(link.address) - int(other.address))
+        distance_blocks = abs(int(link.address) - int(other.address))
         # Closer slots overlap in every format, which `read_monitor` has reported already.
-        if slot_format.SLOT_BLOCKS <= distance < packet.SLOT_BLOCKS:
+        if slot_format.SLOT_BLOCKS <= distance_blocks < packet.SLOT_BLOCKS:
             yield (
                 f"{link.address} overlaps the slot of line {other.line} at {other.address}: {context} a slot "
                 f"takes {packet.SLOT_BLOCKS} blocks of {slot_format.BLOCK_BYTES} bytes, so offsets are at "
@@ -141,15 +141,15 @@ def _disk_notes(link: Link, links: Sequence[Link], protocol: Protocol, path: str
     return notes
 
 
-def _listener_errors(links: Sequence[Link], path: str, context: str) -> list[ConfigurationError]:
+def _listener_errors(links: Sequence[Link], path: str, protocol_hint: str) -> list[ConfigurationError]:
     """Return an error for each node that would listen on more links than OpenHA supports."""
     errors = []
     for node in sorted({link.node for link in links}):
-        others = [link for link in links if link.node != node and link.type is not LinkType.ETCD]
-        if len(others) > LISTENERS_MAX:
-            problem = (
-                f"{node} would listen on {len(others)} lines: {context} "
+        peer_links = [link for link in links if link.node != node and link.type is not LinkType.ETCD]
+        if len(peer_links) > LISTENERS_MAX:
+            problem_text = (
+                f"{node} would listen on {len(peer_links)} lines: {protocol_hint} "
                 f"a node has at most {LISTENERS_MAX} lines of others, beyond which the C program crashes"
             )
-            errors.append(ConfigurationError(path, others[LISTENERS_MAX].line, "node", problem))
+            errors.append(ConfigurationError(path, peer_links[LISTENERS_MAX].line, "node", problem_text))
     return errors

@@ -46,16 +46,16 @@ _ZEROED_STATES = 16
 # The range of a plausible wall clock in a packet: none is older than the C program.
 _MIN_ELAPSED, _MAX_ELAPSED = 1_000_000_000, 0xF0000000
 
-_HEAD = struct.Struct("<128sii5s15s")
-_NAMES_AT = _HEAD.size
+_PACKET_HEAD = struct.Struct("<128sii5s15s")
+_NAMES_AT = _PACKET_HEAD.size
 _NAME_BYTES = 64
 _STATES_AT = _NAMES_AT + SERVICES_MAX * _NAME_BYTES
 _STATES = struct.Struct(f"<{SERVICES_MAX}i")
 _TAIL_AT = _STATES_AT + 2 * _STATES.size
-_TAIL = struct.Struct("<IIi")
-_EMPTY = bytes(PACKET_BYTES)
+_PACKET_TAIL = struct.Struct("<IIi")
+_EMPTY_PACKET = bytes(PACKET_BYTES)
 
-assert _TAIL_AT + _TAIL.size == PACKET_BYTES, "the fields fill the structure"
+assert _TAIL_AT + _PACKET_TAIL.size == PACKET_BYTES, "the fields fill the structure"
 
 
 @dataclass(frozen=True)
@@ -81,12 +81,12 @@ def encode(packet: OpenHaPacket) -> bytes:
     # refused any other configuration, so a violation here is a bug.
     services = packet.services
     assert len(services) <= SERVICES_MAX, "the structure has 128 places"
-    data = bytearray(PACKET_BYTES)
+    packet_bytes = bytearray(PACKET_BYTES)
     node = packet.node.encode()
     assert 0 < len(node) <= NODE_NAME_MAX_BYTES, "a node name fits, with its terminator"
     port, address = packet.port.encode(), packet.address.encode()
-    _HEAD.pack_into(data, 0, node, packet.up, 0, port, address)
-    unused = [
+    _PACKET_HEAD.pack_into(packet_bytes, 0, node, packet.up, 0, port, address)
+    unused_states = [
         State.UNKNOWN if packet.is_cleared and index >= _ZEROED_STATES else State.STOPPED
         for index in range(len(services), SERVICES_MAX)
     ]
@@ -94,10 +94,10 @@ def encode(packet: OpenHaPacket) -> bytes:
         text = name.encode()
         assert 0 < len(text) <= SERVICE_NAME_MAX_BYTES, "a service name fits, with its terminator"
         offset = _NAMES_AT + index * _NAME_BYTES
-        data[offset : offset + len(text)] = text
-    _STATES.pack_into(data, _STATES_AT, *(int(state.openha) for _, state in services), *unused)
-    _TAIL.pack_into(data, _TAIL_AT, packet.hostid, packet.elapsed & 0xFFFFFFFF, packet.pid)
-    return bytes(data)
+        packet_bytes[offset : offset + len(text)] = text
+    _STATES.pack_into(packet_bytes, _STATES_AT, *(int(state.openha) for _, state in services), *unused_states)
+    _PACKET_TAIL.pack_into(packet_bytes, _TAIL_AT, packet.hostid, packet.elapsed & 0xFFFFFFFF, packet.pid)
+    return bytes(packet_bytes)
 
 
 def encode_slot(packet: bytes) -> bytes:
@@ -105,22 +105,22 @@ def encode_slot(packet: bytes) -> bytes:
     return packet.ljust(SLOT_BYTES, b"\0")
 
 
-def decode(data: bytes) -> Union[OpenHaPacket, Rejected]:
+def decode(packet_bytes: bytes) -> Union[OpenHaPacket, Rejected]:
     """Decode an OpenHA packet (`PACKET_BYTES` long), or return why it is invalid. Accepts any bytes."""
-    if len(data) != PACKET_BYTES:
-        reason = RejectReason.TOO_SHORT if len(data) < PACKET_BYTES else RejectReason.TOO_LONG
-        return Rejected(reason, f"{len(data)} bytes, OpenHA's structure has {PACKET_BYTES}")
-    node_bytes, up, _, port, address = _HEAD.unpack_from(data)
+    if len(packet_bytes) != PACKET_BYTES:
+        reason = RejectReason.TOO_SHORT if len(packet_bytes) < PACKET_BYTES else RejectReason.TOO_LONG
+        return Rejected(reason, f"{len(packet_bytes)} bytes, OpenHA's structure has {PACKET_BYTES}")
+    node_bytes, is_up, _, port, address = _PACKET_HEAD.unpack_from(packet_bytes)
     node = _decode_name(node_bytes, "the node name")
     if isinstance(node, Rejected):
         return node
     if not node:
         return Rejected(RejectReason.MALFORMED, "names no node")
-    states = _STATES.unpack_from(data, _STATES_AT)
+    states = _STATES.unpack_from(packet_bytes, _STATES_AT)
     services = []
     for index in range(SERVICES_MAX):
         offset = _NAMES_AT + index * _NAME_BYTES
-        name = _decode_name(data[offset : offset + _NAME_BYTES], f"the name of service {index}")
+        name = _decode_name(packet_bytes[offset : offset + _NAME_BYTES], f"the name of service {index}")
         if isinstance(name, Rejected):
             return name
         if not name:
@@ -128,46 +128,46 @@ def decode(data: bytes) -> Union[OpenHaPacket, Rejected]:
         if not 0 <= states[index] <= State.FORCE_STOP:
             return Rejected(RejectReason.STATE, f"service {index} has state {states[index]}: 0 to 9 exist")
         services.append((name, State(states[index])))
-    hostid, elapsed, pid = _TAIL.unpack_from(data, _TAIL_AT)
-    unused = states[max(len(services), _ZEROED_STATES) :]
-    port, address, is_cleared = _decode_text(port), _decode_text(address), not unused or any(unused)
-    return OpenHaPacket(node, tuple(services), elapsed, pid, hostid, port, address, up, is_cleared)
+    hostid, elapsed, pid = _PACKET_TAIL.unpack_from(packet_bytes, _TAIL_AT)
+    tail_states = states[max(len(services), _ZEROED_STATES) :]
+    port, address, is_cleared = _decode_text(port), _decode_text(address), not tail_states or any(tail_states)
+    return OpenHaPacket(node, tuple(services), elapsed, pid, hostid, port, address, is_up, is_cleared)
 
 
-def is_plausible(data: bytes, node: str) -> bool:
+def is_plausible(raw: bytes, node: str) -> bool:
     """Tell whether this is a real OpenHA packet; file system blocks may decode as one by accident."""
     # `node`: the expected writer, whose packet has `up` 0 if it never had a service.
-    packet = decode(data)
+    packet = decode(raw)
     if isinstance(packet, Rejected) or packet.pid <= 0 or not _MIN_ELAPSED < packet.elapsed < _MAX_ELAPSED:
         return False
-    has_states = all(0 <= state <= State.FORCE_STOP for state in _STATES.unpack_from(data, _STATES_AT))
+    has_states = all(0 <= state <= State.FORCE_STOP for state in _STATES.unpack_from(raw, _STATES_AT))
     return has_states and (packet.up == 1 or packet.node.lower() == node)
 
 
-def is_never_written(data: bytes) -> bool:
+def is_never_written(packet_bytes: bytes) -> bool:
     """Tell whether a slot has only zeros in place of an OpenHA packet."""
-    return data[:PACKET_BYTES] == _EMPTY
+    return packet_bytes[:PACKET_BYTES] == _EMPTY_PACKET
 
 
-def split(data: bytes) -> tuple[bytes, Optional[bytes]]:
+def split(packet_bytes: bytes) -> tuple[bytes, Optional[bytes]]:
     """Split a datagram into its OpenHA packet and the native heartbeat after it (None if absent)."""
     # Trailing bytes that do not begin like a native beat stay with the packet, which is then too long.
-    if data[PACKET_BYTES : PACKET_BYTES + len(MAGIC)] == MAGIC:
-        return data[:PACKET_BYTES], data[PACKET_BYTES:]
-    return data, None
+    if packet_bytes[PACKET_BYTES : PACKET_BYTES + len(MAGIC)] == MAGIC:
+        return packet_bytes[:PACKET_BYTES], packet_bytes[PACKET_BYTES:]
+    return packet_bytes, None
 
 
-def native_part(data: bytes) -> bytes:
+def native_part(packet_bytes: bytes) -> bytes:
     """Return a datagram's native heartbeat: the bytes after an OpenHA packet, or the whole datagram."""
-    _, native = split(data)
-    return data if native is None else native
+    _, native_bytes = split(packet_bytes)
+    return packet_bytes if native_bytes is None else native_bytes
 
 
-def _decode_name(field: bytes, label: str) -> Union[str, Rejected]:
+def _decode_name(field_bytes: bytes, label: str) -> Union[str, Rejected]:
     """Decode a zero-terminated name, which may be empty; reject an invalid name."""
-    text, terminator, _ = field.partition(b"\0")
+    text, terminator, _ = field_bytes.partition(b"\0")
     if not terminator:
-        return Rejected(RejectReason.UNTERMINATED, f"{label} has no end within its {len(field)} bytes")
+        return Rejected(RejectReason.UNTERMINATED, f"{label} has no end within its {len(field_bytes)} bytes")
     try:
         name = text.decode()
     except UnicodeDecodeError:
@@ -177,6 +177,6 @@ def _decode_name(field: bytes, label: str) -> Union[str, Rejected]:
     return name
 
 
-def _decode_text(field: bytes) -> str:
+def _decode_text(field_bytes: bytes) -> str:
     """Return port or address, which receivers only display; bytes after the terminator are garbage."""
-    return field.partition(b"\0")[0].decode("ascii", "backslashreplace")
+    return field_bytes.partition(b"\0")[0].decode("ascii", "backslashreplace")

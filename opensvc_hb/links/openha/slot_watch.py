@@ -35,29 +35,29 @@ class OpenHaSlotWatch:
         self._timeout_s = timeout_s
         self._read_at: Optional[float] = None
         self._data = b""
-        self._elapsed = 0
+        self._last_elapsed = 0
         self.note = ""  # a remark on the slot's content, for the status; "" for none
 
-    def on_read(self, content: bytes, read_at: float) -> Union[OpenHaBeatReceived, Rejected, None]:
+    def on_read(self, slot_content: bytes, read_at: float) -> Union[OpenHaBeatReceived, Rejected, None]:
         """Process a read; return its beat, or why the new content is not a beat."""
-        # `content`: the slot's blocks; bytes after the packet are ignored.
-        is_baseline = self._read_at is None or read_at - self._read_at > self._timeout_s
+        # `slot_content`: the slot's blocks; bytes after the packet are ignored.
+        is_first_read = self._read_at is None or read_at - self._read_at > self._timeout_s
         self._read_at = read_at
-        data = content[:PACKET_BYTES]
-        if data == self._data:
+        packet_bytes = slot_content[:PACKET_BYTES]
+        if packet_bytes == self._data:
             return None
-        self._data = data
-        if is_never_written(data):
+        self._data = packet_bytes
+        if is_never_written(packet_bytes):
             self.note = NEVER_WRITTEN
             return None
-        beat = self._reader.decode_packet(data)
+        beat = self._reader.decode_packet(packet_bytes)
         if isinstance(beat, Rejected):
             self.note = beat.text
             return beat
         self.note = ""
-        is_new = beat.elapsed not in (0, self._elapsed)
-        self._elapsed = beat.elapsed
-        return beat if is_new and not is_baseline else None
+        is_new_beat = beat.elapsed not in (0, self._last_elapsed)
+        self._last_elapsed = beat.elapsed
+        return beat if is_new_beat and not is_first_read else None
 
     def on_read_failed(self) -> None:
         """Record that a read failed; the next content read may be old."""

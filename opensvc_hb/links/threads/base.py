@@ -73,14 +73,14 @@ class LinkThread(ABC):
         self._put = put
         self._clock = clock
         self._is_open = False
-        self._failures = 0
+        self._failure_count = 0
         self._retry_at = 0.0
-        self._rejected: Counter[RejectReason] = Counter()
+        self._reject_counts: Counter[RejectReason] = Counter()
         self._failure_reason = ""
         # a check that can veto opening the link; to be set before `start`
         self.veto: Callable[[], str] = lambda: ""
         self._stop_at = 0.0
-        self._stopped = threading.Event()
+        self._stop_event = threading.Event()
         name = f"{link.type.value}-{direction} {link.device}:{link.address}"
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
 
@@ -91,7 +91,7 @@ class LinkThread(ABC):
     def stop(self) -> None:
         """Ask the thread to stop; the thread closes its carrier itself."""
         self._stop_at = self._clock()
-        self._stopped.set()
+        self._stop_event.set()
         self._wake()
 
     def join(self, timeout_s: float) -> bool:
@@ -101,22 +101,22 @@ class LinkThread(ABC):
 
     @abstractmethod
     def _wake(self) -> None:
-        """Make the thread look at `_stopped` now. Runs in: any thread."""
+        """Make the thread look at `_stop_event` now. Runs in: any thread."""
 
     @abstractmethod
     def _loop(self) -> None: ...
 
     def _run(self) -> None:
-        arrow = ">" if self._role is LinkRole.SENDER else "<"
-        _name_kernel_thread(f"{self.link.type.value}{arrow}{Path(self.link.device).name}")
+        direction_mark = ">" if self._role is LinkRole.SENDER else "<"
+        _name_kernel_thread(f"{self.link.type.value}{direction_mark}{Path(self.link.device).name}")
         while True:
             try:
                 self._loop()
                 break
             except Exception as error:  # last resort: the thread must survive a bug
                 LOG.exception("%s: the thread failed and begins again", self.link.id)
-                self._fail(f"internal error: {error!r}")
-                if self._stopped.wait(_CRASH_PAUSE_S):
+                self._record_failure(f"internal error: {error!r}")
+                if self._stop_event.wait(_CRASH_PAUSE_S):
                     break
         self._close_carrier()
 
@@ -135,26 +135,26 @@ class LinkThread(ABC):
                 # Nothing arrives over a missing interface or disk. Otherwise beats may arrive that we cannot
                 # receive.
                 is_path_present = not self.link.type.is_slot and error.errno != errno.ENODEV
-                self._fail(error_text(error), is_path_present and self._role is LinkRole.LISTENER)
+                self._record_failure(error_text(error), is_path_present and self._role is LinkRole.LISTENER)
         return self._is_open
 
-    def _fail(self, reason: str, is_deaf: bool = False) -> None:
+    def _record_failure(self, reason: str, is_deaf: bool = False) -> None:
         """Close the carrier and count the failure; report the failure if its reason is new."""
         # The first retry comes with the next beat or poll, later ones after up to a quarter of the timeout: a
         # link that recovers must be heard well before it times out.
         self._close_carrier()
         self._count(errors=self._counts.errors + 1, last_error=reason)
         longest_s = min(RETRY_MAX_S, self.link.timeout_s / 4)
-        self._retry_at = self._clock() + min(longest_s, _RETRY_FIRST_S * 2 ** min(self._failures, 10))
-        self._failures += 1
+        self._retry_at = self._clock() + min(longest_s, _RETRY_FIRST_S * 2 ** min(self._failure_count, 10))
+        self._failure_count += 1
         if reason != self._failure_reason:
             self._failure_reason = reason
             LOG.warning("%s %s: %s", self._role.value, self.link.id, reason)
             self._put(LinkFailed(self.link.id, reason, is_deaf))
-        self._publish()
+        self._publish_counts()
 
     def _on_success(self) -> None:
-        self._failures = 0
+        self._failure_count = 0
         if self._failure_reason:
             LOG.info("%s %s: works again, after: %s", self._role.value, self.link.id, self._failure_reason)
             self._failure_reason = ""
@@ -170,13 +170,13 @@ class LinkThread(ABC):
         """Return a note on the link's current state; "" if there is none."""
         return self._carrier.note
 
-    def _count(self, **changes: Any) -> None:
-        self._counts = replace(self._counts, **changes)
+    def _count(self, **new_counts: Any) -> None:
+        self._counts = replace(self._counts, **new_counts)
 
-    def _publish(self) -> None:
+    def _publish_counts(self) -> None:
         """Publish the current counters to other threads atomically."""
-        rejected, failing = MappingProxyType(dict(self._rejected)), bool(self._failure_reason)
-        self.counters = replace(self._counts, rejected=rejected, failing=failing, note=self._note())
+        reject_counts, is_failing = MappingProxyType(dict(self._reject_counts)), bool(self._failure_reason)
+        self.counters = replace(self._counts, rejected=reject_counts, failing=is_failing, note=self._note())
 
 
 def error_text(error: OSError) -> str:

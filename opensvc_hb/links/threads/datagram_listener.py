@@ -31,7 +31,7 @@ class DatagramListener(Listener):
         self._datagrams = carrier
         self._refresh_at = 0.0
         self._emptied_at = 0.0
-        self._gate = FloodGate(carrier.set_filter, carrier.link.timeout_s / REFUSAL_EVENTS_PER_TIMEOUT)
+        self._flood_gate = FloodGate(carrier.set_filter, carrier.link.timeout_s / REFUSAL_EVENTS_PER_TIMEOUT)
         # called by this link's thread for every heartbeat; to be set before `start`
         self.on_beat: Callable[[Beat], None] = lambda _beat: None
 
@@ -41,21 +41,21 @@ class DatagramListener(Listener):
     def _next_poll_s(self) -> float:
         now = self._clock()
         refresh_in_s = POLL_MAX_S if self._datagrams.refresh_every_s is None else self._refresh_at - now
-        return min(refresh_in_s, self._gate.wait_s(now))
+        return min(refresh_in_s, self._flood_gate.wait_s(now))
 
-    def _count_rejection(self, rejected: Rejected) -> None:
-        super()._count_rejection(rejected)
-        self._gate.on_rejected(rejected.reason, self._clock(), self._logged_at, self._counts.openha_at)
+    def _count_rejection(self, rejection: Rejected) -> None:
+        super()._count_rejection(rejection)
+        self._flood_gate.on_rejected(rejection.reason, self._clock(), self._logged_at, self._counts.openha_at)
 
     def _poll_fd(self) -> Optional[int]:
         return self._datagrams.fileno()
 
     def _is_drained(self) -> bool:
         """Tell whether the socket is empty, and the thread has processed everything."""
-        descriptor = self._poll_fd() if self._is_idle and self._is_listening else None
-        return descriptor is not None and not poll_one(descriptor, select.POLLIN, 0) and self._is_idle
+        socket_fd = self._poll_fd() if self._is_idle and self._is_listening else None
+        return socket_fd is not None and not poll_one(socket_fd, select.POLLIN, 0) and self._is_idle
 
-    def _deliver(self, is_drain: bool) -> None:
+    def _read_and_deliver(self, is_drain: bool) -> None:
         backlog_max = self._datagrams.backlog_max
         for _ in range(backlog_max if is_drain else min(backlog_max, READS_PER_BATCH)):
             arrival = self._datagrams.read()
@@ -65,8 +65,8 @@ class DatagramListener(Listener):
             self._process(arrival, max(self._clock() - arrival.age_s, self._emptied_at))
         every_s = self._datagrams.refresh_every_s
         now = self._clock()
-        if dropped := self._gate.update(now):
-            self._rejected[RejectReason.FLOOD] += dropped
+        if dropped_count := self._flood_gate.update(now):
+            self._reject_counts[RejectReason.FLOOD] += dropped_count
         if every_s is not None and now >= self._refresh_at and not is_drain:  # a drain goes first
             self._refresh_at = now + every_s
             self._datagrams.refresh()

@@ -38,16 +38,16 @@ def own_listener(
     return None
 
 
-def _as_own_link_events(put: PutEvent, promise_s: Callable[[], float]) -> PutEvent:
-    """Wrap `put` so that `LinkWorks` and `LinkFailed` are reported as `OwnLinkListening`."""
+def _as_own_link_events(put_event: PutEvent, promise_s: Callable[[], float]) -> PutEvent:
+    """Wrap `put_event` so that `LinkWorks` and `LinkFailed` are reported as `OwnLinkListening`."""
 
     def forward(event: Event) -> None:
         if isinstance(event, LinkFailed):
-            put(OwnLinkListening(event.link_id, is_listening=False))
+            put_event(OwnLinkListening(event.link_id, is_listening=False))
         elif isinstance(event, LinkWorks):
-            put(OwnLinkListening(event.link_id, is_listening=True, restarting_for_s=promise_s()))
+            put_event(OwnLinkListening(event.link_id, is_listening=True, restarting_for_s=promise_s()))
         else:
-            put(event)
+            put_event(event)
 
     return forward
 
@@ -69,7 +69,7 @@ class OwnNetworkListener(Listener):
     def _poll_fd(self) -> Optional[int]:
         return self._packets.fileno()
 
-    def _deliver(self, is_drain: bool) -> None:
+    def _read_and_deliver(self, is_drain: bool) -> None:
         self._packets.refresh()
         for _ in range(READS_MAX):
             arrival = self._packets.read()
@@ -81,10 +81,10 @@ class OwnNetworkListener(Listener):
         header = read_clear_header(arrival.datagram)
         if not isinstance(header, ClearHeader) or header.session in self._sessions:
             return
-        for result in self._reader.read(arrival.datagram):
-            if isinstance(result, Beat):
-                self._put(DuplicateNodeDetected(self.link.id, result.restarting_for_s))
-            elif isinstance(result, Rejected) and result.reason is RejectReason.NAME_QUERY:
+        for read_result in self._reader.read(arrival.datagram):
+            if isinstance(read_result, Beat):
+                self._put(DuplicateNodeDetected(self.link.id, read_result.restarting_for_s))
+            elif isinstance(read_result, Rejected) and read_result.reason is RejectReason.NAME_QUERY:
                 self._put(DuplicateNodeDetected(self.link.id))
 
 
@@ -100,25 +100,25 @@ class OwnSlotListener(Listener):
     def _next_poll_s(self) -> float:
         return self._slot.reads_every_s
 
-    def _deliver(self, is_drain: bool) -> None:
-        content = self._slot.read()
-        if self._stopped.is_set():
+    def _read_and_deliver(self, is_drain: bool) -> None:
+        slot_content = self._slot.read()
+        if self._stop_event.is_set():
             return  # this daemon may have written the slot by now
         if self._last_content is None:
-            self._promise_s = self._read_promise_s(content)
-        elif content != self._last_content:
-            self._put(DuplicateNodeDetected(self.link.id, self._read_promise_s(content)))
-        self._last_content = content
+            self._promise_s = self._read_promise_s(slot_content)
+        elif slot_content != self._last_content:
+            self._put(DuplicateNodeDetected(self.link.id, self._read_promise_s(slot_content)))
+        self._last_content = slot_content
 
-    def _read_promise_s(self, content: bytes) -> float:
+    def _read_promise_s(self, slot_content: bytes) -> float:
         """Return the restart time that the slot's last writer announced, in seconds; 0 if none."""
-        slot = decode_slot(content[-SLOT_BYTES:], self._slot.cluster_tag)
+        slot = decode_slot(slot_content[-SLOT_BYTES:], self._slot.cluster_tag)
         if not isinstance(slot, SlotBeat):
             return 0.0
         beats = [result for result in self._reader.read(slot.datagram) if isinstance(result, Beat)]
         return max((beat.restarting_for_s for beat in beats), default=0.0)
 
-    def _fail(self, reason: str, is_deaf: bool = False) -> None:
+    def _record_failure(self, reason: str, is_deaf: bool = False) -> None:
         """Close the failed link; the next content read from the slot counts as old."""
         self._last_content = None
-        super()._fail(reason, is_deaf)
+        super()._record_failure(reason, is_deaf)

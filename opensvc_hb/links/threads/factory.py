@@ -52,8 +52,8 @@ class LinkContext(NamedTuple):
 def carrier_format(link: Link, protocol: Protocol, links: Sequence[Link]) -> CarrierFormat:
     """Return the format that a link's carrier must support under this protocol."""
     if link.type.is_disk:
-        others = [other for other in links if other.type.is_disk and other.device == link.device]
-        neighbours = tuple(slot_extent(other, protocol, links) for other in others if other != link)
+        same_disk_links = [other for other in links if other.type.is_disk and other.device == link.device]
+        neighbours = tuple(slot_extent(other, protocol, links) for other in same_disk_links if other != link)
         return CarrierFormat(slot_blocks=slot_blocks(link, protocol, links), neighbours=neighbours)
     if protocol is Protocol.NATIVE or link.type.is_slot:
         return NATIVE_FORMAT
@@ -62,43 +62,43 @@ def carrier_format(link: Link, protocol: Protocol, links: Sequence[Link]) -> Car
 
 def make_sender(link: Link, carrier: Union[Carrier, SlotCarrier], context: LinkContext) -> Sender:
     """Return the sender for one of this node's links."""
-    put, clock = context.put, context.clock
-    is_native = context.protocol is Protocol.NATIVE
+    put_event, clock = context.put, context.clock
+    uses_native = context.protocol is Protocol.NATIVE
     writer = OpenHaWriter(link, context.host, context.service_order)
     sealer = None
-    if is_native or _carries_native(link, context):
+    if uses_native or _carries_native(link, context):
         sealer = Sealer(context.keyring, context.node, link.id, None, context.encoder, context.documents)
     if not isinstance(carrier, SlotCarrier):
-        sealing: AnySealer = sealer if is_native and sealer is not None else OpenHaSealer(writer, sealer)
-        return DatagramSender(carrier, sealing, put, clock)
+        sealing: AnySealer = sealer if uses_native and sealer is not None else OpenHaSealer(writer, sealer)
+        return DatagramSender(carrier, sealing, put_event, clock)
 
     def openha_slot(beat: Beat) -> bytes:
         return packet.encode_slot(writer.packet(beat))
 
     if sealer is None:
-        return OpenHaSlotSender(carrier, openha_slot, put, clock)
-    make_prefix = openha_slot if link.type.is_disk and not is_native else lambda _beat: b""
-    return SlotSender(carrier, sealer, _lease_seal(link, context), put, clock, make_prefix)
+        return OpenHaSlotSender(carrier, openha_slot, put_event, clock)
+    make_prefix = openha_slot if link.type.is_disk and not uses_native else lambda _beat: b""
+    return SlotSender(carrier, sealer, _lease_seal(link, context), put_event, clock, make_prefix)
 
 
 def make_listener(link: Link, carrier: Union[Carrier, SlotCarrier], ctx: LinkContext) -> Listener:
     """Return the listener for a link of another node."""
-    put, clock = ctx.put, ctx.clock
+    put_event, clock = ctx.put, ctx.clock
     opener: Optional[Opener] = None
     if ctx.protocol is not Protocol.OPENHA:
-        tables = ctx.decoders[link.node]
-        opener = Opener(ctx.keyring, link, ctx.min_incarnations, ctx.node, tables, ctx.documents)
+        table_decoder = ctx.decoders[link.node]
+        opener = Opener(ctx.keyring, link, ctx.min_incarnations, ctx.node, table_decoder, ctx.documents)
     if ctx.protocol is Protocol.NATIVE or link.type is LinkType.ETCD:
         assert opener is not None, "no line of etcd goes with the C program's format alone"
         if isinstance(carrier, SlotCarrier):
-            return SlotListener(carrier, NativeReader(opener), _slot_watch(link, ctx), put, clock)
-        return DatagramListener(carrier, NativeReader(opener), put, clock)
+            return SlotListener(carrier, NativeReader(opener), _slot_watch(link, ctx), put_event, clock)
+        return DatagramListener(carrier, NativeReader(opener), put_event, clock)
     reader = OpenHaReader(link, ctx.node, opener)
     if not isinstance(carrier, SlotCarrier):
-        return DatagramListener(carrier, reader, put, clock)
-    watch = _slot_watch(link, ctx) if _carries_native(link, ctx) else None
+        return DatagramListener(carrier, reader, put_event, clock)
+    slot_watch = _slot_watch(link, ctx) if _carries_native(link, ctx) else None
     openha_watch = OpenHaSlotWatch(reader, link.timeout_s)
-    return SlotListener(carrier, reader, watch, put, clock, openha_watch)
+    return SlotListener(carrier, reader, slot_watch, put_event, clock, openha_watch)
 
 
 def _carries_native(link: Link, context: LinkContext) -> bool:
@@ -108,8 +108,8 @@ def _carries_native(link: Link, context: LinkContext) -> bool:
 
 
 def _slot_watch(link: Link, context: LinkContext) -> SlotWatch:
-    floor = context.min_incarnations.get(link.node, 0)
-    return SlotWatch(_lease_seal(link, context), context.keyring.cluster_tag, floor)
+    min_incarnation = context.min_incarnations.get(link.node, 0)
+    return SlotWatch(_lease_seal(link, context), context.keyring.cluster_tag, min_incarnation)
 
 
 def _lease_seal(link: Link, context: LinkContext) -> LeaseSeal:

@@ -55,19 +55,19 @@ class Listener(LinkThread):
     def __init__(self, carrier: LinkEnd, reader: Reader, put: PutEvent, clock: Clock) -> None:
         super().__init__(carrier, LinkRole.LISTENER, put, clock)
         self._reader = reader
-        self._tokens: TimedQueue[int] = TimedQueue()
+        self._drain_tokens: TimedQueue[int] = TimedQueue()
         self._wakeup = PollableWakeup()
         self._is_listening = False  # `LinkWorks` was reported, and the link has not failed since
         self._logged_at = -math.inf
         self._is_idle = False  # the thread has delivered all that it has read, and is sleeping
 
-    def drain(self, token: int) -> None:
+    def drain(self, drain_token: int) -> None:
         """Deliver everything that has arrived, then report `LinkDrained`."""
         # If the caller can see that nothing is pending, the link's thread need not wake up.
         if self._is_drained():
-            self._put(ev.LinkDrained(self.link.id, token))
+            self._put(ev.LinkDrained(self.link.id, drain_token))
             return
-        self._tokens.put(token)
+        self._drain_tokens.put(drain_token)
         self._wake()
 
     @abstractmethod
@@ -75,7 +75,7 @@ class Listener(LinkThread):
         """Return the longest time to sleep, in seconds."""
 
     @abstractmethod
-    def _deliver(self, is_drain: bool) -> None:
+    def _read_and_deliver(self, is_drain: bool) -> None:
         """Read the waiting data and turn its heartbeats into events; raises OSError."""
         # `is_drain`: read everything that had arrived, however much it is.
 
@@ -86,9 +86,9 @@ class Listener(LinkThread):
         """
         return False
 
-    def _await_expected(self, tokens: list[int]) -> list[int]:
+    def _await_expected(self, drain_tokens: list[int]) -> list[int]:
         """Let a subclass wait for expected data; return the tokens of all `drain` calls so far."""
-        return tokens
+        return drain_tokens
 
     def _on_beat(self, beat: Beat) -> None: ...
 
@@ -108,26 +108,26 @@ class Listener(LinkThread):
         self._wakeup.close()
 
     def _loop(self) -> None:
-        while not self._stopped.is_set():
+        while not self._stop_event.is_set():
             if self._ensure_open():
                 self._wait(self._next_poll_s() if self._is_listening else 0.0)
             else:
                 self._wait(max(0.0, self._retry_at - self._clock()))
-            if self._stopped.is_set():
+            if self._stop_event.is_set():
                 return
-            tokens = self._await_expected(self._take_tokens())
+            drain_tokens = self._await_expected(self._take_tokens())
             if self._is_open:
-                self._poll(bool(tokens))
-            for token in tokens:
-                self._put(ev.LinkDrained(self.link.id, token, self._slot_view()))
+                self._poll(bool(drain_tokens))
+            for drain_token in drain_tokens:
+                self._put(ev.LinkDrained(self.link.id, drain_token, self._slot_view()))
 
     def _wait(self, timeout_s: float) -> None:
         """Sleep until data arrives, `drain` is called, or `timeout_s` has passed."""
         poll = select.poll()
         poll.register(self._wakeup, select.POLLIN)
-        descriptor = self._poll_fd() if self._is_open else None
-        if descriptor is not None:
-            poll.register(descriptor, select.POLLIN)
+        carrier_fd = self._poll_fd() if self._is_open else None
+        if carrier_fd is not None:
+            poll.register(carrier_fd, select.POLLIN)
         self._is_idle = True
         # the timeout is negative if this thread was stalled, and poll would then wait for ever
         try:
@@ -138,19 +138,19 @@ class Listener(LinkThread):
     def _take_tokens(self) -> list[int]:
         """Take the tokens of the pending `drain` calls; to be called before reading."""
         self._wakeup.clear()
-        tokens = []
-        while not self._tokens.empty():
-            tokens.append(self._tokens.get_nowait())
-        return tokens
+        drain_tokens = []
+        while not self._drain_tokens.empty():
+            drain_tokens.append(self._drain_tokens.get_nowait())
+        return drain_tokens
 
     def _poll(self, is_drain: bool) -> None:
         try:
-            self._deliver(is_drain)
+            self._read_and_deliver(is_drain)
         except OSError as error:
-            self._fail(error_text(error))
+            self._record_failure(error_text(error))
             return
         self._on_success()
-        self._publish()
+        self._publish_counts()
 
     def _on_success(self) -> None:
         super()._on_success()
@@ -158,16 +158,16 @@ class Listener(LinkThread):
             self._is_listening = True
             self._put(ev.LinkWorks(self.link.id))
 
-    def _fail(self, reason: str, is_deaf: bool = False) -> None:
+    def _record_failure(self, reason: str, is_deaf: bool = False) -> None:
         self._is_listening = False
-        super()._fail(reason, is_deaf)
+        super()._record_failure(reason, is_deaf)
 
-    def _process(self, arrival: Arrival, at: float) -> tuple[ReadResult, ...]:
+    def _process(self, arrival: Arrival, arrived_at: float) -> tuple[ReadResult, ...]:
         """Decode a datagram, send its events to the core, and return the decoded results."""
         if arrival.is_baseline:
             self._reader.reset()
-        results = self._reader.read(arrival.datagram)
-        for result in results:
+        read_results = self._reader.read(arrival.datagram)
+        for result in read_results:
             if isinstance(result, Rejected):
                 self._count_rejection(result)
                 if result.reason is RejectReason.NAME_QUERY:
@@ -183,17 +183,17 @@ class Listener(LinkThread):
             else:
                 self._count(received=self._counts.received + 1)
                 if isinstance(result, ev.OpenHaBeatReceived):
-                    self._deliver_openha(result, at)
+                    self._deliver_openha(result, arrived_at)
                 elif isinstance(result, Beat):
                     self._count(last_at=self._clock(), key_id=sealing_key_id(native_part(arrival.datagram)))
                     self._on_beat(result)
-                    self._put(ev.BeatReceived(self.link.id, result, at))
-        return results
+                    self._put(ev.BeatReceived(self.link.id, result, arrived_at))
+        return read_results
 
-    def _count_rejection(self, rejected: Rejected) -> None:
-        self._rejected[rejected.reason] += 1
-        self._count(last_rejection=rejected.text)
-        if rejected.reason is RejectReason.OPENHA:
+    def _count_rejection(self, rejection: Rejected) -> None:
+        self._reject_counts[rejection.reason] += 1
+        self._count(last_rejection=rejection.text)
+        if rejection.reason is RejectReason.OPENHA:
             self._count(openha_at=self._clock())
 
     def _report_refused(self, why: str, datagram: Optional[bytes] = None) -> None:
@@ -205,9 +205,9 @@ class Listener(LinkThread):
             self._logged_at = now
             self._put(ev.BeatRefused(self.link.id, why))
 
-    def _deliver_openha(self, beat: ev.OpenHaBeatReceived, at: float) -> None:
+    def _deliver_openha(self, beat: ev.OpenHaBeatReceived, arrived_at: float) -> None:
         self._count(last_at=self._clock())
-        self._put(replace(beat, at=at))
+        self._put(replace(beat, at=arrived_at))
 
 
 def _names_link(datagram: bytes, link: Link) -> bool:
@@ -225,17 +225,17 @@ class SlotListener(Listener):
         self,
         carrier: SlotCarrier,
         reader: Reader,
-        watch: Optional[SlotWatch],  # evaluates the native slot; None if there is none
+        slot_watch: Optional[SlotWatch],  # evaluates the native slot; None if there is none
         put: PutEvent,
         clock: Clock,
         # evaluates the OpenHA packet that precedes the native slot; None if there is none
         openha_watch: Optional[OpenHaSlotWatch] = None,
     ) -> None:
         super().__init__(carrier, reader, put, clock)
-        self._watch = watch
+        self._watch = slot_watch
         self._openha_watch = openha_watch
         self._slot = carrier
-        self._expected = Event()
+        self._write_expected = Event()
         # Until when to poll fast for an expected write that has not appeared yet.
         self._late_until: Optional[float] = None
         self._late_pause_s = carrier.write_delay_s
@@ -244,8 +244,8 @@ class SlotListener(Listener):
 
     def expect(self, beat: Beat) -> None:
         """Schedule an early read of the slot, because this heartbeat has just arrived on a network."""
-        if (beat.incarnation, beat.sequence) > self._newest and not self._expected.is_set():
-            self._expected.set()
+        if (beat.incarnation, beat.sequence) > self._newest and not self._write_expected.is_set():
+            self._write_expected.set()
             self._wake()
 
     def _on_beat(self, beat: Beat) -> None:
@@ -256,23 +256,23 @@ class SlotListener(Listener):
             return self._late_pause_s
         return max(self._slot.reads_every_s, self._idle_until - self._clock())
 
-    def _await_expected(self, tokens: list[int]) -> list[int]:
+    def _await_expected(self, drain_tokens: list[int]) -> list[int]:
         """Wait briefly for an expected write, unless a `drain` call needs a read at once."""
         self._late_pause_s *= 2
         if self._late_until is not None and self._clock() >= self._late_until:
             self._late_until = None
-        if self._expected.is_set():
+        if self._write_expected.is_set():
             self._late_until = self._clock() + self._slot.late_write_s
             self._late_pause_s = self._slot.write_delay_s
-            if not tokens:
-                tokens = self._await_tokens(self._slot.write_delay_s)
-            self._expected.clear()
-        return tokens
+            if not drain_tokens:
+                drain_tokens = self._await_tokens(self._slot.write_delay_s)
+            self._write_expected.clear()
+        return drain_tokens
 
     def _await_tokens(self, timeout_s: float) -> list[int]:
         """Wait for a `drain` call on the queue, because `poll` cannot wait less than a millisecond."""
         with contextlib.suppress(queue.Empty):
-            return [self._tokens.get(timeout=timeout_s), *self._take_tokens()]
+            return [self._drain_tokens.get(timeout=timeout_s), *self._take_tokens()]
         return self._take_tokens()
 
     def _on_change(self) -> None:
@@ -281,31 +281,31 @@ class SlotListener(Listener):
             self._late_until = None
             self._idle_until = self._clock() + REST_POLLS * self._slot.reads_every_s
 
-    def _deliver(self, is_drain: bool) -> None:
+    def _read_and_deliver(self, is_drain: bool) -> None:
         """Read the slot once; this read serves all `drain` calls that were taken before it."""
         read_at = self._clock()
-        content = self._slot.read()
+        slot_data = self._slot.read()
         seen_at = self._clock()
         packet: Union[ev.OpenHaBeatReceived, Rejected, None] = None
         if self._openha_watch is not None:
-            packet = self._openha_watch.on_read(content[:OPENHA_SLOT_BYTES], read_at)
-            content = content[OPENHA_SLOT_BYTES:]
+            packet = self._openha_watch.on_read(slot_data[:OPENHA_SLOT_BYTES], read_at)
+            slot_data = slot_data[OPENHA_SLOT_BYTES:]
         if packet is not None:
             self._on_change()
         if isinstance(packet, Rejected):
             self._count_rejection(packet)
-        results = () if self._watch is None else self._read_native(self._watch, content, read_at, seen_at)
+        results = () if self._watch is None else self._read_native(self._watch, slot_data, read_at, seen_at)
         # An OpenHA packet adds nothing to a readable native beat.
         if isinstance(packet, ev.OpenHaBeatReceived) and all(is_unreadable(result) for result in results):
             self._count(received=self._counts.received + 1)
             self._deliver_openha(packet, seen_at)
 
     def _read_native(
-        self, watch: SlotWatch, content: bytes, read_at: float, seen_at: float
+        self, slot_watch: SlotWatch, slot_content: bytes, read_at: float, seen_at: float
     ) -> tuple[ReadResult, ...]:
-        arrival = watch.on_read(content, read_at, seen_at)
-        if watch.has_foreign_writer and self._openha_watch is None:
-            self._report_refused(watch.note)
+        arrival = slot_watch.on_read(slot_content, read_at, seen_at)
+        if slot_watch.has_foreign_writer and self._openha_watch is None:
+            self._report_refused(slot_watch.note)
         if arrival is None:
             return ()
         self._on_change()
@@ -314,13 +314,13 @@ class SlotListener(Listener):
     def _slot_view(self) -> Optional[ev.SlotView]:
         return None if self._watch is None else self._watch.view
 
-    def _fail(self, reason: str, is_deaf: bool = False) -> None:
+    def _record_failure(self, reason: str, is_deaf: bool = False) -> None:
         """Close the failed link; the next content read from the slot does not prove the peer alive."""
-        for watch in (self._openha_watch, self._watch):
-            if watch is not None:
-                watch.on_read_failed()
-        super()._fail(reason, is_deaf)
+        for slot_watch in (self._openha_watch, self._watch):
+            if slot_watch is not None:
+                slot_watch.on_read_failed()
+        super()._record_failure(reason, is_deaf)
 
     def _note(self) -> str:
-        watch = self._openha_watch or self._watch
-        return watch.note if watch is not None and watch.note else super()._note()
+        slot_watch = self._openha_watch or self._watch
+        return slot_watch.note if slot_watch is not None and slot_watch.note else super()._note()

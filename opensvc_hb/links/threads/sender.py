@@ -46,32 +46,32 @@ class Mailbox:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._wakeup = Wakeup()
-        self._waiting: Optional[Outgoing] = None
+        self._queued_beat: Optional[Outgoing] = None
         self._is_closed = False
 
     def put(self, queued: Outgoing) -> None:
         """Replace the waiting beat. Never blocks for longer than a moment."""
         # If the replaced beat was to carry the table, the new one carries it.
         with self._lock:
-            replaced = self._waiting
-            if replaced is not None and replaced.with_table and not queued.with_table:
+            replaced_beat = self._queued_beat
+            if replaced_beat is not None and replaced_beat.with_table and not queued.with_table:
                 table = queued.beat.table
-                if table is None and replaced.beat.table_digest == queued.beat.table_digest:
-                    table = replaced.beat.table
+                if table is None and replaced_beat.beat.table_digest == queued.beat.table_digest:
+                    table = replaced_beat.beat.table
                 queued = Outgoing(replace(queued.beat, table=table), table is not None, queued.queued_at)
-            self._waiting = queued
-        if replaced is None:  # else the wakeup is pending already, perhaps for days if a disk hangs
+            self._queued_beat = queued
+        if replaced_beat is None:  # else the wakeup is pending already, perhaps for days if a disk hangs
             self._wakeup.notify()
 
     def take(self, timeout_s: Optional[float]) -> Optional[Outgoing]:
         """Return the newest beat, waiting for one; None after `timeout_s`, or when closed and empty."""
         deadline = None if timeout_s is None else time.monotonic() + timeout_s
-        while self._waiting is None and not self._is_closed:
+        while self._queued_beat is None and not self._is_closed:
             if not self._wakeup.wait(None if deadline is None else deadline - time.monotonic()):
                 break
         with self._lock:
-            taken, self._waiting = self._waiting, None
-            return taken
+            taken_beat, self._queued_beat = self._queued_beat, None
+            return taken_beat
 
     def close(self) -> None:
         """Let `take` return at once from now on."""
@@ -109,12 +109,12 @@ class Sender(LinkThread):
 
     def _loop(self) -> None:
         while True:
-            self._stopped.wait(max(0.0, self._paused_until - self._clock()))
-            taken = self._mailbox.take(self._next_send_in_s())
-            if self._stopped.is_set():
-                self._send_final(taken)
+            self._stop_event.wait(max(0.0, self._paused_until - self._clock()))
+            taken_beat = self._mailbox.take(self._next_send_in_s())
+            if self._stop_event.is_set():
+                self._send_final(taken_beat)
                 return
-            if outgoing := taken or self._due_beat():
+            if outgoing := taken_beat or self._due_beat():
                 self._send(outgoing)
 
     def _send_final(self, outgoing: Optional[Outgoing]) -> None:
@@ -127,19 +127,19 @@ class Sender(LinkThread):
         began_at = self._clock()
         if not self._ensure_open():
             return
-        services = len(outgoing.beat.table or ()) if outgoing.with_table else 0
-        self._paused_until = began_at + min(services * TABLE_PAUSE_S, TABLE_PAUSE_MAX_S)
+        service_count = len(outgoing.beat.table or ()) if outgoing.with_table else 0
+        self._paused_until = began_at + min(service_count * TABLE_PAUSE_S, TABLE_PAUSE_MAX_S)
         try:
             is_sent = self._write(outgoing, began_at)
         except BeatTooLargeError as error:
-            self._fail(str(error))
+            self._record_failure(str(error))
         except OSError as error:
-            self._fail(error_text(error))
+            self._record_failure(error_text(error))
         else:
             if is_sent:
                 self._count(last_at=self._clock())
             self._on_success()
-            self._publish()
+            self._publish_counts()
 
 
 AnySealer = Union[Sealer, OpenHaSealer]  # makes a beat's datagrams

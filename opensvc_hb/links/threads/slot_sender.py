@@ -47,12 +47,12 @@ class _Piece:
     must_repeat: bool = False  # the table was requested again while its pieces were being written
 
 
-def write_and_read_back(carrier: SlotCarrier, content: bytes) -> None:
+def write_and_read_back(carrier: SlotCarrier, slot_content: bytes) -> None:
     """Write a slot and read it back; raises OSError if the content differs."""
-    carrier.write(content)
-    if carrier.read() != content:
-        problem = f"{carrier.link.device}: what is read back from {carrier.link.address} differs"
-        raise OSError(errno.EIO, f"{problem}: written by another node, or the write was lost")
+    carrier.write(slot_content)
+    if carrier.read() != slot_content:
+        problem_text = f"{carrier.link.device}: what is read back from {carrier.link.address} differs"
+        raise OSError(errno.EIO, f"{problem_text}: written by another node, or the write was lost")
 
 
 class SlotSender(Sender):
@@ -62,7 +62,7 @@ class SlotSender(Sender):
         self,
         carrier: SlotCarrier,
         sealer: Sealer,
-        seal: LeaseSeal,
+        lease_seal: LeaseSeal,
         put: PutEvent,
         clock: Clock,
         # returns the whole blocks that precede the native slot in the same write
@@ -72,13 +72,13 @@ class SlotSender(Sender):
         self._make_prefix = make_prefix
         self._slot = carrier
         self._sealer = sealer
-        self._lease_seal = seal
-        self._writes = 0
+        self._lease_seal = lease_seal
+        self._write_count = 0
         self._newest: Optional[Outgoing] = None
-        self._piece: Optional[_Piece] = None
+        self._table_piece: Optional[_Piece] = None
         # Incarnation and sequence found in the slot when it was opened, (0, 0) for none; None: not read yet.
-        self._found: Optional[tuple[int, int]] = None
-        self._blocked = ""
+        self._found_beat_id: Optional[tuple[int, int]] = None
+        self._block_reason = ""
         self._must_erase = False
         self._last_content: Optional[bytes] = None
         # Incarnation and sequence of our newest write that was read back.
@@ -99,7 +99,7 @@ class SlotSender(Sender):
 
     def _next_send_in_s(self) -> Optional[float]:
         """Return the seconds until the table's next piece is due; None if there is none, or no open link."""
-        piece = self._piece
+        piece = self._table_piece
         if piece is None or piece.written_at is None or piece.next_start == 0 or not self._is_open:
             return None
         return max(0.0, piece.written_at + self._slot.piece_pause_s - self._clock())
@@ -111,28 +111,28 @@ class SlotSender(Sender):
         return replace(self._newest, with_table=False)
 
     def _close_carrier(self) -> None:
-        self._found = self._last_content = None
+        self._found_beat_id = self._last_content = None
         super()._close_carrier()
 
     def _note(self) -> str:
-        return self._blocked or super()._note()
+        return self._block_reason or super()._note()
 
     def _is_behind_slot(self, beat: Beat) -> bool:
         """Tell whether the slot held a newer heartbeat of ours when opened; if so, notify the core."""
         # Raises OSError if this is another disk than the one this thread wrote to.
-        if self._found is None:
-            content = self._slot.read()
-            if self.link.type.is_disk and self._last_id > (0, 0) and not content.strip(b"\0"):
+        if self._found_beat_id is None:
+            slot_content = self._slot.read()
+            if self.link.type.is_disk and self._last_id > (0, 0) and not slot_content.strip(b"\0"):
                 problem = "it is another disk than before: if that is meant, systemctl restart opensvc-hb"
                 raise OSError(errno.ESTALE, f"{self.link.device}: {problem}")
-            self._found = self._beat_id_in(content)
-        is_behind = (beat.incarnation, beat.sequence) < self._found
-        self._blocked = ""
-        if is_behind:
-            found = "incarnation {} sequence {}".format(*self._found)
-            self._blocked = f"not written: it holds {found} of this node"
-            self._put(SlotFound(self.link.id, *self._found))
-        return is_behind
+            self._found_beat_id = self._beat_id_in(slot_content)
+        is_beat_older = (beat.incarnation, beat.sequence) < self._found_beat_id
+        self._block_reason = ""
+        if is_beat_older:
+            found_text = "incarnation {} sequence {}".format(*self._found_beat_id)
+            self._block_reason = f"not written: it holds {found_text} of this node"
+            self._put(SlotFound(self.link.id, *self._found_beat_id))
+        return is_beat_older
 
     def _check_other_writer(self) -> None:
         """Report a duplicate node name if another writer left a heartbeat at least as new as ours."""
@@ -140,14 +140,14 @@ class SlotSender(Sender):
         if self._last_content is None:
             return
         try:
-            content = self._slot.read()
+            slot_content = self._slot.read()
         except OSError:
             return  # the read-back will fail too, and report the error
-        if content != self._last_content and self._beat_id_in(content) >= self._last_id:
+        if slot_content != self._last_content and self._beat_id_in(slot_content) >= self._last_id:
             self._put(DuplicateNodeDetected(self.link.id))
 
-    def _beat_id_in(self, content: bytes) -> tuple[int, int]:
-        slot = decode_slot(content[-SLOT_BYTES:], self._slot.cluster_tag)
+    def _beat_id_in(self, slot_content: bytes) -> tuple[int, int]:
+        slot = decode_slot(slot_content[-SLOT_BYTES:], self._slot.cluster_tag)
         if isinstance(slot, SlotProblem):
             return 0, 0
         lease = self._lease_seal.decode(slot.lease, slot.datagram)
@@ -157,17 +157,17 @@ class SlotSender(Sender):
         if self._is_behind_slot(queued.beat):
             return False
         self._newest = queued
-        self._piece = self._piece_due(queued, began_at)
+        self._table_piece = self._piece_due(queued, began_at)
         datagram, next_start = self._seal_beat(queued.beat)
         slot = encode_slot(datagram, self._slot.cluster_tag, self._lease(queued.beat, began_at, datagram))
-        content = self._make_prefix(queued.beat) + slot
+        slot_content = self._make_prefix(queued.beat) + slot
         self._check_other_writer()
-        write_and_read_back(self._slot, content)
-        self._last_content, self._last_id = content, (queued.beat.incarnation, queued.beat.sequence)
+        write_and_read_back(self._slot, slot_content)
+        self._last_content, self._last_id = slot_content, (queued.beat.incarnation, queued.beat.sequence)
         self._count(sent=self._counts.sent + 1)
-        if self._piece is not None:
-            since = self._clock() if self._piece.written_at is None else self._piece.written_at
-            self._piece = replace(self._piece, next_start=next_start, written_at=since)
+        if self._table_piece is not None:
+            since = self._clock() if self._table_piece.written_at is None else self._table_piece.written_at
+            self._table_piece = replace(self._table_piece, next_start=next_start, written_at=since)
         self._put(SlotWritten(self.link.id, queued.beat.incarnation, queued.beat.sequence, queued.queued_at))
         return True
 
@@ -175,7 +175,7 @@ class SlotSender(Sender):
         """Return the piece of the table to write with this heartbeat; None if there is none."""
         # Once begun, a table is written to its end even if later beats need no table: its pieces go out with
         # their heads, as long as these have the same table digest.
-        beat, piece = outgoing.beat, self._piece
+        beat, piece = outgoing.beat, self._table_piece
         table = beat.table if outgoing.with_table else None
         if piece is None or piece.digest != beat.table_digest:
             return None if table is None else _Piece(table, beat.table_digest)
@@ -189,26 +189,26 @@ class SlotSender(Sender):
 
     def _seal_beat(self, beat: Beat) -> tuple[bytes, int]:
         """Return the encrypted heartbeat with the due piece of the table, and the next piece's offset."""
-        piece, limit_bytes = self._piece, self._slot.limit_bytes
-        if piece is None:
+        table_piece, limit_bytes = self._table_piece, self._slot.limit_bytes
+        if table_piece is None:
             return self._sealer.seal(beat, with_table=False, limit_bytes=limit_bytes, most=1)[0], 0
-        return self._sealer.seal_piece(replace(beat, table=piece.table), piece.start, limit_bytes)
+        return self._sealer.seal_piece(replace(beat, table=table_piece.table), table_piece.start, limit_bytes)
 
     def _lease(self, beat: Beat, began_at: float, datagram: bytes) -> bytes:
         """Return the lease block of this write."""
         # Writes are numbered by the clock, so that those of the next sender of this incarnation (after a
         # reload) are above those of this one.
-        self._writes = max(self._writes + 1, int(began_at * _WRITES_PER_S))
-        block = LeaseBlock(
+        self._write_count = max(self._write_count + 1, int(began_at * _WRITES_PER_S))
+        lease_block = LeaseBlock(
             node=beat.sender,
             incarnation=beat.incarnation,
             sequence=beat.sequence,
-            write_count=self._writes,
+            write_count=self._write_count,
             longest_timeout_s=beat.longest_timeout_s,
             claimed_node=beat.claimed_node,
             counts_from_beat=True,
         )
-        return self._lease_seal.encode(block, datagram)
+        return self._lease_seal.encode(lease_block, datagram)
 
 
 class OpenHaSlotSender(Sender):

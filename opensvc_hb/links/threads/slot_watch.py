@@ -37,16 +37,16 @@ _DIGEST_BYTES = 16
 class SlotWatch:
     """The reads of one slot, one after the other."""
 
-    # `seal`: verifies the lease blocks of the slot's node. `cluster_tag`: the tag of our cluster. `floor`:
-    # the highest incarnation accepted from the node so far; lower ones are outdated.
-    def __init__(self, seal: LeaseSeal, cluster_tag: bytes, floor: int) -> None:
-        self._seal = seal
+    # `lease_seal`: verifies the lease blocks of the slot's node. `cluster_tag`: the tag of our cluster.
+    # `floor`: the highest incarnation accepted from the node so far; lower ones are outdated.
+    def __init__(self, lease_seal: LeaseSeal, cluster_tag: bytes, floor: int) -> None:
+        self._seal = lease_seal
         self._cluster_tag = cluster_tag
         self._floor = floor
         # The slot's content since its last change, and the view of the read that first showed it.
         self._data: Optional[bytes] = None
         self._content: Optional[SlotView] = None
-        self._accepted: Optional[tuple[int, int, int]] = None
+        self._accepted_write: Optional[tuple[int, int, int]] = None
         self._accepted_digest = b""
         # The last accepted block is still the one of the first read: no newer block has been seen.
         self._is_provisional = True
@@ -64,19 +64,19 @@ class SlotWatch:
         """Process a read; return the datagram if the slot has changed since the last read."""
         # `read_at`: clock seconds from before the read.
         arrival = None
-        is_baseline, is_changed = self._data is None, data != self._data
+        is_first_read, is_changed = self._data is None, data != self._data
         if is_changed:
             digest = hashlib.blake2b(data, digest_size=_DIGEST_BYTES).digest()
-            self._content, arrival = self._evaluate(data, SlotView(read_at, seen_at, digest), is_baseline)
+            self._content, arrival = self._evaluate(data, SlotView(read_at, seen_at, digest), is_first_read)
             self._data = data
-        content = self._content
-        assert content is not None, "judged when it was new"
-        is_written = is_changed and not is_baseline
-        self.has_foreign_writer = is_written and content.problem == SlotProblem.OTHER_CLUSTER.value
-        previous, unchanged_since = self.view, seen_at
-        if previous is not None and not is_changed and not content.problem:
-            unchanged_since = previous.unchanged_since
-        self.view = replace(content, read_at=read_at, unchanged_since=unchanged_since)
+        slot_view = self._content
+        assert slot_view is not None, "judged when it was new"
+        is_written = is_changed and not is_first_read
+        self.has_foreign_writer = is_written and slot_view.problem == SlotProblem.OTHER_CLUSTER.value
+        old_view, unchanged_since = self.view, seen_at
+        if old_view is not None and not is_changed and not slot_view.problem:
+            unchanged_since = old_view.unchanged_since
+        self.view = replace(slot_view, read_at=read_at, unchanged_since=unchanged_since)
         return arrival
 
     def on_read_failed(self) -> None:
@@ -93,31 +93,31 @@ class SlotWatch:
             self._is_provisional = self._is_provisional and is_baseline
             return replace(view, problem=lease.reason), Arrival(slot.datagram, is_baseline)
         is_baseline = is_baseline or self._is_new_baseline(lease)
-        problem = self._check_age(lease, view.digest, is_baseline)
+        problem_text = self._check_age(lease, view.digest, is_baseline)
         sequence = lease.sequence if lease.counts_from_beat else 0
         lease_fields = (lease.longest_timeout_s, lease.incarnation, sequence)
-        content = SlotView(view.read_at, view.unchanged_since, view.digest, problem, *lease_fields)
-        return content, Arrival(slot.datagram, is_baseline)
+        slot_view = SlotView(view.read_at, view.unchanged_since, view.digest, problem_text, *lease_fields)
+        return slot_view, Arrival(slot.datagram, is_baseline)
 
     def _is_new_baseline(self, lease: LeaseBlock) -> bool:
         """Tell whether the lease is older than the first one read, and no newer one was read since."""
-        if self._accepted is None or not self._is_provisional or lease.incarnation < self._floor:
+        if self._accepted_write is None or not self._is_provisional or lease.incarnation < self._floor:
             return False
-        return (lease.incarnation, lease.sequence, lease.write_count) < self._accepted
+        return (lease.incarnation, lease.sequence, lease.write_count) < self._accepted_write
 
-    def _check_age(self, lease: LeaseBlock, digest: bytes, is_baseline: bool) -> str:
+    def _check_age(self, lease: LeaseBlock, digest: bytes, is_first_read: bool) -> str:
         """Return why the block is older than the last accepted one; "" if it is not."""
         if lease.incarnation < self._floor:
             return f"of an older life: incarnation {lease.incarnation}, while {self._floor} was heard"
-        position = (lease.incarnation, lease.sequence, lease.write_count)
-        if is_baseline or self._accepted is None or position > self._accepted:
-            self._accepted, self._accepted_digest = position, digest
-            self._is_provisional = is_baseline
+        write_id = (lease.incarnation, lease.sequence, lease.write_count)
+        if is_first_read or self._accepted_write is None or write_id > self._accepted_write:
+            self._accepted_write, self._accepted_digest = write_id, digest
+            self._is_provisional = is_first_read
             return ""
         if digest == self._accepted_digest:
             return ""
-        return f"older than what was read: {_format(position)} is not above {_format(self._accepted)}"
+        return f"older than what was read: {_format(write_id)} is not above {_format(self._accepted_write)}"
 
 
-def _format(position: tuple[int, int, int]) -> str:
-    return "incarnation {} sequence {} write {}".format(*position)
+def _format(write_id: tuple[int, int, int]) -> str:
+    return "incarnation {} sequence {} write {}".format(*write_id)

@@ -29,35 +29,35 @@ class AckRotation:
         self._lock = threading.Lock()
         self._beat_id = (0, 0)
         self._beat_count = 0
-        self._chosen: tuple[str, ...] = ()
+        self._chosen_nodes: tuple[str, ...] = ()
         self._last_sent: dict[str, tuple[int, _AckContent]] = {}
 
     def select(self, beat: Beat, room_bytes: int) -> tuple[Ack, ...]:
         """Return the `Ack` records that fit into this heartbeat, in their original order."""
-        position = (beat.incarnation, beat.sequence)
+        beat_id = (beat.incarnation, beat.sequence)
         with self._lock:
-            if position != self._beat_id:
-                self._beat_id = position
+            if beat_id != self._beat_id:
+                self._beat_id = beat_id
                 self._beat_count += 1
-                self._chosen = tuple(self._choose(beat.acks, room_bytes))
-            return tuple(ack for ack in beat.acks if ack.node in self._chosen)
+                self._chosen_nodes = tuple(self._choose_nodes(beat.acks, room_bytes))
+            return tuple(ack for ack in beat.acks if ack.node in self._chosen_nodes)
 
-    def _choose(self, acks: Sequence[Ack], room_bytes: int) -> list[str]:
-        chosen: list[str] = []
-        for ack in sorted(acks, key=self._rank):
+    def _choose_nodes(self, acks: Sequence[Ack], room_bytes: int) -> list[str]:
+        chosen_nodes: list[str] = []
+        for ack in sorted(acks, key=self._ack_priority):
             room_bytes -= ack_size(ack)
             if room_bytes < 0:
                 break
-            chosen.append(ack.node)
+            chosen_nodes.append(ack.node)
             self._last_sent[ack.node] = (self._beat_count, _ack_content(ack))
-        return chosen
+        return chosen_nodes
 
-    def _rank(self, ack: Ack) -> tuple[bool, int]:
-        sent_in, content = self._last_sent.get(ack.node, (0, ()))
-        is_urgent = content != _ack_content(ack) or self._beat_count - sent_in > SKIPS_MAX
-        return not is_urgent, sent_in
+    def _ack_priority(self, ack: Ack) -> tuple[bool, int]:
+        last_beat_count, last_content = self._last_sent.get(ack.node, (0, ()))
+        is_urgent = last_content != _ack_content(ack) or self._beat_count - last_beat_count > SKIPS_MAX
+        return not is_urgent, last_beat_count
 
 
 def _ack_content(ack: Ack) -> _AckContent:
-    tags = tuple(link.tag for link in ack.links)
-    return ack.incarnation, ack.table_digest, ack.lease_acquired, ack.slot_unreadable, tags
+    link_tags = tuple(link.tag for link in ack.links)
+    return ack.incarnation, ack.table_digest, ack.lease_acquired, ack.slot_unreadable, link_tags

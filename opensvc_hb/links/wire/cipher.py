@@ -40,10 +40,10 @@ _EXAMPLE_SEALED = bytes.fromhex(
 class Cipher(Protocol):
     """AES-256-GCM with one key."""
 
-    def seal(self, nonce: bytes, plain: bytes, clear: bytes) -> bytes:
-        """Return `plain` encrypted, followed by its tag; `clear` is authenticated but not included."""
+    def seal(self, nonce: bytes, plaintext: bytes, aad: bytes) -> bytes:
+        """Return `plaintext` encrypted, followed by its tag; `aad` is authenticated but not included."""
 
-    def open(self, nonce: bytes, sealed: bytes, clear: bytes) -> Optional[bytes]:
+    def open(self, nonce: bytes, ciphertext: bytes, aad: bytes) -> Optional[bytes]:
         """Return the decrypted data, None if it is not authentic."""
 
 
@@ -51,21 +51,21 @@ class CipherError(Exception):
     """The library refused to work: out of memory, or AES-GCM is forbidden on this machine."""
 
 
-def derive(secret: bytes, info: bytes) -> Cipher:
+def derive(secret: bytes, hkdf_info: bytes) -> Cipher:
     """Return the cipher whose key is derived from a secret for one purpose, by HKDF-SHA256."""
     # Only the first 32 bytes of HKDF's output are needed: one HMAC to extract, and one to expand.
-    extracted = hmac.digest(bytes(KEY_BYTES), secret, "sha256")
-    return cipher_factory()(hmac.digest(extracted, info + b"\x01", "sha256"))
+    hkdf_prk = hmac.digest(bytes(KEY_BYTES), secret, "sha256")
+    return cipher_factory()(hmac.digest(hkdf_prk, hkdf_info + b"\x01", "sha256"))
 
 
 @functools.lru_cache(maxsize=1)
 def cipher_factory() -> Callable[[bytes], Cipher]:
     """Return the function that creates a cipher from a key on this machine."""
     try:
-        library = load_openssl()
+        libcrypto = load_openssl()
     except (ImportError, OSError, AttributeError, CipherError):
         return Cryptography
-    return functools.partial(OpenSsl, library)
+    return functools.partial(OpenSsl, libcrypto)
 
 
 def load_openssl() -> Any:
@@ -74,34 +74,34 @@ def load_openssl() -> Any:
     # the test. Symbols are searched in `_hashlib` and the libraries that it is linked with, whatever their
     # names. PyDLL keeps the GIL: the calls take microseconds, and getting the GIL back after each would take
     # longer.
-    library = ctypes.PyDLL(importlib.import_module("_hashlib").__file__)
-    pointer, number = ctypes.c_void_p, ctypes.c_int
-    length = ctypes.POINTER(number)
-    for name, result, arguments in (
+    libcrypto = ctypes.PyDLL(importlib.import_module("_hashlib").__file__)
+    pointer, c_int = ctypes.c_void_p, ctypes.c_int
+    c_int_pointer = ctypes.POINTER(c_int)
+    for name, return_type, arg_types in (
         ("EVP_CIPHER_CTX_new", pointer, ()),
         ("EVP_CIPHER_CTX_free", None, (pointer,)),
         ("EVP_aes_256_gcm", pointer, ()),
-        ("EVP_CipherInit_ex", number, (pointer, pointer, pointer, ctypes.c_char_p, ctypes.c_char_p, number)),
-        ("EVP_CipherUpdate", number, (pointer, pointer, length, ctypes.c_char_p, number)),
-        ("EVP_CipherFinal_ex", number, (pointer, pointer, length)),
-        ("EVP_CIPHER_CTX_ctrl", number, (pointer, number, number, pointer)),
+        ("EVP_CipherInit_ex", c_int, (pointer, pointer, pointer, ctypes.c_char_p, ctypes.c_char_p, c_int)),
+        ("EVP_CipherUpdate", c_int, (pointer, pointer, c_int_pointer, ctypes.c_char_p, c_int)),
+        ("EVP_CipherFinal_ex", c_int, (pointer, pointer, c_int_pointer)),
+        ("EVP_CIPHER_CTX_ctrl", c_int, (pointer, c_int, c_int, pointer)),
         ("ERR_clear_error", None, ()),
     ):
-        function = getattr(library, name)
-        function.restype, function.argtypes = result, arguments
-    example = OpenSsl(library, _EXAMPLE_KEY)
-    sealed = example.seal(_EXAMPLE_NONCE, _EXAMPLE_PLAIN, _EXAMPLE_AAD)
-    if sealed != _EXAMPLE_SEALED or example.open(_EXAMPLE_NONCE, sealed, _EXAMPLE_AAD) != _EXAMPLE_PLAIN:
+        c_function = getattr(libcrypto, name)
+        c_function.restype, c_function.argtypes = return_type, arg_types
+    test_cipher = OpenSsl(libcrypto, _EXAMPLE_KEY)
+    sealed = test_cipher.seal(_EXAMPLE_NONCE, _EXAMPLE_PLAIN, _EXAMPLE_AAD)
+    if sealed != _EXAMPLE_SEALED or test_cipher.open(_EXAMPLE_NONCE, sealed, _EXAMPLE_AAD) != _EXAMPLE_PLAIN:
         raise CipherError("OpenSSL does not give the standard's example")
-    return library
+    return libcrypto
 
 
 class OpenSsl:
     """AES-256-GCM by `load_openssl`, with one prepared context for encryption and one for decryption."""
 
-    def __init__(self, library: Any, key: bytes) -> None:
+    def __init__(self, libcrypto: Any, key: bytes) -> None:
         assert len(key) == KEY_BYTES, "a longer or shorter key is another cipher's"
-        self._library = library
+        self._library = libcrypto
         self._key = key
         self._contexts: dict[bool, int] = {}
         self._tag = ctypes.create_string_buffer(TAG_BYTES)
@@ -109,59 +109,59 @@ class OpenSsl:
         self._length = ctypes.byref(self._written)
 
     def __del__(self) -> None:
-        for context in self._contexts.values():
-            self._library.EVP_CIPHER_CTX_free(context)
+        for evp_context in self._contexts.values():
+            self._library.EVP_CIPHER_CTX_free(evp_context)
 
-    def seal(self, nonce: bytes, plain: bytes, clear: bytes) -> bytes:
-        context = self._begin(nonce, clear, encrypts=True)
-        sealed = self._transform(context, plain)
-        self._check(self._library.EVP_CipherFinal_ex(context, self._tag, self._length))
-        self._check(self._library.EVP_CIPHER_CTX_ctrl(context, _GET_TAG, TAG_BYTES, self._tag))
-        return sealed + self._tag.raw
+    def seal(self, nonce: bytes, plaintext: bytes, aad: bytes) -> bytes:
+        evp_context = self._begin(nonce, aad, encrypts=True)
+        ciphertext = self._transform(evp_context, plaintext)
+        self._check(self._library.EVP_CipherFinal_ex(evp_context, self._tag, self._length))
+        self._check(self._library.EVP_CIPHER_CTX_ctrl(evp_context, _GET_TAG, TAG_BYTES, self._tag))
+        return ciphertext + self._tag.raw
 
-    def open(self, nonce: bytes, sealed: bytes, clear: bytes) -> Optional[bytes]:
-        if len(sealed) < TAG_BYTES:
+    def open(self, nonce: bytes, ciphertext: bytes, aad: bytes) -> Optional[bytes]:
+        if len(ciphertext) < TAG_BYTES:
             return None
-        context = self._begin(nonce, clear, encrypts=False)
-        plain = self._transform(context, sealed[:-TAG_BYTES])
-        self._tag.raw = sealed[-TAG_BYTES:]
-        self._check(self._library.EVP_CIPHER_CTX_ctrl(context, _SET_TAG, TAG_BYTES, self._tag))
-        if self._library.EVP_CipherFinal_ex(context, self._tag, self._length) > 0:
-            return plain
+        evp_context = self._begin(nonce, aad, encrypts=False)
+        plaintext = self._transform(evp_context, ciphertext[:-TAG_BYTES])
+        self._tag.raw = ciphertext[-TAG_BYTES:]
+        self._check(self._library.EVP_CIPHER_CTX_ctrl(evp_context, _SET_TAG, TAG_BYTES, self._tag))
+        if self._library.EVP_CipherFinal_ex(evp_context, self._tag, self._length) > 0:
+            return plaintext
         self._library.ERR_clear_error()  # the error queue is per thread, and other code may read it
         return None
 
-    def _begin(self, nonce: bytes, clear: bytes, encrypts: bool) -> int:
+    def _begin(self, nonce: bytes, aad: bytes, encrypts: bool) -> int:
         """Return a context that is initialized with the nonce and the authenticated data."""
         assert len(nonce) == NONCE_BYTES, "the length that a context takes"
-        context = self._contexts.get(encrypts) or self._make_context(encrypts)
-        self._check(self._library.EVP_CipherInit_ex(context, None, None, None, nonce, encrypts))
-        self._check(self._library.EVP_CipherUpdate(context, None, self._length, clear, len(clear)))
-        return context
+        evp_context = self._contexts.get(encrypts) or self._make_context(encrypts)
+        self._check(self._library.EVP_CipherInit_ex(evp_context, None, None, None, nonce, encrypts))
+        self._check(self._library.EVP_CipherUpdate(evp_context, None, self._length, aad, len(aad)))
+        return evp_context
 
     def _make_context(self, encrypts: bool) -> int:
         """Create a context for the key, so that the key is expanded only once."""
-        context = self._library.EVP_CIPHER_CTX_new()
-        self._check(context or 0)
+        evp_context = self._library.EVP_CIPHER_CTX_new()
+        self._check(evp_context or 0)
         try:
             aes = self._library.EVP_aes_256_gcm()
-            self._check(self._library.EVP_CipherInit_ex(context, aes, None, self._key, None, encrypts))
+            self._check(self._library.EVP_CipherInit_ex(evp_context, aes, None, self._key, None, encrypts))
         except CipherError:
-            self._library.EVP_CIPHER_CTX_free(context)
+            self._library.EVP_CIPHER_CTX_free(evp_context)
             raise
-        self._contexts[encrypts] = context
-        return int(context)
+        self._contexts[encrypts] = evp_context
+        return int(evp_context)
 
-    def _transform(self, context: int, data: bytes) -> bytes:
+    def _transform(self, evp_context: int, data: bytes) -> bytes:
         """Encrypt or decrypt the data; decrypted data must not be used until its tag is verified."""
         output = ctypes.create_string_buffer(len(data) + TAG_BYTES)
-        self._check(self._library.EVP_CipherUpdate(context, output, self._length, data, len(data)))
+        self._check(self._library.EVP_CipherUpdate(evp_context, output, self._length, data, len(data)))
         self._check(self._written.value == len(data))
         return output.raw[: len(data)]
 
-    def _check(self, result: int) -> None:
+    def _check(self, return_code: int) -> None:
         """Raise CipherError if an OpenSSL function has failed."""
-        if result <= 0:
+        if return_code <= 0:
             self._library.ERR_clear_error()
             raise CipherError("OpenSSL refuses AES-256-GCM")
 
@@ -174,13 +174,13 @@ class Cryptography:
 
         self._cipher = AESGCM(key)
 
-    def seal(self, nonce: bytes, plain: bytes, clear: bytes) -> bytes:
-        return self._cipher.encrypt(nonce, plain, clear)
+    def seal(self, nonce: bytes, plaintext: bytes, aad: bytes) -> bytes:
+        return self._cipher.encrypt(nonce, plaintext, aad)
 
-    def open(self, nonce: bytes, sealed: bytes, clear: bytes) -> Optional[bytes]:
+    def open(self, nonce: bytes, ciphertext: bytes, aad: bytes) -> Optional[bytes]:
         from cryptography.exceptions import InvalidTag
 
         try:
-            return self._cipher.decrypt(nonce, sealed, clear)
+            return self._cipher.decrypt(nonce, ciphertext, aad)
         except InvalidTag:
             return None

@@ -178,56 +178,56 @@ class Sealer:
         pieces = chain(*(topic.pieces(self._link_tag, beat, free_bytes) for topic in self._documents))
         # A new table never waits for the document. An older release rejects a piece as a replay unless it
         # seems to begin another table, so the length that is claimed changes with each datagram.
-        claimed = (_PIECE.pack(TABLE_COMPRESSED_MAX_BYTES - self._counter % 4096, 0) + it for it in pieces)
+        framed = (_PIECE.pack(TABLE_COMPRESSED_MAX_BYTES - self._counter % 4096, 0) + part for part in pieces)
         count = 0 if is_new or beat.is_name_query else most
-        datagrams = [self._seal(head, piece) for piece in islice(claimed, count)]
+        datagrams = [self._seal(head, piece) for piece in islice(framed, count)]
         if not with_table or beat.table is None:
             return datagrams or [self._seal(self._encode_head(beat, room_bytes, limit_bytes), b"")]
-        start = 0
+        piece_offset = 0
         while True:
-            datagram, start = self.seal_piece(beat, start, limit_bytes)
+            datagram, piece_offset = self.seal_piece(beat, piece_offset, limit_bytes)
             datagrams.append(datagram)
-            if start == 0:
+            if piece_offset == 0:
                 return datagrams
 
-    def seal_piece(self, beat: Beat, start: int, limit_bytes: int) -> tuple[bytes, int]:
-        """Return a datagram with the piece of the table at `start`, and the offset of the next piece."""
-        # The next start is 0 when this piece was the last one. `start` must come from a piece of the same
-        # table (same digest), or be 0.
+    def seal_piece(self, beat: Beat, piece_offset: int, limit_bytes: int) -> tuple[bytes, int]:
+        """Return a datagram with the table's piece at `piece_offset`, and the offset of the next piece."""
+        # The next start is 0 when this piece was the last one. `piece_offset` must come from a piece of the
+        # same table (same digest), or be 0.
         assert beat.table is not None, "a steady beat has no pieces"
         table = self._tables.encode(beat.table, beat.standby)
         if len(table) > TABLE_COMPRESSED_MAX_BYTES:
             raise BeatTooLargeError(f"the table of {len(beat.table)} services is too large to be sent")
-        room = limit_bytes - self._overhead_bytes - _PIECE.size
+        room_bytes = limit_bytes - self._overhead_bytes - _PIECE.size
         piece_bytes = min(len(table), PIECE_MIN_BYTES if len(beat.acks) > 1 else 1)
-        head = self._encode_head(beat, room - piece_bytes, -limit_bytes)
-        piece = table[start : start + room - len(head)]
-        end = start + len(piece)
-        datagram = self._seal(head, _PIECE.pack(len(table), start) + piece)
-        return datagram, end if end < len(table) else 0
+        head = self._encode_head(beat, room_bytes - piece_bytes, -limit_bytes)
+        piece = table[piece_offset : piece_offset + room_bytes - len(head)]
+        piece_end = piece_offset + len(piece)
+        datagram = self._seal(head, _PIECE.pack(len(table), piece_offset) + piece)
+        return datagram, piece_end if piece_end < len(table) else 0
 
-    def _encode_head(self, beat: Beat, room_bytes: int, kind: int) -> bytes:
+    def _encode_head(self, beat: Beat, room_bytes: int, rotation_key: int) -> bytes:
         """Encode the head of a heartbeat with as many peers as fit; see `AckRotation`."""
         head = wire_head.encode_head(beat, self._fingerprints)
         if len(head) <= room_bytes:
             return head
         room_bytes -= len(head) - sum(map(wire_head.ack_size, beat.acks))
-        acks = self._tables.rotations.setdefault(kind, AckRotation()).select(beat, room_bytes)
+        acks = self._tables.rotations.setdefault(rotation_key, AckRotation()).select(beat, room_bytes)
         if not acks:
             raise BeatTooLargeError(f"what is heard of {len(beat.acks)} peers has no room in a beat")
         return wire_head.encode_head(replace(beat, acks=acks), self._fingerprints)
 
     def _seal(self, head: bytes, tail: bytes) -> bytes:
-        plain = _HEAD_LENGTH.pack(len(head)) + head + tail
+        plaintext = _HEAD_LENGTH.pack(len(head)) + head + tail
         self._counter += 1
-        counter = self._counter << NONCE_HASH_BITS | self._nonce_hash(plain)
+        counter = self._counter << NONCE_HASH_BITS | self._nonce_hash(plaintext)
         fields = (len(self._sender), self._key_id, self._cluster_tag, self._link_tag, self.session, counter)
-        clear = _CLEAR_HEADER.pack(MAGIC, FORMAT_VERSION, *fields) + self._sender
-        return clear + self._cipher.seal(_NONCE.pack(0, counter), plain, clear)
+        clear_header = _CLEAR_HEADER.pack(MAGIC, FORMAT_VERSION, *fields) + self._sender
+        return clear_header + self._cipher.seal(_NONCE.pack(0, counter), plaintext, clear_header)
 
-    def _nonce_hash(self, plain: bytes) -> int:
+    def _nonce_hash(self, plaintext: bytes) -> int:
         """Return a keyed hash of the plaintext; without the key it reveals nothing."""
-        digest = hashlib.blake2b(plain, digest_size=8, key=self._nonce_key).digest()
+        digest = hashlib.blake2b(plaintext, digest_size=8, key=self._nonce_key).digest()
         return int.from_bytes(digest, "big") >> 64 - NONCE_HASH_BITS
 
 
@@ -253,41 +253,41 @@ class Opener:
         self._node_bytes = node.encode()
         self._floor = floors.get(link.node, 0)
         self._ciphers: OrderedDict[tuple[int, bytes], Cipher] = OrderedDict()
-        self._last: Optional[tuple[int, int]] = None
+        self._last_beat_id: Optional[tuple[int, int]] = None
         self._last_is_complete = True
         self._assembly: Optional[TableAssembly] = None
         self._tables = TableDecoder() if tables is None else tables
 
     def reset(self) -> None:
         """Forget the accepted heartbeats, but keep the lowest acceptable incarnation."""
-        self._last, self._last_is_complete, self._assembly = None, True, None
+        self._last_beat_id, self._last_is_complete, self._assembly = None, True, None
 
-    def open(self, data: bytes) -> OpenResult:
+    def open(self, datagram: bytes) -> OpenResult:
         """Verify and decrypt a datagram. Cheap checks come first: junk costs about a microsecond."""
-        rejected = self._check_header(data)
-        if rejected is not None:
-            return rejected
-        _, _, name_length, key_id, _, _, session, counter = _CLEAR_HEADER.unpack_from(data)
-        plain = self._decrypt(data, _CLEAR_HEADER.size + name_length, key_id, session, counter)
-        if plain is None:
+        rejection = self._check_header(datagram)
+        if rejection is not None:
+            return rejection
+        _, _, name_length, key_id, _, _, session, nonce_counter = _CLEAR_HEADER.unpack_from(datagram)
+        plaintext = self._decrypt(datagram, _CLEAR_HEADER.size + name_length, key_id, session, nonce_counter)
+        if plaintext is None:
             return _NOT_AUTHENTIC
         try:
-            beat, tail = _split_head(plain, self.sender)
-            return self._accept(beat, session, tail)
+            beat, tail = _split_head(plaintext, self.sender)
+            return self._accept_beat(beat, session, tail)
         except (MalformedError, struct.error) as error:
             return Rejected(RejectReason.MALFORMED, str(error))
 
-    def _check_header(self, data: bytes) -> Optional[Rejected]:
+    def _check_header(self, datagram: bytes) -> Optional[Rejected]:
         """Return why the unencrypted header is rejected; None if the datagram is worth decrypting."""
-        malformed = _check_format(data)
-        if malformed is not None:
-            return malformed
-        _, _, name_length, key_id, cluster_tag, tag, _, _ = _CLEAR_HEADER.unpack_from(data)
+        format_error = _check_format(datagram)
+        if format_error is not None:
+            return format_error
+        _, _, name_length, key_id, cluster_tag, sent_tag, _, _ = _CLEAR_HEADER.unpack_from(datagram)
         if cluster_tag != self._cluster_tag:
             return _foreign_cluster(cluster_tag)
-        if tag != self._link_tag:
-            return Rejected(RejectReason.OTHER_LINK, f"a beat of another link (tag {tag:08x})")
-        sender = data[_CLEAR_HEADER.size : _CLEAR_HEADER.size + name_length]
+        if sent_tag != self._link_tag:
+            return Rejected(RejectReason.OTHER_LINK, f"a beat of another link (tag {sent_tag:08x})")
+        sender = datagram[_CLEAR_HEADER.size : _CLEAR_HEADER.size + name_length]
         if sender != self._sender_bytes:
             if sender == self._node_bytes:
                 return Rejected(RejectReason.OWN_BEAT, "our own beat came back")
@@ -299,69 +299,69 @@ class Opener:
         return None
 
     def _decrypt(
-        self, data: bytes, clear_length: int, key_id: int, session: bytes, counter: int
+        self, datagram: bytes, clear_length: int, key_id: int, session: bytes, nonce_counter: int
     ) -> Optional[bytes]:
         """Return the decrypted data, None if it is not authentic."""
-        cipher = cached = self._ciphers.get((key_id, session))
+        cipher = cached_cipher = self._ciphers.get((key_id, session))
         if cipher is None:
             key = self._keyring.key(key_id)
             assert key is not None, "the clear part was checked before"
             cipher = _cipher(self._keyring, key, self._sender_bytes, self._link_tag, session)
-        plain = cipher.open(_NONCE.pack(0, counter), data[clear_length:], data[:clear_length])
-        if plain is not None and cached is None:
+        plain = cipher.open(_NONCE.pack(0, nonce_counter), datagram[clear_length:], datagram[:clear_length])
+        if plain is not None and cached_cipher is None:
             # Only ciphers that have opened a datagram are cached, so that junk cannot evict them.
             self._ciphers[(key_id, session)] = cipher
             if len(self._ciphers) > SESSIONS_MAX:
                 self._ciphers.popitem(last=False)
         return plain
 
-    def _accept(self, beat: Beat, session: bytes, tail: bytes) -> OpenResult:
+    def _accept_beat(self, beat: Beat, session: bytes, tail: bytes) -> OpenResult:
         """Apply the replay rules, then add the piece of a table that follows the head."""
         if beat.is_name_query:
             return Rejected(RejectReason.NAME_QUERY, f"{beat.sender} was switched on, and listens")
-        position = (beat.incarnation, beat.sequence)
+        beat_id = (beat.incarnation, beat.sequence)
         if beat.incarnation < self._floor:
             text = f"incarnation {beat.incarnation}, while {self._floor} was accepted before this daemon"
             return Rejected(RejectReason.REPLAYED, text)
-        is_new = self._last is None or position > self._last
-        if not is_new and (position != self._last or self._last_is_complete):
-            return self._replayed(position)
+        is_new_beat = self._last_beat_id is None or beat_id > self._last_beat_id
+        if not is_new_beat and (beat_id != self._last_beat_id or self._last_is_complete):
+            return self._reject_replay(beat_id)
         if not tail:
-            if not is_new:
-                return self._replayed(position)
-            self._last, self._last_is_complete = position, True
+            if not is_new_beat:
+                return self._reject_replay(beat_id)
+            self._last_beat_id, self._last_is_complete = beat_id, True
             return beat
-        total, start = _PIECE.unpack_from(tail)
-        if start == 0 and tail[_PIECE.size :].startswith(b"\0"):
+        table_bytes, piece_offset = _PIECE.unpack_from(tail)
+        if piece_offset == 0 and tail[_PIECE.size :].startswith(b"\0"):
             for topic in self._documents:
                 topic.add_piece(beat, tail[_PIECE.size :])
-            self._last, self._last_is_complete = position, False
-            return beat if is_new else PartialTable()
-        key = (session, beat.table_digest, total)
+            self._last_beat_id, self._last_is_complete = beat_id, False
+            return beat if is_new_beat else PartialTable()
+        key = (session, beat.table_digest, table_bytes)
         assembly = self._assembly
         if assembly is None or assembly.key != key:
-            assembly = TableAssembly(key, total)
-        added = assembly.add(start, tail[_PIECE.size :])
-        if not is_new and not added:
-            return self._replayed(position)
+            assembly = TableAssembly(key, table_bytes)
+        is_piece_new = assembly.add(piece_offset, tail[_PIECE.size :])
+        if not is_new_beat and not is_piece_new:
+            return self._reject_replay(beat_id)
         self._assembly = assembly
-        self._last, self._last_is_complete = position, False
-        if assembly.received_bytes < total:
-            return beat if is_new else PartialTable()
+        self._last_beat_id, self._last_is_complete = beat_id, False
+        if assembly.received_bytes < table_bytes:
+            return beat if is_new_beat else PartialTable()
         self._assembly = None
         self._last_is_complete = True
         try:
             entries, standby = self._tables.decode(assembly.joined())
             return replace(beat, table=entries, standby=standby)
         except MalformedError as error:
-            if is_new:
+            if is_new_beat:
                 # The head is authentic and new, so the beat counts although its table is malformed.
                 return beat
             return Rejected(RejectReason.MALFORMED, str(error))
 
-    def _replayed(self, position: tuple[int, int]) -> Rejected:
-        assert self._last is not None, "the first beat is no replay"
-        text = "incarnation {} sequence {} is not above {} sequence {}".format(*position, *self._last)
+    def _reject_replay(self, beat_id: tuple[int, int]) -> Rejected:
+        assert self._last_beat_id is not None, "the first beat is no replay"
+        text = "incarnation {} sequence {} is not above {} sequence {}".format(*beat_id, *self._last_beat_id)
         return Rejected(RejectReason.REPLAYED, text)
 
 
@@ -380,20 +380,20 @@ def sealing_key_id(datagram: bytes) -> int:
     return int(_CLEAR_HEADER.unpack_from(datagram)[3])
 
 
-def read_clear_header(data: bytes) -> Union[ClearHeader, Rejected]:
-    malformed = _check_format(data)
-    if malformed is not None:
-        return malformed
-    _, _, name_length, key_id, cluster_tag, tag, session, counter = _CLEAR_HEADER.unpack_from(data)
-    sender = data[_CLEAR_HEADER.size : _CLEAR_HEADER.size + name_length].decode("utf-8", "replace")
-    return ClearHeader(key_id, cluster_tag, tag, session, counter, sender)
+def read_clear_header(datagram: bytes) -> Union[ClearHeader, Rejected]:
+    format_error = _check_format(datagram)
+    if format_error is not None:
+        return format_error
+    _, _, name_length, key_id, cluster_tag, sent_tag, session, counter = _CLEAR_HEADER.unpack_from(datagram)
+    sender = datagram[_CLEAR_HEADER.size : _CLEAR_HEADER.size + name_length].decode("utf-8", "replace")
+    return ClearHeader(key_id, cluster_tag, sent_tag, session, counter, sender)
 
 
-def open_captured(data: bytes, keyring: Keyring) -> Union[Beat, Rejected]:
+def open_captured(datagram: bytes, keyring: Keyring) -> Union[Beat, Rejected]:
     """Decrypt a captured datagram, whatever its sender, link and age."""
     # For inspecting captures: no state is kept, and replays are not detected. The beat has its table only if
     # this datagram contains all of it.
-    header = read_clear_header(data)
+    header = read_clear_header(datagram)
     if isinstance(header, Rejected):
         return header
     if header.cluster_tag != keyring.cluster_tag:
@@ -401,32 +401,32 @@ def open_captured(data: bytes, keyring: Keyring) -> Union[Beat, Rejected]:
     key = keyring.key(header.key_id)
     if key is None:
         return _unknown_key(header.key_id)
-    name_end = _CLEAR_HEADER.size + data[NAME_LENGTH_AT]
-    cipher = _cipher(keyring, key, data[_CLEAR_HEADER.size : name_end], header.link_tag, header.session)
-    plain = cipher.open(_NONCE.pack(0, header.counter), data[name_end:], data[:name_end])
-    if plain is None:
+    name_end = _CLEAR_HEADER.size + datagram[NAME_LENGTH_AT]
+    cipher = _cipher(keyring, key, datagram[_CLEAR_HEADER.size : name_end], header.link_tag, header.session)
+    plaintext = cipher.open(_NONCE.pack(0, header.counter), datagram[name_end:], datagram[:name_end])
+    if plaintext is None:
         return _NOT_AUTHENTIC
     try:
-        beat, tail = _split_head(plain, header.sender)
+        beat, tail = _split_head(plaintext, header.sender)
         if not tail:
             return beat
-        total, start = _PIECE.unpack_from(tail)
+        table_bytes, piece_offset = _PIECE.unpack_from(tail)
         piece = tail[_PIECE.size :]
-        is_complete = start == 0 and len(piece) == total
+        is_complete = piece_offset == 0 and len(piece) == table_bytes
         entries, standby = table.TableDecoder().decode(piece) if is_complete else (None, ())
         return replace(beat, table=entries, standby=standby)
     except (MalformedError, struct.error) as error:
         return Rejected(RejectReason.MALFORMED, str(error))
 
 
-def _check_format(data: bytes) -> Optional[Rejected]:
+def _check_format(datagram: bytes) -> Optional[Rejected]:
     """Return why the bytes are not a native datagram of any cluster; None if they may be one."""
-    if len(data) < DATAGRAM_MIN_BYTES:
-        return Rejected(RejectReason.TOO_SHORT, f"{len(data)} bytes are too few for a beat")
-    if not data.startswith(MAGIC):
+    if len(datagram) < DATAGRAM_MIN_BYTES:
+        return Rejected(RejectReason.TOO_SHORT, f"{len(datagram)} bytes are too few for a beat")
+    if not datagram.startswith(MAGIC):
         return Rejected(RejectReason.NOT_OURS, "does not begin like a beat")
-    if data[len(MAGIC)] != FORMAT_VERSION:
-        version = data[len(MAGIC)]
+    if datagram[len(MAGIC)] != FORMAT_VERSION:
+        version = datagram[len(MAGIC)]
         return Rejected(RejectReason.VERSION, f"format version {version}, {FORMAT_VERSION} is known here")
     return None
 
@@ -439,17 +439,17 @@ def _unknown_key(key_id: int) -> Rejected:
     return Rejected(RejectReason.UNKNOWN_KEY, f"sealed with key {key_id}, which we do not have")
 
 
-def _split_head(plain: bytes, sender: str) -> tuple[Beat, bytes]:
+def _split_head(plaintext: bytes, sender: str) -> tuple[Beat, bytes]:
     """Split a decrypted datagram into the heartbeat without its table, and the remaining bytes."""
     # Raises MalformedError or struct.error for invalid bytes.
-    (head_length,) = _HEAD_LENGTH.unpack_from(plain)
+    (head_length,) = _HEAD_LENGTH.unpack_from(plaintext)
     head_end = _HEAD_LENGTH.size + head_length
-    return wire_head.decode_head(plain[_HEAD_LENGTH.size : head_end], sender), plain[head_end:]
+    return wire_head.decode_head(plaintext[_HEAD_LENGTH.size : head_end], sender), plaintext[head_end:]
 
 
-def _cipher(keyring: Keyring, key: ClusterKey, sender: bytes, tag: int, session: bytes) -> Cipher:
+def _cipher(keyring: Keyring, key: ClusterKey, sender: bytes, sent_tag: int, session: bytes) -> Cipher:
     """Derive the cipher of one session from the key, the cluster, the sender and the link."""
     # AES-GCM rather than ChaCha20: hosts in FIPS mode have it too.
     # Each part with its length in front: no two different lists give the same bytes.
-    parts = (b"opensvc_hb beat", keyring.cluster_id, sender, tag.to_bytes(4, "big"), session)
-    return derive(key.secret, b"".join(len(part).to_bytes(4, "big") + part for part in parts))
+    kdf_inputs = (b"opensvc_hb beat", keyring.cluster_id, sender, sent_tag.to_bytes(4, "big"), session)
+    return derive(key.secret, b"".join(len(part).to_bytes(4, "big") + part for part in kdf_inputs))

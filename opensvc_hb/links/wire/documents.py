@@ -36,39 +36,39 @@ class Documents:
 
     def publish(self, document: Any) -> bool:
         """Replace this node's document; return False, and change nothing, if the new one is too large."""
-        data = zlib.compress(plain := json.dumps(document).encode())
-        fits = len(data) <= COMPRESSED_MAX_BYTES and len(plain) <= TABLE_MAX_BYTES
-        self.own = (self.own[0] + 1, data) if fits and data != self.own[1] else self.own
-        return fits
+        compressed = zlib.compress(plaintext := json.dumps(document).encode())
+        fits_limits = len(compressed) <= COMPRESSED_MAX_BYTES and len(plaintext) <= TABLE_MAX_BYTES
+        self.own = (self.own[0] + 1, compressed) if fits_limits and compressed != self.own[1] else self.own
+        return fits_limits
 
     def received(self) -> dict[str, tuple[int, Any]]:
         """Return each peer's document, with the incarnation that sent it."""
-        return {node: (number, json.loads(plain)) for node, (number, plain) in self._received.copy().items()}
+        return {node: (doc_id, json.loads(plain)) for node, (doc_id, plain) in self._received.copy().items()}
 
     def add_piece(self, beat: Beat, piece: bytes) -> None:
         """Store a piece that came with an authentic heartbeat; raises MalformedError or struct.error."""
-        topic, version, total, start = HEADER.unpack_from(piece)
+        topic, version, total, piece_offset = HEADER.unpack_from(piece)
         if topic != self._topic:
             return
-        number = (beat.incarnation, version)
+        document_id = (beat.incarnation, version)
         with self._lock:
-            if beat.sender not in self._assemblies or self._assemblies[beat.sender][0] < number:
-                self._assemblies[beat.sender] = (number, TableAssembly((b"", b"", total), total))
-            newest, assembly = self._assemblies[beat.sender]
-            is_new = newest == number and assembly.add(start, piece[HEADER.size :])
-            if is_new and assembly.received_bytes == total:
+            if beat.sender not in self._assemblies or self._assemblies[beat.sender][0] < document_id:
+                self._assemblies[beat.sender] = (document_id, TableAssembly((b"", b"", total), total))
+            newest_id, assembly = self._assemblies[beat.sender]
+            is_piece_new = newest_id == document_id and assembly.add(piece_offset, piece[HEADER.size :])
+            if is_piece_new and assembly.received_bytes == total:
                 self._received[beat.sender] = (beat.incarnation, decompressed(assembly.joined()))
                 self._on_arrival()
 
     def pieces(self, link_tag: int, beat: Beat, room_bytes: int) -> Iterator[bytes]:
         """Yield the pieces that are due on a link; the next call continues after the last one taken."""
-        version, data = self.own
-        number, offset, due = self._positions.get(link_tag, ((0, 0), 0, 0))
-        if number != (beat.incarnation, version):
-            number, offset, due = (beat.incarnation, version), 0, 0
-        while data and room_bytes > HEADER.size and beat.sequence >= due:
-            start, piece = offset, data[offset : offset + room_bytes - HEADER.size]
-            offset = (start + len(piece)) % len(data)
-            due = due if offset else beat.sequence + (REPEAT_BEATS if due else 1)
-            self._positions[link_tag] = (number, offset, due)
-            yield HEADER.pack(self._topic, version, len(data), start) + piece
+        version, compressed = self.own
+        document_id, offset, due_sequence = self._positions.get(link_tag, ((0, 0), 0, 0))
+        if document_id != (beat.incarnation, version):
+            document_id, offset, due_sequence = (beat.incarnation, version), 0, 0
+        while compressed and room_bytes > HEADER.size and beat.sequence >= due_sequence:
+            piece_offset, piece = offset, compressed[offset : offset + room_bytes - HEADER.size]
+            offset = (piece_offset + len(piece)) % len(compressed)
+            due_sequence = due_sequence if offset else beat.sequence + (REPEAT_BEATS if due_sequence else 1)
+            self._positions[link_tag] = (document_id, offset, due_sequence)
+            yield HEADER.pack(self._topic, version, len(compressed), piece_offset) + piece

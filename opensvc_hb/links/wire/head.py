@@ -58,24 +58,24 @@ def encode_head(beat: Beat, keys: bytes = b"") -> bytes:
     flags = sum(bit for name, bit in _FLAGS.items() if getattr(beat, name))
     flags |= _LEASE_ACQUIRED if beat.acks and all(ack.lease_acquired for ack in beat.acks) else 0
     flags |= _SLOT_UNREADABLE if any(ack.slot_unreadable for ack in beat.acks) else 0
-    parts = [
+    chunks = [
         _HEAD.pack(beat.incarnation, beat.sequence, beat.longest_timeout_s, beat.restarting_for_s, flags),
         _prefixed(beat.table_digest),
         _prefixed(beat.config_digest),
         bytes([len(beat.acks) + bool(lease_bits) + has_extras]),
     ]
     for ack in beat.acks:
-        parts.append(_prefixed(ack.node.encode()))
-        parts.append(_ACK.pack(ack.incarnation, ack.sequence))
-        parts.append(_prefixed(ack.table_digest))
-        parts.append(bytes([len(ack.links)]))
-        parts.extend(_LINK_ACK.pack(link.tag, link.sequence) for link in ack.links)
+        chunks.append(_prefixed(ack.node.encode()))
+        chunks.append(_ACK.pack(ack.incarnation, ack.sequence))
+        chunks.append(_prefixed(ack.table_digest))
+        chunks.append(bytes([len(ack.links)]))
+        chunks.extend(_LINK_ACK.pack(link.tag, link.sequence) for link in ack.links)
     if lease_bits:
-        parts += [_prefixed(_LEASE_BITS_NODE.encode()), lease_bits, _prefixed(b""), b"\0"]
+        chunks += [_prefixed(_LEASE_BITS_NODE.encode()), lease_bits, _prefixed(b""), b"\0"]
     if has_extras:
         at = b"\1" + _LINK_ACK.pack(0, round(beat.sent_at * 1000)) if beat.sent_at else b"\0"
-        parts += [_prefixed(_EXTRAS_NODE.encode()), keys.ljust(_ACK.size, b"\0"), _prefixed(beat.macs), at]
-    return b"".join(parts)
+        chunks += [_prefixed(_EXTRAS_NODE.encode()), keys.ljust(_ACK.size, b"\0"), _prefixed(beat.macs), at]
+    return b"".join(chunks)
 
 
 def ack_size(ack: Ack) -> int:
@@ -85,17 +85,17 @@ def ack_size(ack: Ack) -> int:
 
 
 def _encode_lease_bits(beat: Beat) -> bytes:
-    """Encode the lease flags `taken` and `unreadable` of each peer; b"" if all peers have the same flags."""
+    """Encode the lease flags `taken` and `unreadable_bits` of each peer; b"" if all peers are alike."""
     if len({(ack.lease_acquired, ack.slot_unreadable) for ack in beat.acks}) < 2:
         return b""
-    acquired = sum(ack.lease_acquired << at for at, ack in enumerate(beat.acks))
-    unreadable = sum(ack.slot_unreadable << at for at, ack in enumerate(beat.acks))
-    return _ACK.pack(acquired, unreadable)
+    acquired_bits = sum(ack.lease_acquired << index for index, ack in enumerate(beat.acks))
+    unreadable_bits = sum(ack.slot_unreadable << index for index, ack in enumerate(beat.acks))
+    return _ACK.pack(acquired_bits, unreadable_bits)
 
 
-def decode_head(data: bytes, sender: str) -> Beat:
+def decode_head(raw_bytes: bytes, sender: str) -> Beat:
     """Return the beat without its table."""
-    reader = _Reader(data)
+    reader = _Reader(raw_bytes)
     incarnation, sequence, longest_timeout_s, restarting_for_s, flags = reader.unpack(_HEAD)
     for seconds in (longest_timeout_s, restarting_for_s):
         if not math.isfinite(seconds) or seconds < 0:
@@ -107,16 +107,16 @@ def decode_head(data: bytes, sender: str) -> Beat:
         node = decode_name(reader.prefixed(), NODE_NAME_MAX_BYTES)
         heard_incarnation, heard_sequence = reader.unpack(_ACK)
         heard_digest = reader.prefixed()
-        links = tuple(LinkAck(*reader.unpack(_LINK_ACK)) for _ in range(reader.byte()))
+        link_acks = tuple(LinkAck(*reader.unpack(_LINK_ACK)) for _ in range(reader.byte()))
         lease_flags = (bool(flags & _LEASE_ACQUIRED), bool(flags & _SLOT_UNREADABLE))
         if node == _EXTRAS_NODE:
             fingerprints, macs = _ACK.pack(heard_incarnation, heard_sequence), heard_digest
-            at = links[0].sequence / 1000 if links else 0.0
+            at = link_acks[0].sequence / 1000 if link_acks else 0.0
         elif node == _LEASE_BITS_NODE:
             lease_bits = heard_incarnation, heard_sequence
         else:
-            acks.append(Ack(node, heard_incarnation, heard_sequence, heard_digest, links, *lease_flags))
-    if reader.offset != len(data):
+            acks.append(Ack(node, heard_incarnation, heard_sequence, heard_digest, link_acks, *lease_flags))
+    if reader.offset != len(raw_bytes):
         raise MalformedError("bytes are left behind the head")
     if lease_bits is not None:
         taken, unread = ([bool(bits >> at & 1) for at in range(len(acks))] for bits in lease_bits)
@@ -142,12 +142,12 @@ def decode_head(data: bytes, sender: str) -> Beat:
 class _Reader:
     """Reads bytes in sequence; raises `MalformedError` if they end too early."""
 
-    def __init__(self, data: bytes) -> None:
-        self._data = data
+    def __init__(self, raw_bytes: bytes) -> None:
+        self._data = raw_bytes
         self.offset = 0
 
-    def take(self, count: int) -> bytes:
-        end = self.offset + count
+    def take(self, byte_count: int) -> bytes:
+        end = self.offset + byte_count
         if end > len(self._data):
             raise MalformedError("the bytes end too early")
         chunk = self._data[self.offset : end]
@@ -165,16 +165,16 @@ class _Reader:
         return layout.unpack(self.take(layout.size))
 
 
-def _prefixed(data: bytes) -> bytes:
-    assert len(data) < 256, "names and digests are short"
-    return bytes([len(data)]) + data
+def _prefixed(raw_bytes: bytes) -> bytes:
+    assert len(raw_bytes) < 256, "names and digests are short"
+    return bytes([len(raw_bytes)]) + raw_bytes
 
 
-def decode_name(data: bytes, bytes_max: int) -> str:
+def decode_name(raw_bytes: bytes, bytes_max: int) -> str:
     """Decode a name; raises `MalformedError` if it is empty, too long, or not UTF-8."""
-    if not 1 <= len(data) <= bytes_max:
-        raise MalformedError(f"a name has {len(data)} bytes, 1 to {bytes_max} are allowed")
+    if not 1 <= len(raw_bytes) <= bytes_max:
+        raise MalformedError(f"a name has {len(raw_bytes)} bytes, 1 to {bytes_max} are allowed")
     try:
-        return data.decode()
+        return raw_bytes.decode()
     except UnicodeDecodeError:
         raise MalformedError("a name is not UTF-8") from None

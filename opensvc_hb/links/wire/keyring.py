@@ -41,7 +41,7 @@ FORMAT_VERSION = 1
 
 _HEX = re.compile(r"([0-9a-fA-F]{2})+")
 _KEY_ID = re.compile(r"[0-9]{1,5}")
-_HEADING = (
+_FILE_HEADING = (
     "# opensvc_hb cluster key: anybody who reads it can speak for any node.\n"
     "# The same file on every node, mode 0600. The first key seals, all keys open.\n"
 )
@@ -82,7 +82,7 @@ class Keyring:
     """The content of a key file."""
 
     cluster_id: bytes  # `CLUSTER_ID_BYTES` random bytes
-    keys: tuple[ClusterKey, ...]  # one or two; the first seals
+    keys: tuple[ClusterKey, ...]  # one or two keys; the first one encrypts outgoing beats
 
     @property
     def sealing_key(self) -> ClusterKey:
@@ -115,12 +115,12 @@ class Keyring:
         return next((key for key in self.keys if key.id == key_id), None)
 
 
-def accepted_key_ids(reported: bytes, fingerprints: Mapping[int, bytes]) -> Optional[tuple[int, ...]]:
+def accepted_key_ids(sent: bytes, fingerprints: Mapping[int, bytes]) -> Optional[tuple[int, ...]]:
     """Return the ids of our keys that a peer accepts, in the peer's order; None if it reports none."""
-    # `reported`: the peer's `Beat.key_fingerprints`. `fingerprints`: ours, by id.
+    # `sent`: the peer's `Beat.key_fingerprints`. `fingerprints`: ours, by id.
     ids = {fingerprint: key_id for key_id, fingerprint in fingerprints.items()}
-    chunks = (reported[at : at + FINGERPRINT_BYTES] for at in range(0, len(reported), FINGERPRINT_BYTES))
-    return tuple(ids[fingerprint] for fingerprint in chunks if fingerprint in ids) if reported else None
+    chunks = (sent[pos : pos + FINGERPRINT_BYTES] for pos in range(0, len(sent), FINGERPRINT_BYTES))
+    return tuple(ids[fingerprint] for fingerprint in chunks if fingerprint in ids) if sent else None
 
 
 def generate() -> Keyring:
@@ -143,7 +143,7 @@ def rotate(keyring: Keyring) -> Keyring:
 def render(keyring: Keyring) -> str:
     lines = [f"version {FORMAT_VERSION}", f"cluster {keyring.cluster_id.hex()}"]
     lines += [f"key {key.id} {key.secret.hex()}" for key in keyring.keys]
-    return _HEADING + "\n".join(lines) + "\n"
+    return _FILE_HEADING + "\n".join(lines) + "\n"
 
 
 def parse(text: str, path: str) -> Keyring:
@@ -151,25 +151,25 @@ def parse(text: str, path: str) -> Keyring:
     version: Optional[int] = None
     cluster_id: Optional[bytes] = None
     keys: list[ClusterKey] = []
-    for number, columns in split_columns(text):
+    for line_number, columns in split_columns(text):
         keyword = columns[0]
         reason = character_error(" ".join(columns))
         if reason:
-            raise ConfigurationError(path, number, "", reason)
+            raise ConfigurationError(path, line_number, "", reason)
         if keyword == "version" and len(columns) == 2 and version is None:
             if columns[1] != str(FORMAT_VERSION):
-                raise ConfigurationError(path, number, "version", f"only {FORMAT_VERSION} is known here")
+                raise ConfigurationError(path, line_number, "version", f"only {FORMAT_VERSION} is known here")
             version = FORMAT_VERSION
         elif keyword == "cluster" and len(columns) == 2 and cluster_id is None:
-            cluster_id = _parse_hex(columns[1], CLUSTER_ID_BYTES, path, number, "cluster")
+            cluster_id = _parse_hex(columns[1], CLUSTER_ID_BYTES, path, line_number, "cluster")
         elif keyword == "key" and len(columns) == 3:
-            keys.append(_parse_key(columns[1], columns[2], keys, path, number))
+            keys.append(_parse_key(columns[1], columns[2], keys, path, line_number))
         else:
             problem = "not one of `version 1`, `cluster HEX`, `key ID HEX`, or there twice"
-            raise ConfigurationError(path, number, "", problem)
+            raise ConfigurationError(path, line_number, "", problem)
     if version is None:
-        remedy = f"`version {FORMAT_VERSION}` comes first; copy the whole file from another node"
-        raise ConfigurationError(path, 0, "version", f"is missing: {remedy}")
+        remedy_text = f"`version {FORMAT_VERSION}` comes first; copy the whole file from another node"
+        raise ConfigurationError(path, 0, "version", f"is missing: {remedy_text}")
     if cluster_id is None:
         raise ConfigurationError(path, 0, "cluster", "is missing: copy the whole file from another node")
     if not 1 <= len(keys) <= KEYS_MAX:
@@ -182,32 +182,32 @@ def read(path: Path) -> Keyring:
     # Raises ConfigurationError if the file is missing, unreadable, readable by others, not ours, or invalid.
     try:
         # O_NONBLOCK: a FIFO at this path must not block us.
-        descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        file_fd = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
             # Check the open file, not the path, so that nobody can swap it in between.
-            _check_permissions(path, os.fstat(descriptor))
-            content = os.read(descriptor, MAX_BYTES + 1)
+            _check_permissions(path, os.fstat(file_fd))
+            file_bytes = os.read(file_fd, MAX_BYTES + 1)
         finally:
-            os.close(descriptor)
+            os.close(file_fd)
     except FileNotFoundError:
         problem = "does not exist: run `hbmgr keygen` on one node, then copy it to the others"
         raise ConfigurationError(str(path), 0, "", problem) from None
     except OSError as error:
         raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from error
-    return parse(decode(check_size(content, str(path)), str(path)).text, str(path))
+    return parse(decode(check_size(file_bytes, str(path)), str(path)).text, str(path))
 
 
-def _check_permissions(path: Path, info: os.stat_result) -> None:
+def _check_permissions(path: Path, file_stat: os.stat_result) -> None:
     """Raise ConfigurationError unless this is a regular file that we own and nobody else can access."""
-    if not stat.S_ISREG(info.st_mode):
+    if not stat.S_ISREG(file_stat.st_mode):
         raise ConfigurationError(str(path), 0, "", "is not a regular file")
-    mode = stat.S_IMODE(info.st_mode)
-    if mode & 0o077:
-        text = f"{mode:04o} lets others read the key: run `chmod 600 {path}`"
+    permissions = stat.S_IMODE(file_stat.st_mode)
+    if permissions & 0o077:
+        text = f"{permissions:04o} lets others read the key: run `chmod 600 {path}`"
         raise ConfigurationError(str(path), 0, "mode", text)
     uid = os.geteuid()
-    if info.st_uid != uid:
-        text = f"uid {info.st_uid} is not ours ({uid}): run `chown {uid} {path}` and `chmod 600 {path}`"
+    if file_stat.st_uid != uid:
+        text = f"uid {file_stat.st_uid} is not ours ({uid}): run `chown {uid} {path}` and `chmod 600 {path}`"
         raise ConfigurationError(str(path), 0, "owner", text)
 
 
@@ -224,16 +224,16 @@ def write(path: Path, keyring: Keyring, *, replace: bool = False) -> None:
     replace_file(path, render(keyring).encode("ascii"), 0o600)
 
 
-def _parse_hex(hex_text: str, size: int, path: str, number: int, field_name: str) -> bytes:
+def _parse_hex(hex_text: str, size: int, path: str, line_number: int, field_name: str) -> bytes:
     if not _HEX.fullmatch(hex_text) or len(hex_text) != 2 * size:
-        raise ConfigurationError(path, number, field_name, f"{2 * size} hexadecimal digits are needed")
+        raise ConfigurationError(path, line_number, field_name, f"{2 * size} hexadecimal digits are needed")
     return bytes.fromhex(hex_text)
 
 
-def _parse_key(id_text: str, hex_text: str, earlier: list[ClusterKey], path: str, number: int) -> ClusterKey:
+def _parse_key(id_text: str, hex_text: str, earlier: list[ClusterKey], path: str, line_no: int) -> ClusterKey:
     key_id = int(id_text) if _KEY_ID.fullmatch(id_text) else 0
     if not 1 <= key_id <= KEY_ID_MAX:
-        raise ConfigurationError(path, number, "key", f"id {id_text!r}: 1 to {KEY_ID_MAX} is allowed")
+        raise ConfigurationError(path, line_no, "key", f"id {id_text!r}: 1 to {KEY_ID_MAX} is allowed")
     if any(key.id == key_id for key in earlier):
-        raise ConfigurationError(path, number, "key", f"id {key_id} is there twice")
-    return ClusterKey(key_id, _parse_hex(hex_text, SECRET_BYTES, path, number, "key"))
+        raise ConfigurationError(path, line_no, "key", f"id {key_id} is there twice")
+    return ClusterKey(key_id, _parse_hex(hex_text, SECRET_BYTES, path, line_no, "key"))

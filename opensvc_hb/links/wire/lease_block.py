@@ -39,7 +39,7 @@ _FLAG_FROM_BEAT = 1
 _SEAL_BYTES = 16
 _SEAL_AT = BLOCK_BYTES - _SEAL_BYTES
 _DIGEST_BYTES = 32
-_ZEROS = bytes(BLOCK_BYTES)
+_ZERO_BLOCK = bytes(BLOCK_BYTES)
 _PERSON = b"opensvc_hb lease"
 
 
@@ -72,11 +72,11 @@ class LeaseSeal:
 
     def encode(self, block: LeaseBlock, datagram: bytes) -> bytes:
         """Return the lease block (`BLOCK_BYTES` long) to be written together with this datagram."""
-        names = (block.node.encode(), block.claimed_node.encode())
+        node_names = (block.node.encode(), block.claimed_node.encode())
         assert block.node == self._node, "a node writes its own slot only"
-        assert all(len(name) <= NODE_NAME_MAX_BYTES for name in names), "names of nodes are short"
+        assert all(len(name) <= NODE_NAME_MAX_BYTES for name in node_names), "names of nodes are short"
         key = self._keyring.sealing_key
-        fixed = _FIXED_PART.pack(
+        fixed_part = _FIXED_PART.pack(
             LEASE_MAGIC,
             LEASE_VERSION,
             _FLAG_FROM_BEAT if block.counts_from_beat else 0,
@@ -87,29 +87,29 @@ class LeaseSeal:
             block.sequence,
             block.write_count,
             block.longest_timeout_s,
-            *map(len, names),
+            *map(len, node_names),
         )
-        body = (fixed + b"".join(names)).ljust(_SEAL_AT, b"\0")
+        body = (fixed_part + b"".join(node_names)).ljust(_SEAL_AT, b"\0")
         return body + self._seal(key, body, datagram)
 
-    def decode(self, data: bytes, datagram: bytes) -> Union[LeaseBlock, NoLease]:
+    def decode(self, block_bytes: bytes, datagram: bytes) -> Union[LeaseBlock, NoLease]:
         """Verify and decode a lease block that was read with this datagram. Accepts any bytes."""
-        parsed = parse_unverified(data)
-        if isinstance(parsed, NoLease):
-            return parsed
-        if parsed.cluster_tag != self._keyring.cluster_tag:
-            return NoLease(f"its lease is of the cluster with tag {parsed.cluster_tag.hex()}")
-        if parsed.block.node != self._node:
+        parsed_block = parse_unverified(block_bytes)
+        if isinstance(parsed_block, NoLease):
+            return parsed_block
+        if parsed_block.cluster_tag != self._keyring.cluster_tag:
+            return NoLease(f"its lease is of the cluster with tag {parsed_block.cluster_tag.hex()}")
+        if parsed_block.block.node != self._node:
             # The name is unauthenticated: it is shown quoted, and never used.
-            return NoLease(f"the line is {self._node}'s, its lease says {parsed.block.node!a}")
-        if parsed.link_tag != self._link_tag:
-            return NoLease(f"its lease is of another link (tag {parsed.link_tag:08x})")
-        key = self._keyring.key(parsed.key_id)
+            return NoLease(f"the line is {self._node}'s, its lease says {parsed_block.block.node!a}")
+        if parsed_block.link_tag != self._link_tag:
+            return NoLease(f"its lease is of another link (tag {parsed_block.link_tag:08x})")
+        key = self._keyring.key(parsed_block.key_id)
         if key is None:
-            return NoLease(f"its lease is sealed with key {parsed.key_id}, which we do not have")
-        if not hmac.compare_digest(data[_SEAL_AT:], self._seal(key, data[:_SEAL_AT], datagram)):
+            return NoLease(f"its lease is sealed with key {parsed_block.key_id}, which we do not have")
+        if not hmac.compare_digest(block_bytes[_SEAL_AT:], self._seal(key, block_bytes[:_SEAL_AT], datagram)):
             return NoLease("its lease is of another write, or not authentic")
-        return parsed.block
+        return parsed_block.block
 
     def _seal(self, key: ClusterKey, body: bytes, datagram: bytes) -> bytes:
         digest = hashlib.blake2b(datagram, digest_size=_DIGEST_BYTES).digest()
@@ -119,24 +119,24 @@ class LeaseSeal:
 
     def _derived_key(self, key: ClusterKey) -> bytes:
         """Return the key for this cluster, node and link, derived from a cluster key."""
-        derived = self._keys.get(key.id)
-        if derived is None:
+        derived_key = self._keys.get(key.id)
+        if derived_key is None:
             # Each part with its length in front: no two different lists give the same bytes.
-            parts = (self._keyring.cluster_id, self._node.encode(), self._link_tag.to_bytes(4, "big"))
-            info = b"".join(len(part).to_bytes(4, "big") + part for part in parts)
-            derived = hashlib.blake2b(info, digest_size=32, key=key.secret, person=_PERSON).digest()
-            self._keys[key.id] = derived
-        return derived
+            kdf_inputs = (self._keyring.cluster_id, self._node.encode(), self._link_tag.to_bytes(4, "big"))
+            hkdf_info = b"".join(len(part).to_bytes(4, "big") + part for part in kdf_inputs)
+            derived_key = hashlib.blake2b(hkdf_info, digest_size=32, key=key.secret, person=_PERSON).digest()
+            self._keys[key.id] = derived_key
+        return derived_key
 
 
-def parse_unverified(data: bytes) -> Union[UnverifiedLease, NoLease]:
+def parse_unverified(block_bytes: bytes) -> Union[UnverifiedLease, NoLease]:
     """Decode a lease block for display, without a key and without verifying it."""
-    if data == _ZEROS:
+    if block_bytes == _ZERO_BLOCK:
         return NoLease("written by a version without lease")
-    if len(data) != BLOCK_BYTES or not data.startswith(LEASE_MAGIC):
+    if len(block_bytes) != BLOCK_BYTES or not block_bytes.startswith(LEASE_MAGIC):
         return NoLease("foreign content where its lease should be")
-    _, version, flags, key_id, cluster_tag, link_tag, *numbers = _FIXED_PART.unpack_from(data)
-    incarnation, sequence, writes, longest_timeout_s, node_length, claimed_length = numbers
+    _, version, flags, key_id, cluster_tag, link_tag, *other_fields = _FIXED_PART.unpack_from(block_bytes)
+    incarnation, sequence, write_count, longest_timeout_s, node_length, claimed_length = other_fields
     if version != LEASE_VERSION:
         return NoLease(f"its lease is of format version {version}, {LEASE_VERSION} is known here")
     if not 1 <= node_length <= NODE_NAME_MAX_BYTES or claimed_length > NODE_NAME_MAX_BYTES:
@@ -145,10 +145,10 @@ def parse_unverified(data: bytes) -> Union[UnverifiedLease, NoLease]:
         return NoLease("its lease is malformed: its timeout is not a number of seconds")
     node_end = _FIXED_PART.size + node_length
     try:
-        node = data[_FIXED_PART.size : node_end].decode()
-        claimed = data[node_end : node_end + claimed_length].decode()
+        node = block_bytes[_FIXED_PART.size : node_end].decode()
+        claimed_node = block_bytes[node_end : node_end + claimed_length].decode()
     except UnicodeDecodeError:
         return NoLease("its lease is malformed: a name is not UTF-8")
     from_beat = bool(flags & _FLAG_FROM_BEAT)
-    block = LeaseBlock(node, incarnation, sequence, writes, longest_timeout_s, claimed, from_beat)
+    block = LeaseBlock(node, incarnation, sequence, write_count, longest_timeout_s, claimed_node, from_beat)
     return UnverifiedLease(key_id, cluster_tag, link_tag, block)

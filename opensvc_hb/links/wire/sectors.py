@@ -27,31 +27,31 @@ def whole_sectors(slot: Extent, sector_bytes: int) -> Extent:
     return Extent(slot.start // sector_blocks * sector_blocks, -(-slot.end // sector_blocks) * sector_blocks)
 
 
-def sector_conflict(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> Optional[Extent]:
-    """Return the first of `others` that shares a sector with `slot`; None if none does."""
-    own = whole_sectors(slot, sector_bytes)
-    for other in others:
-        other_sectors = whole_sectors(other, sector_bytes)
-        if own.start < other_sectors.end and other_sectors.start < own.end:
-            return other
+def sector_conflict(slot: Extent, other_slots: Sequence[Extent], sector_bytes: int) -> Optional[Extent]:
+    """Return the first of `other_slots` that shares a sector with `slot`; None if none does."""
+    own_sectors = whole_sectors(slot, sector_bytes)
+    for other_slot in other_slots:
+        other_sectors = whole_sectors(other_slot, sector_bytes)
+        if own_sectors.start < other_sectors.end and other_sectors.start < own_sectors.end:
+            return other_slot
     return None
 
 
-def next_free_offset(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> int:
+def next_free_offset(slot: Extent, other_slots: Sequence[Extent], sector_bytes: int) -> int:
     """Return the lowest offset, at or after the slot's own, where the slot would share no sector."""
-    length = slot.end - slot.start
-    while (other := sector_conflict(slot, others, sector_bytes)) is not None:
-        start = whole_sectors(other, sector_bytes).end
-        slot = Extent(start, start + length)
+    slot_blocks = slot.end - slot.start
+    while (other_slot := sector_conflict(slot, other_slots, sector_bytes)) is not None:
+        start_block = whole_sectors(other_slot, sector_bytes).end
+        slot = Extent(start_block, start_block + slot_blocks)
     return slot.start
 
 
-def conflict_text(slot: Extent, others: Sequence[Extent], sector_bytes: int) -> str:
+def conflict_text(slot: Extent, other_slots: Sequence[Extent], sector_bytes: int) -> str:
     """Return a message that names the slot sharing a sector, and a free offset; "" if none shares."""
-    other = sector_conflict(slot, others, sector_bytes)
-    if other is None:
+    other_slot = sector_conflict(slot, other_slots, sector_bytes)
+    if other_slot is None:
         return ""
     return (
-        f"{slot.start} shares a sector of {sector_bytes} bytes with the slot at {other.start}: "
-        f"the next offset that does not is {next_free_offset(slot, others, sector_bytes)}"
+        f"{slot.start} shares a sector of {sector_bytes} bytes with the slot at {other_slot.start}: "
+        f"the next offset that does not is {next_free_offset(slot, other_slots, sector_bytes)}"
     )

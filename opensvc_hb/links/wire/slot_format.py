@@ -41,7 +41,7 @@ SLOT_VERSION = 1
 _HEADER = struct.Struct("!8sB3x8sI16s16s")
 _DIGEST_BYTES = 16
 _DIGEST_AT = _HEADER.size - _DIGEST_BYTES
-_ZEROS = bytes(SLOT_BYTES)
+_EMPTY_SLOT = bytes(SLOT_BYTES)
 
 
 class SlotProblem(enum.Enum):
@@ -74,34 +74,34 @@ def encode_slot(datagram: bytes, cluster_tag: bytes, lease: bytes) -> bytes:
     return bytes(header) + lease + datagram.ljust(DATA_BYTES, b"\0")
 
 
-def decode_slot(data: bytes, cluster_tag: Optional[bytes]) -> Union[SlotBeat, SlotProblem]:
+def decode_slot(slot_bytes: bytes, cluster_tag: Optional[bytes]) -> Union[SlotBeat, SlotProblem]:
     """Return the slot's datagram, or why there is none. Accepts any bytes."""
     # `cluster_tag`: the tag of our cluster; None accepts every cluster's slot.
-    if data == _ZEROS:
+    if slot_bytes == _EMPTY_SLOT:
         return SlotProblem.NEVER_WRITTEN
-    if len(data) != SLOT_BYTES or not data.startswith(SLOT_MAGIC):
+    if len(slot_bytes) != SLOT_BYTES or not slot_bytes.startswith(SLOT_MAGIC):
         return SlotProblem.FOREIGN
-    _, version, tag, length, data_digest, header_digest = _HEADER.unpack_from(data)
-    block = data[:BLOCK_BYTES]
+    _, version, stored_tag, datagram_length, data_digest, header_digest = _HEADER.unpack_from(slot_bytes)
+    block = slot_bytes[:BLOCK_BYTES]
     if _digest(block[:_DIGEST_AT] + bytes(_DIGEST_BYTES) + block[_HEADER.size :]) != header_digest:
         # Another version may place its digest elsewhere, so only the version number can be trusted.
         return SlotProblem.TORN if version == SLOT_VERSION else SlotProblem.VERSION
     if version != SLOT_VERSION:
         return SlotProblem.VERSION
-    if cluster_tag is not None and tag != cluster_tag:
+    if cluster_tag is not None and stored_tag != cluster_tag:
         return SlotProblem.OTHER_CLUSTER
-    start = DATA_BLOCK * BLOCK_BYTES
-    datagram = data[start : start + length]
-    if length > DATA_BYTES or _digest(datagram) != data_digest:
+    data_offset = DATA_BLOCK * BLOCK_BYTES
+    datagram = slot_bytes[data_offset : data_offset + datagram_length]
+    if datagram_length > DATA_BYTES or _digest(datagram) != data_digest:
         return SlotProblem.TORN
-    return SlotBeat(datagram, tag, data[LEASE_BLOCK * BLOCK_BYTES : start])
+    return SlotBeat(datagram, stored_tag, slot_bytes[LEASE_BLOCK * BLOCK_BYTES : data_offset])
 
 
 def cluster_tag_of(header: bytes) -> Optional[bytes]:
     """Return the cluster's tag in a slot's first block, None where another version wrote it."""
-    _, version, tag, *_ = _HEADER.unpack_from(header)
-    return tag if version == SLOT_VERSION else None
+    _, version, stored_tag, *_ = _HEADER.unpack_from(header)
+    return stored_tag if version == SLOT_VERSION else None
 
 
-def _digest(data: bytes) -> bytes:
-    return hashlib.blake2b(data, digest_size=_DIGEST_BYTES).digest()
+def _digest(payload: bytes) -> bytes:
+    return hashlib.blake2b(payload, digest_size=_DIGEST_BYTES).digest()

@@ -42,10 +42,10 @@ COMPRESSION_LEVEL = 1  # the fastest level: a tenth larger than the best, in a f
 
 _STATE_MASK = 0x0F
 _RESOURCES_UP = 0x10
-_CONFIRMED = 0x20
+_CONFIRMED_FLAG = 0x20
 
 # An entry's name, the bytes after it, its target, and its other texts in the notes.
-_Key = tuple[bytes, bytes, bytes, tuple[str, ...]]
+_CacheKey = tuple[bytes, bytes, bytes, tuple[str, ...]]
 
 
 class TableEncoder:
@@ -58,19 +58,19 @@ class TableEncoder:
         # by kind of datagram: all links with datagrams of one kind share one rotation
         self.rotations: dict[int, AckRotation] = {}
         self._lock = threading.Lock()
-        self._table: Table = ()
+        self._last_table: Table = ()
         self._standby: StandbyOrders = ()
         self._parts: list[bytes] = []
         self._notes = NotesEncoder()
-        self._encoded = _compressed([])
+        self._encoded = _compress_entries([])
 
     def encode(self, table: Table, standby: StandbyOrders = ()) -> bytes:
         """Return the table, compressed; equal tables give equal bytes in one process."""
         with self._lock:
-            if table is not self._table or standby != self._standby:
-                self._parts = _encode_entries(table, self._table, self._parts)
-                self._encoded = _compressed([*self._parts, *self._notes.encode(table, standby)])
-                self._table, self._standby = table, standby
+            if table is not self._last_table or standby != self._standby:
+                self._parts = _encode_entries(table, self._last_table, self._parts)
+                self._encoded = _compress_entries([*self._parts, *self._notes.encode(table, standby)])
+                self._last_table, self._standby = table, standby
             return self._encoded
 
 
@@ -80,46 +80,46 @@ class TableDecoder:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._data = b""
-        self._decoded: tuple[Table, StandbyOrders] = (), ()
-        self._cache: dict[_Key, Entry] = {}
+        self._last_decoded: tuple[Table, StandbyOrders] = (), ()
+        self._cache: dict[_CacheKey, Entry] = {}
         self._notes = NotesDecoder()
 
-    def decode(self, data: bytes) -> tuple[Table, StandbyOrders]:
+    def decode(self, compressed: bytes) -> tuple[Table, StandbyOrders]:
         """Decode a table and its orders; the data is never decompressed beyond `TABLE_MAX_BYTES`."""
         # Raises MalformedError if the bytes are no table.
         with self._lock:
-            if data != self._data:
-                rows, standby = _decode(decompressed(data), self._cache, self._notes)
-                self._data, self._cache = data, dict(rows)
-                self._decoded = tuple(entry for _key, entry in rows), standby
-            return self._decoded
+            if compressed != self._data:
+                rows, standby = _decode_table(decompressed(compressed), self._cache, self._notes)
+                self._data, self._cache = compressed, dict(rows)
+                self._last_decoded = tuple(entry for _key, entry in rows), standby
+            return self._last_decoded
 
 
-def _compressed(parts: Sequence[bytes]) -> bytes:
-    return zlib.compress(b"".join([varint(len(parts)), *parts]), COMPRESSION_LEVEL)
+def _compress_entries(encoded_entries: Sequence[bytes]) -> bytes:
+    return zlib.compress(b"".join([varint(len(encoded_entries)), *encoded_entries]), COMPRESSION_LEVEL)
 
 
 def _encode_entries(table: Table, last: Table, last_parts: list[bytes]) -> list[bytes]:
     """Encode each entry; reuse the last table's bytes if the entry and the preceding name are the same."""
-    parts: list[bytes] = []
-    previous = ""
+    encoded_entries: list[bytes] = []
+    previous_name = ""
     for at, entry in enumerate(table):
-        is_cached = at < len(last) and last[at] is entry and (not at or last[at - 1].service == previous)
-        parts.append(last_parts[at] if is_cached else _encode_entry(previous, entry))
-        previous = entry.service
-    return parts
+        is_cached = at < len(last) and last[at] is entry and (not at or last[at - 1].service == previous_name)
+        encoded_entries.append(last_parts[at] if is_cached else _encode_entry(previous_name, entry))
+        previous_name = entry.service
+    return encoded_entries
 
 
-def _encode_entry(previous: str, entry: Entry) -> bytes:
+def _encode_entry(previous_name: str, entry: Entry) -> bytes:
     name = entry.service.encode()
-    shared = len(commonprefix((previous.encode(), name)))  # noqa: RUF071  # names, not paths
+    prefix_length = len(commonprefix((previous_name.encode(), name)))  # noqa: RUF071  # names, not paths
     flags = int(entry.state)
     flags |= _RESOURCES_UP if entry.resources_up else 0
-    flags |= _CONFIRMED if entry.confirmed else 0
+    flags |= _CONFIRMED_FLAG if entry.confirmed else 0
     return b"".join(
         (
-            bytes([shared, len(name) - shared]),
-            name[shared:],
+            bytes([prefix_length, len(name) - prefix_length]),
+            name[prefix_length:],
             bytes([flags]),
             varint(entry.state_sequence),
             varint(entry.epoch),
@@ -128,62 +128,62 @@ def _encode_entry(previous: str, entry: Entry) -> bytes:
     )
 
 
-def decompressed(data: bytes) -> bytes:
+def decompressed(compressed: bytes) -> bytes:
     inflater = zlib.decompressobj()
     try:
-        plain = inflater.decompress(data, TABLE_MAX_BYTES)
+        plaintext = inflater.decompress(compressed, TABLE_MAX_BYTES)
     except zlib.error as error:
         raise MalformedError(f"the table cannot be decompressed: {error}") from error
     if not inflater.eof or inflater.unused_data:
         raise MalformedError("the table is cut, too long, or followed by something else")
-    return plain
+    return plaintext
 
 
-def _decode(
-    plain: bytes, cache: Mapping[_Key, Entry], decoder: NotesDecoder
-) -> tuple[list[tuple[_Key, Entry]], StandbyOrders]:
+def _decode_table(
+    plaintext: bytes, cache: Mapping[_CacheKey, Entry], decoder: NotesDecoder
+) -> tuple[list[tuple[_CacheKey, Entry]], StandbyOrders]:
     """Decode the entries of a table, in order; entries found in `cache` are reused."""
     entries: list[tuple[bytes, bytes]] = []
     notes: Mapping[int, bytes] = {}
-    previous = b""
+    previous_name = b""
     try:
-        count, at = decode_varint(plain, 0)
-        for index in range(count):
-            shared, name_at = plain[at], at + 2
-            name_end = name_at + plain[at + 1]
-            if plain[name_end] & NOTE_FLAG:
-                notes, at = decoder.decode(plain[at:], count - index), len(plain)
+        entry_count, pos = decode_varint(plaintext, 0)
+        for index in range(entry_count):
+            prefix_length, name_at = plaintext[pos], pos + 2
+            name_end = name_at + plaintext[pos + 1]
+            if plaintext[name_end] & NOTE_FLAG:
+                notes, pos = decoder.decode(plaintext[pos:], entry_count - index), len(plaintext)
                 break
-            if shared > len(previous):
+            if prefix_length > len(previous_name):
                 raise MalformedError("a service name refers to more than the name before")
-            previous = previous[:shared] + plain[name_at:name_end]
-            at = name_end + 1
+            previous_name = previous_name[:prefix_length] + plaintext[name_at:name_end]
+            pos = name_end + 1
             for _field in range(3):
-                while plain[at] >= 0x80:
-                    at += 1
-                at += 1
-            entries.append((previous, plain[name_end:at]))
+                while plaintext[pos] >= 0x80:
+                    pos += 1
+                pos += 1
+            entries.append((previous_name, plaintext[name_end:pos]))
     except IndexError:
         raise MalformedError("the bytes end too early") from None
-    if at != len(plain):
+    if pos != len(plaintext):
         raise MalformedError("bytes are left behind the table")
     texts = target_notes.texts_by_service(notes, len(entries))
-    keys = [(*raw, notes.get(at, b""), own) for at, (raw, own) in enumerate(zip(entries, texts))]
+    keys = [(*raw, notes.get(pos, b""), own) for pos, (raw, own) in enumerate(zip(entries, texts))]
     standby = target_notes.parse_standby(notes.get(STANDBY_POSITION, b""))
     return [(key, cache.get(key) or _decode_entry(*key)) for key in keys], standby
 
 
-def _decode_entry(name: bytes, rest: bytes, target: bytes, texts: Sequence[str]) -> Entry:
+def _decode_entry(name: bytes, entry_bytes: bytes, target: bytes, texts: Sequence[str]) -> Entry:
     """Decode one entry from its bytes (flags, then three numbers) and its notes."""
     service = decode_name(name, SERVICE_NAME_MAX_BYTES)
-    flags = rest[0]
+    flags = entry_bytes[0]
     try:
         state = State(flags & _STATE_MASK)
     except ValueError:
         raise MalformedError(f"{flags & _STATE_MASK} is no state") from None
-    state_sequence, at = decode_varint(rest, 1)
-    epoch, at = decode_varint(rest, at)
-    highest_epoch, _end = decode_varint(rest, at)
+    state_sequence, pos = decode_varint(entry_bytes, 1)
+    epoch, pos = decode_varint(entry_bytes, pos)
+    highest_epoch, _end = decode_varint(entry_bytes, pos)
     return Entry(
         service=service,
         state=state,
@@ -191,7 +191,7 @@ def _decode_entry(name: bytes, rest: bytes, target: bytes, texts: Sequence[str])
         epoch=epoch,
         highest_epoch=highest_epoch,
         resources_up=bool(flags & _RESOURCES_UP),
-        confirmed=bool(flags & _CONFIRMED),
+        confirmed=bool(flags & _CONFIRMED_FLAG),
         target=target_notes.target_of(target),
         **dict(target_notes.entry_fields(texts)),
     )

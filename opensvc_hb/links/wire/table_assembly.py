@@ -15,34 +15,34 @@ from opensvc_hb.links.wire.table import TABLE_COMPRESSED_MAX_BYTES
 class TableAssembly:
     """The pieces of one table, by where they start."""
 
-    # `key`: the values that all pieces of one table share. `total`: the table's compressed length, which
-    # every piece states.
-    def __init__(self, key: tuple[bytes, bytes, int], total: int) -> None:
-        if not 1 <= total <= TABLE_COMPRESSED_MAX_BYTES:
-            raise MalformedError(f"a table of {total} bytes is not allowed")
+    # `key`: the values that all pieces of one table share. `total_bytes`: the table's compressed length,
+    # which every piece states.
+    def __init__(self, key: tuple[bytes, bytes, int], total_bytes: int) -> None:
+        if not 1 <= total_bytes <= TABLE_COMPRESSED_MAX_BYTES:
+            raise MalformedError(f"a table of {total_bytes} bytes is not allowed")
         self.key = key
-        self._total = total
-        self._bytes = bytearray(total)
+        self._total = total_bytes
+        self._buffer = bytearray(total_bytes)
         self._ranges: dict[int, int] = {}
         self.received_bytes = 0
 
-    def add(self, start: int, piece: bytes) -> bool:
+    def add(self, piece_offset: int, piece: bytes) -> bool:
         """Store a piece; tell whether it contained bytes that were missing."""
         # Pieces may overlap, because the heads before them differ in length. Raises MalformedError if the
         # piece lies outside of the table.
-        end = start + len(piece)
-        if not piece or end > self._total:
+        piece_end = piece_offset + len(piece)
+        if not piece or piece_end > self._total:
             raise MalformedError("a piece of the table lies outside of it")
-        self._bytes[start:end] = piece
+        self._buffer[piece_offset:piece_end] = piece
         for known_start, known_end in sorted(self._ranges.items()):
-            if known_start <= end and start <= known_end:
-                start, end = min(start, known_start), max(end, known_end)
+            if known_start <= piece_end and piece_offset <= known_end:
+                piece_offset, piece_end = min(piece_offset, known_start), max(piece_end, known_end)
                 del self._ranges[known_start]
-        self._ranges[start] = end
+        self._ranges[piece_offset] = piece_end
         received_before = self.received_bytes
         self.received_bytes = sum(known_end - known_start for known_start, known_end in self._ranges.items())
         return self.received_bytes > received_before
 
     def joined(self) -> bytes:
         """Return the table's bytes; missing ones are zeros."""
-        return bytes(self._bytes)
+        return bytes(self._buffer)

@@ -55,10 +55,10 @@ class NotesEncoder:
             self._targets = goals
         digests = "".join([entry.file_digest or _NO_DIGEST for entry in table])
         lines = (_format_lines(map(attrgetter(name), table)) for name in _LINE_FIELDS)
-        texts = (digests if any(entry.file_digest for entry in table) else "", *lines)
-        extras = (_extra_notes(index, text) for index, text in enumerate(texts, start=len(table)))
-        orders = _extra_notes(STANDBY_POSITION, json.dumps(standby) if standby else "")
-        return list(chain(self._notes, *extras, orders))
+        extra_texts = (digests if any(entry.file_digest for entry in table) else "", *lines)
+        extra_notes = (_extra_notes(index, text) for index, text in enumerate(extra_texts, start=len(table)))
+        standby_notes = _extra_notes(STANDBY_POSITION, json.dumps(standby) if standby else "")
+        return list(chain(self._notes, *extra_notes, standby_notes))
 
 
 class NotesDecoder:
@@ -68,12 +68,12 @@ class NotesDecoder:
         self._data = b""
         self._notes: Mapping[int, bytes] = {}
 
-    def decode(self, data: bytes, count: int) -> Mapping[int, bytes]:
+    def decode(self, note_bytes: bytes, entry_count: int) -> Mapping[int, bytes]:
         """Return the notes by the position of their service, for `target_of`."""
         # Raises MalformedError or IndexError if the bytes are not valid notes.
-        if data != self._data:
-            self._notes = _decode_notes(data, count)
-            self._data = data
+        if note_bytes != self._data:
+            self._notes = _decode_notes(note_bytes, entry_count)
+            self._data = note_bytes
         return self._notes
 
 
@@ -81,14 +81,14 @@ def target_of(note: bytes) -> Optional[TargetOrder]:
     """Return the target in a note; None if there is none, or only a later release knows it."""
     if not note:
         return None
-    count, at = decode_varint(note, 0)
-    fields = note[at:].decode("utf-8", "replace").split("\n")
+    order_number, pos = decode_varint(note, 0)
+    fields = note[pos:].decode("utf-8", "replace").split("\n")
     if fields[0] not in _TARGET_STATES:
         return None
     if len(fields) != _FIELD_COUNT:
         raise MalformedError("a note says no wish")
-    state, node, who, wall, reason = fields
-    return TargetOrder(_TARGET_STATES[state], count, node, who, reason, wall)
+    state, node, requester, wall_time, reason = fields
+    return TargetOrder(_TARGET_STATES[state], order_number, node, requester, reason, wall_time)
 
 
 def parse_standby(note: bytes) -> StandbyOrders:
@@ -136,25 +136,25 @@ def _split_note(index: int, count: int, text: bytes) -> list[bytes]:
     trailer = bytes([NOTE_FLAG | int(State.STOPPED)]) + varint(index) + varint(count) + varint(0)
     notes = []
     while text:
-        end = min(len(text), _NAME_MAX_BYTES - len(_NAME_PREFIX))
-        while end < len(text) and text[end] & 0xC0 == 0x80:  # do not split a UTF-8 character
-            end -= 1
-        notes.append(bytes([0, len(_NAME_PREFIX) + end]) + _NAME_PREFIX + text[:end] + trailer)
-        text = text[end:]
+        chunk_end = min(len(text), _NAME_MAX_BYTES - len(_NAME_PREFIX))
+        while chunk_end < len(text) and text[chunk_end] & 0xC0 == 0x80:  # do not split a UTF-8 character
+            chunk_end -= 1
+        notes.append(bytes([0, len(_NAME_PREFIX) + chunk_end]) + _NAME_PREFIX + text[:chunk_end] + trailer)
+        text = text[chunk_end:]
     return notes
 
 
-def _decode_notes(data: bytes, count: int) -> Mapping[int, bytes]:
+def _decode_notes(note_bytes: bytes, entry_count: int) -> Mapping[int, bytes]:
     notes: dict[int, bytes] = {}
-    at = 0
-    for _ in range(count):
-        text_at, flags_at = at + 2 + len(_NAME_PREFIX), at + 2 + data[at + 1]
-        if data[at] or not data[flags_at] & NOTE_FLAG:
+    pos = 0
+    for _ in range(entry_count):
+        text_at, flags_at = pos + 2 + len(_NAME_PREFIX), pos + 2 + note_bytes[pos + 1]
+        if note_bytes[pos] or not note_bytes[flags_at] & NOTE_FLAG:
             raise MalformedError("a service stands among the notes")
-        position, count_at = decode_varint(data, flags_at + 1)
-        _count, count_end = decode_varint(data, count_at)
-        _spare, at = decode_varint(data, count_end)
-        notes[position] = notes.get(position, data[count_at:count_end]) + data[text_at:flags_at]
-    if at != len(data):
+        position, count_at = decode_varint(note_bytes, flags_at + 1)
+        _count, count_end = decode_varint(note_bytes, count_at)
+        _spare, pos = decode_varint(note_bytes, count_end)
+        notes[position] = notes.get(position, note_bytes[count_at:count_end]) + note_bytes[text_at:flags_at]
+    if pos != len(note_bytes):
         raise MalformedError("bytes are left behind the notes")
     return notes

@@ -8,11 +8,11 @@ _NUMBER_MAX = (1 << 64) - 1
 _NUMBER_MAX_BYTES = 10
 
 
-def decode_varint(data: bytes, offset: int) -> tuple[int, int]:
+def decode_varint(encoded: bytes, offset: int) -> tuple[int, int]:
     """Return the number at this offset, and where it ends; raises IndexError, MalformedError."""
     value = 0
     for index in range(_NUMBER_MAX_BYTES):
-        byte = data[offset + index]
+        byte = encoded[offset + index]
         value |= (byte & 0x7F) << (7 * index)
         if byte < 0x80:
             break
@@ -28,12 +28,12 @@ def varint(value: int) -> bytes:
     assert 0 <= value <= _NUMBER_MAX, "a number of the table has 64 bits"
     if value < 0x80:
         return _ONE_BYTE[value]
-    digits = bytearray()
+    encoded = bytearray()
     while value >= 0x80:
-        digits.append(value & 0x7F | 0x80)
+        encoded.append(value & 0x7F | 0x80)
         value >>= 7
-    digits.append(value)
-    return bytes(digits)
+    encoded.append(value)
+    return bytes(encoded)
 
 
 _ONE_BYTE = tuple(bytes([value]) for value in range(0x80))

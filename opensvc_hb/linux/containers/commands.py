@@ -22,8 +22,8 @@ _SWITCHES = re.compile(
 _OTHER_ENGINE = {"-H", "--host", "-c", "--context", "--connection", "--remote", "--url", "--root"}
 COMPOSE_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
 _PROJECT_NAME = re.compile(r"""^name:\s*["']?([^\s"']+)""", re.MULTILINE)
-_ASSIGNMENT = re.compile(r"""^\s*(?:export\s+)?(\w+)=("[^"\n]*"|'[^'\n]*'|\S*)""", re.MULTILINE)
-_NAME = re.compile(r"[A-Za-z0-9][\w.-]*")
+_ENV_ASSIGNMENT = re.compile(r"""^\s*(?:export\s+)?(\w+)=("[^"\n]*"|'[^'\n]*'|\S*)""", re.MULTILINE)
+_CONTAINER_NAME = re.compile(r"[A-Za-z0-9][\w.-]*")
 
 
 class ContainerCommand(NamedTuple):
@@ -37,7 +37,7 @@ class ContainerCommand(NamedTuple):
 
 
 def container_command(
-    argv: Sequence[str], folder: str, variables: Mapping[str, str]
+    argv: Sequence[str], folder: str, env_vars: Mapping[str, str]
 ) -> Optional[ContainerCommand]:
     """Parse a command that runs in `folder`; None if the kernel's control group covers all that it starts."""
     program = argv[0].rpartition("/")[2]
@@ -49,17 +49,17 @@ def container_command(
         options, args = _split_options(argv[1:])
     else:
         return None
-    verb, *args = args[args[:1] == ["container"] :] or [""]
-    if verb == "compose":
-        command = _parse_compose(engine, args, folder, variables)
-    elif verb == "run":
+    subcommand, *args = args[args[:1] == ["container"] :] or [""]
+    if subcommand == "compose":
+        command = _parse_compose(engine, args, folder, env_vars)
+    elif subcommand == "run":
         command = _parse_run(engine, args)
-    elif verb in ("start", "restart") or verb.startswith("$"):
+    elif subcommand in ("start", "restart") or subcommand.startswith("$"):
         command = ContainerCommand(engine, _containers(engine, _split_options(args)[1]), is_detached=True)
     else:
-        starts_pods = verb in ("pod", "kube", "play") and {"start", "play", "kube"} & set(args[:1])
+        starts_pods = subcommand in ("pod", "kube", "play") and {"start", "play", "kube"} & set(args[:1])
         return ContainerCommand(engine) if starts_pods else None
-    is_remote = _OTHER_ENGINE & options.keys() or "DOCKER_HOST" in variables
+    is_remote = _OTHER_ENGINE & options.keys() or "DOCKER_HOST" in env_vars
     return ContainerCommand(engine) if command is not None and is_remote else command
 
 
@@ -74,48 +74,48 @@ def _parse_run(engine: str, args: Sequence[str]) -> Optional[ContainerCommand]:
 
 
 def _containers(engine: str, names: Sequence[str]) -> tuple[Holding, ...]:
-    is_literal = all(map(_NAME.fullmatch, names))
+    is_literal = all(map(_CONTAINER_NAME.fullmatch, names))
     return tuple(Holding(HoldingKind.CONTAINER, f"{engine}:{name}") for name in names if is_literal)
 
 
 def _parse_compose(
-    engine: str, args: Sequence[str], folder: str, variables: Mapping[str, str]
+    engine: str, args: Sequence[str], folder: str, env_vars: Mapping[str, str]
 ) -> Optional[ContainerCommand]:
-    options, rest = _split_options(args, short=True)
-    if not rest or not (rest[0] in ("up", "start", "restart") or rest[0].startswith("$")):
+    options, operands = _split_options(args, short=True)
+    if not operands or not (operands[0] in ("up", "start", "restart") or operands[0].startswith("$")):
         return None
-    name = _project_name(options, folder, variables) if engine == "docker" and "$" not in rest[0] else ""
-    started = (Holding(HoldingKind.PROJECT, name),) if name and not set("$%") & set(name) else ()
-    return ContainerCommand(engine, started, rest[0] == "up", is_detached=True)
+    name = _project_name(options, folder, env_vars) if engine == "docker" and "$" not in operands[0] else ""
+    project_holdings = (Holding(HoldingKind.PROJECT, name),) if name and not set("$%") & set(name) else ()
+    return ContainerCommand(engine, project_holdings, operands[0] == "up", is_detached=True)
 
 
-def _project_name(options: Mapping[str, list[str]], folder: str, variables: Mapping[str, str]) -> str:
+def _project_name(options: Mapping[str, list[str]], folder: str, env_vars: Mapping[str, str]) -> str:
     """Return `NAME`, or `NAME from PLACE` if other files of the folder may share the name.
 
     If the file cannot be read, the name is `?`. Without a folder the result is "".
     """
 
-    def values(*names: str) -> list[str]:
-        return [value for name in names for value in options.get(name, ())]
+    def option_values(*option_names: str) -> list[str]:
+        return [value for name in option_names for value in options.get(name, ())]
 
-    if values("-p", "--project-name"):
-        return values("-p", "--project-name")[-1]
-    named = values("-f", "--file") or variables.get("COMPOSE_FILE", "").split(":")
-    if not (folder or named[0].startswith("/")):
+    if option_values("-p", "--project-name"):
+        return option_values("-p", "--project-name")[-1]
+    named_files = option_values("-f", "--file") or env_vars.get("COMPOSE_FILE", "").split(":")
+    if not (folder or named_files[0].startswith("/")):
         return ""
-    files = [Path(folder, name) for name in named if name]
-    directory = Path(folder, *values("--project-directory")[-1:])
-    candidates = (place / name for place in (directory, *directory.parents) for name in COMPOSE_FILES)
+    files = [Path(folder, name) for name in named_files if name]
+    directory = Path(folder, *option_values("--project-directory")[-1:])
+    candidates = (parent / name for parent in (directory, *directory.parents) for name in COMPOSE_FILES)
     paths = files or [path for path in candidates if path.exists()][:1]
     if not paths or not paths[0].exists():
         return f"? from {files[0] if files else directory}"
-    home = directory if values("--project-directory") else paths[0].parent
-    defaults = (Path(folder, name) for name in values("--env-file") or [str(home / ".env")])
-    variables = {**parse_variables("\n".join(map(text_of, defaults))), **variables}
+    home = directory if option_values("--project-directory") else paths[0].parent
+    env_files = (Path(folder, name) for name in option_values("--env-file") or [str(home / ".env")])
+    env_vars = {**parse_variables("\n".join(map(text_of, env_files))), **env_vars}
     if not files:
         paths += [paths[0].with_name(f"{paths[0].stem}.override.{ext}") for ext in ("yml", "yaml")]
     in_files = _PROJECT_NAME.findall("\n".join(map(text_of, paths)))
-    literal = variables.get("COMPOSE_PROJECT_NAME") or "".join(in_files[-1:])
+    literal = env_vars.get("COMPOSE_PROJECT_NAME") or "".join(in_files[-1:])
     name = "?" if "$" in literal else re.sub(r"[^a-z0-9_-]", "", (literal or home.name).lower()).lstrip("_-")
     # An explicit name stays the same if the project's folder changes with a release.
     return name if literal and not files and name != "?" else f"{name} from {files[0] if files else home}"
@@ -124,9 +124,9 @@ def _project_name(options: Mapping[str, list[str]], folder: str, variables: Mapp
 def _split_options(args: Sequence[str], short: bool = False) -> tuple[dict[str, list[str]], list[str]]:
     """Split off the leading options; with `short`, a short option always has a value."""
     options: dict[str, list[str]] = {}
-    rest = list(args)
-    while rest and rest[0].startswith("-"):
-        arg = rest.pop(0)
+    remaining_args = list(args)
+    while remaining_args and remaining_args[0].startswith("-"):
+        arg = remaining_args.pop(0)
         if arg.startswith("--"):
             name, has_value, value = arg.partition("=")
         else:
@@ -134,13 +134,13 @@ def _split_options(args: Sequence[str], short: bool = False) -> tuple[dict[str, 
             has_value = arg[2:]
         if _SWITCHES.fullmatch(name) and not (short and len(name) == 2):
             if len(name) == 2 and arg[2:3].isalpha():  # several letters in one word
-                rest.insert(0, f"-{value}")
-        elif not has_value and rest and not rest[0].startswith("--"):
-            value = rest.pop(0)
+                remaining_args.insert(0, f"-{value}")
+        elif not has_value and remaining_args and not remaining_args[0].startswith("--"):
+            value = remaining_args.pop(0)
         options.setdefault(name, []).append(value)
-    return options, rest
+    return options, remaining_args
 
 
 def parse_variables(text: str) -> dict[str, str]:
     """Return the assignments in a script or an environment file."""
-    return {name: value.strip("\"'") for name, value in _ASSIGNMENT.findall(text)}
+    return {name: value.strip("\"'") for name, value in _ENV_ASSIGNMENT.findall(text)}

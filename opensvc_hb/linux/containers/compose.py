@@ -27,14 +27,14 @@ LIMIT_S = 30.0
 NONE = "none"  # in `overrides`: no further file
 _OVERRIDES = [f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yml", "yaml")]
 # Patterns for the YAML that compose 1 prints: a service with its lines, and a service's profiles.
-_SERVICE = re.compile(r"^  '?([\w.-]+)'?:\n((?:    .*\n|\n)*)", re.MULTILINE)
-_PROFILES = re.compile(r"^    profiles:\n((?:    - .*\n)*)", re.MULTILINE)
+_SERVICE_BLOCK = re.compile(r"^  '?([\w.-]+)'?:\n((?:    .*\n|\n)*)", re.MULTILINE)
+_PROFILES_BLOCK = re.compile(r"^    profiles:\n((?:    - .*\n)*)", re.MULTILINE)
 
 
 def paths_of(container: Container, label: str = "config_files") -> tuple[str, ...]:
     """Return the compose files that a container was made with, or its `environment_file`s."""
-    folder, names = (container.labels.get(f"{PROJECT}.{key}", "") for key in ("working_dir", label))
-    return tuple(str(Path(folder, name)) for name in names.split(",") if name)
+    folder, file_names = (container.labels.get(f"{PROJECT}.{key}", "") for key in ("working_dir", label))
+    return tuple(str(Path(folder, name)) for name in file_names.split(",") if name)
 
 
 @dataclass(frozen=True)
@@ -60,16 +60,16 @@ class Compose:
         """The compose files; by default those that compose reads if it finds `file` by itself."""
         if self.overrides:
             return (self.file, *(str(self.folder / name) for name in self.overrides if name != NONE))
-        listed = [str(self.folder / name) for name in self._setting("COMPOSE_FILE").split(":")]
-        if listed[0] == self.file:
-            return tuple(listed)
+        listed_files = [str(self.folder / name) for name in self._env_setting("COMPOSE_FILE").split(":")]
+        if listed_files[0] == self.file:
+            return tuple(listed_files)
         file = Path(self.file)
-        defaults = map(file.with_name, _OVERRIDES if file.name in COMPOSE_FILES else ())
-        return (self.file, *[str(path) for path in defaults if path.exists()][:1])
+        override_files = map(file.with_name, _OVERRIDES if file.name in COMPOSE_FILES else ())
+        return (self.file, *[str(path) for path in override_files if path.exists()][:1])
 
-    def _setting(self, name: str) -> str:
-        texts = (text_of(self.folder / each) for each in self.env_files or (".env",))
-        return parse_variables("\n".join(texts)).get(name, "")
+    def _env_setting(self, name: str) -> str:
+        env_texts = (text_of(self.folder / env_file) for env_file in self.env_files or (".env",))
+        return parse_variables("\n".join(env_texts)).get(name, "")
 
     @functools.cached_property
     def _program(self) -> tuple[str, ...]:
@@ -109,15 +109,15 @@ class Compose:
         if not self.is_v1:
             result = self.query(*["--profile=*"] * all_profiles, "config", "--format=json")
             with parsing_docker_reply():
-                project = json.loads(result.stdout.replace("$$", "$"))
-                return {**project, "services": project.get("services") or {}}
-        active = {*(self.profiles or self._setting("COMPOSE_PROFILES").split(","))}
+                project_json = json.loads(result.stdout.replace("$$", "$"))
+                return {**project_json, "services": project_json.get("services") or {}}
+        active_profiles = {*(self.profiles or self._env_setting("COMPOSE_PROFILES").split(","))}
         text = re.split(r"\n(?=\S)", f"\n{self.query('config').stdout}".partition("\nservices:")[2])[0]
         services: dict[str, Any] = {}
-        for name, lines in _SERVICE.findall(f"{text}\n"):
-            profiles = re.findall(r"- '?([\w.-]+)", "".join(_PROFILES.findall(lines)))
-            scale = re.search(r"^(?:    scale|      replicas): (\d+)", lines, re.MULTILINE)
-            if all_profiles or not profiles or active.intersection(profiles):
-                services[name] = {"profiles": profiles, "scale": int(scale[1]) if scale else 1}
-        name = self.project or self._setting("COMPOSE_PROJECT_NAME") or self.folder.name
+        for name, block_text in _SERVICE_BLOCK.findall(f"{text}\n"):
+            profiles = re.findall(r"- '?([\w.-]+)", "".join(_PROFILES_BLOCK.findall(block_text)))
+            scale_match = re.search(r"^(?:    scale|      replicas): (\d+)", block_text, re.MULTILINE)
+            if all_profiles or not profiles or active_profiles.intersection(profiles):
+                services[name] = {"profiles": profiles, "scale": int(scale_match[1]) if scale_match else 1}
+        name = self.project or self._env_setting("COMPOSE_PROJECT_NAME") or self.folder.name
         return {"name": re.sub(r"[^a-z0-9_-]", "", name.lower()), "services": services}

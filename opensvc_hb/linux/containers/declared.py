@@ -56,14 +56,14 @@ def is_one_off(container: Container) -> bool:
     return container.labels.get("com.docker.compose.oneoff", "").lower() == "true"
 
 
-def _depends_on(container: Container, other: Container) -> bool:
-    """Tell whether compose stops `container` before `other`. For compose 1, only the start order tells."""
-    if container.labels.get(PROJECT) != other.labels.get(PROJECT):
+def _depends_on(container: Container, dependency: Container) -> bool:
+    """Tell whether compose stops `container` before `dependency`. For compose 1, the start order tells."""
+    if container.labels.get(PROJECT) != dependency.labels.get(PROJECT):
         return False
     if container.labels.get("com.docker.compose.version", "").startswith("1."):
-        return container.started_at > other.started_at
-    needed = container.labels.get("com.docker.compose.depends_on", "").split(",")
-    return service_of(other) in (each.partition(":")[0] for each in needed if each)
+        return container.started_at > dependency.started_at
+    dependencies = container.labels.get("com.docker.compose.depends_on", "").split(",")
+    return service_of(dependency) in (spec.partition(":")[0] for spec in dependencies if spec)
 
 
 def processes_of(ids: Collection[str]) -> tuple[Process, ...]:
@@ -71,7 +71,7 @@ def processes_of(ids: Collection[str]) -> tuple[Process, ...]:
 
     def has_id(pid: int) -> bool:
         group = bytes_of(f"/proc/{pid}/cgroup").decode(errors="replace")
-        return "/user.slice/" not in group and any(each in ids for each in _ID.findall(group))
+        return "/user.slice/" not in group and any(found_id in ids for found_id in _ID.findall(group))
 
     return tuple(each for each in list_processes().values() if each.alive and has_id(each.pid)) if ids else ()
 
@@ -82,9 +82,9 @@ class Containers(ExternallyManaged):
     has_parts = True
     repeat_stop_s = 0.1  # soon, because other containers may be due next
 
-    def __init__(self, declared: Sequence[Holding], run: Run, socket: str = SYSTEM_SOCKET) -> None:
-        self.name = ", ".join(map(str, declared))
-        self._declared = declared
+    def __init__(self, holdings: Sequence[Holding], run: Run, socket: str = SYSTEM_SOCKET) -> None:
+        self.name = ", ".join(map(str, holdings))
+        self._declared = holdings
         self._run = run
         self._docker = Engine(socket)
         self.was_stopped = False  # at the last query: no crash, or docker is gone
@@ -101,10 +101,10 @@ class Containers(ExternallyManaged):
         return not is_one_off(container)
 
     def _is_declared(self, engine: str, name: str, labels: Mapping[str, str]) -> bool:
-        return any(includes(each, engine, name, labels) for each in self._declared)
+        return any(includes(holding, engine, name, labels) for holding in self._declared)
 
     def _docker_containers(self) -> list[Container]:
-        if all(each.name.startswith("podman:") for each in self._declared):
+        if all(holding.name.startswith("podman:") for holding in self._declared):
             return []
         try:
             return self._docker.select(lambda name, labels: self._is_declared("docker", name, labels))
@@ -113,19 +113,19 @@ class Containers(ExternallyManaged):
             return [each for each in _orphans() if self._is_declared("docker", each.name, each.labels)]
 
     def _podman_containers(self) -> Iterator[Container]:
-        named = [each.name for each in self._declared if each.kind is HoldingKind.CONTAINER]
-        names = [name.removeprefix("podman:") for name in named if not name.startswith("docker:")]
+        declared_names = [entry.name for entry in self._declared if entry.kind is HoldingKind.CONTAINER]
+        names = [name.removeprefix("podman:") for name in declared_names if not name.startswith("docker:")]
         for name in names if names and shutil.which("podman") else ():
             result = self._run(["podman", "container", "inspect", name], QUERY_S)
             if result.status != 0 and "no such container" not in result.stderr.lower():
                 raise ActionError(f"podman does not tell of {name}: {' '.join(result.stderr.split())}")
             with parsing_docker_reply():
                 entries = json.loads(result.stdout or "[]")
-                found = [replace(parse_entry(each), engine="podman") for each in entries]
-            for each in (each for each in found if each.name == name):  # podman also matches ids
+                containers = [replace(parse_entry(entry), engine="podman") for entry in entries]
+            for entry in (entry for entry in containers if entry.name == name):  # podman also matches ids
                 # Podman has no daemon, and keeps reporting a killed container as "running".
-                is_killed = each.is_alive and not processes_of({each.id})
-                yield replace(each, state="dead") if is_killed else each
+                is_killed = entry.is_alive and not processes_of({entry.id})
+                yield replace(entry, state="dead") if is_killed else entry
 
     def query(self, since: float = 0.0) -> ManagerReply:
         """Report up if a container runs and none has failed since a wall time; some may have finished."""
@@ -134,27 +134,27 @@ class Containers(ExternallyManaged):
             containers = list(filter(self._affects_state, self.existing()))
         except ActionError as error:
             return ManagerReply(ReportedState.UNKNOWN, str(error))
-        self.was_stopped = all(each.is_alive or each.may_have_been_stopped for each in containers)
-        failed = [each for each in containers if each.has_failed and each.finished_at >= since]
-        self.has_failed = bool(failed)
-        reason = ", ".join(f"{each.name} is {each.state} ({each.exit_code})" for each in failed)
-        if not any(each.is_alive for each in containers):
+        self.was_stopped = all(ctr.is_alive or ctr.may_have_been_stopped for ctr in containers)
+        failed_containers = [ctr for ctr in containers if ctr.has_failed and ctr.finished_at >= since]
+        self.has_failed = bool(failed_containers)
+        reason = ", ".join(f"{ctr.name} is {ctr.state} ({ctr.exit_code})" for ctr in failed_containers)
+        if not any(ctr.is_alive for ctr in containers):
             return ManagerReply(ReportedState.DOWN, self._docker_down)
         if self._docker_down:
             return ManagerReply(ReportedState.UNKNOWN, reason or self._docker_down)
-        return ManagerReply(ReportedState.DOWN if failed else ReportedState.UP, reason)
+        return ManagerReply(ReportedState.DOWN if failed_containers else ReportedState.UP, reason)
 
     def processes(self) -> tuple[Process, ...]:
-        return processes_of({each.id for each in self.existing()})
+        return processes_of({container.id for container in self.existing()})
 
     def clear_restart_policies(self) -> None:
         """Remove the restart policies: the engine would start the containers whoever has the service."""
-        for each in self.existing():
-            if each.engine == "docker":
-                with contextlib.suppress(EngineDownError):  # the next start or stop removes it
-                    self._docker.clear_restart_policy(each)
-            elif each.restart_policy != "no":  # podman before 5.1 refuses, and an alarm remains
-                self._run(["podman", "update", "--restart=no", each.id], QUERY_S)
+        for container in self.existing():
+            if container.engine == "docker":
+                with contextlib.suppress(EngineDownError):  # the next start or stop removes the container
+                    self._docker.clear_restart_policy(container)
+            elif container.restart_policy != "no":  # podman before 5.1 refuses, and an alarm remains
+                self._run(["podman", "update", "--restart=no", container.id], QUERY_S)
 
     def begin_stop(self, deadline: float) -> None:
         self._half_time = (boottime() + deadline) / 2
@@ -166,28 +166,28 @@ class Containers(ExternallyManaged):
 
         A container waits for those that need it, at most for their grace period and half of the stop's time.
         """
-        alive, now = [each for each in self.existing() if each.is_alive], boottime()
-        awaited = [c for c in alive if now < min(self._awaited_until.get(c.id, math.inf), self._half_time)]
-        for each in alive:
-            is_needed = any(_depends_on(other, each) for other in awaited)
-            if is_needed or now < self._signalled_at.get(each.id, -math.inf) + _SIGNAL_AGAIN_S:
+        running, now = [container for container in self.existing() if container.is_alive], boottime()
+        awaited = [c for c in running if now < min(self._awaited_until.get(c.id, math.inf), self._half_time)]
+        for container in running:
+            is_needed = any(_depends_on(dependent, container) for dependent in awaited)
+            if is_needed or now < self._signalled_at.get(container.id, -math.inf) + _SIGNAL_AGAIN_S:
                 continue
-            self._awaited_until.setdefault(each.id, now + (each.stop_grace_s or DEFAULT_GRACE_S))
-            self._signalled_at[each.id] = now
-            if each.engine == "docker":
+            self._awaited_until.setdefault(container.id, now + (container.stop_grace_s or DEFAULT_GRACE_S))
+            self._signalled_at[container.id] = now
+            if container.engine == "docker":
                 try:
-                    self._docker.send_stop_signal(each)
+                    self._docker.send_stop_signal(container)
                 except EngineDownError:
-                    for process in processes_of({each.id}):
+                    for process in processes_of({container.id}):
                         signal_process(process, signal.SIGTERM)
             else:
-                self._run(["podman", "kill", "--signal", each.stop_signal, each.id], QUERY_S)
+                self._run(["podman", "kill", "--signal", container.stop_signal, container.id], QUERY_S)
 
 
 def _orphans() -> Iterator[Container]:
     """Yield the containers that have outlived the system's docker daemon; raises ActionError if unknown."""
-    for each in (each for each in names_in(_RUNC_STATE) if processes_of({each})):
+    for cid in (cid for cid in names_in(_RUNC_STATE) if processes_of({cid})):
         with parsing_docker_reply():
             directory = json.loads(bytes_of(_DAEMON_JSON) or "{}").get("data-root", "/var/lib/docker")
-            config: Mapping[str, Any] = json.loads(bytes_of(f"{directory}/containers/{each}/config.v2.json"))
-            yield parse_entry({**config, "Id": each, "State": {"Status": "running"}})
+            config: Mapping[str, Any] = json.loads(bytes_of(f"{directory}/containers/{cid}/config.v2.json"))
+            yield parse_entry({**config, "Id": cid, "State": {"Status": "running"}})

@@ -21,8 +21,8 @@ from opensvc_hb.linux.process.bounded_io import LimitedStream, TooLongError
 SOCKET_PATH_BYTES_MAX = 107  # Source: unix(7), sun_path, without the terminating zero
 CONNECT_LIMIT_S = 2.0
 REPLY_BYTES_MAX = 16 << 20  # enough for a list of thousands of containers
-_STATUS = re.compile(rb"HTTP/1\.[01] (\d{3})")
-_VERSION = re.compile(rb"^api-version: *([0-9.]+)\r?$", re.IGNORECASE | re.MULTILINE)
+_STATUS_LINE = re.compile(rb"HTTP/1\.[01] (\d{3})")
+_VERSION_HEADER = re.compile(rb"^api-version: *([0-9.]+)\r?$", re.IGNORECASE | re.MULTILINE)
 _BAD_REQUEST = 400
 _NOT_FOUND = 404
 
@@ -50,20 +50,20 @@ class Conversation:
         self._limit_s = limit_s  # for all requests together; None for no limit
         self._clock = clock
         self._deadline = None if limit_s is None else clock() + limit_s
-        status, head, body = self._exchange("GET", "/_ping")
-        if status >= _BAD_REQUEST:
-            raise _refusal(body)
-        version = _VERSION.search(head)
+        http_status, headers, body = self._exchange("GET", "/_ping")
+        if http_status >= _BAD_REQUEST:
+            raise _refusal_error(body)
+        version = _VERSION_HEADER.search(headers)
         self._version = f"/v{version[1].decode()}" if version else ""
 
     def request(self, method: str, target: str, document: Any = None) -> Any:
         """Send a request and return its JSON answer; None if that is empty or a GET finds nothing."""
         payload = "" if document is None else json.dumps(document)
-        status, _, body = self._exchange(method, self._version + target, payload)
-        if status == _NOT_FOUND and method == "GET":
+        http_status, _, body = self._exchange(method, self._version + target, payload)
+        if http_status == _NOT_FOUND and method == "GET":
             return None
-        if status >= _BAD_REQUEST:
-            raise _refusal(body)
+        if http_status >= _BAD_REQUEST:
+            raise _refusal_error(body)
         try:
             return json.loads(body) if body.strip() else None
         except (ValueError, RecursionError) as error:
@@ -79,7 +79,7 @@ class Conversation:
                 connection.connect(self._path)
                 connection.sendall(f"{header}\r\n{data}".encode())
                 with LimitedStream(connection, self._left_s, REPLY_BYTES_MAX) as stream:
-                    reply = stream.readall()
+                    response = stream.readall()
             except TooLongError as error:
                 raise _query_error(f"it {error}") from None
             except (BlockingIOError, socket.timeout):
@@ -89,11 +89,11 @@ class Conversation:
                 if not is_listening(self._path):
                     raise EngineDownError("docker daemon is not running") from None
                 raise _query_error(error) from error
-        head, _, body = reply.partition(b"\r\n\r\n")
-        status = _STATUS.match(head)
-        if status is None:
-            raise _query_error(f"it answers {head[:40]!r}" if head else "it hangs up")
-        return int(status[1]), head, body
+        headers, _, body = response.partition(b"\r\n\r\n")
+        status_match = _STATUS_LINE.match(headers)
+        if status_match is None:
+            raise _query_error(f"it answers {headers[:40]!r}" if headers else "it hangs up")
+        return int(status_match[1]), headers, body
 
     def _left_s(self) -> Optional[float]:
         if self._deadline is None:
@@ -130,7 +130,7 @@ def socket_path_excess(path: str) -> int:
     return max(0, len(os.fsencode(path)) - SOCKET_PATH_BYTES_MAX)
 
 
-def _refusal(body: bytes) -> EngineRefusedError:
+def _refusal_error(body: bytes) -> EngineRefusedError:
     try:
         message = json.loads(body)["message"]
     except (ValueError, TypeError, KeyError, RecursionError):

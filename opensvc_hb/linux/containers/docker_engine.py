@@ -103,31 +103,31 @@ class Engine:
     def query(self, *images: str) -> Snapshot:
         """Return all containers, and these images; a list of all images may take many seconds."""
         api = self._session(self._query_limit_s)
-        details = (
-            api.request("GET", f"/containers/{listed['Id']}/json")
-            for listed in api.request("GET", "/containers/json?all=1") or ()
+        inspected = (
+            api.request("GET", f"/containers/{summary['Id']}/json")
+            for summary in api.request("GET", "/containers/json?all=1") or ()
         )
         with parsing_docker_reply():
-            containers = tuple(parse_entry(each) for each in details if each is not None)
+            containers = tuple(parse_entry(entry) for entry in inspected if entry is not None)
             by_ref = {name: api.request("GET", f"/images/{quote(name, '/:@')}/json") for name in set(images)}
             return Snapshot(containers, {name: _parse_image(each) for name, each in by_ref.items() if each})
 
     def select(self, is_wanted: Callable[[str, Mapping[str, str]], bool]) -> list[Container]:
         """Return the containers that `is_wanted` chooses by name and labels, the youngest first."""
-        api = self._session(self._query_limit_s)
+        session = self._session(self._query_limit_s)
         with parsing_docker_reply():
-            details = [
-                api.request("GET", f"/containers/{listed['Id']}/json")
-                for listed in api.request("GET", "/containers/json?all=1") or ()
-                if any(is_wanted(name[1:], listed.get("Labels") or {}) for name in listed["Names"] or ())
+            inspected = [
+                session.request("GET", f"/containers/{summary['Id']}/json")
+                for summary in session.request("GET", "/containers/json?all=1") or ()
+                if any(is_wanted(name[1:], summary.get("Labels") or {}) for name in summary["Names"] or ())
             ]
-            return [parse_entry(each) for each in details if each is not None]
+            return [parse_entry(entry) for entry in inspected if entry is not None]
 
     def inspect(self, container_id: str) -> Optional[Container]:
-        api = self._session(self._query_limit_s)
-        details = api.request("GET", f"/containers/{container_id}/json")
+        session = self._session(self._query_limit_s)
+        inspected = session.request("GET", f"/containers/{container_id}/json")
         with parsing_docker_reply():
-            return None if details is None else parse_entry(details)
+            return None if inspected is None else parse_entry(inspected)
 
     def start(self, container_id: str, limit_s: float) -> None:
         self._session(limit_s).request("POST", f"/containers/{container_id}/start")
@@ -142,10 +142,10 @@ class Engine:
     def stop(self, container: Container, default_grace_s: int) -> None:
         """Stop a container within its grace period, by default `default_grace_s`; unpause it first."""
         grace_s = default_grace_s if container.stop_grace_s is None else container.stop_grace_s
-        api = self._session(None if grace_s < 0 else ACT_LIMIT_S + grace_s)
+        session = self._session(None if grace_s < 0 else ACT_LIMIT_S + grace_s)
         if container.state == "paused":
-            api.request("POST", f"/containers/{container.id}/unpause")
-        api.request("POST", f"/containers/{container.id}/stop")
+            session.request("POST", f"/containers/{container.id}/unpause")
+        session.request("POST", f"/containers/{container.id}/stop")
 
     def resume(self, container: Container) -> None:
         self._session(ACT_LIMIT_S).request("POST", f"/containers/{container.id}/unpause")
@@ -155,16 +155,16 @@ class Engine:
 
     def send_stop_signal(self, container: Container) -> None:
         """Send a container its stop signal without waiting; unpause it first if necessary."""
-        api = self._session(ACT_LIMIT_S)
+        session = self._session(ACT_LIMIT_S)
         if container.state == "paused":
-            api.request("POST", f"/containers/{container.id}/unpause")
-        api.request("POST", f"/containers/{container.id}/kill?signal={quote(container.stop_signal)}")
+            session.request("POST", f"/containers/{container.id}/unpause")
+        session.request("POST", f"/containers/{container.id}/kill?signal={quote(container.stop_signal)}")
 
     def clear_restart_policy(self, container: Container) -> None:
         """Remove a container's restart policy, so that the daemon never starts it without the cluster."""
         if container.restart_policy != "no":
-            api = self._session(ACT_LIMIT_S)
-            api.request("POST", f"/containers/{container.id}/update", {"RestartPolicy": {"Name": "no"}})
+            session = self._session(ACT_LIMIT_S)
+            session.request("POST", f"/containers/{container.id}/update", {"RestartPolicy": {"Name": "no"}})
 
     def rename(self, container_id: str, name: str) -> None:
         self._session(ACT_LIMIT_S).request("POST", f"/containers/{container_id}/rename?name={quote(name)}")
@@ -186,16 +186,16 @@ def restart_warnings(container: Container) -> tuple[str, ...]:
 
 
 def parse_entry(info: Mapping[str, Any]) -> Container:
-    state = info.get("State") or {}
+    state_json = info.get("State") or {}
     config = info.get("Config") or {}
-    policy = ((info.get("HostConfig") or {}).get("RestartPolicy") or {}).get("Name") or "no"
+    restart_policy = ((info.get("HostConfig") or {}).get("RestartPolicy") or {}).get("Name") or "no"
     return Container(
         id=str(info["Id"]),
         name=str(info.get("Name") or "").lstrip("/"),
         image_id=str(info.get("Image") or "").removeprefix(_DIGEST_PREFIX),
-        state=str(state.get("Status") or "exited"),
-        restart_policy=str(policy),
-        exit_code=int(state.get("ExitCode") or 0),
+        state=str(state_json.get("Status") or "exited"),
+        restart_policy=str(restart_policy),
+        exit_code=int(state_json.get("ExitCode") or 0),
         stop_grace_s=config.get("StopTimeout"),
         labels=config.get("Labels") or {},
         anonymous_volumes={
@@ -203,24 +203,24 @@ def parse_entry(info: Mapping[str, Any]) -> Container:
             for mount in info.get("Mounts") or ()
             if mount.get("Type") == "volume" and _ANONYMOUS_VOLUME.fullmatch(mount.get("Name") or "")
         },
-        writable={it["Destination"]: it["Source"] for it in info.get("Mounts") or () if it.get("RW")},
+        writable={mnt["Destination"]: mnt["Source"] for mnt in info.get("Mounts") or () if mnt.get("RW")},
         command=tuple(config.get("Cmd") or ()),
         image=str(config.get("Image") or ""),
         stop_signal=str(config.get("StopSignal") or "SIGTERM"),
-        finished_at=_parse_time(str(state.get("FinishedAt") or "")),
-        started_at=_parse_time(str(state.get("StartedAt") or "")),
+        finished_at=_parse_time(str(state_json.get("FinishedAt") or "")),
+        started_at=_parse_time(str(state_json.get("StartedAt") or "")),
         mounts={it["Destination"]: it.get("Name") or it.get("Source", "") for it in info.get("Mounts") or ()},
     )
 
 
 def _parse_time(text: str) -> float:
     """Convert a time of RFC 3339, with any fraction of a second, to seconds since 1970; 0 for none."""
-    parts = re.fullmatch(r"(2.{18})(\.\d+)?(Z|[+-].{5})", text)
-    if parts is None:
+    time_parts = re.fullmatch(r"(2.{18})(\.\d+)?(Z|[+-].{5})", text)
+    if time_parts is None:
         return 0.0
-    moment = datetime.fromisoformat(parts[1] + parts[3].replace("Z", "+00:00"))
-    return moment.timestamp() + float(parts[2] or 0)
+    timestamp = datetime.fromisoformat(time_parts[1] + time_parts[3].replace("Z", "+00:00"))
+    return timestamp.timestamp() + float(time_parts[2] or 0)
 
 
-def _parse_image(details: Mapping[str, Any]) -> Image:
-    return Image(str(details["Id"]).removeprefix(_DIGEST_PREFIX), tuple(details.get("RepoTags") or ()))
+def _parse_image(inspected: Mapping[str, Any]) -> Image:
+    return Image(str(inspected["Id"]).removeprefix(_DIGEST_PREFIX), tuple(inspected.get("RepoTags") or ()))

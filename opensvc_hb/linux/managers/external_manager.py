@@ -59,7 +59,7 @@ class ManagerReply(NamedTuple):
 class ExternallyManaged:
     """Something that another daemon runs; each query has a time limit of its own."""
 
-    name = ""  # its name in the managing daemon
+    name = ""  # the object's name in the managing daemon
     repeat_stop_s: ClassVar[float] = 2.0  # repeat an ignored stop order after this long
     # True if it is down as soon as one part is down. A start then completes it, and running parts are no
     # leftovers.
@@ -85,26 +85,26 @@ class ExternallyManaged:
         raise NotImplementedError
 
 
-def settled_state(managed: ExternallyManaged) -> ManagerReply:
+def settled_state(managed_object: ExternallyManaged) -> ManagerReply:
     """Return the state; if it is unknown, ask again for a few seconds."""
-    reply = managed.query()
+    reply = managed_object.query()
     for pause_s in _RETRY_PAUSES_S:
         if reply.state is not ReportedState.UNKNOWN:
             break
         time.sleep(pause_s)
-        reply = managed.query()
+        reply = managed_object.query()
     return reply
 
 
 def start(item: ExternallyManaged, limit_s: float, log: LogLine) -> None:
     """End leftover processes, then start `item`; raises HbError if it is down afterwards."""
-    left = () if item.has_parts else item.processes()
-    if left:
-        log(f"{item.name} is not up, and has left {pid_list(left)}: ended first")
+    procs = () if item.has_parts else item.processes()
+    if procs:
+        log(f"{item.name} is not up, and has left {pid_list(procs)}: ended first")
         end_after(item.processes, 0.0, GRACE_S, log)
-        left = item.processes()
-        if left:
-            raise ManagerError(f"{item.name} is not started next to {pid_list(left)}, which cannot be ended")
+        procs = item.processes()
+        if procs:
+            raise ManagerError(f"{item.name} is not started next to {pid_list(procs)}, which cannot be ended")
     item.order_start(limit_s)
     reply = item.query()
     if reply.state is ReportedState.DOWN:
@@ -114,43 +114,43 @@ def start(item: ExternallyManaged, limit_s: float, log: LogLine) -> None:
 def stop(item: ExternallyManaged, deadline: float, log: LogLine) -> None:
     """Stop `item`, and kill it at `deadline`; raises ManagerError if it still runs."""
     item.begin_stop(deadline)
-    problem = ""
+    problem_text = ""
     order_at, pause_s = 0.0, _PAUSE_S
     while True:
-        reply, left, now = item.query(), item.processes(), boottime()
-        if not left and reply.state is not ReportedState.UP:
+        reply, procs, now = item.query(), item.processes(), boottime()
+        if not procs and reply.state is not ReportedState.UP:
             return
         if now >= deadline:
             break
         if reply.state is ReportedState.DOWN and not item.has_parts:
-            log(f"{item.name} is down, and has left {pid_list(left)}")
+            log(f"{item.name} is down, and has left {pid_list(procs)}")
             end_after(item.processes, 0.0, deadline - now, log)
             continue
         if not reply.is_stopping and now >= order_at:
-            problem = _try_stop(item)
+            problem_text = _try_stop(item)
             order_at = now + item.repeat_stop_s
-        _wait(left, min(pause_s, deadline - now))
+        _wait_for_processes(procs, min(pause_s, deadline - now))
         pause_s = min(2 * pause_s, _PAUSE_MAX_S)
-    _kill(item, left, log)
-    reply, left = item.query(), item.processes()
-    if left or reply.state is ReportedState.UP:
-        text = f"of {item.name} {pid_list(left)} cannot be killed" if left else f"{item.name} is still up"
-        raise ManagerError(f"{text}{f': {problem}' if problem else reason_suffix(reply)}")
+    _kill_leftovers(item, procs, log)
+    reply, procs = item.query(), item.processes()
+    if procs or reply.state is ReportedState.UP:
+        text = f"of {item.name} {pid_list(procs)} cannot be killed" if procs else f"{item.name} is still up"
+        raise ManagerError(f"{text}{f': {problem_text}' if problem_text else reason_suffix(reply)}")
 
 
-def active_parts(managed: ExternallyManaged) -> tuple[str, ...]:
-    """Describe the running processes of `managed`; return only its name if it is up without any."""
-    left = managed.processes()
-    if left:
-        return (f"{managed.name}: {pid_list(left)}",)
-    return (managed.name,) if managed.query().state is ReportedState.UP else ()
+def active_parts(managed_object: ExternallyManaged) -> tuple[str, ...]:
+    """Describe the running processes of `managed_object`; return only its name if it is up without any."""
+    leftovers = managed_object.processes()
+    if leftovers:
+        return (f"{managed_object.name}: {pid_list(leftovers)}",)
+    return (managed_object.name,) if managed_object.query().state is ReportedState.UP else ()
 
 
 def pid_list(processes: Sequence[Process]) -> str:
     """Return a list of processes for a message; beyond the first few they are only counted."""
-    names = [f"process {each.pid} ({command_of(each.pid)})" for each in processes[:SHOWN_MAX]]
-    more = len(processes) - SHOWN_MAX
-    return ", ".join(names) + (f" and {more} more" if more > 0 else "")
+    names = [f"process {process.pid} ({command_of(process.pid)})" for process in processes[:SHOWN_MAX]]
+    hidden_count = len(processes) - SHOWN_MAX
+    return ", ".join(names) + (f" and {hidden_count} more" if hidden_count > 0 else "")
 
 
 def reason_suffix(reply: ManagerReply) -> str:
@@ -158,16 +158,16 @@ def reason_suffix(reply: ManagerReply) -> str:
     return f": {reply.reason}" if reply.reason else ""
 
 
-def _try_stop(managed: ExternallyManaged) -> str:
+def _try_stop(managed_object: ExternallyManaged) -> str:
     """Order the stop; return the error text if that fails, otherwise ""."""
     try:
-        managed.order_stop()
+        managed_object.order_stop()
     except HbError as error:
         return str(error)
     return ""
 
 
-def _wait(processes: Sequence[Process], limit_s: float) -> None:
+def _wait_for_processes(processes: Sequence[Process], limit_s: float) -> None:
     """Wait up to `limit_s` for the processes to end; without processes just sleep."""
     if processes:
         wait_for_exit(processes, limit_s)
@@ -175,14 +175,14 @@ def _wait(processes: Sequence[Process], limit_s: float) -> None:
         time.sleep(limit_s)  # no process to wait for, and no event for the stop's next step
 
 
-def _kill(managed: ExternallyManaged, left: Sequence[Process], log: LogLine) -> None:
-    """Send SIGKILL repeatedly until nothing of `managed` runs, for at most KILLED_WITHIN_S."""
-    log(f"{managed.name} has not ended in its time: killed{f': {pid_list(left)}' if left else ''}")
+def _kill_leftovers(managed_object: ExternallyManaged, procs: Sequence[Process], log: LogLine) -> None:
+    """Send SIGKILL repeatedly until nothing of `managed_object` runs, for at most KILLED_WITHIN_S."""
+    log(f"{managed_object.name} has not ended in its time: killed{f': {pid_list(procs)}' if procs else ''}")
     give_up_at = boottime() + KILLED_WITHIN_S
     while boottime() < give_up_at:
-        for process in left:
+        for process in procs:
             signal_process(process, signal.SIGKILL)
-        _wait(left, _PAUSE_S)
-        left = managed.processes()
-        if not left and managed.query().state is not ReportedState.UP:
+        _wait_for_processes(procs, _PAUSE_S)
+        procs = managed_object.processes()
+        if not procs and managed_object.query().state is not ReportedState.UP:
             return

@@ -16,31 +16,31 @@ from typing import Iterator
 from opensvc_hb.linux.kernel_files import command_line, text_of
 from opensvc_hb.linux.process.table import Process, read_pid
 
-_NVRAM = re.compile(r"<nvram\b[^>]*>\s*(?:<source\b[^>]*\bfile=['\"]([^'\"]+)|([^<\s][^<]*))")
-_TPM = re.compile(r"<backend\b[^>]*\btype=['\"]emulator['\"]")
-_DISK = re.compile(r"<disk\b.*?</disk>", re.DOTALL)
-_FILE = re.compile(r"<source\b[^>]*\bfile=['\"]([^'\"]+)")
-_UUID = re.compile(r"<uuid>\s*([\w-]+)\s*</uuid>")
+_NVRAM_TAG = re.compile(r"<nvram\b[^>]*>\s*(?:<source\b[^>]*\bfile=['\"]([^'\"]+)|([^<\s][^<]*))")
+_TPM_BACKEND = re.compile(r"<backend\b[^>]*\btype=['\"]emulator['\"]")
+_DISK_TAG = re.compile(r"<disk\b.*?</disk>", re.DOTALL)
+_SOURCE_FILE = re.compile(r"<source\b[^>]*\bfile=['\"]([^'\"]+)")
+_UUID_TAG = re.compile(r"<uuid>\s*([\w-]+)\s*</uuid>")
 
 
 def machine_processes(name: str, top: str = "") -> tuple[Process, ...]:
     """Return a machine's qemu process, if it runs; not every machine has a control group of its own."""
     pid = text_of(f"{top}/run/libvirt/qemu/{name}.pid")
     argv = command_line(int(pid)) if pid.isdigit() else []
-    is_guest = any(name == word or word.split(",")[0] == f"guest={name}" for word in argv)
+    is_guest = any(name == arg or arg.split(",")[0] == f"guest={name}" for arg in argv)
     process = read_pid(int(pid)) if is_guest else None
     return (process,) if process is not None and process.alive else ()
 
 
-def firmware_files(definition: str) -> Iterator[str]:
+def firmware_files(domain_xml: str) -> Iterator[str]:
     """Yield the paths of the UEFI variables and the TPM state in a libvirt machine definition."""
-    for in_source, plain in _NVRAM.findall(definition):
-        yield (in_source or plain).strip()
-    uuid = _UUID.search(definition)
-    if uuid is not None and _TPM.search(definition):
+    for in_source, in_text in _NVRAM_TAG.findall(domain_xml):
+        yield (in_source or in_text).strip()
+    uuid = _UUID_TAG.search(domain_xml)
+    if uuid is not None and _TPM_BACKEND.search(domain_xml):
         yield f"/var/lib/libvirt/swtpm/{uuid[1]}"
 
 
-def disk_files(definition: str) -> list[str]:
+def disk_files(domain_xml: str) -> list[str]:
     """Return the paths of the disk image files in a libvirt machine definition."""
-    return [path for disk in _DISK.findall(definition) for path in _FILE.findall(disk)[:1]]
+    return [path for disk in _DISK_TAG.findall(domain_xml) for path in _SOURCE_FILE.findall(disk)[:1]]

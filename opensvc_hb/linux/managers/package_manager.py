@@ -17,7 +17,7 @@ LOCKS: Mapping[str, Sequence[str]] = {
     "dpkg": ("/var/lib/dpkg/lock-frontend", "/var/lib/dpkg/lock"),
     "rpm": ("/var/lib/rpm/.rpm.lock",),
 }
-_FLOCK = "hhqqi4x"  # `struct flock`: kind, whence, start, length, process
+_FLOCK_FORMAT = "hhqqi4x"  # `struct flock`: kind, whence, start, length, process
 
 
 def busy_packager() -> str:
@@ -28,7 +28,7 @@ def busy_packager() -> str:
 def _is_locked(path: str) -> bool:
     """Tell whether somebody has an exclusive lock on a file."""
     with contextlib.suppress(OSError), Path(path).open("rb") as file:  # missing on other distributions
-        request = struct.pack(_FLOCK, fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
-        kind = struct.unpack(_FLOCK, fcntl.fcntl(file, fcntl.F_GETLK, request))[0]
-        return bool(kind != fcntl.F_UNLCK)
+        request = struct.pack(_FLOCK_FORMAT, fcntl.F_RDLCK, os.SEEK_SET, 0, 0, 0)
+        lock_type = struct.unpack(_FLOCK_FORMAT, fcntl.fcntl(file, fcntl.F_GETLK, request))[0]
+        return bool(lock_type != fcntl.F_UNLCK)
     return False

@@ -38,7 +38,7 @@ _RETRY_PAUSES_S = (0.2, 0.8)  # pauses before retries: systemd re-executes itsel
 QUERIES_S = 15.0  # four queries, and the pauses between them (`external_manager.settled_state`)
 
 _OTHER_KINDS = (".mount", ".automount", ".swap", ".target", ".device", ".slice", ".scope")
-_PROPERTIES = (
+_UNIT_PROPERTIES = (
     *("Id", "Type", "LoadState", "ActiveState", "SubState", "Result", "ExecMainStatus"),
     "StateChangeTimestampMonotonic",
     *("UnitFileState", "FragmentPath", "DropInPaths", "NeedDaemonReload"),
@@ -47,13 +47,13 @@ _PROPERTIES = (
     *("ActiveExitTimestampMonotonic", "ExecMainExitTimestampMonotonic"),
 )
 # The directories of unit files, in order of precedence.
-_FOLDERS = (
+_UNIT_FOLDERS = (
     *("/etc/systemd/system", "/run/systemd/system", "/run/systemd/generator", "/run/systemd/generator.late"),
     *("/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"),
 )
 _NAME = re.compile(r"[A-Za-z0-9:_.\\@-]+")  # Source: systemd.unit(5): the characters of a name
-_SPAN = re.compile(r"([\d.]+)(y|month|w|d|h|min|s|ms|us)\b")
-_SECONDS = {"y": 31557600, "month": 2629800, "w": 604800, "d": 86400, "h": 3600, "min": 60, "s": 1}
+_TIME_SPAN = re.compile(r"([\d.]+)(y|month|w|d|h|min|s|ms|us)\b")
+_SECONDS_PER_UNIT = {"y": 31557600, "month": 2629800, "w": 604800, "d": 86400, "h": 3600, "min": 60, "s": 1}
 _CANNOT_LOAD = {
     "not-found": "is not on this node: install its package",
     "masked": "is masked on this node: systemctl unmask {name}",
@@ -69,10 +69,10 @@ def unit_name(text: str) -> str:
     """Return the full name of a unit; raises ValueError if the unit cannot be a resource."""
     name = text if text.endswith((*UNIT_SUFFIXES, *_OTHER_KINDS)) else f"{text}.service"
     if not name.endswith(UNIT_SUFFIXES):
-        kinds = ", ".join(UNIT_SUFFIXES)
+        suffixes_text = ", ".join(UNIT_SUFFIXES)
         hint = ": a file system is [fs#N]" if name.endswith(".mount") else ""
         hint = ": name each of its units in a section of its own" if name.endswith(".target") else hint
-        raise ValueError(f"'{text}' is no unit that can be started and stopped here ({kinds}){hint}")
+        raise ValueError(f"'{text}' is no unit that can be started and stopped here ({suffixes_text}){hint}")
     if name == OUR_UNIT:
         raise ValueError(f"'{text}' starts the services, and is none")
     # A glob, for example, would make systemctl stop many units.
@@ -81,10 +81,10 @@ def unit_name(text: str) -> str:
     return name
 
 
-def unit_and_triggered(name: str, folders: Sequence[str] = _FOLDERS) -> tuple[str, ...]:
+def unit_and_triggered(name: str, folders: Sequence[str] = _UNIT_FOLDERS) -> tuple[str, ...]:
     """Return a unit's name and that of the unit it triggers; for an Accept=yes socket, the template."""
-    stem, _, kind = name.rpartition(".")
-    if kind in ("service", "target"):
+    stem, _, unit_type = name.rpartition(".")
+    if unit_type in ("service", "target"):
         return (name,)
     props = {key.strip(): value.strip() for key, value in parse_properties(unit_text(name, folders)).items()}
     prefix, _, instance = stem.partition("@")
@@ -96,31 +96,31 @@ def unit_and_triggered(name: str, folders: Sequence[str] = _FOLDERS) -> tuple[st
     return (name, triggered) if triggered.endswith(UNIT_SUFFIXES) and _NAME.fullmatch(triggered) else (name,)
 
 
-def paths_of_unit(name: str, folders: Sequence[str] = _FOLDERS, with_ours: bool = True) -> list[str]:
+def paths_of_unit(name: str, folders: Sequence[str] = _UNIT_FOLDERS, with_ours: bool = True) -> list[str]:
     """Return a unit's file, followed by its drop-ins."""
     paths = _files_of(name, folders)[:1]
     for folder in reversed(folders):
-        for each in _file_names(name):
-            paths += sorted(str(path) for path in Path(folder, f"{each}.d").glob("*.conf"))
+        for file_name in _file_names(name):
+            paths += sorted(str(path) for path in Path(folder, f"{file_name}.d").glob("*.conf"))
     return [path for path in paths if with_ours or "opensvc-hb" not in Path(path).name]
 
 
-def unit_text(name: str, folders: Sequence[str] = _FOLDERS) -> str:
-    texts = []
-    for file in paths_of_unit(name, folders):
+def unit_text(name: str, folders: Sequence[str] = _UNIT_FOLDERS) -> str:
+    file_texts = []
+    for file_path in paths_of_unit(name, folders):
         with contextlib.suppress(OSError):
-            texts.append(Path(file).read_text(encoding="utf-8", errors="replace"))
-    return "\n".join(texts)
+            file_texts.append(Path(file_path).read_text(encoding="utf-8", errors="replace"))
+    return "\n".join(file_texts)
 
 
 def _file_names(name: str) -> tuple[str, ...]:
     """Return the file names that define a unit: its own and, for an instance, its template's."""
-    stem, at, _ = name.partition("@")
-    return (name, f"{stem}@{name[name.rindex('.') :]}") if at else (name,)
+    stem, at_sign, _ = name.partition("@")
+    return (name, f"{stem}@{name[name.rindex('.') :]}") if at_sign else (name,)
 
 
 def _files_of(name: str, folders: Sequence[str]) -> list[str]:
-    paths = (f"{folder}/{each}" for each in _file_names(name) for folder in folders)
+    paths = (f"{folder}/{file_name}" for file_name in _file_names(name) for folder in folders)
     return [path for path in paths if os.path.lexists(path)]  # a dangling link counts too
 
 
@@ -155,20 +155,20 @@ class Unit(external_manager.ExternallyManaged):
 
     def _query_properties(self) -> Mapping[str, str]:
         done = self._run(show_argv(self.name), QUERY_LIMIT_S)
-        props = parse_properties(done.stdout)
-        if done.status != 0 or not props.get("ActiveState"):
+        properties = parse_properties(done.stdout)
+        if done.status != 0 or not properties.get("ActiveState"):
             raise ManagerError(f"systemd does not answer: {_output(done) or f'exit status {done.status}'}")
-        self._type, self.was_stopped = props.get("Type", ""), was_stopped(props)
-        self.is_active = props["ActiveState"] not in ("inactive", "failed")
-        return props
+        self._type, self.was_stopped = properties.get("Type", ""), was_stopped(properties)
+        self.is_active = properties["ActiveState"] not in ("inactive", "failed")
+        return properties
 
     def require_loadable(self) -> Mapping[str, str]:
         """Return the unit's properties; raises CannotStartError if systemd cannot load it."""
-        props = self.properties()
-        problem = load_error(self.name, props)
-        if problem:
-            raise external_manager.CannotStartError(problem)
-        return props
+        properties = self.properties()
+        problem_text = load_error(self.name, properties)
+        if problem_text:
+            raise external_manager.CannotStartError(problem_text)
+        return properties
 
     def order_start(self, limit_s: float) -> None:
         """Start the unit, after resetting its failed state so that systemd's start limit is cleared."""
@@ -181,14 +181,14 @@ class Unit(external_manager.ExternallyManaged):
 
     def order_stop(self) -> None:
         """Stop the unit, and the units that would start it again."""
-        props = self.properties()
+        properties = self.properties()
         names = [name.replace("@.", "@*.") for name in self.names]  # all instances of a template
-        names += props.get("TriggeredBy", "").split()
+        names += properties.get("TriggeredBy", "").split()
         mode = "replace-irreversibly"
         if self._is_halting():
             mode = "ignore-dependencies"
-            dependent = " ".join(props.get(key, "") for key in ("RequiredBy", "BoundBy", "ConsistsOf"))
-            names += [name for name in dependent.split() if name.endswith(UNIT_SUFFIXES)]
+            dependents = " ".join(properties.get(key, "") for key in ("RequiredBy", "BoundBy", "ConsistsOf"))
+            names += [name for name in dependents.split() if name.endswith(UNIT_SUFFIXES)]
         argv = ["systemctl", "stop", "--no-block", f"--job-mode={mode}", "--", *dict.fromkeys(names)]
         result = self._run(argv, ORDER_LIMIT_S)
         if result.status != 0:
@@ -200,39 +200,39 @@ class Unit(external_manager.ExternallyManaged):
     def _failure_reason(self, command: CommandResult) -> str:
         argv = ["journalctl", "--quiet", "--output=cat", "--lines=1", f"_SYSTEMD_UNIT={self.name}"]
         try:
-            props, journal = self.properties(), self._run(argv, 5.0)
+            properties, journal = self.properties(), self._run(argv, 5.0)
         except HbError:
             return _output(command)
-        result, status = props.get("Result", ""), props.get("ExecMainStatus", "0")
-        reason = f"{result}, exit status {status}" if result == "exit-code" else result
-        last = " ".join(journal.stdout.split())[:160]
+        result, exit_status = properties.get("Result", ""), properties.get("ExecMainStatus", "0")
+        reason = f"{result}, exit status {exit_status}" if result == "exit-code" else result
+        log_tail = " ".join(journal.stdout.split())[:160]
         if result in ("", "success"):
             return _output(command)
-        return f"{reason}{f', and said last: {last}' if last else ''}; see: journalctl -u {self.name}"
+        return f"{reason}{f', and said last: {log_tail}' if log_tail else ''}; see: journalctl -u {self.name}"
 
 
 def show_argv(name: str) -> Sequence[str]:
-    return ["systemctl", "show", f"--property={','.join(_PROPERTIES)}", "--", name]
+    return ["systemctl", "show", f"--property={','.join(_UNIT_PROPERTIES)}", "--", name]
 
 
-def reply_from(props: Mapping[str, str], now_s: float) -> ManagerReply:
+def reply_from(properties: Mapping[str, str], now_s: float) -> ManagerReply:
     """Convert systemd's properties of a unit into a state; `now_s` is in CLOCK_MONOTONIC."""
-    active, sub = props.get("ActiveState", ""), props.get("SubState", "")
-    if active in ("active", "reloading", "refreshing"):
-        return ManagerReply(ReportedState.UP, "" if active == "active" else f"systemd calls it {active}")
-    if active == "deactivating":
+    state, sub = properties.get("ActiveState", ""), properties.get("SubState", "")
+    if state in ("active", "reloading", "refreshing"):
+        return ManagerReply(ReportedState.UP, "" if state == "active" else f"systemd calls it {state}")
+    if state == "deactivating":
         return ManagerReply(ReportedState.UP, f"it is stopping ({sub})", is_stopping=True)
-    if active == "activating":
+    if state == "activating":
         if sub.startswith("auto-restart"):
             return ManagerReply(ReportedState.DOWN, "systemd is about to start it again")
-        elapsed_s = now_s - int(props.get("StateChangeTimestampMonotonic") or 0) / 1e6
+        elapsed_s = now_s - int(properties.get("StateChangeTimestampMonotonic") or 0) / 1e6
         if elapsed_s > STARTING_LIMIT_S:
             return ManagerReply(ReportedState.DOWN, f"it has been starting for {elapsed_s:.0f} s ({sub})")
         return ManagerReply(ReportedState.UNKNOWN, f"it is starting ({sub})")
-    if active in ("inactive", "failed"):
-        reason = "" if active == "inactive" else f"it has failed ({props.get('Result', '')})"
+    if state in ("inactive", "failed"):
+        reason = "" if state == "inactive" else f"it has failed ({properties.get('Result', '')})"
         return ManagerReply(ReportedState.DOWN, reason)
-    return ManagerReply(ReportedState.UNKNOWN, f"systemd calls it {active or 'nothing'}")
+    return ManagerReply(ReportedState.UNKNOWN, f"systemd calls it {state or 'nothing'}")
 
 
 def was_stopped(props: Mapping[str, str]) -> bool:
@@ -248,15 +248,15 @@ def was_stopped(props: Mapping[str, str]) -> bool:
     return 0 < inactive_at < exit_at or inactive_at == exit_at == 0 or (inactive_at > 0 and runs_no_program)
 
 
-def load_error(name: str, props: Mapping[str, str]) -> str:
-    problem = _CANNOT_LOAD.get(props.get("LoadState", ""), "")
-    if problem:
-        return f"{name} {problem.format(name=name)}"
-    real_name = props.get("Id") or name
+def load_error(name: str, properties: Mapping[str, str]) -> str:
+    problem_text = _CANNOT_LOAD.get(properties.get("LoadState", ""), "")
+    if problem_text:
+        return f"{name} {problem_text.format(name=name)}"
+    real_name = properties.get("Id") or name
     return "" if real_name == name else f"{name} is another name of {real_name}: write that"
 
 
-def file_error(name: str, folders: Sequence[str] = _FOLDERS) -> str:
+def file_error(name: str, folders: Sequence[str] = _UNIT_FOLDERS) -> str:
     """Return a message if a unit's file is missing or masked, without asking systemd; otherwise ""."""
     for path in _files_of(name, folders):
         is_masked = os.path.realpath(path) == os.devnull
@@ -268,7 +268,7 @@ def timespan_s(text: str) -> float:
     """Convert a systemd time span, such as `1min 30s` or `infinity`, to seconds."""
     if text == "infinity":
         return math.inf
-    return sum(float(number) * _SECONDS.get(unit, 0.0) for number, unit in _SPAN.findall(text))
+    return sum(float(amount) * _SECONDS_PER_UNIT.get(unit, 0.0) for amount, unit in _TIME_SPAN.findall(text))
 
 
 def parse_properties(text: str) -> dict[str, str]:

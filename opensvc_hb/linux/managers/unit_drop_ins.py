@@ -27,8 +27,8 @@ from opensvc_hb.node.ownership import Holding, HoldingKind
 UNIT_FOLDER = Path("/etc/systemd/system")
 DROP_IN_NAME = "zz-opensvc-hb.conf"  # sorts after all others, even `override.conf`: the last one counts
 _HEADER = "# Made by opensvc-hb for the service "
-_ROLES = {HoldingKind.UNIT: "has this unit", HoldingKind.PULLED_UNIT: "pulls this unit in"}
-_TEMPLATE = """\
+_ROLE_TEXTS = {HoldingKind.UNIT: "has this unit", HoldingKind.PULLED_UNIT: "pulls this unit in"}
+_DROP_IN_TEMPLATE = """\
 {head}{svcname}, which {role}: the cluster alone starts it.
 # By hand: hbmgr on {svcname}; without its daemon: the OpenSVC agent's own start, see docs/agents.md
 # These lines go when the service's file names the unit no more{unless}.
@@ -51,8 +51,8 @@ _NEEDS_MOUNTS = """\
 
 def kind_of_drop_in(unit: str, place: Optional[Path] = None) -> Optional[HoldingKind]:
     """Tell by its drop-in whether a service names a unit or only pulls it in; None without a drop-in."""
-    head = text_of((place or UNIT_FOLDER) / f"{unit}.d" / DROP_IN_NAME).partition("\n")[0]
-    return next((kind for kind, role in _ROLES.items() if f"which {role}:" in head), None)
+    first_line = text_of((place or UNIT_FOLDER) / f"{unit}.d" / DROP_IN_NAME).partition("\n")[0]
+    return next((kind for kind, role in _ROLE_TEXTS.items() if f"which {role}:" in first_line), None)
 
 
 class DropIns:
@@ -71,12 +71,12 @@ class DropIns:
 
     def require_mounts(self, units: Sequence[str], mount_points: Sequence[str]) -> None:
         """Let the units of a service that is being removed start only while its data are mounted."""
-        points = [each.replace("%", "%%") for each in mount_points]
-        lines = (f'RequiresMountsFor="{each}"\nConditionPathIsMountPoint={each}\n' for each in points)
-        data = os.fsencode(_NEEDS_MOUNTS + "".join(lines))
+        escaped_paths = [path.replace("%", "%%") for path in mount_points]
+        lines = (f'RequiresMountsFor="{path}"\nConditionPathIsMountPoint={path}\n' for path in escaped_paths)
+        drop_in_bytes = os.fsencode(_NEEDS_MOUNTS + "".join(lines))
         for path in map(self.mounts_path, units):
             path.parent.mkdir(parents=True, exist_ok=True)
-            replace_file(path, data, 0o644)
+            replace_file(path, drop_in_bytes, 0o644)
         self.reload()
 
     def installed(self) -> dict[str, str]:
@@ -84,24 +84,25 @@ class DropIns:
         owners = {}
         for path in self._folder.glob(f"*.d/{DROP_IN_NAME}"):
             with contextlib.suppress(OSError):
-                head = path.read_text(encoding="utf-8", errors="replace").partition(",")[0]
-                owners[path.parent.name[:-2]] = head[len(_HEADER) :] if head.startswith(_HEADER) else ""
+                header = path.read_text(encoding="utf-8", errors="replace").partition(",")[0]
+                owners[path.parent.name[:-2]] = header[len(_HEADER) :] if header.startswith(_HEADER) else ""
         return owners
 
-    def sync(self, wanted: Mapping[Holding, str], is_known: Callable[[str], bool]) -> None:
-        """Write drop-ins for the units in `wanted`, and remove all others; raises HbError, OSError.
+    def sync(self, svc_by_holding: Mapping[Holding, str], is_known: Callable[[str], bool]) -> None:
+        """Write drop-ins for the units in `svc_by_holding`, and remove all others; raises HbError, OSError.
 
         Args:
-            wanted: the service of each unit.
-            is_known: tells whether `wanted` has all units of a service. If not, its units stay as they
+            svc_by_holding: the service of each unit.
+            is_known: tells whether `svc_by_holding` has all units of a service. If not, its units stay as
+            they
                 are; so does a named unit that runs by a start.
         """
-        has_changed = [self._write(unit, svcname) for unit, svcname in wanted.items()]
-        names = {unit.name for unit in wanted}
+        has_changed = [self._write(unit, svcname) for unit, svcname in svc_by_holding.items()]
+        unit_names = {unit.name for unit in svc_by_holding}
         for unit, svcname in self.installed().items():
             is_named = kind_of_drop_in(unit, self._folder) is HoldingKind.UNIT
-            runs = is_named and unit_groups.is_permitted(self._runtime, unit)
-            if unit not in names and not runs and is_known(svcname):
+            is_running = is_named and unit_groups.is_permitted(self._runtime, unit)
+            if unit not in unit_names and not is_running and is_known(svcname):
                 self.path_of(unit).unlink()
                 with contextlib.suppress(OSError):  # the folder may have other drop-ins
                     self.path_of(unit).parent.rmdir()
@@ -111,29 +112,29 @@ class DropIns:
 
     def ensure(self, holdings: Sequence[Holding], svcname: str, properties: Mapping[str, str]) -> None:
         """Before a start, write missing drop-ins and reload; `properties` are the first unit's."""
-        units = [each for each in holdings if each.kind in _ROLES]
-        missing = [each for each in units if kind_of_drop_in(each.name, self._folder) is not each.kind]
+        units = [holding for holding in holdings if holding.kind in _ROLE_TEXTS]
+        outdated = [each for each in units if kind_of_drop_in(each.name, self._folder) is not each.kind]
         is_loaded = str(self.path_of(units[0].name)) in properties.get("DropInPaths", "").split()
-        if [self._write(unit, svcname) for unit in missing] or not is_loaded:
+        if [self._write(unit, svcname) for unit in outdated] or not is_loaded:
             self.reload()
 
     def _write(self, holding: Holding, svcname: str) -> bool:
         """Write the unit's drop-in; tell whether it has changed."""
         unit, is_named = holding.name, holding.kind is HoldingKind.UNIT
-        text = _TEMPLATE + (_SERVICE_SECTIONS[holding.kind] if unit.endswith(".service") else "")
-        data = text.format(
+        template = _DROP_IN_TEMPLATE + (_SERVICE_SECTIONS[holding.kind] if unit.endswith(".service") else "")
+        drop_in_bytes = template.format(
             head=_HEADER,
             svcname=svcname,
-            role=_ROLES[holding.kind],
+            role=_ROLE_TEXTS[holding.kind],
             unless="" if is_named else ", or lists it in node_units",
             behind=HANDOVER_UNIT,
             permit=unit_groups.permit_path(self._runtime, unit).replace("%", "%%"),
         ).encode()
         path = self.path_of(unit)
-        if bytes_of(path) == data:
+        if bytes_of(path) == drop_in_bytes:
             return False
         path.parent.mkdir(parents=True, exist_ok=True)
-        replace_file(path, data, 0o644)
+        replace_file(path, drop_in_bytes, 0o644)
         self.mounts_path(unit).unlink(missing_ok=True)
         return True
 

@@ -38,18 +38,18 @@ class UnitGraph:
 
     def fetch(self, units: Iterable[str]) -> None:
         """Query these units in one call."""
-        new = [unit for unit in dict.fromkeys(units) if unit not in self._properties]
-        if new:
-            result = self._run(graph_argv(new), ORDER_LIMIT_S)
-            blocks = result.stdout.strip().split("\n\n")
-            if result.status != 0 or len(blocks) != len(new):
+        new_units = [unit for unit in dict.fromkeys(units) if unit not in self._properties]
+        if new_units:
+            result = self._run(graph_argv(new_units), ORDER_LIMIT_S)
+            unit_blocks = result.stdout.strip().split("\n\n")
+            if result.status != 0 or len(unit_blocks) != len(new_units):
                 raise ActionError(f"systemd does not answer: {' '.join(result.stderr.split())}")
-            self._properties.update(zip(new, map(parse_properties, blocks)))
+            self._properties.update(zip(new_units, map(parse_properties, unit_blocks)))
 
-    def values_of(self, unit: str, *keys: str) -> list[str]:
+    def values_of(self, unit: str, *property_names: str) -> list[str]:
         """Return the words of a unit's properties; systemd quotes a name that has a backslash."""
         self.fetch([unit])
-        words = (word for key in keys for word in self._properties[unit].get(key, "").split())
+        words = (word for key in property_names for word in self._properties[unit].get(key, "").split())
         return [word[1:-1].replace("\\\\", "\\") if word.startswith('"') else word for word in words]
 
     def pulled_in(
@@ -63,18 +63,18 @@ class UnitGraph:
         def is_named(unit: str) -> bool:
             return unit in units or self._is_named(unit)
 
-        def belongs(unit: str) -> bool:
+        def is_own(unit: str) -> bool:
             if not self._may_belong(unit, node_units) or unit in units:
                 return False
             # A service's unit may be enabled, but the boot does not start it.
-            starters = self._walk([unit], _STARTED_BY, lambda name: not is_named(name))
-            return not any(self._is_node_unit(each, node_units) for each in starters)
+            starting_units = self._walk([unit], _STARTED_BY, lambda name: not is_named(name))
+            return not any(self._is_node_unit(name, node_units) for name in starting_units)
 
-        return list(dict.fromkeys((*self._walk(units, _PULLS, belongs), *filter(belongs, former))))
+        return list(dict.fromkeys((*self._walk(units, _PULLS, is_own), *filter(is_own, former))))
 
     def boot_units(self, own_units: Sequence[str], node_units: Collection[str]) -> list[str]:
         """Return the units that `own_units` pull in, and that only the boot makes the node's."""
-        neighbours = dict.fromkeys(each for unit in own_units for each in self.values_of(unit, *_PULLS))
+        neighbours = dict.fromkeys(name for unit in own_units for name in self.values_of(unit, *_PULLS))
         return [unit for unit in neighbours if unit not in own_units and self._may_belong(unit, node_units)]
 
     def _may_belong(self, unit: str, node_units: Collection[str]) -> bool:
@@ -96,15 +96,15 @@ class UnitGraph:
 
     def _walk(self, units: Sequence[str], keys: Sequence[str], admit: Callable[[str], bool]) -> Iterator[str]:
         """Yield the units that can be reached by these dependencies, level by level."""
-        known, level = set(units), list(units)
-        while level:
-            self.fetch(level)
-            neighbours = dict.fromkeys(each for unit in level for each in self.values_of(unit, *keys))
-            new = [each for each in neighbours if each not in known]
-            known.update(new)
-            self.fetch(each for each in new if not has_node_unit_name(each))
-            level = [each for each in new if admit(each)]
-            yield from level
+        seen_units, frontier = set(units), list(units)
+        while frontier:
+            self.fetch(frontier)
+            neighbours = dict.fromkeys(name for unit in frontier for name in self.values_of(unit, *keys))
+            new_units = [name for name in neighbours if name not in seen_units]
+            seen_units.update(new_units)
+            self.fetch(name for name in new_units if not has_node_unit_name(name))
+            frontier = [name for name in new_units if admit(name)]
+            yield from frontier
 
     def _is_named(self, unit: str) -> bool:
         return unit in self._named or kind_of_drop_in(unit) is HoldingKind.UNIT

@@ -27,24 +27,24 @@ _UNIT_SUFFIXES = (".service", ".scope", ".socket", ".mount", ".swap")
 # -- permits -------------------------------------------------------------------------------------
 
 
-def permit_path(runtime: str, unit: str) -> str:
-    return f"{runtime}/units/{unit}"
+def permit_path(runtime_dir: str, unit: str) -> str:
+    return f"{runtime_dir}/units/{unit}"
 
 
-def permit(runtime: str, unit: str, svcname: str) -> None:
+def permit(runtime_dir: str, unit: str, svcname: str) -> None:
     """Permit a unit to start; raises OSError."""
     with contextlib.suppress(FileExistsError):
-        run_file.add(permit_path(runtime, unit), f"{svcname}\n".encode())
+        run_file.add(permit_path(runtime_dir, unit), f"{svcname}\n".encode())
 
 
-def is_permitted(runtime: str, unit: str) -> bool:
-    return os.access(permit_path(runtime, unit), os.F_OK)
+def is_permitted(runtime_dir: str, unit: str) -> bool:
+    return os.access(permit_path(runtime_dir, unit), os.F_OK)
 
 
-def withdraw(runtime: str, units: Iterable[str]) -> None:
+def withdraw(runtime_dir: str, units: Iterable[str]) -> None:
     for unit in units:
         with contextlib.suppress(OSError):  # the stop continues, and notices a unit that restarts
-            run_file.remove(permit_path(runtime, unit))
+            run_file.remove(permit_path(runtime_dir, unit))
 
 
 def units_of(holdings: Iterable[Holding]) -> tuple[str, ...]:
@@ -54,29 +54,29 @@ def units_of(holdings: Iterable[Holding]) -> tuple[str, ...]:
 # -- processes -----------------------------------------------------------------------------------
 
 
-def unit_of_group(group: str) -> str:
+def unit_of_group(cgroup: str) -> str:
     """Return the system's unit that a control group's path belongs to; a leading `_` is dropped."""
-    return next((part.removeprefix("_") for part in group.split("/") if part.endswith(_UNIT_SUFFIXES)), "")
+    return next((part.removeprefix("_") for part in cgroup.split("/") if part.endswith(_UNIT_SUFFIXES)), "")
 
 
 def template_of(unit: str) -> str:
     """Return the template's name for an instance; any other name is returned unchanged."""
-    stem, at, rest = unit.partition("@")
-    return f"{stem}@{rest[rest.rindex('.') :]}" if at and "." in rest else unit
+    stem, at_sign, instance = unit.partition("@")
+    return f"{stem}@{instance[instance.rindex('.') :]}" if at_sign and "." in instance else unit
 
 
-def owner_of(group: str, owners: Mapping[str, str]) -> str:
+def owner_of(cgroup: str, owner_by_unit: Mapping[str, str]) -> str:
     """Return the service of a control group's unit; the owner of a template owns all its instances."""
-    unit = unit_of_group(group)
-    return owners.get(unit) or owners.get(template_of(unit), "")
+    unit = unit_of_group(cgroup)
+    return owner_by_unit.get(unit) or owner_by_unit.get(template_of(unit), "")
 
 
 def processes_of(unit: str, tree: str = CGROUP_ROOT) -> tuple[Process, ...]:
     """Return the living processes in a unit's control group and its subgroups."""
-    groups = (found for path in (tree, f"{tree}/systemd") for found in _groups_of(unit, path))
+    groups = (results for path in (tree, f"{tree}/systemd") for results in _groups_of(unit, path))
     pids = {pid for folder in groups for pid in _pids_below(folder)}
-    found = (read_pid(pid) for pid in sorted(pids))
-    return tuple(process for process in found if process is not None and process.alive)
+    results = (read_pid(pid) for pid in sorted(pids))
+    return tuple(process for process in results if process is not None and process.alive)
 
 
 def units_with_processes(units: Iterable[str], tree: str = CGROUP_ROOT) -> Optional[frozenset[str]]:
@@ -86,16 +86,16 @@ def units_with_processes(units: Iterable[str], tree: str = CGROUP_ROOT) -> Optio
     return frozenset(unit for unit in units if processes_of(unit, tree))
 
 
-def _groups_of(unit: str, tree: str) -> list[str]:
+def _groups_of(unit: str, cgroup_root: str) -> list[str]:
     """Return the control groups of a unit, searching the root and its slices at any depth."""
-    pending, found = [tree], []
-    for folder in pending:  # the list grows during the loop
-        for each in names_in(folder):
-            if each.endswith(".slice"):
-                pending.append(f"{folder}/{each}")
-            elif unit in (each.removeprefix("_"), template_of(each)):
-                found.append(f"{folder}/{each}")
-    return found
+    pending_dirs, cgroup_dirs = [cgroup_root], []
+    for folder in pending_dirs:  # the list grows during the loop
+        for name in names_in(folder):
+            if name.endswith(".slice"):
+                pending_dirs.append(f"{folder}/{name}")
+            elif unit in (name.removeprefix("_"), template_of(name)):
+                cgroup_dirs.append(f"{folder}/{name}")
+    return cgroup_dirs
 
 
 def _pids_below(folder: str) -> list[int]:

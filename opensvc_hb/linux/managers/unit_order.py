@@ -9,26 +9,26 @@ from __future__ import annotations
 from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, OUR_UNIT, Run, parse_units
 
 
-def ordering_cycle(run: Run) -> str:
+def ordering_cycle(run_tool: Run) -> str:
     """Describe an ordering cycle that includes our daemon, "" if there is none; raises HbError."""
-    result = run(["systemctl", "show", "--all", "--property=Id,After", "--", "*"], ORDER_LIMIT_S)
-    after = {name: unit.get("After", "").split() for name, unit in parse_units(result.stdout).items()}
-    names = _find_cycle(OUR_UNIT, after)
+    result = run_tool(["systemctl", "show", "--all", "--property=Id,After", "--", "*"], ORDER_LIMIT_S)
+    after_by_unit = {name: unit.get("After", "").split() for name, unit in parse_units(result.stdout).items()}
+    names = _find_cycle(OUR_UNIT, after_by_unit)
     if not names:
         return ""
     pairs = ", ".join(f"{one} starts after {before}" for one, before in zip(names, (*names[1:], names[0])))
-    problem = "systemd leaves out one of these units at a boot, perhaps the daemon"
-    return f"{problem}: {pairs}: systemctl edit {names[-1]}"
+    problem_text = "systemd leaves out one of these units at a boot, perhaps the daemon"
+    return f"{problem_text}: {pairs}: systemctl edit {names[-1]}"
 
 
-def _find_cycle(unit: str, after: dict[str, list[str]]) -> tuple[str, ...]:
+def _find_cycle(unit: str, after_by_unit: dict[str, list[str]]) -> tuple[str, ...]:
     paths: list[tuple[str, ...]] = [(unit,)]
-    known = {unit}
+    seen_units = {unit}
     for path in paths:  # the list grows during the loop
-        for earlier in after.get(path[-1], ()):
-            if earlier == unit:
+        for earlier_unit in after_by_unit.get(path[-1], ()):
+            if earlier_unit == unit:
                 return path
-            if earlier not in known:
-                known.add(earlier)
-                paths.append((*path, earlier))
+            if earlier_unit not in seen_units:
+                seen_units.add(earlier_unit)
+                paths.append((*path, earlier_unit))
     return ()

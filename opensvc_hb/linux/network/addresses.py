@@ -60,14 +60,14 @@ class InterfaceAddress:
         return f"{self.address} on {self.interface}"
 
 
-def subnet_of(entry: InterfaceAddress) -> Union[ipaddress.IPv4Network, ipaddress.IPv6Network]:
-    return ipaddress.ip_network(f"{entry.address}/{entry.prefix_length}", strict=False)
+def subnet_of(ip_entry: InterfaceAddress) -> Union[ipaddress.IPv4Network, ipaddress.IPv6Network]:
+    return ipaddress.ip_network(f"{ip_entry.address}/{ip_entry.prefix_length}", strict=False)
 
 
-def in_subnet(address: Address, entry: InterfaceAddress) -> bool:
-    host_bits = entry.address.max_prefixlen - entry.prefix_length
-    same_family = address.version == entry.address.version
-    return same_family and int(address) >> host_bits == int(entry.address) >> host_bits
+def in_subnet(address: Address, ip_entry: InterfaceAddress) -> bool:
+    host_bits = ip_entry.address.max_prefixlen - ip_entry.prefix_length
+    same_family = address.version == ip_entry.address.version
+    return same_family and int(address) >> host_bits == int(ip_entry.address) >> host_bits
 
 
 @dataclass(frozen=True)
@@ -81,7 +81,7 @@ class NetState:
         return next((interface for interface in self.interfaces if interface.name == name), None)
 
     def entries_of(self, address: Address) -> tuple[InterfaceAddress, ...]:
-        return tuple(entry for entry in self.addresses if entry.address == address)
+        return tuple(ip_entry for ip_entry in self.addresses if ip_entry.address == address)
 
     def entry_on(self, address: Address, interface: str) -> Optional[InterfaceAddress]:
         return next((entry for entry in self.entries_of(address) if entry.interface == interface), None)
@@ -94,10 +94,10 @@ MAC_BYTES = 6
 def mac_addresses_of(network: NetState) -> bytes:
     """Return the concatenated MAC addresses that may answer for this node, the likely ones first."""
     reachable = (it for it in network.addresses if not (it.address.is_link_local or it.address.is_loopback))
-    with_address = {entry.interface for entry in reachable}
+    with_address = {ip_entry.interface for ip_entry in reachable}
     # Linux answers for its addresses on each interface that is up, even on one without an address.
-    ethernet = (nic for nic in network.interfaces if nic.has_arp)
-    answering = [nic for nic in ethernet if nic.name in with_address or (nic.is_up and not nic.is_port)]
+    arp_nics = (nic for nic in network.interfaces if nic.has_arp)
+    answering = [nic for nic in arp_nics if nic.name in with_address or (nic.is_up and not nic.is_port)]
     macs = dict.fromkeys(nic.mac for nic in sorted(answering, key=lambda nic: nic.name not in with_address))
     return b"".join([mac for mac in macs if len(mac) == MAC_BYTES][:MAC_ADDRESSES_MAX])
 
@@ -109,28 +109,28 @@ def read_network(within_s: float = netlink.REPLY_LIMIT_S) -> NetState:
             name=attributes.get(netlink.IFLA_IFNAME, b"").rstrip(b"\0").decode(errors="replace"),
             is_up=bool(flags & IFF_UP),
             is_loopback=bool(flags & IFF_LOOPBACK),
-            has_arp=kind == ARPHRD_ETHER and not flags & IFF_NOARP,
+            has_arp=hardware_type == ARPHRD_ETHER and not flags & IFF_NOARP,
             mac=attributes.get(netlink.IFLA_ADDRESS, b""),
             has_carrier=bool(flags & IFF_LOWER_UP),
             is_port=netlink.IFLA_MASTER in attributes,
         )
-        for index, flags, kind, attributes in netlink.links(within_s)
+        for index, flags, hardware_type, attributes in netlink.links(within_s)
     )
     names = {interface.index: interface.name for interface in interfaces}
     found = (_parse(body, names.get(netlink.ifindex(body), "")) for body in netlink.raw_addresses(within_s))
-    return NetState(interfaces, tuple(entry for entry in found if entry is not None))
+    return NetState(interfaces, tuple(ip_entry for ip_entry in found if ip_entry is not None))
 
 
 @functools.lru_cache(maxsize=4096)
-def _parse(body: bytes, interface: str) -> Optional[InterfaceAddress]:
+def _parse(message: bytes, interface: str) -> Optional[InterfaceAddress]:
     """Parse a netlink address message; cached, because the messages rarely change."""
-    family, _index, length, flags, attributes = netlink.parse_address(body)
+    family, _index, prefix_bits, flags, attributes = netlink.parse_address(message)
     if family not in (socket.AF_INET, socket.AF_INET6):
         return None
     return InterfaceAddress(
         interface=interface,
         address=ipaddress.ip_address(attributes.get(netlink.IFA_LOCAL) or attributes[netlink.IFA_ADDRESS]),
-        prefix_length=length,
+        prefix_length=prefix_bits,
         is_secondary=family == socket.AF_INET and bool(flags & IFA_F_SECONDARY),
         label=attributes.get(netlink.IFA_LABEL, b"").rstrip(b"\0").decode(errors="replace"),
         expires=not flags & IFA_F_PERMANENT,
@@ -151,15 +151,15 @@ class IpRecord:
         return f"{self.address} on {self.interface}"
 
 
-def record_path(runtime: str, svcname: str, rid: str) -> Path:
-    return Path(runtime) / f"{svcname}{_RECORDS_SUFFIX}" / rid
+def record_path(runtime_dir: str, svcname: str, rid: str) -> Path:
+    return Path(runtime_dir) / f"{svcname}{_RECORDS_SUFFIX}" / rid
 
 
 def read_record(path: Path) -> Optional[IpRecord]:
     """Read the record of a taken address; None if it is missing or incomplete."""
     try:
-        name, address, interface, state, sent_at = path.read_text(encoding="utf-8").split()
-        return IpRecord(name, ipaddress.ip_address(address), interface, state == "here", float(sent_at))
+        name, address, interface, state_word, sent_at = path.read_text(encoding="utf-8").split()
+        return IpRecord(name, ipaddress.ip_address(address), interface, state_word == "here", float(sent_at))
     except (OSError, ValueError):
         return None
 
@@ -168,8 +168,8 @@ def write_record(path: Path, rec: IpRecord) -> None:
     """Record a taken address; raises OSError. No fsync: a power cut also removes the address."""
     path.parent.mkdir(parents=True, exist_ok=True)
     tmp = path.with_name(f".{path.name}.new")
-    state = "here" if rec.is_active else "gone"
-    tmp.write_text(f"{rec.name} {rec.address} {rec.interface} {state} {rec.sent_at}\n", encoding="utf-8")
+    state_word = "here" if rec.is_active else "gone"
+    tmp.write_text(f"{rec.name} {rec.address} {rec.interface} {state_word} {rec.sent_at}\n", encoding="utf-8")
     tmp.rename(path)
 
 
@@ -179,9 +179,9 @@ def remove_record(path: Path) -> None:
         path.parent.rmdir()
 
 
-def all_records(runtime: str) -> Iterator[IpRecord]:
-    for folder in (name for name in names_in(runtime) if name.endswith(_RECORDS_SUFFIX)):
-        for rid in names_in(f"{runtime}/{folder}"):
-            record = None if rid.startswith(".") else read_record(Path(runtime, folder, rid))
-            if record is not None:
-                yield record
+def all_records(runtime_dir: str) -> Iterator[IpRecord]:
+    for folder in (name for name in names_in(runtime_dir) if name.endswith(_RECORDS_SUFFIX)):
+        for rid in names_in(f"{runtime_dir}/{folder}"):
+            ip_record = None if rid.startswith(".") else read_record(Path(runtime_dir, folder, rid))
+            if ip_record is not None:
+                yield ip_record

@@ -19,14 +19,14 @@ DUMP, DUMP_INTERRUPTED = 0x300, 0x10
 IFLA_ADDRESS, IFLA_IFNAME, IFLA_MASTER = 1, 3, 10
 IFA_ADDRESS, IFA_LOCAL, IFA_LABEL, IFA_LIFETIMES, IFA_FLAGS = 1, 2, 3, 6, 8
 
-_HEADER = struct.Struct("=IHHII")  # struct nlmsghdr: length, type, flags, sequence, port
-_LINK = struct.Struct("=BxHiII")  # struct ifinfomsg: family, hardware type, index, flags, change
-_ADDRESS = struct.Struct("=BBBBI")  # struct ifaddrmsg: family, prefix length, flags, scope, index
-_ATTRIBUTE = struct.Struct("=HH")
-_CODE = struct.Struct("=i")
-_FLAGS = struct.Struct("=I")
+_NLMSGHDR = struct.Struct("=IHHII")  # struct nlmsghdr: length, type, flags, sequence, port
+_IFINFOMSG = struct.Struct("=BxHiII")  # struct ifinfomsg: family, hardware type, index, flags, change
+_IFADDRMSG = struct.Struct("=BBBBI")  # struct ifaddrmsg: family, prefix length, flags, scope, index
+_ATTRIBUTE_HEADER = struct.Struct("=HH")
+_ERROR_CODE = struct.Struct("=i")
+_ADDRESS_FLAGS = struct.Struct("=I")
 # struct ifa_cacheinfo: preferred and valid lifetimes, and two timestamps that the kernel sets.
-_LIFETIMES = struct.Struct("=IIII")
+_ADDRESS_LIFETIMES = struct.Struct("=IIII")
 _FOR_EVER = 0xFFFFFFFF
 _RECEIVE_BYTES = 1 << 16  # more than the kernel puts into one datagram of a listing
 _TYPE_MASK = 0x3FFF  # without the bits that say how an attribute is nested
@@ -46,34 +46,34 @@ class InterruptedListing(NetlinkError):
 
 def links(within_s: float = REPLY_LIMIT_S) -> list[tuple[int, int, int, Attributes]]:
     """Return (index, flags, hardware type, attributes) of every interface, in the kernel's order."""
-    parsed = []
-    for body in _listing(GET_LINK, _LINK.pack(socket.AF_UNSPEC, 0, 0, 0, 0), within_s):
-        _family, kind, index, flags, _change = _LINK.unpack_from(body)
-        parsed.append((index, flags, kind, attributes(body[_LINK.size :])))
-    return parsed
+    link_rows = []
+    for payload in _dump_request(GET_LINK, _IFINFOMSG.pack(socket.AF_UNSPEC, 0, 0, 0, 0), within_s):
+        _family, hardware_type, index, flags, _change = _IFINFOMSG.unpack_from(payload)
+        link_rows.append((index, flags, hardware_type, attributes(payload[_IFINFOMSG.size :])))
+    return link_rows
 
 
-def ifindex(body: bytes) -> int:
-    return int(_ADDRESS.unpack_from(body)[4])
+def ifindex(payload: bytes) -> int:
+    return int(_IFADDRMSG.unpack_from(payload)[4])
 
 
-def parse_address(body: bytes) -> tuple[int, int, int, int, Attributes]:
+def parse_address(payload: bytes) -> tuple[int, int, int, int, Attributes]:
     """Return (family, interface index, prefix length, flags, attributes) of one of `raw_addresses`."""
-    family, prefix_length, flags, _scope, index = _ADDRESS.unpack_from(body)
-    attrs = attributes(body[_ADDRESS.size :])
+    family, prefix_length, flags, _scope, index = _IFADDRMSG.unpack_from(payload)
+    attrs = attributes(payload[_IFADDRMSG.size :])
     if IFA_FLAGS in attrs:
-        flags = _FLAGS.unpack(attrs[IFA_FLAGS])[0]
+        flags = _ADDRESS_FLAGS.unpack(attrs[IFA_FLAGS])[0]
     return family, index, prefix_length, flags, attrs
 
 
 def raw_addresses(within_s: float = REPLY_LIMIT_S) -> list[bytes]:
-    return _listing(GET_ADDRESS, _ADDRESS.pack(socket.AF_UNSPEC, 0, 0, 0, 0), within_s)
+    return _dump_request(GET_ADDRESS, _IFADDRMSG.pack(socket.AF_UNSPEC, 0, 0, 0, 0), within_s)
 
 
 def add_address(
     index: int,
     family: int,
-    packed: bytes,
+    packed_ip: bytes,
     prefix_length: int,
     flags: int = 0,
     label: str = "",
@@ -83,79 +83,79 @@ def add_address(
 
     Unless `is_preferred`, it is a source address only for programs that bind it, or if there is no other.
     """
-    body = _ADDRESS.pack(family, prefix_length, 0, 0, index) + _address_attributes(packed)
-    body += _attribute(IFA_FLAGS, _FLAGS.pack(flags))
+    payload = _IFADDRMSG.pack(family, prefix_length, 0, 0, index) + _address_attributes(packed_ip)
+    payload += _pack_attribute(IFA_FLAGS, _ADDRESS_FLAGS.pack(flags))
     if label:
-        body += _attribute(IFA_LABEL, label.encode() + b"\0")
+        payload += _pack_attribute(IFA_LABEL, label.encode() + b"\0")
     if not is_preferred:
-        body += _attribute(IFA_LIFETIMES, _LIFETIMES.pack(0, _FOR_EVER, 0, 0))
-    _request(NEW_ADDRESS, REQUEST | ACKNOWLEDGE | CREATE | EXCLUSIVE, body)
+        payload += _pack_attribute(IFA_LIFETIMES, _ADDRESS_LIFETIMES.pack(0, _FOR_EVER, 0, 0))
+    _send_request(NEW_ADDRESS, REQUEST | ACKNOWLEDGE | CREATE | EXCLUSIVE, payload)
 
 
-def delete_address(index: int, family: int, packed: bytes, prefix_length: int) -> None:
-    body = _ADDRESS.pack(family, prefix_length, 0, 0, index) + _address_attributes(packed)
-    _request(DELETE_ADDRESS, REQUEST | ACKNOWLEDGE, body)
+def delete_address(index: int, family: int, packed_ip: bytes, prefix_length: int) -> None:
+    payload = _IFADDRMSG.pack(family, prefix_length, 0, 0, index) + _address_attributes(packed_ip)
+    _send_request(DELETE_ADDRESS, REQUEST | ACKNOWLEDGE, payload)
 
 
-def attributes(data: bytes) -> Attributes:
+def attributes(raw_bytes: bytes) -> Attributes:
     """Return a message's attributes by type; parsing stops at the first malformed attribute."""
-    parsed: Attributes = {}
+    value_by_type: Attributes = {}
     offset = 0
-    while offset + _ATTRIBUTE.size <= len(data):
-        length, kind = _ATTRIBUTE.unpack_from(data, offset)
-        if length < _ATTRIBUTE.size or offset + length > len(data):
+    while offset + _ATTRIBUTE_HEADER.size <= len(raw_bytes):
+        length, kind = _ATTRIBUTE_HEADER.unpack_from(raw_bytes, offset)
+        if length < _ATTRIBUTE_HEADER.size or offset + length > len(raw_bytes):
             break
-        parsed[kind & _TYPE_MASK] = data[offset + _ATTRIBUTE.size : offset + length]
+        value_by_type[kind & _TYPE_MASK] = raw_bytes[offset + _ATTRIBUTE_HEADER.size : offset + length]
         offset += _aligned(length)
-    return parsed
+    return value_by_type
 
 
-def _address_attributes(packed: bytes) -> bytes:
+def _address_attributes(packed_ip: bytes) -> bytes:
     """Encode an address as both IFA_LOCAL and IFA_ADDRESS, which differ only on a tunnel."""
-    return _attribute(IFA_LOCAL, packed) + _attribute(IFA_ADDRESS, packed)
+    return _pack_attribute(IFA_LOCAL, packed_ip) + _pack_attribute(IFA_ADDRESS, packed_ip)
 
 
-def _attribute(kind: int, value: bytes) -> bytes:
-    length = _ATTRIBUTE.size + len(value)
-    return _ATTRIBUTE.pack(length, kind) + value + bytes(_aligned(length) - length)
+def _pack_attribute(attribute_type: int, value: bytes) -> bytes:
+    length = _ATTRIBUTE_HEADER.size + len(value)
+    return _ATTRIBUTE_HEADER.pack(length, attribute_type) + value + bytes(_aligned(length) - length)
 
 
 def _aligned(length: int) -> int:
     return (length + 3) & ~3
 
 
-def _listing(kind: int, body: bytes, limit_s: float) -> list[bytes]:
+def _dump_request(message_type: int, payload: bytes, limit_s: float) -> list[bytes]:
     for _ in range(_ATTEMPTS - 1):
         try:
-            return _request(kind, REQUEST | DUMP, body, limit_s)
+            return _send_request(message_type, REQUEST | DUMP, payload, limit_s)
         except InterruptedListing:
             continue
-    return _request(kind, REQUEST | DUMP, body, limit_s)
+    return _send_request(message_type, REQUEST | DUMP, payload, limit_s)
 
 
-def _request(kind: int, flags: int, body: bytes, limit_s: float = REPLY_LIMIT_S) -> list[bytes]:
+def _send_request(kind: int, flags: int, payload: bytes, limit_s: float = REPLY_LIMIT_S) -> list[bytes]:
     """Return the body of each message of the kernel's answer; raises NetlinkError if it refuses."""
-    bodies: list[bytes] = []
+    reply_payloads: list[bytes] = []
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as sock:
         sock.settimeout(limit_s)
         sock.bind((0, 0))
-        sock.send(_HEADER.pack(_HEADER.size + len(body), kind, flags, 1, 0) + body)
+        sock.send(_NLMSGHDR.pack(_NLMSGHDR.size + len(payload), kind, flags, 1, 0) + payload)
         while True:
-            for reply_kind, reply in _messages(sock.recv(_RECEIVE_BYTES)):
+            for reply_kind, reply in _split_messages(sock.recv(_RECEIVE_BYTES)):
                 if reply_kind in (ERROR, DONE):
-                    code = -_CODE.unpack_from(reply)[0] if len(reply) >= _CODE.size else 0
-                    if code:
-                        raise NetlinkError(code, os.strerror(code))
-                    return bodies
-                bodies.append(reply)
+                    error_number = -_ERROR_CODE.unpack_from(reply)[0] if len(reply) >= _ERROR_CODE.size else 0
+                    if error_number:
+                        raise NetlinkError(error_number, os.strerror(error_number))
+                    return reply_payloads
+                reply_payloads.append(reply)
 
 
-def _messages(data: bytes) -> Iterator[tuple[int, bytes]]:
+def _split_messages(raw_bytes: bytes) -> Iterator[tuple[int, bytes]]:
     """Yield the kind and the body of each message in one datagram from the kernel."""
     offset = 0
-    while offset + _HEADER.size <= len(data):
-        length, kind, flags, _sequence, _port = _HEADER.unpack_from(data, offset)
+    while offset + _NLMSGHDR.size <= len(raw_bytes):
+        length, message_type, flags, _sequence, _port = _NLMSGHDR.unpack_from(raw_bytes, offset)
         if flags & DUMP_INTERRUPTED:
             raise InterruptedListing(4, "changed during the listing")
-        yield kind, data[offset + _HEADER.size : offset + length]
-        offset += _aligned(max(length, _HEADER.size))
+        yield message_type, raw_bytes[offset + _NLMSGHDR.size : offset + length]
+        offset += _aligned(max(length, _NLMSGHDR.size))

@@ -64,11 +64,11 @@ class LimitedStream(io.RawIOBase):
     def readinto(self, buffer: WriteableBuffer) -> Optional[int]:
         """Read the next bytes; raises an error if the time or size limit is exceeded."""
         self._socket.settimeout(self._left_s())
-        count = self._raw.readinto(buffer)
-        self._read_bytes += count or 0
+        byte_count = self._raw.readinto(buffer)
+        self._read_bytes += byte_count or 0
         if self._read_bytes > self._max_bytes:
             raise TooLongError(self._max_bytes)
-        return count
+        return byte_count
 
     def close(self) -> None:
         """Close the stream, but leave the socket open for its owner."""
@@ -85,28 +85,28 @@ class _Buffer:
         self._tail = bytearray()
         self.dropped = 0
 
-    def add(self, data: bytes) -> None:
-        room = self._half - len(self._head)
-        self._head += data[:room]
-        self._tail += data[room:]
+    def add(self, chunk: bytes) -> None:
+        free_bytes = self._half - len(self._head)
+        self._head += chunk[:free_bytes]
+        self._tail += chunk[free_bytes:]
         if len(self._tail) > 2 * self._half:
-            self._trim()
+            self._trim_tail()
 
-    def _trim(self) -> None:
-        excess = len(self._tail) - self._half
-        if excess > 0:
-            self.dropped += excess
-            del self._tail[:excess]
+    def _trim_tail(self) -> None:
+        excess_bytes = len(self._tail) - self._half
+        if excess_bytes > 0:
+            self.dropped += excess_bytes
+            del self._tail[:excess_bytes]
 
     def content(self) -> bytes:
         """Return the kept output; if bytes were dropped, a line in the middle says how many."""
-        self._trim()
-        gap = b"\n(%d bytes are left out here)\n" % self.dropped if self.dropped else b""
-        return bytes(self._head) + gap + bytes(self._tail)
+        self._trim_tail()
+        gap_note = b"\n(%d bytes are left out here)\n" % self.dropped if self.dropped else b""
+        return bytes(self._head) + gap_note + bytes(self._tail)
 
 
 def communicate(
-    process: subprocess.Popen[bytes],  # its pipes are closed when it has exited
+    process: subprocess.Popen[bytes],  # the child, whose pipes are closed when it has exited
     limit_s: float,
     words: str = "",
     most_bytes: int = OUTPUT_BYTES_MAX,  # the beginning and the end of each output are kept
@@ -123,7 +123,7 @@ def communicate(
     try:
         outputs = _exchange(process, limit_s, words.encode(), most_bytes, is_cut)
     except BaseException:
-        _kill(process)
+        _kill_process(process)
         raise
     return outputs[0].decode("utf-8", undecoded), outputs[1].decode("utf-8", undecoded)
 
@@ -135,21 +135,21 @@ def _exchange(
 
     deadline = boottime() + limit_s
     buffers = {stream.fileno(): _Buffer(max_bytes) for stream in (process.stdout, process.stderr) if stream}
-    unsent = memoryview(stdin_data)
-    poll = select.poll()
+    unsent_input = memoryview(stdin_data)
+    poller = select.poll()
     open_fds = set(buffers)
-    for descriptor in buffers:
-        poll.register(descriptor, select.POLLIN)
+    for pipe_fd in buffers:
+        poller.register(pipe_fd, select.POLLIN)
     if process.stdin is not None:
         os.set_blocking(process.stdin.fileno(), False)
-        poll.register(process.stdin, select.POLLOUT)
+        poller.register(process.stdin, select.POLLOUT)
     try:
         pidfd = os.pidfd_open(process.pid)
     except ProcessLookupError:  # another thread has reaped the process
         pidfd = -1
         deadline = boottime() + DRAIN_S
     else:
-        poll.register(pidfd, select.POLLIN)
+        poller.register(pidfd, select.POLLIN)
         open_fds.add(pidfd)
     try:
         while open_fds:
@@ -158,24 +158,24 @@ def _exchange(
                 if process.poll() is None:
                     raise subprocess.TimeoutExpired(process.args, limit_s)
                 break  # a leftover process holds the pipe
-            for descriptor, _ in poll.poll(1000 * left_s + 1):
-                if descriptor == pidfd:
+            for pipe_fd, _ in poller.poll(1000 * left_s + 1):
+                if pipe_fd == pidfd:
                     deadline = min(deadline, boottime() + DRAIN_S)
-                elif descriptor in buffers:
-                    data = os.read(descriptor, _READ_BYTES)
-                    buffers[descriptor].add(data)
-                    if buffers[descriptor].dropped and not truncate:
+                elif pipe_fd in buffers:
+                    chunk = os.read(pipe_fd, _READ_BYTES)
+                    buffers[pipe_fd].add(chunk)
+                    if buffers[pipe_fd].dropped and not truncate:
                         raise TooLongError(max_bytes)
-                    if data:
+                    if chunk:
                         continue
                 else:
-                    unsent = _write_some(descriptor, unsent)
-                    if unsent:
+                    unsent_input = _write_some(pipe_fd, unsent_input)
+                    if unsent_input:
                         continue
                     assert process.stdin is not None, "nothing else is watched"
                     process.stdin.close()
-                poll.unregister(descriptor)
-                open_fds.discard(descriptor)
+                poller.unregister(pipe_fd)
+                open_fds.discard(pipe_fd)
     finally:
         if pidfd >= 0:
             os.close(pidfd)
@@ -188,17 +188,17 @@ def _exchange(
     return output, errors
 
 
-def _write_some(descriptor: int, stdin_data: memoryview) -> memoryview:
+def _write_some(pipe_fd: int, stdin_data: memoryview) -> memoryview:
     """Write as much as the pipe accepts now, and return the rest."""
     try:
-        return stdin_data[os.write(descriptor, stdin_data) :]
+        return stdin_data[os.write(pipe_fd, stdin_data) :]
     except BlockingIOError:
         return stdin_data
     except BrokenPipeError:
         return stdin_data[:0]
 
 
-def _kill(process: subprocess.Popen[bytes]) -> None:
+def _kill_process(process: subprocess.Popen[bytes]) -> None:
     """Kill the program, with its process group if it leads one, and wait only briefly for its end."""
     import subprocess
 

@@ -41,37 +41,37 @@ class ServiceGroups:
 
     def enter(self, svcname: str) -> str:
         """Move this worker into a service's group; return "", or why it is not there."""
-        group = self._home / f"opensvc-{scope_part(svcname)}-{self._number}.scope"
-        problem = ""
+        cgroup = self._home / f"opensvc-{scope_part(svcname)}-{self._number}.scope"
+        problem_text = ""
         for _ in range(_TRIES):
             try:
-                self._make_group(group)
-                self._move(group)
-            except OSError as error:  # the group's last process may have just removed it
-                problem = f"no control group for {svcname}: {error}"
+                self._make_group(cgroup)
+                self._move_into(cgroup)
+            except OSError as error:  # the cgroup's last process may have just removed the cgroup
+                problem_text = f"no control group for {svcname}: {error}"
             else:
                 return ""
         self.leave()  # new processes must not land in the previous service's group
-        return problem
+        return problem_text
 
     def leave(self) -> bool:
         """Leave a service's group; tell whether this worker is in no service's."""
         try:
-            self._move(self._home)
+            self._move_into(self._home)
         except OSError:
             return False
         return True
 
-    def _move(self, group: Path) -> None:
+    def _move_into(self, cgroup: Path) -> None:
         """Move this process into a group, and remove the service's group that it left if now empty."""
-        previous = self._current
-        if group == previous:
+        previous_cgroup = self._current
+        if cgroup == previous_cgroup:
             return
-        write_to(group / _PROCS_FILE, _OWN_PID)
-        self._current = group
-        if previous != self._home:
+        write_to(cgroup / _PROCS_FILE, _OWN_PID)
+        self._current = cgroup
+        if previous_cgroup != self._home:
             with contextlib.suppress(OSError):
-                previous.rmdir()
+                previous_cgroup.rmdir()
 
 
 class ScopePerAction:
@@ -105,12 +105,12 @@ def setup_service_groups(
         return ScopePerAction()
     pid = os.getpid()
     problem = move(f"opensvc_runner-{pid}.scope", "OpenSVC services and their actions", pid, is_ours=True)
-    home = None if problem else _cgroup_folder(tree, own())
-    return ScopePerAction() if home is None else ServiceGroups(home, pid)
+    own_cgroup = None if problem else _cgroup_folder(tree, own())
+    return ScopePerAction() if own_cgroup is None else ServiceGroups(own_cgroup, pid)
 
 
-def _cgroup_folder(tree: Path, own: str) -> Optional[Path]:
+def _cgroup_folder(cgroup_root: Path, own_cgroup_text: str) -> Optional[Path]:
     """Return the directory of a process's cgroup v2; None if there is none or it is not writable."""
-    paths = [line[len(_V2_PREFIX) :] for line in own.splitlines() if line.startswith(_V2_PREFIX)]
-    folder = tree / "".join(paths)
+    paths = [line[len(_V2_PREFIX) :] for line in own_cgroup_text.splitlines() if line.startswith(_V2_PREFIX)]
+    folder = cgroup_root / "".join(paths)
     return folder if paths and os.access(folder / _PROCS_FILE, os.W_OK) else None

@@ -90,10 +90,10 @@ class Child:
 
     def _supervise(self, wakeup: PollableWakeup) -> None:
         while True:
-            lines = self.get_input()
-            if lines is None and self._is_closed:
+            input_lines = self.get_input()
+            if input_lines is None and self._is_closed:
                 return
-            if lines is None:
+            if input_lines is None:
                 self._pause(wakeup, None)
                 continue
             parent_end, child_end = socket.socketpair()
@@ -102,47 +102,47 @@ class Child:
                     process = start_program(self.argv, (), self.environment, child_end.fileno())
             except OSError as error:
                 parent_end.close()
-                reason = f"cannot be started: {error.strerror or error}"
+                error_text = f"cannot be started: {error.strerror or error}"
             else:
-                reason = self._exchange(wakeup, Channel(parent_end), process, lines)
-            if reason:
-                self.on_exit(reason)
+                error_text = self._exchange(wakeup, Channel(parent_end), process, input_lines)
+            if error_text:
+                self.on_exit(error_text)
                 if self._is_closed:
                     return
                 self._pause(wakeup, self.restart_s)
 
     def _exchange(
-        self, wakeup: PollableWakeup, channel: Channel, process: subprocess.Popen[bytes], first: bytes
+        self, wakeup: PollableWakeup, channel: Channel, process: subprocess.Popen[bytes], first_line: bytes
     ) -> str:
         """Exchange lines with a process; return how it ended, or "" once it is no longer needed."""
-        lines: Optional[bytes] = first
+        input_lines: Optional[bytes] = first_line
         while not channel.at_end:
-            channel.send_lines(lines or b"")
+            channel.send_lines(input_lines or b"")
             channel.flush()
-            if lines is None and not channel.queued_bytes:
+            if input_lines is None and not channel.queued_bytes:
                 channel.close_write()
                 # The process may be slow to exit, or hang in the kernel.
                 threading.Thread(target=_drain_and_reap, args=(channel, process), daemon=True).start()
                 return ""
-            poll = select.poll()
-            poll.register(wakeup, select.POLLIN)
-            poll.register(channel, select.POLLIN | (select.POLLOUT if channel.queued_bytes else 0))
-            poll.poll()
+            poller = select.poll()
+            poller.register(wakeup, select.POLLIN)
+            poller.register(channel, select.POLLIN | (select.POLLOUT if channel.queued_bytes else 0))
+            poller.poll()
             for line in channel.receive_lines():
                 self.on_line(line)
             wakeup.clear()
-            lines = self.get_input()
+            input_lines = self.get_input()
         channel.close()
-        status = process.wait()
-        return f"was killed by signal {-status}" if status < 0 else f"has ended with status {status}"
+        exit_code = process.wait()
+        return f"was killed by signal {-exit_code}" if exit_code < 0 else f"has ended with status {exit_code}"
 
     def _pause(self, wakeup: PollableWakeup, duration_s: Optional[float]) -> None:
         deadline = None if duration_s is None else boottime() + duration_s
         while not self._is_closed:
             left_s = None if deadline is None else max(0.0, deadline - boottime())
-            woken = select.select([wakeup], [], [], left_s)[0]
+            was_woken = select.select([wakeup], [], [], left_s)[0]
             wakeup.clear()
-            if deadline is None or not woken:
+            if deadline is None or not was_woken:
                 return
 
 

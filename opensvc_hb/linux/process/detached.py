@@ -16,14 +16,14 @@ from opensvc_hb.node.ownership import ROOT_TAG, action_tags
 _NO_SERVICE = "(errand)"  # not a valid service name
 
 
-def spawn_detached(code: str, arguments: Sequence[str]) -> int:
+def spawn_detached(python_code: str, arguments: Sequence[str]) -> int:
     """Run Python code in a detached process with only the standard library; return its pid."""
-    streams = [(os.POSIX_SPAWN_OPEN, number, os.devnull, os.O_RDWR, 0) for number in (0, 1, 2)]
+    file_actions = [(os.POSIX_SPAWN_OPEN, fd, os.devnull, os.O_RDWR, 0) for fd in (0, 1, 2)]
     return os.posix_spawn(
         sys.executable,
-        [sys.executable, "-I", "-S", "-c", code, *arguments],
+        [sys.executable, "-I", "-S", "-c", python_code, *arguments],
         action_tags(Path(os.environ.get(ROOT_TAG) or "/"), _NO_SERVICE, "stop"),
-        file_actions=streams,
+        file_actions=file_actions,
         setsid=True,
     )
 

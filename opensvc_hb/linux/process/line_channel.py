@@ -23,20 +23,20 @@ class LineSplitter:
         self._max_bytes = longest
         self._partial = bytearray()
 
-    def feed(self, data: bytes) -> list[bytes]:
-        """Return the lines that `data` completes, without their line ends."""
+    def feed(self, chunk: bytes) -> list[bytes]:
+        """Return the lines that `chunk` completes, without their line ends."""
         lines: list[bytes] = []
-        self._partial += data
-        if b"\n" in data:
-            *lines, partial = bytes(self._partial).split(b"\n")
-            self._partial = bytearray(partial)
-        limit = self._max_bytes
-        if limit is None:
+        self._partial += chunk
+        if b"\n" in chunk:
+            *lines, partial_line = bytes(self._partial).split(b"\n")
+            self._partial = bytearray(partial_line)
+        max_bytes = self._max_bytes
+        if max_bytes is None:
             return lines
-        lines = [line[i : i + limit] for line in lines for i in range(0, len(line) or 1, limit)]
-        while len(self._partial) > limit:
-            lines.append(bytes(self._partial[:limit]))
-            del self._partial[:limit]
+        lines = [line[i : i + max_bytes] for line in lines for i in range(0, len(line) or 1, max_bytes)]
+        while len(self._partial) > max_bytes:
+            lines.append(bytes(self._partial[:max_bytes]))
+            del self._partial[:max_bytes]
         return lines
 
     @property
@@ -45,9 +45,9 @@ class LineSplitter:
 
     def take_partial(self) -> bytes:
         """Return the incomplete last line, and clear it."""
-        partial = bytes(self._partial)
+        partial_line = bytes(self._partial)
         self._partial.clear()
-        return partial
+        return partial_line
 
 
 class Channel:
@@ -80,9 +80,9 @@ class Channel:
     def flush(self, wait_s: float = 0.0) -> None:
         """Send queued lines until the socket stays full for `wait_s`; by default never wait."""
         while self._queue:
-            first, *others = itertools.islice(self._queue, _LINES_PER_SEND)
+            first_line, *more_lines = itertools.islice(self._queue, _LINES_PER_SEND)
             try:
-                count = self._socket.sendmsg([memoryview(first)[self._sent_of_first :], *others])
+                count = self._socket.sendmsg([memoryview(first_line)[self._sent_of_first :], *more_lines])
             except BlockingIOError:
                 if wait_s and select.select([], [self._socket], [], wait_s)[1]:
                     continue
@@ -102,23 +102,23 @@ class Channel:
         lines: list[bytes] = []
         for _ in range(_RECEIVES_PER_TURN):
             try:
-                data = self._socket.recv(_RECEIVE_BYTES)
+                chunk = self._socket.recv(_RECEIVE_BYTES)
             except BlockingIOError:
                 break
             except OSError:
-                data = b""
-            if not data:
+                chunk = b""
+            if not chunk:
                 self.at_end = True
                 break
-            lines.extend(self._splitter.feed(data))
+            lines.extend(self._splitter.feed(chunk))
         return lines
 
     def is_open(self) -> bool:
         """Tell whether the other end still listens; sets `broken` if it does not."""
         if not self.broken:
-            poll = select.poll()
-            poll.register(self._socket, 0)
-            self.broken = any(event & select.POLLHUP for _, event in poll.poll(0))
+            poller = select.poll()
+            poller.register(self._socket, 0)
+            self.broken = any(event & select.POLLHUP for _, event in poller.poll(0))
         return not self.broken
 
     def close_write(self) -> None:

@@ -26,51 +26,51 @@ def trim_heap() -> None:
 
     Call this before locking memory: afterwards only large blocks can go. Source: mallopt(3), malloc_trim(3).
     """
-    library = libc()
+    c_library = libc()
     with contextlib.suppress(AttributeError):  # these functions exist only in glibc
-        library.mallopt(_M_MMAP_THRESHOLD, _LARGE_BYTES)
-        library.mallopt(_M_ARENA_MAX, 1)
-        library.malloc_trim(0)
+        c_library.mallopt(_M_MMAP_THRESHOLD, _LARGE_BYTES)
+        c_library.mallopt(_M_ARENA_MAX, 1)
+        c_library.malloc_trim(0)
 
 
 def lock_all() -> None:
     """Lock the memory in use now, and other pages when first touched (mlockall with MCL_ONFAULT)."""
     import ctypes  # imported late: only this function needs it
 
-    library = ctypes.CDLL(None, use_errno=True)
+    c_library = ctypes.CDLL(None, use_errno=True)
     trim_heap()
-    library.madvise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
+    c_library.madvise.argtypes = (ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int)
 
-    def call(function: Any, *arguments: int) -> None:
-        if function(*arguments) != 0:
-            number = ctypes.get_errno()
-            raise OSError(number, os.strerror(number))
+    def call_libc(c_function: Any, *arguments: int) -> None:
+        if c_function(*arguments) != 0:
+            error_number = ctypes.get_errno()
+            raise OSError(error_number, os.strerror(error_number))
 
     try:
-        for start, end in _file_mappings():
-            call(library.madvise, start, end - start, _MADV_POPULATE_READ)
+        for start_address, end_address in _file_mappings():
+            call_libc(c_library.madvise, start_address, end_address - start_address, _MADV_POPULATE_READ)
         is_resident = not _is_swapped()
     except OSError:  # not supported before Linux 5.14
         is_resident = False
     if not is_resident:
-        call(library.mlockall, _MCL_CURRENT)
+        call_libc(c_library.mlockall, _MCL_CURRENT)
     # Later mappings are locked as they are touched: otherwise each thread's stack of 8 MiB
     # would be resident from its first moment.
-    call(library.mlockall, _MCL_CURRENT | _MCL_FUTURE | _MCL_ONFAULT)
+    call_libc(c_library.mlockall, _MCL_CURRENT | _MCL_FUTURE | _MCL_ONFAULT)
 
 
 def _file_mappings() -> list[tuple[int, int]]:
     """Return the start and end of each readable mapping of a file."""
-    mappings = []
+    address_ranges = []
     for line in Path("/proc/self/maps").read_text(errors="replace").splitlines():
         addresses, permissions, _offset, _device, inode, *_path = line.split(maxsplit=5)
         if inode != "0" and permissions.startswith("r"):
-            start, end = addresses.split("-")
-            mappings.append((int(start, 16), int(end, 16)))
-    return mappings
+            start_address, end_address = addresses.split("-")
+            address_ranges.append((int(start_address, 16), int(end_address, 16)))
+    return address_ranges
 
 
 def _is_swapped() -> bool:
     """Tell whether any page of this process is swapped out."""
-    status = Path("/proc/self/status").read_text(errors="replace")
-    return any(line.startswith("VmSwap:") and line.split()[1] != "0" for line in status.splitlines())
+    status_text = Path("/proc/self/status").read_text(errors="replace")
+    return any(line.startswith("VmSwap:") and line.split()[1] != "0" for line in status_text.splitlines())

@@ -39,7 +39,7 @@ class Grant:
     detail: str
 
 
-def _request(name: str, detail: str, action: Callable[[], None]) -> Grant:
+def _request_grant(name: str, detail: str, action: Callable[[], None]) -> Grant:
     try:
         action()
     except (OSError, ValueError) as error:
@@ -54,17 +54,17 @@ def make_thread_realtime(priority: int = PRIORITY, thread_id: int = 0) -> Grant:
     def schedule() -> None:
         os.sched_setscheduler(thread_id, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_param(priority))
 
-    return _request("real-time priority", f"{priority}, round robin", schedule)
+    return _request_grant("real-time priority", f"{priority}, round robin", schedule)
 
 
-def set_priority(nice: int, process_id: int = 0) -> None:
+def set_priority(nice_value: int, process_id: int = 0) -> None:
     """Set the nice value of a process and of its session's autogroup; raises OSError.
 
     With autogroups, the process's own value has no effect against other sessions: see sched(7).
     """
-    os.setpriority(os.PRIO_PROCESS, process_id, nice)
+    os.setpriority(os.PRIO_PROCESS, process_id, nice_value)
     with contextlib.suppress(FileNotFoundError):
-        write_to(f"/proc/{process_id or 'self'}/autogroup", str(nice).encode())
+        write_to(f"/proc/{process_id or 'self'}/autogroup", str(nice_value).encode())
 
 
 def renice_threads() -> Grant:
@@ -80,7 +80,7 @@ def renice_threads() -> Grant:
         else:
             os.setpriority(os.PRIO_PROCESS, 0, NICE)
 
-    return _request("priority of the other threads", f"nice {NICE}", schedule)
+    return _request_grant("priority of the other threads", f"nice {NICE}", schedule)
 
 
 def lock_memory() -> Grant:
@@ -89,32 +89,32 @@ def lock_memory() -> Grant:
     This is refused if a limit would make a later allocation fail: better a late daemon than a dead one.
     """
 
-    def lock() -> None:
+    def lock_pages() -> None:
         unlimited = resource.RLIM_INFINITY
         if resource.getrlimit(resource.RLIMIT_MEMLOCK)[0] != unlimited and not _ignores_memlock_limit():
             resource.setrlimit(resource.RLIMIT_MEMLOCK, (unlimited, unlimited))
         lock_all()
 
-    return _request("locked memory", "all", lock)
+    return _request_grant("locked memory", "all", lock_pages)
 
 
 def _ignores_memlock_limit() -> bool:
     """Tell whether RLIMIT_MEMLOCK does not apply: CAP_IPC_LOCK in the initial user namespace."""
-    status = Path("/proc/self/status").read_text(encoding="utf-8", errors="replace")
-    effective = next(line.split()[1] for line in status.splitlines() if line.startswith("CapEff:"))
+    status_text = Path("/proc/self/status").read_text(encoding="utf-8", errors="replace")
+    capability_mask = next(line.split()[1] for line in status_text.splitlines() if line.startswith("CapEff:"))
     is_initial_ns = Path("/proc/self/uid_map").read_text().split() == ["0", "0", str(2**32 - 1)]
-    return is_initial_ns and bool(int(effective, 16) >> _CAP_IPC_LOCK & 1)
+    return is_initial_ns and bool(int(capability_mask, 16) >> _CAP_IPC_LOCK & 1)
 
 
 def protect_from_oom() -> Grant:
     """Exempt this process and its children from the OOM killer."""
-    return _request("out-of-memory shield", str(OOM_PROTECTED), lambda: _write_score(OOM_PROTECTED))
+    return _request_grant("out-of-memory shield", str(OOM_PROTECTED), lambda: _write_score(OOM_PROTECTED))
 
 
 def become_realtime(priority: int = PRIORITY, before: Sequence[Grant] = ()) -> tuple[Grant, ...]:
     """Request real-time priority, OOM protection and, unless `before` has that result, locked memory."""
-    memory = before or (lock_memory(),)
-    return (make_thread_realtime(priority), *memory, protect_from_oom())
+    memory_grants = before or (lock_memory(),)
+    return (make_thread_realtime(priority), *memory_grants, protect_from_oom())
 
 
 def drop_priority() -> tuple[Grant, ...]:
@@ -125,10 +125,10 @@ def drop_priority() -> tuple[Grant, ...]:
         os.setpriority(os.PRIO_PROCESS, 0, 0)
 
     return (
-        _request("ordinary scheduling", "nice 0", schedule),
-        _request("out-of-memory score", str(OOM_ORDINARY), lambda: _write_score(OOM_ORDINARY)),
+        _request_grant("ordinary scheduling", "nice 0", schedule),
+        _request_grant("out-of-memory score", str(OOM_ORDINARY), lambda: _write_score(OOM_ORDINARY)),
     )
 
 
-def _write_score(score: int) -> None:
-    _OOM_FILE.write_text(f"{score}\n")
+def _write_score(oom_score: int) -> None:
+    _OOM_FILE.write_text(f"{oom_score}\n")

@@ -33,8 +33,8 @@ def enter_scope(
 ) -> str:
     """Move a process into a scope named after its service, for the guardian; return the error or ""."""
     name = f"opensvc-{scope_part(svcname)}-{pid}.scope"
-    problem = move_to_scope(name, f"OpenSVC service {svcname}", pid, run, own_group)
-    return f"no scope for {svcname}: {problem}" if problem else ""
+    problem_text = move_to_scope(name, f"OpenSVC service {svcname}", pid, run, own_group)
+    return f"no scope for {svcname}: {problem_text}" if problem_text else ""
 
 
 def move_to_scope(
@@ -51,12 +51,12 @@ def move_to_scope(
     has moved the process, so this waits until the kernel shows the move.
     """
     read_group = group_of or Path(f"/proc/{pid}/cgroup").read_text
-    delegation = ("Delegate", "b", "true", "TasksMax", "t", str(_UNLIMITED)) if is_ours else ()
-    properties = str(5 + len(delegation) // 3)
+    delegate_args = ("Delegate", "b", "true", "TasksMax", "t", str(_UNLIMITED)) if is_ours else ()
+    property_count = str(5 + len(delegate_args) // 3)
     argv = [
         *("busctl", "--quiet", "call", "org.freedesktop.systemd1", "/org/freedesktop/systemd1"),
         *("org.freedesktop.systemd1.Manager", "StartTransientUnit", "ssa(sv)a(sa(sv))", name, "fail"),
-        *(properties, *delegation, "Description", "s", description),
+        *(property_count, *delegate_args, "Description", "s", description),
         *("PIDs", "au", "1", str(pid)),
         *("Slice", "s", "opensvc.slice"),
         *("CollectMode", "s", "inactive-or-failed"),

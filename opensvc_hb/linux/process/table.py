@@ -43,19 +43,19 @@ def read_pid(pid: int) -> Optional[Process]:
     Its name in /proc/PID/stat may hold any character, so fields count from the last parenthesis.
     """
     try:
-        descriptor = os.open(f"/proc/{pid}/stat", os.O_RDONLY | os.O_CLOEXEC)
+        stat_fd = os.open(f"/proc/{pid}/stat", os.O_RDONLY | os.O_CLOEXEC)
         try:
-            text = os.read(descriptor, _STAT_BYTES_MAX)
+            stat_bytes = os.read(stat_fd, _STAT_BYTES_MAX)
         finally:
-            os.close(descriptor)
+            os.close(stat_fd)
     except (FileNotFoundError, ProcessLookupError, PermissionError):
         return None  # gone, or another user's on a system that hides those
-    end = text.rfind(b")")
-    fields = text[end + 2 :].split()
-    name = text[text.find(b"(") + 1 : end].decode(errors="replace")
+    name_end = stat_bytes.rfind(b")")
+    stat_fields = stat_bytes[name_end + 2 :].split()
+    name = stat_bytes[stat_bytes.find(b"(") + 1 : name_end].decode(errors="replace")
     # a zombie with several threads is alive: only its main thread has exited
-    is_alive = fields[0] not in (b"Z", b"X") or int(fields[17]) > 1
-    return Process(pid, int(fields[3]), int(fields[19]), is_alive, int(fields[1]), name)
+    is_alive = stat_fields[0] not in (b"Z", b"X") or int(stat_fields[17]) > 1
+    return Process(pid, int(stat_fields[3]), int(stat_fields[19]), is_alive, int(stat_fields[1]), name)
 
 
 def list_processes() -> Processes:
@@ -83,14 +83,14 @@ def with_descendants(pids: Iterable[int], processes: Processes) -> list[int]:
 
 def signal_process(process: Process, signum: int) -> None:
     try:
-        handle = os.pidfd_open(process.pid)
+        pidfd = os.pidfd_open(process.pid)
     except OSError:
         return
     try:
-        current = read_pid(process.pid)
-        if current is not None and current.started_ticks == process.started_ticks:
-            signal.pidfd_send_signal(handle, signum)
+        current_process = read_pid(process.pid)
+        if current_process is not None and current_process.started_ticks == process.started_ticks:
+            signal.pidfd_send_signal(pidfd, signum)
     except OSError:
         pass  # the process exited between the check and the signal
     finally:
-        os.close(handle)
+        os.close(pidfd)

@@ -27,64 +27,64 @@ POLL_MAX_MS = (1 << 31) - 1  # the limit of poll(2), 24 days; no action lasts th
 def terminate_tree(pid: int, grace_s: float) -> None:
     """End a process and its descendants; those that outlive SIGTERM by `grace_s` are killed."""
     processes = list_processes()
-    tree = with_descendants([pid], processes) if pid in processes else []
-    with _pidfds(processes[each] for each in tree) as running:
-        left = running
+    tree_pids = with_descendants([pid], processes) if pid in processes else []
+    with _open_pidfds(processes[child] for child in tree_pids) as pidfds:
+        live_pidfds = pidfds
         for signum in (signal.SIGTERM, signal.SIGKILL):
-            signal_pidfds(left, signum)
-            left = still_running(left, grace_s)
+            signal_pidfds(live_pidfds, signum)
+            live_pidfds = still_running(live_pidfds, grace_s)
 
 
-def signal_pidfds(descriptors: Iterable[int], signum: int) -> None:
-    for descriptor in descriptors:
+def signal_pidfds(pidfds: Iterable[int], signum: int) -> None:
+    for pidfd in pidfds:
         with contextlib.suppress(ProcessLookupError):  # the process has just exited
-            signal.pidfd_send_signal(descriptor, signum)
+            signal.pidfd_send_signal(pidfd, signum)
 
 
 def end_after(
-    find: Callable[[], Sequence[Process]], wait_s: float, grace_s: float, log: Callable[[str], None]
+    find_processes: Callable[[], Sequence[Process]], wait_s: float, grace_s: float, log: Callable[[str], None]
 ) -> None:
     """Wait `wait_s` for processes to exit; then name those that remain, terminate them, and kill them.
 
-    `find` is called again whenever the known processes have ended, because they may have forked.
+    `find_processes` is called again whenever the known processes have ended, because they may have forked.
     """
-    left = _survivors(find, 0, wait_s)
-    if left:
-        detail = f" (killed after {grace_s:.0f} s)" if grace_s >= LOGGED_GRACE_S else ""
-        names = ", ".join(f"{each.pid} ({command_of(each.pid)})" for each in left)
-        log(f"still running after the stop, ended{detail}: {names}")
-        if _survivors(find, signal.SIGTERM, grace_s):
-            _survivors(find, signal.SIGKILL, KILLED_WITHIN_S)
+    survivors = _survivors(find_processes, 0, wait_s)
+    if survivors:
+        kill_note = f" (killed after {grace_s:.0f} s)" if grace_s >= LOGGED_GRACE_S else ""
+        pids_text = ", ".join(f"{process.pid} ({command_of(process.pid)})" for process in survivors)
+        log(f"still running after the stop, ended{kill_note}: {pids_text}")
+        if _survivors(find_processes, signal.SIGTERM, grace_s):
+            _survivors(find_processes, signal.SIGKILL, KILLED_WITHIN_S)
 
 
 def _survivors(find: Callable[[], Sequence[Process]], signum: int, limit_s: float) -> Sequence[Process]:
     """Send a signal (0: none) to processes and to their successors; return those left after `limit_s`."""
-    deadline, left = boottime() + limit_s, find()
-    while left:
-        for process in left if signum else ():
+    deadline, survivors = boottime() + limit_s, find()
+    while survivors:
+        for process in survivors if signum else ():
             signal_process(process, signum)
-        wait_for_exit(left, deadline - boottime())
-        left = find()
+        wait_for_exit(survivors, deadline - boottime())
+        survivors = find()
         if boottime() >= deadline:
             break
-    return left
+    return survivors
 
 
 def wait_for_exit(processes: Iterable[Process], limit_s: float) -> None:
     """Wait up to `limit_s` for these processes to end; they need not be our children."""
-    with _pidfds(processes) as running:
-        still_running(running, limit_s)
+    with _open_pidfds(processes) as pidfds:
+        still_running(pidfds, limit_s)
 
 
 def ended_within(pid: int, limit_s: float) -> bool:
     """Tell whether a child ends within `limit_s`; it is not reaped."""
-    descriptor = os.pidfd_open(pid)
+    pidfd = os.pidfd_open(pid)
     try:
-        poll = select.poll()
-        poll.register(descriptor, select.POLLIN)
-        return bool(poll.poll(min(limit_s * 1000, POLL_MAX_MS)))
+        poller = select.poll()
+        poller.register(pidfd, select.POLLIN)
+        return bool(poller.poll(min(limit_s * 1000, POLL_MAX_MS)))
     finally:
-        os.close(descriptor)
+        os.close(pidfd)
 
 
 def command_of(pid: int) -> str:
@@ -94,7 +94,7 @@ def command_of(pid: int) -> str:
 
 def program_name(argv: Sequence[str]) -> str:
     """Return the program of a command line without its arguments, which may contain passwords."""
-    args = [word for word in argv if word]
+    args = [arg for arg in argv if arg]
     is_script = len(args) > 1 and args[1].startswith("/") and args[0].rpartition("/")[2] in _INTERPRETERS
     return args[is_script][:PROGRAM_CHARS] if args else ""
 
@@ -105,34 +105,34 @@ def is_our_cmd(argv: Sequence[str]) -> bool:
 
 
 @contextlib.contextmanager
-def _pidfds(processes: Iterable[Process]) -> Iterator[list[int]]:
+def _open_pidfds(processes: Iterable[Process]) -> Iterator[list[int]]:
     """Yield the pidfds of those processes that have not ended, and close them afterwards."""
-    running = []
-    with contextlib.ExitStack() as stack:
+    pidfds = []
+    with contextlib.ExitStack() as exit_stack:
         for process in processes:
             try:
-                descriptor = os.pidfd_open(process.pid)
+                pidfd = os.pidfd_open(process.pid)
             except OSError:
                 continue
-            stack.callback(os.close, descriptor)
-            current = read_pid(process.pid)
-            if current is not None and current.started_ticks == process.started_ticks:
-                running.append(descriptor)
-        yield running
+            exit_stack.callback(os.close, pidfd)
+            current_process = read_pid(process.pid)
+            if current_process is not None and current_process.started_ticks == process.started_ticks:
+                pidfds.append(pidfd)
+        yield pidfds
 
 
-def still_running(descriptors: list[int], limit_s: float) -> list[int]:
+def still_running(pidfds: list[int], limit_s: float) -> list[int]:
     """Wait up to `limit_s` on these pidfds; return those whose processes still run."""
-    poll = select.poll()
-    left = list(descriptors)
-    for descriptor in left:
-        poll.register(descriptor, select.POLLIN)
+    poller = select.poll()
+    live_pidfds = list(pidfds)
+    for pidfd in live_pidfds:
+        poller.register(pidfd, select.POLLIN)
     deadline = boottime() + limit_s
-    while left:
-        ended = poll.poll(max(0.0, deadline - boottime()) * 1000)
-        if not ended:
-            return left
-        for descriptor, _event in ended:
-            poll.unregister(descriptor)
-            left.remove(descriptor)
-    return left
+    while live_pidfds:
+        exit_events = poller.poll(max(0.0, deadline - boottime()) * 1000)
+        if not exit_events:
+            return live_pidfds
+        for pidfd, _event in exit_events:
+            poller.unregister(pidfd)
+            live_pidfds.remove(pidfd)
+    return live_pidfds

@@ -22,7 +22,7 @@ REQUEST = struct.Struct("=BQQ")
 REPLY = struct.Struct("=i")
 MESSAGE_BYTES_MAX = (128 << 10) + REQUEST.size
 
-_PRIORITY = 10  # the same as the daemon's heartbeat threads (`priority`)
+_REALTIME_PRIORITY = 10  # the same as the daemon's heartbeat threads (`priority`)
 # MCL_CURRENT, MCL_FUTURE and MCL_ONFAULT: on a machine that swaps, a late heartbeat looks like a dead node.
 _MLOCK_FLAGS = 1 | 2 | 4
 
@@ -39,34 +39,34 @@ class DiskFile:
 
     def close(self) -> None:
         """Close the file, if it is open."""
-        descriptor, self._descriptor = self._descriptor, -1
-        if descriptor >= 0:
-            os.close(descriptor)
+        disk_fd, self._descriptor = self._descriptor, -1
+        if disk_fd >= 0:
+            os.close(disk_fd)
 
-    def read(self, offset: int, size: int) -> bytes:
-        """Read up to `size` bytes; if a device reports success without data, the result is zeros."""
-        with memoryview(self._aligned(size)) as view:
-            view[:] = bytes(size)
-            return bytes(view[: os.preadv(self._descriptor, [view], offset)])
+    def read(self, offset: int, size_bytes: int) -> bytes:
+        """Read up to `size_bytes` bytes; if a device reports success without data, the result is zeros."""
+        with memoryview(self._aligned_buffer(size_bytes)) as buffer_view:
+            buffer_view[:] = bytes(size_bytes)
+            return bytes(buffer_view[: os.preadv(self._descriptor, [buffer_view], offset)])
 
-    def write(self, offset: int, content: bytes) -> int:
+    def write(self, offset: int, block_bytes: bytes) -> int:
         """Write once; return how many bytes were written."""
-        with memoryview(self._aligned(len(content))) as view:
-            view[:] = content
-            return os.pwritev(self._descriptor, [view], offset)
+        with memoryview(self._aligned_buffer(len(block_bytes))) as buffer_view:
+            buffer_view[:] = block_bytes
+            return os.pwritev(self._descriptor, [buffer_view], offset)
 
     def sync(self) -> None:
         """Wait until the written data are on the disk."""
         os.fdatasync(self._descriptor)
 
-    def drop_cache(self, offset: int, size: int) -> None:
+    def drop_cache(self, offset: int, size_bytes: int) -> None:
         """Drop this range from the kernel's page cache."""
-        os.posix_fadvise(self._descriptor, offset, size, os.POSIX_FADV_DONTNEED)
+        os.posix_fadvise(self._descriptor, offset, size_bytes, os.POSIX_FADV_DONTNEED)
 
-    def _aligned(self, size: int) -> mmap.mmap:
+    def _aligned_buffer(self, size_bytes: int) -> mmap.mmap:
         """Return a page-aligned buffer, as direct I/O requires."""
-        if self._buffer is None or len(self._buffer) != size:
-            self._buffer = mmap.mmap(-1, size)
+        if self._buffer is None or len(self._buffer) != size_bytes:
+            self._buffer = mmap.mmap(-1, size_bytes)
         return self._buffer
 
 
@@ -76,46 +76,46 @@ def main() -> None:
         import ctypes
 
         ctypes.CDLL(None).mlockall(_MLOCK_FLAGS)
-    control = _socket.socket(fileno=int(sys.argv[1]))
+    control_socket = _socket.socket(fileno=int(sys.argv[1]))
     while True:
-        data, ancillary, _flags, _address = control.recvmsg(1, _socket.CMSG_SPACE(4))
-        if not data:
+        marker_byte, ancillary, _flags, _address = control_socket.recvmsg(1, _socket.CMSG_SPACE(4))
+        if not marker_byte:
             os._exit(0)  # do not wait for hung threads
-        for _level, _type, number in ancillary:
-            _thread.start_new_thread(_serve, (int.from_bytes(number[:4], sys.byteorder),))
+        for _level, _type, fd_bytes in ancillary:
+            _thread.start_new_thread(_serve_requests, (int.from_bytes(fd_bytes[:4], sys.byteorder),))
 
 
-def _serve(descriptor: int) -> None:
+def _serve_requests(socket_fd: int) -> None:
     """Serve the requests for one file, in a thread with real-time priority."""
     try:  # noqa: SIM105  # contextlib would be imported for this alone
-        os.sched_setscheduler(0, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_param(_PRIORITY))
+        os.sched_setscheduler(0, os.SCHED_RR | os.SCHED_RESET_ON_FORK, os.sched_param(_REALTIME_PRIORITY))
     except OSError:
         pass  # the daemon reports a missing permission
-    connection, file = _socket.socket(fileno=descriptor), DiskFile()
+    connection, disk_file = _socket.socket(fileno=socket_fd), DiskFile()
     message = memoryview(bytearray(MESSAGE_BYTES_MAX))
     try:
-        while size := connection.recv_into(message):
-            connection.send(_handle(file, message[:size]))
+        while size_bytes := connection.recv_into(message):
+            connection.send(_handle_request(disk_file, message[:size_bytes]))
     except OSError:
         pass  # the client has closed its socket
     connection.close()
-    file.close()
+    disk_file.close()
 
 
-def _handle(file: DiskFile, request: memoryview) -> bytes:
-    operation, offset, size = REQUEST.unpack_from(request)
-    content, payload = bytes(request[REQUEST.size :]), b""
+def _handle_request(disk_file: DiskFile, request: memoryview) -> bytes:
+    opcode, offset, size_bytes = REQUEST.unpack_from(request)
+    request_body, payload = bytes(request[REQUEST.size :]), b""
     try:
-        if operation == OPEN:
-            file.open(os.fsdecode(content), offset)
-        elif operation == READ:
-            payload = file.read(offset, size)
-        elif operation == WRITE:
-            payload = REPLY.pack(file.write(offset, content))
-        elif operation == SYNC:
-            file.sync()
+        if opcode == OPEN:
+            disk_file.open(os.fsdecode(request_body), offset)
+        elif opcode == READ:
+            payload = disk_file.read(offset, size_bytes)
+        elif opcode == WRITE:
+            payload = REPLY.pack(disk_file.write(offset, request_body))
+        elif opcode == SYNC:
+            disk_file.sync()
         else:
-            file.drop_cache(offset, size)
+            disk_file.drop_cache(offset, size_bytes)
     except OSError as error:
         return REPLY.pack(error.errno or errno.EIO)
     return REPLY.pack(0) + payload

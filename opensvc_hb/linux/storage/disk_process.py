@@ -45,7 +45,7 @@ class DiskProcess:
                     with contextlib.suppress(OSError):
                         socket.send_fds(self._control, [b"!"], [child_end.fileno()])
                         return parent_end
-                self._spawn()
+                self._spawn_helper()
                 assert self._control is not None, "it has just begun"
                 socket.send_fds(self._control, [b"!"], [child_end.fileno()])
         except OSError:
@@ -55,27 +55,27 @@ class DiskProcess:
 
     def close(self) -> None:
         with self._lock:
-            self._kill()
+            self._kill_helper()
 
-    def _spawn(self) -> None:
-        self._kill()
+    def _spawn_helper(self) -> None:
+        self._kill_helper()
         parent_end, child_end = socket.socketpair()
         with child_end:
             # The options avoid needless imports; the variable makes all threads share one heap.
             argv = [sys.executable, "-I", "-S", disk_file.__file__, str(child_end.fileno())]
-            variables = {**self._environment, "MALLOC_ARENA_MAX": "1"}
+            child_env = {**self._environment, "MALLOC_ARENA_MAX": "1"}
             try:
-                self._process = self._start(argv, [child_end.fileno()], variables)
+                self._process = self._start(argv, [child_end.fileno()], child_env)
             except OSError:
                 parent_end.close()
                 raise
         self._control = parent_end
 
-    def _kill(self) -> None:
-        control, self._control = self._control, None
+    def _kill_helper(self) -> None:
+        control_socket, self._control = self._control, None
         process, self._process = self._process, None
-        if control is not None:
-            control.close()
+        if control_socket is not None:
+            control_socket.close()
         if process is not None:
             process.kill()
             with contextlib.suppress(subprocess.TimeoutExpired):  # the process hangs in the kernel
@@ -93,7 +93,7 @@ class DiskProcessFile(DiskFile):
         self.close()
         self._socket = self._disks.connect()
         try:
-            self._request(OPEN, flags, 0, os.fsencode(path))
+            self._send_request(OPEN, flags, 0, os.fsencode(path))
         except OSError:
             self.close()
             raise
@@ -104,36 +104,36 @@ class DiskProcessFile(DiskFile):
         if connection is not None:
             connection.close()
 
-    def read(self, offset: int, size: int) -> bytes:
-        """Read `size` bytes at `offset`; fewer at the end of the file."""
-        data = b""
-        while len(data) < size:
-            wanted = min(size - len(data), _READ_BYTES_MAX)
-            piece = self._request(READ, offset + len(data), wanted)
-            data += piece
-            if len(piece) < wanted:
+    def read(self, offset: int, size_bytes: int) -> bytes:
+        """Read `size_bytes` bytes at `offset`; fewer at the end of the file."""
+        bytes_read = b""
+        while len(bytes_read) < size_bytes:
+            chunk_size = min(size_bytes - len(bytes_read), _READ_BYTES_MAX)
+            chunk = self._send_request(READ, offset + len(bytes_read), chunk_size)
+            bytes_read += chunk
+            if len(chunk) < chunk_size:
                 break
-        return data
+        return bytes_read
 
-    def write(self, offset: int, content: bytes) -> int:
+    def write(self, offset: int, block_bytes: bytes) -> int:
         """Write once; return how many bytes were written."""
-        return int(REPLY.unpack(self._request(WRITE, offset, REPLY.size, content))[0])
+        return int(REPLY.unpack(self._send_request(WRITE, offset, REPLY.size, block_bytes))[0])
 
     def sync(self) -> None:
-        self._request(SYNC)
+        self._send_request(SYNC)
 
-    def drop_cache(self, offset: int, size: int) -> None:
-        self._request(DROP_CACHE, offset, size)
+    def drop_cache(self, offset: int, size_bytes: int) -> None:
+        self._send_request(DROP_CACHE, offset, size_bytes)
 
-    def _request(self, operation: int, offset: int = 0, size: int = 0, content: bytes = b"") -> bytes:
+    def _send_request(self, opcode: int, offset: int = 0, size: int = 0, content: bytes = b"") -> bytes:
         connection = self._socket
         if connection is None:
             raise OSError(errno.EBADF, os.strerror(errno.EBADF))
-        connection.sendall(REQUEST.pack(operation, offset, size) + content)
+        connection.sendall(REQUEST.pack(opcode, offset, size) + content)
         reply = connection.recv(REPLY.size + size)
         if not reply:
             raise OSError(errno.EIO, "the process that reads and writes disks has ended")
-        (number,) = REPLY.unpack_from(reply)
-        if number:
-            raise OSError(number, os.strerror(number))
+        (reply_code,) = REPLY.unpack_from(reply)
+        if reply_code:
+            raise OSError(reply_code, os.strerror(reply_code))
         return reply[REPLY.size :]

@@ -20,24 +20,24 @@ def unmounted(mount_points: Sequence[str]) -> tuple[str, ...]:
     """Return the mount points on which nothing is mounted."""
     if not mount_points:
         return ()
-    mounted = {mount.mount_point for mount in read_mounts()}
-    return tuple(path for path in mount_points if path not in mounted)
+    mounted_paths = {mount.mount_point for mount in read_mounts()}
+    return tuple(path for path in mount_points if path not in mounted_paths)
 
 
 def stale_users(mount_points: Sequence[str]) -> tuple[Process, ...]:
     """Return processes that have a file open below mount points on which nothing is mounted."""
-    hidden = tuple(f"{path}/" for path in unmounted(mount_points) if names_in(path))
-    if not hidden:
+    hidden_prefixes = tuple(f"{path}/" for path in unmounted(mount_points) if names_in(path))
+    if not hidden_prefixes:
         return ()
     spared = with_ancestors(os.getpid())
-    processes = (read_pid(pid) for pid in all_pids() if pid not in spared and _has_open(pid, hidden))
+    processes = (read_pid(pid) for pid in all_pids() if pid not in spared and _has_open(pid, hidden_prefixes))
     return tuple(process for process in processes if process is not None and process.alive)
 
 
 def _has_open(pid: int, mount_points: tuple[str, ...]) -> bool:
-    for link, target in open_files(pid):
-        if target.startswith(mount_points):
+    for fd_link, open_path in open_files(pid):
+        if open_path.startswith(mount_points):
             with contextlib.suppress(OSError):  # in a container the same path may be another file
-                if os.path.samestat(os.stat(link), os.stat(target)):  # noqa: PTH116  # text
+                if os.path.samestat(os.stat(fd_link), os.stat(open_path)):  # noqa: PTH116  # text
                     return True
     return False

@@ -39,11 +39,11 @@ def parse_mountinfo(text: str) -> tuple[Mount, ...]:
     """Parse mountinfo, oldest mount first; cached, because a service may have thousands of resources."""
     mounts = []
     for line in text.splitlines():
-        head, _, tail = line.partition(" - ")
-        fields, rest = head.split(" "), tail.split(" ")
-        if len(fields) < 6 or len(rest) < 2 or not (fields[0].isdecimal() and fields[1].isdecimal()):
+        mount_part, _, fs_part = line.partition(" - ")
+        fields, fs_fields = mount_part.split(" "), fs_part.split(" ")
+        if len(fields) < 6 or len(fs_fields) < 2 or not (fields[0].isdecimal() and fields[1].isdecimal()):
             continue
-        options, is_refused = _parse_options(fields[5], rest[2] if len(rest) > 2 else "")
+        options, is_refused = _parse_options(fields[5], fs_fields[2] if len(fs_fields) > 2 else "")
         mount = Mount(
             mount_id=int(fields[0]),
             parent_id=int(fields[1]),
@@ -51,9 +51,9 @@ def parse_mountinfo(text: str) -> tuple[Mount, ...]:
             root=unescaped(fields[3]),
             mount_point=unescaped(fields[4]),
             options=options,
-            fs_type=rest[0],
-            source=unescaped(rest[1]),
-            is_failed=is_refused and rest[0] not in READ_ONLY_TYPES,
+            fs_type=fs_fields[0],
+            source=unescaped(fs_fields[1]),
+            is_failed=is_refused and fs_fields[0] not in READ_ONLY_TYPES,
         )
         mounts.append(mount)
     return tuple(mounts)
@@ -73,11 +73,11 @@ def read_mounts(proc_path: Path = Path("/proc")) -> tuple[Mount, ...]:
 
 def mounts_at(mounts: Sequence[Mount], path: str) -> tuple[Mount, ...]:
     """Return the mounts on a path, the visible one last; if there are none, resolve links and retry."""
-    exact = tuple(mount for mount in mounts if mount.mount_point == path)
-    if exact:
-        return exact
-    resolved = real_path(path, frozenset(mount.mount_point for mount in mounts))
-    return tuple(mount for mount in mounts if mount.mount_point == resolved)
+    exact_matches = tuple(mount for mount in mounts if mount.mount_point == path)
+    if exact_matches:
+        return exact_matches
+    resolved_path = real_path(path, frozenset(mount.mount_point for mount in mounts))
+    return tuple(mount for mount in mounts if mount.mount_point == resolved_path)
 
 
 def real_path(path: str, mount_points: frozenset[str], on_root_only: bool = False) -> str:
@@ -86,76 +86,76 @@ def real_path(path: str, mount_points: frozenset[str], on_root_only: bool = Fals
     Mount points are never accessed, since their storage may hang; with `on_root_only`, nor are paths below
     them.
     """
-    resolved = "/"
-    remaining = path.split("/")[::-1]
-    links = 0
-    while remaining:
-        name = remaining.pop()
+    resolved_path = "/"
+    pending_parts = path.split("/")[::-1]
+    link_count = 0
+    while pending_parts:
+        name = pending_parts.pop()
         if name in ("", "."):
             continue
         if name == "..":
-            resolved = os.path.dirname(resolved)  # noqa: PTH120 - text, never looked at
+            resolved_path = os.path.dirname(resolved_path)  # noqa: PTH120 - text, never looked at
             continue
-        candidate = f"{resolved.rstrip('/')}/{name}"
-        if candidate in mount_points and on_root_only:
-            return "/".join([candidate, *remaining[::-1]]).rstrip("/")
-        target = None
-        if candidate not in mount_points and links < LINKS_MAX:
+        next_path = f"{resolved_path.rstrip('/')}/{name}"
+        if next_path in mount_points and on_root_only:
+            return "/".join([next_path, *pending_parts[::-1]]).rstrip("/")
+        link_target = None
+        if next_path not in mount_points and link_count < LINKS_MAX:
             with contextlib.suppress(OSError):  # not a link, or missing
-                target = os.readlink(candidate)  # noqa: PTH115 - text
-        if target is None:
-            resolved = candidate
+                link_target = os.readlink(next_path)  # noqa: PTH115 - text
+        if link_target is None:
+            resolved_path = next_path
             continue
-        links += 1
-        resolved = "/" if target.startswith("/") else resolved
-        remaining.extend(target.split("/")[::-1])
-    return resolved
+        link_count += 1
+        resolved_path = "/" if link_target.startswith("/") else resolved_path
+        pending_parts.extend(link_target.split("/")[::-1])
+    return resolved_path
 
 
-def unmount_order(mounts: Sequence[Mount], roots: Sequence[Mount]) -> tuple[Mount, ...]:
-    """Return `roots` and everything mounted on top of them, in the order of unmounting."""
-    children: dict[int, list[Mount]] = {}
+def unmount_order(mounts: Sequence[Mount], root_mounts: Sequence[Mount]) -> tuple[Mount, ...]:
+    """Return `root_mounts` and everything mounted on top of them, in the order of unmounting."""
+    children_by_id: dict[int, list[Mount]] = {}
     for mount in mounts:
         if mount.parent_id != mount.mount_id:
-            children.setdefault(mount.parent_id, []).append(mount)
+            children_by_id.setdefault(mount.parent_id, []).append(mount)
     ordered: dict[int, Mount] = {}
-    stack = list(reversed(roots))
-    while stack:
-        mount = stack[-1]
-        above = [other for other in children.get(mount.mount_id, ()) if other.mount_id not in ordered]
+    pending_mounts = list(reversed(root_mounts))
+    while pending_mounts:
+        mount = pending_mounts[-1]
+        above = [entry for entry in children_by_id.get(mount.mount_id, ()) if entry.mount_id not in ordered]
         if above:
             # a mount that covers the whole parent hides the others, so it is unmounted first
-            stack.extend(sorted(above, key=lambda other: -len(other.mount_point)))
+            pending_mounts.extend(sorted(above, key=lambda entry: -len(entry.mount_point)))
         else:
-            ordered[mount.mount_id] = stack.pop()
+            ordered[mount.mount_id] = pending_mounts.pop()
     return tuple(ordered.values())
 
 
 def hidden_by(mounts: Sequence[Mount], mount: Mount) -> Optional[Mount]:
     """Return the mount that hides `mount` by covering one of its parent directories, or None."""
-    by_id = {each.mount_id: each for each in mounts}
-    ancestors = set()
-    current: Optional[Mount] = mount
-    while current is not None and current.mount_id not in ancestors:
-        ancestors.add(current.mount_id)
-        current = by_id.get(current.parent_id)
-    for other in mounts:
-        inside = mount.mount_point.startswith(other.mount_point.rstrip("/") + "/")
-        if inside and other.mount_id not in ancestors and other.parent_id in ancestors:
-            return other
+    by_id = {entry.mount_id: entry for entry in mounts}
+    ancestor_ids = set()
+    ancestor: Optional[Mount] = mount
+    while ancestor is not None and ancestor.mount_id not in ancestor_ids:
+        ancestor_ids.add(ancestor.mount_id)
+        ancestor = by_id.get(ancestor.parent_id)
+    for entry in mounts:
+        is_inside = mount.mount_point.startswith(entry.mount_point.rstrip("/") + "/")
+        if is_inside and entry.mount_id not in ancestor_ids and entry.parent_id in ancestor_ids:
+            return entry
     return None
 
 
 def locate_path(mounts: Sequence[Mount], path: str) -> Optional[tuple[str, str]]:
     """Return a path's device and its path inside that file system, as a bind mount would show them."""
-    containing = [
+    parent_mounts = [
         m for m in mounts if path == m.mount_point or path.startswith(m.mount_point.rstrip("/") + "/")
     ]
-    if not containing:
+    if not parent_mounts:
         return None
-    visible = max(reversed(containing), key=lambda m: len(m.mount_point))
-    inside = path[len(visible.mount_point.rstrip("/")) :].lstrip("/")
-    return visible.device, f"{visible.root.rstrip('/')}/{inside}".rstrip("/") or "/"
+    visible_mount = max(reversed(parent_mounts), key=lambda mount: len(mount.mount_point))
+    relative_path = path[len(visible_mount.mount_point.rstrip("/")) :].lstrip("/")
+    return visible_mount.device, f"{visible_mount.root.rstrip('/')}/{relative_path}".rstrip("/") or "/"
 
 
 @functools.lru_cache(maxsize=1)

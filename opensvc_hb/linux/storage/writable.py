@@ -18,29 +18,29 @@ FREE_BYTES_MIN = 1 << 20  # with less free space, a program that writes at its s
 
 def write_problem(folders: Iterable[Path], look_at: Callable[[Path], os.statvfs_result] = os.statvfs) -> str:
     """Return a message on the first folder that cannot be written; "" if all can."""
-    checked: set[int] = set()  # devices that were checked: most folders share one
+    checked_devices: set[int] = set()  # devices that were checked: most folders share one
     for folder in folders:
         try:
-            existing = next((each for each in (folder, *folder.parents) if each.exists()), folder)
-            info, device = look_at(existing), existing.stat().st_dev
-            is_refused = device not in checked and _is_folder_given_up(existing, device)
-            checked.add(device)
+            existing_dir = next((path for path in (folder, *folder.parents) if path.exists()), folder)
+            fs_stat, device = look_at(existing_dir), existing_dir.stat().st_dev
+            is_refused = device not in checked_devices and _is_folder_given_up(existing_dir, device)
+            checked_devices.add(device)
         except OSError as error:
             return f"{folder}: {error.strerror}"
-        if info.f_flag & os.ST_RDONLY or is_refused:
+        if fs_stat.f_flag & os.ST_RDONLY or is_refused:
             return f"{folder} is read-only: fix its file system, and mount it again; look: dmesg | tail -20"
-        if info.f_bavail * info.f_frsize < FREE_BYTES_MIN:  # root's reserve is no use to a database
+        if fs_stat.f_bavail * fs_stat.f_frsize < FREE_BYTES_MIN:  # root's reserve is no use to a database
             return f"{folder} is full; look: df -h {folder}"
-        if info.f_files and not info.f_ffree:
+        if fs_stat.f_files and not fs_stat.f_ffree:
             return f"{folder} has no inode left; look: df -i {folder}"
     return ""
 
 
 def _is_folder_given_up(folder: Path, device: int) -> bool:
     """Tell whether the kernel refuses writes to a folder's file system after an error."""
-    place = f" {os.major(device)}:{os.minor(device)} "
-    table = Path("/proc/self/mountinfo").read_text(errors="replace")
-    lines = [line for line in table.splitlines() if place in line]
+    device_field = f" {os.major(device)}:{os.minor(device)} "
+    mountinfo = Path("/proc/self/mountinfo").read_text(errors="replace")
+    lines = [line for line in mountinfo.splitlines() if device_field in line]
     return any(is_given_up(m._replace(mount_point=str(folder))) for m in parse_mountinfo("\n".join(lines)))
 
 

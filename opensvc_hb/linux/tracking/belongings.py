@@ -33,7 +33,7 @@ from opensvc_hb.node.ownership import CONTAINER_KINDS, UNIT_SUFFIXES, Holding, H
 
 UNDECLARED = "which the cluster does not follow, so it may run on two nodes"
 _CONTAINER = re.compile(r"(?:(docker|podman|compose):)?([A-Za-z0-9][\w.-]*)")
-_COMMENT = re.compile(r"^\s*#\s*opensvc-hb:\s*(\w+)\s*=(.*)$", re.MULTILINE)
+_HINT_COMMENT = re.compile(r"^\s*#\s*opensvc-hb:\s*(\w+)\s*=(.*)$", re.MULTILINE)
 
 
 def container_list(text: str) -> tuple[Holding, ...]:
@@ -46,8 +46,8 @@ def container_list(text: str) -> tuple[Holding, ...]:
         if match[2] in ("NAME", "PROJECT"):
             raise ValueError(f"replace {match[2]} by the name that `docker ps` or `docker compose ls` shows")
         is_project = match[1] == "compose"
-        kind = HoldingKind.PROJECT if is_project else HoldingKind.CONTAINER
-        holdings.append(Holding(kind, match[2] if is_project else word))
+        holding_kind = HoldingKind.PROJECT if is_project else HoldingKind.CONTAINER
+        holdings.append(Holding(holding_kind, match[2] if is_project else word))
     return tuple(holdings)
 
 
@@ -95,20 +95,20 @@ class Belongings:
         if application.has_section:
             return application
         text = self._unit_file(self.units[0]).text if self.units else script_text(application.command[0])
-        lines: dict[str, str] = {}
-        for keyword, value in _COMMENT.findall(text):
-            lines[keyword] = f"{lines.get(keyword, '')} {value}"
-        words = lines.get("containers", "").replace(",", " ").split()
+        hint_values: dict[str, str] = {}
+        for keyword, value in _HINT_COMMENT.findall(text):
+            hint_values[keyword] = f"{hint_values.get(keyword, '')} {value}"
+        words = hint_values.get("containers", "").replace(",", " ").split()
         return application._replace(  # an invalid name declares nothing, so its alarm remains
             containers=container_list(" ".join(filter(_is_container, words))),
-            node_units=unit_list(lines.get("node_units", "")),
-            untracked=tuple(lines.get("untracked", "").replace(",", " ").split()),
+            node_units=unit_list(hint_values.get("node_units", "")),
+            untracked=tuple(hint_values.get("untracked", "").replace(",", " ").split()),
         )
 
     @functools.cached_property
     def pulled_in(self) -> list[str]:
-        former = [holding.name for holding in self._recorded(self.units, (HoldingKind.PULLED_UNIT,))]
-        return self.graph.pulled_in(self.units, self._declared.node_units, former) if self.units else []
+        former_units = [holding.name for holding in self._recorded(self.units, (HoldingKind.PULLED_UNIT,))]
+        return self.graph.pulled_in(self.units, self._declared.node_units, former_units) if self.units else []
 
     def boot_units(self) -> list[str]:
         """Return the units that the application needs, but that stay on each node as the boot starts them."""
@@ -130,8 +130,8 @@ class Belongings:
                     yield command
 
     def containers_of(self, units: Sequence[str]) -> tuple[Holding, ...]:
-        current = (holding for command in self._commands(units) for holding in command.started)
-        return tuple(dict.fromkeys((*current, *self._recorded(units, CONTAINER_KINDS))))
+        current_holdings = (holding for command in self._commands(units) for holding in command.started)
+        return tuple(dict.fromkeys((*current_holdings, *self._recorded(units, CONTAINER_KINDS))))
 
     @property
     def own_containers(self) -> tuple[Holding, ...]:
@@ -165,7 +165,7 @@ class Belongings:
         )
 
     def _all_containers(self) -> Containers:
-        return Containers([item for item in self.holdings if item.kind in CONTAINER_KINDS], self._run)
+        return Containers([entry for entry in self.holdings if entry.kind in CONTAINER_KINDS], self._run)
 
     # -- hand-offs found by patterns -------------------------------------------------------------
 
@@ -174,19 +174,19 @@ class Belongings:
         command = self._application.command
         hand_offs = [*HandOffScanner(command[0]).scan_argv(command)] if command else []
         for unit in (*self.units, *self.pulled_in):
-            file = self._unit_file(unit)
-            reader = HandOffScanner(unit, file.folder, file.variables)
-            if file.last("PAMName"):
+            unit_file = self._unit_file(unit)
+            scanner = HandOffScanner(unit, unit_file.folder, unit_file.variables)
+            if unit_file.last("PAMName"):
                 hand_offs.append(HandOff(unit, "PAMName", remedy="the unit without PAMName="))
-            for argv in file.commands("ExecStartPre", "ExecStart", "ExecStartPost"):
-                hand_offs += reader.scan_argv(argv)
+            for argv in unit_file.commands("ExecStartPre", "ExecStart", "ExecStartPost"):
+                hand_offs += scanner.scan_argv(argv)
         return tuple(dict.fromkeys(hand_offs))
 
     def _uncovered(self, holdings: Callable[[], Iterable[Holding]]) -> list[HandOff]:
         """Return the hand-offs that no declaration covers; `holdings` returns all that the service has."""
-        found = self.hand_offs
+        all_hand_offs = self.hand_offs
         node_units = (Holding(HoldingKind.UNIT, unit) for unit in self._declared.node_units)
-        known = set(map(identity_of, (*self.holdings, *holdings(), *node_units))) if found else set()
+        known = set(map(identity_of, (*self.holdings, *holdings(), *node_units))) if all_hand_offs else set()
 
         def is_covered(hand_off: HandOff) -> bool:
             # If the command does not show the container's name, trust the keyword `containers`.
@@ -194,7 +194,7 @@ class Belongings:
             trusted = is_hidden and hand_off.remedy.startswith("containers") and self._declared.containers
             return bool(trusted) or (hand_off.holding is not None and identity_of(hand_off.holding) in known)
 
-        return [hand_off for hand_off in found if not is_covered(hand_off)]
+        return [hand_off for hand_off in all_hand_offs if not is_covered(hand_off)]
 
     def unseen(self, service_holdings: Callable[[], Iterable[Holding]]) -> tuple[Holding, ...]:
         """Return a holding for each manager that may run something that the guardian cannot see."""
@@ -208,19 +208,19 @@ class Belongings:
         # Of two lines with one keyword only the last counts, so each message has the whole line.
         missing = (item.remedy.partition("= ")[2] for item in found if item.remedy.startswith("containers"))
         containers = " ".join(dict.fromkeys((*map(_keyword_value, self._declared.containers), *missing)))
-        untracked = " ".join(dict.fromkeys(self._declared.untracked))
-        stop = "the unit's ExecStop=" if self.units else "the application's stop"
-        for item in found:
+        untracked_text = " ".join(dict.fromkeys(self._declared.untracked))
+        stop_text = "the unit's ExecStop=" if self.units else "the application's stop"
+        for entry in found:
             prefix = "" if has_section else "# opensvc-hb: "
-            where = "this section" if has_section else (self.units or self._application.command)[0]
-            remedy = item.remedy if has_section or not item.remedy.startswith("a section") else ""
+            config_place = "this section" if has_section else (self.units or self._application.command)[0]
+            remedy = entry.remedy if has_section or not entry.remedy.startswith("a section") else ""
             if remedy.startswith("containers"):
-                remedy = f"{prefix}containers = {containers}  into {where}"
-            accepted = f"{untracked} {item.program}".strip()
+                remedy = f"{prefix}containers = {containers}  into {config_place}"
+            new_untracked = f"{untracked_text} {entry.program}".strip()
             yield (
-                f"{item.source} starts {item.holding or 'work'} through {item.program}, {UNDECLARED}: "
+                f"{entry.source} starts {entry.holding or 'work'} through {entry.program}, {UNDECLARED}: "
                 f"{f'write  {remedy}; or, ' if remedy else ''}"
-                f"if {stop} ends it, write  {prefix}untracked = {accepted}  into {where}"
+                f"if {stop_text} ends it, write  {prefix}untracked = {new_untracked}  into {config_place}"
             )
 
     def dangers(self, service_holdings: Callable[[], Iterable[Holding]]) -> tuple[str, ...]:
@@ -241,8 +241,8 @@ class Belongings:
             if properties.get("NeedDaemonReload") == "yes":  # the unit may pull in others now
                 drop_ins.reload()
                 self.graph = UnitGraph(self._run)
-                for cached in ("pulled_in", "holdings", "lasting_containers"):
-                    vars(self).pop(cached, None)
+                for cache_name in ("pulled_in", "holdings", "lasting_containers"):
+                    vars(self).pop(cache_name, None)
             drop_ins.ensure(self.holdings, svcname, properties)
         for unit in (*self.units, *self.pulled_in):
             unit_groups.permit(self._runtime, unit, svcname)
@@ -253,23 +253,23 @@ class Belongings:
             pulled_in = self.pulled_in  # first, because systemd may take seconds to answer
             is_permitted = any(map(self._is_permitted, self.units))
 
-            def runs() -> bool:
+            def is_active() -> bool:
                 return any(map(self._is_permitted if is_permitted else unit_groups.processes_of, self.units))
 
-            wanted = pulled_in if is_permitted else (*self.units, *pulled_in)
-            new = [unit for unit in wanted if not self._is_permitted(unit)] if runs() else []
+            units_to_check = pulled_in if is_permitted else (*self.units, *pulled_in)
+            new = [unit for unit in units_to_check if not self._is_permitted(unit)] if is_active() else []
             for unit in new:
                 unit_groups.permit(self._runtime, unit, svcname)
-            if new and not runs():  # a stop or the guardian came between: `Restart=` must find no permit
+            if new and not is_active():  # a stop or the guardian came between: `Restart=` must find no permit
                 unit_groups.withdraw(self._runtime, new)
 
     def protect(self, svcname: str) -> None:
         """Permit the units that were pulled in after the start, and remove the restart policies."""
         self.adopt(svcname)
-        pulled = [Holding(HoldingKind.PULLED_UNIT, unit) for unit in self.pulled_in]
+        pulled_holdings = [Holding(HoldingKind.PULLED_UNIT, unit) for unit in self.pulled_in]
         for unit in filter(self._is_permitted, (*self.units, *self.pulled_in)):
-            extra = pulled if unit in self.units else ()
-            former_holdings.record(self._runtime, unit, (*self.containers_of([unit]), *extra))
+            extra_holdings = pulled_holdings if unit in self.units else ()
+            former_holdings.record(self._runtime, unit, (*self.containers_of([unit]), *extra_holdings))
         self._all_containers().clear_restart_policies()
 
     def crash_report(self, svcname: str, must_run: bool) -> tuple[str, bool]:
@@ -277,15 +277,15 @@ class Belongings:
 
         With `must_run` it is also a failure if none runs.
         """
-        since = math.inf  # without a start, a container that has failed may be from any time
+        started_at = math.inf  # without a start, a container that has failed may be from any time
         with contextlib.suppress(OSError):
-            since = Path(f"{self._runtime}/{svcname}.started").stat().st_mtime
+            started_at = Path(f"{self._runtime}/{svcname}.started").stat().st_mtime
         containers = Containers(self.lasting_containers, self._run)
-        answer = containers.query(since)
-        if answer.state is ReportedState.UNKNOWN:
-            raise ActionError(answer.reason)
-        is_missing = answer.state is ReportedState.DOWN and (must_run or containers.has_failed)
-        reason = answer.reason or f"nothing of {containers.name} runs"
+        reply = containers.query(started_at)
+        if reply.state is ReportedState.UNKNOWN:
+            raise ActionError(reply.reason)
+        is_missing = reply.state is ReportedState.DOWN and (must_run or containers.has_failed)
+        reason = reply.reason or f"nothing of {containers.name} runs"
         return reason if is_missing and self.lasting_containers else "", containers.was_stopped
 
     # -- stop ------------------------------------------------------------------------------------
@@ -311,7 +311,7 @@ class Belongings:
         containers = (*self.own_containers, *self.containers_of(units))
         return (
             *(f"unit {unit}" for unit in units if unit_groups.processes_of(unit)),
-            *(str(each) for each in containers if Containers([each], self._run).processes()),
+            *(str(holding) for holding in containers if Containers([holding], self._run).processes()),
         )
 
     def stop(self, deadline: float, log: LogLine) -> None:
@@ -322,10 +322,10 @@ class Belongings:
             for unit in units:
                 if unit_groups.processes_of(unit):
                     log(f"stop {unit}, which {self.units[0]} pulls in")
-                managed = Unit(unit, self._run)
+                managed_unit = Unit(unit, self._run)
                 with contextlib.suppress(HbError):  # cancels a queued start; the stop below retries
-                    managed.order_stop()
-                external_manager.stop(managed, deadline, log)
+                    managed_unit.order_stop()
+                external_manager.stop(managed_unit, deadline, log)
                 self._stop_containers(self.containers_of([unit]), deadline, log)
         except external_manager.ManagerError as error:
             raise ActionError(str(error)) from error
@@ -333,19 +333,19 @@ class Belongings:
 
     def check_stop(self, unit: Unit, at_once: bool, holdings: Callable[[], Iterable[Holding]]) -> None:
         """Raise ActionError if the unit has untracked work, and its own stop has failed or was killed."""
-        unseen = self.unseen(holdings)
-        props = unit.properties() if unseen else {}
+        unseen_work = self.unseen(holdings)
+        props = unit.properties() if unseen_work else {}
         # Many programs answer SIGTERM with an exit status; with `at_once` the guardian may have caused it.
         is_normal = props.get("Result") == "exit-code" and props.get("ExecMainStatus") != "0" and not at_once
         if props.get("ActiveState") == "failed" and not is_normal:
-            problem = f"the {unseen[0]} may still run; end it, then stop the service again"
+            problem = f"the {unseen_work[0]} may still run; end it, then stop the service again"
             raise ActionError(f"the stop of {unit.name} has failed ({props.get('Result')}), so {problem}")
 
-    def _stop_containers(self, declared: Sequence[Holding], deadline: float, log: LogLine) -> None:
-        containers = Containers(declared, self._run)
+    def _stop_containers(self, holdings: Sequence[Holding], deadline: float, log: LogLine) -> None:
+        containers = Containers(holdings, self._run)
         containers.clear_restart_policies()
-        alive = [each for each in containers.existing() if each.is_alive]
-        if alive or containers.processes():
+        live_containers = [container for container in containers.existing() if container.is_alive]
+        if live_containers or containers.processes():
             log(f"stop {containers.name}, which the application's own stop has left")
-            grace_s = max([DEFAULT_GRACE_S, *(each.stop_grace_s or 0 for each in alive)])
+            grace_s = max([DEFAULT_GRACE_S, *(container.stop_grace_s or 0 for container in live_containers)])
             external_manager.stop(containers, min(deadline, boottime() + grace_s), log)

@@ -24,14 +24,14 @@ THAW_WAIT_S = 20.0  # how long a stop waits for a backup to thaw a file system
 
 def stop_obstacles(holdings: Sequence[Holding], wait_s: float, top: Path = Path("/")) -> Iterator[str]:
     """Yield each obstacle with its remedy; wait up to `wait_s` for a frozen file system."""
-    going = _mounts_of(holdings, table := read_mounts(top / "proc"))
-    groups = [it.name.replace("-", "--") for it in holdings if it.kind is HoldingKind.VOLUME_GROUP]
-    devices = {mount.device for mount in going}
+    own_mounts = _mounts_of(holdings, mount_list := read_mounts(top / "proc"))
+    groups = [item.name.replace("-", "--") for item in holdings if item.kind is HoldingKind.VOLUME_GROUP]
+    devices = {mount.device for mount in own_mounts}
 
     def is_ours(path: str) -> bool:
         name = text_of(top / "sys/block" / Path(path).name / "dm/name") or path.removeprefix("/dev/mapper/")
-        is_volume = any(re.match(f"{re.escape(group)}-[^-]", name) for group in groups)
-        return is_volume or is_below(path, (mount.mount_point for mount in going))
+        is_volume = any(re.match(f"{re.escape(vg_name)}-[^-]", name) for vg_name in groups)
+        return is_volume or is_below(path, (mount.mount_point for mount in own_mounts))
 
     for path in (mounts.unescaped(line.split()[0]) for line in text_of(top / "proc/swaps").splitlines()[1:]):
         if is_ours(path):
@@ -41,17 +41,17 @@ def stop_obstacles(holdings: Sequence[Holding], wait_s: float, top: Path = Path(
         ends_by_itself = text_of(loop / "dev") in devices and text_of(loop / "loop/autoclear") == "1"
         if path and is_ours(path) and not ends_by_itself:
             yield f"/dev/{loop.name} is bound to {path}: unmount it, or losetup -d /dev/{loop.name}"
-    for mount in table:
+    for mount in mount_list:
         if mount.device not in devices and mount.source.startswith("/dev/") and is_ours(mount.source):
             yield f"{mount.source} is mounted outside the service: umount {mount.mount_point}"
         layers = (option.partition("=")[2] for option in mount.options if re.match(r"\w+dir\+?=", option))
-        if mount not in going and any(is_ours(path) for paths in layers for path in paths.split(":")):
+        if mount not in own_mounts and any(is_ours(path) for paths in layers for path in paths.split(":")):
             yield f"an overlay has a layer on the service's disk: umount {mount.mount_point}"
-    for mount in going:
-        if (over := hidden_by(table, mount)) and over not in going:
-            yield f"{over.source} is mounted over {mount.mount_point}: umount {over.mount_point}"
-        elif why := frozen(mount, wait_s):
-            yield why
+    for mount in own_mounts:
+        if (cover := hidden_by(mount_list, mount)) and cover not in own_mounts:
+            yield f"{cover.source} is mounted over {mount.mount_point}: umount {cover.mount_point}"
+        elif reason := frozen(mount, wait_s):
+            yield reason
             return  # each further one would take as long
 
 
@@ -61,9 +61,9 @@ def frozen(mount: Mount, wait_s: float) -> str:
         return ""
     # The kernel shows a freeze nowhere. rmdir waits for the thaw, and only then rejects this overlong name.
     argv, null = ["rmdir", f"{mount.mount_point}/{'-' * 300}"], subprocess.DEVNULL
-    probe = subprocess.Popen(argv, stdin=null, stdout=null, stderr=null, cwd="/", start_new_session=True)
-    if ended_within(probe.pid, wait_s):
-        probe.wait()
+    rmdir = subprocess.Popen(argv, stdin=null, stdout=null, stderr=null, cwd="/", start_new_session=True)
+    if ended_within(rmdir.pid, wait_s):
+        rmdir.wait()
         return ""
     return f"{mount.mount_point} is frozen: wait for the backup, or fsfreeze -u {mount.mount_point}"
 
@@ -71,10 +71,10 @@ def frozen(mount: Mount, wait_s: float) -> str:
 def shell_in(holdings: Iterable[Holding]) -> str:
     """Return the mount point in which a parent process, such as the operator's shell, stands; else ""."""
     folders = [mounts.real_path(f"/proc/{pid}/cwd", frozenset()) for pid in with_ancestors(os.getppid())]
-    points = (mount.mount_point for mount in _mounts_of(holdings, read_mounts()))
-    return next((point for point in points if any(is_below(it, [point]) for it in folders)), "")
+    mount_points = (mount.mount_point for mount in _mounts_of(holdings, read_mounts()))
+    return next((point for point in mount_points if any(is_below(path, [point]) for path in folders)), "")
 
 
-def _mounts_of(holdings: Iterable[Holding], table: Sequence[Mount]) -> Sequence[Mount]:
-    points = (it.name for it in holdings if it.kind is HoldingKind.MOUNT_POINT)
-    return unmount_order(table, [mount for point in points for mount in mounts_at(table, point)])
+def _mounts_of(holdings: Iterable[Holding], mount_list: Sequence[Mount]) -> Sequence[Mount]:
+    points = (holding.name for holding in holdings if holding.kind is HoldingKind.MOUNT_POINT)
+    return unmount_order(mount_list, [mount for path in points for mount in mounts_at(mount_list, path)])

@@ -24,7 +24,7 @@ _NO_DATA = re.compile(
     r"|/etc/(localtime|timezone|hosts|hostname|resolv\.conf)$|/var/lib/libvirt/(qemu|swtpm)/"
     r"|.*(/logs?(/|$)|[._]log(\.\d+)?$|\.(pid|lock|sock|out)$| \(deleted\)$)"
 )
-_VOLUME = re.compile(r".*/volumes/([^/]+)/_data")  # of docker and podman
+_VOLUME_PATH = re.compile(r".*/volumes/([^/]+)/_data")  # of docker and podman
 _ANONYMOUS_VOLUME = re.compile(r"[0-9a-f]{64}")
 # These directories serve the whole node, or several applications.
 _NODE_FOLDERS = re.compile(
@@ -55,8 +55,8 @@ def is_node_folder(folder: str) -> bool:
 
 def volume_of(path: str) -> str:
     """Return the name of the container volume that has its files in a directory; "" for none."""
-    match = _VOLUME.fullmatch(path)
-    return match[1] if match else ""
+    volume_match = _VOLUME_PATH.fullmatch(path)
+    return volume_match[1] if volume_match else ""
 
 
 def data_folder(path: str) -> str:
@@ -67,25 +67,25 @@ def data_folder(path: str) -> str:
 
 def written_files(pid: int) -> Iterator[tuple[str, str]]:
     """Yield the path and the mount's id of each file that a process has open for writing."""
-    for link, target in open_files(pid):
-        lines = text_of(link.replace("/fd/", "/fdinfo/")).splitlines() if target.startswith("/") else ()
+    for fd_link, open_path in open_files(pid):
+        lines = text_of(fd_link.replace("/fd/", "/fdinfo/")).splitlines() if open_path.startswith("/") else ()
         fdinfo = {key: value.strip() for key, _, value in (line.partition(":") for line in lines)}
         if int(fdinfo.get("flags", "0"), 8) & os.O_ACCMODE:
-            yield target, fdinfo.get("mnt_id", "")
+            yield open_path, fdinfo.get("mnt_id", "")
 
 
 class DataFinder:
-    """Finds the places with data outside the directories in `covered`, which are never accessed."""
+    """Finds the places with data outside the directories in `covered_paths`, which are never accessed."""
 
-    def __init__(self, table: Sequence[Mount], covered: Sequence[str]) -> None:
+    def __init__(self, table: Sequence[Mount], covered_paths: Sequence[str]) -> None:
         self._table = table
-        self._covered = covered
+        self._covered = covered_paths
 
     def of_process(self, pid: int) -> Iterator[DataPlace]:
         """Yield the places of a process; one with another root directory runs in a container."""
-        name, table = text_of(f"/proc/{pid}/comm"), parse_mountinfo(text_of(f"/proc/{pid}/mountinfo"))
+        name, mount_list = text_of(f"/proc/{pid}/comm"), parse_mountinfo(text_of(f"/proc/{pid}/mountinfo"))
         files = [(path, mount) for path, mount in written_files(pid) if not _NO_DATA.match(path)]
-        if locate_path(table, "/") in (None, locate_path(self._table, "/")):
+        if locate_path(mount_list, "/") in (None, locate_path(self._table, "/")):
             for path in (path for path, _ in files if self._is_local(path) and Path(path).is_file()):
                 yield from self.of_folder(data_folder(path), f"{name} writes there")
             with contextlib.suppress(OSError):  # some programs open their data only now and then
@@ -93,7 +93,7 @@ class DataFinder:
                 if cwd.startswith("/var/lib/") and self._is_local(cwd):
                     yield from self.of_folder(data_folder(f"{cwd}/file"), f"{name} works there")
             return
-        for mount in (each for each in table if "ro" not in each.options):
+        for mount in (entry for entry in mount_list if "ro" not in entry.options):
             if mount.mount_point == "/":
                 inner = {data_folder(path) for path, mount_id in files if mount_id == str(mount.mount_id)}
                 for path in inner:
@@ -116,12 +116,12 @@ class DataFinder:
         else:
             yield from self.of_folder(path, f"a container's {inner}")
 
-    def of_folder(self, path: str, usage: str) -> Iterator[DataPlace]:
+    def of_folder(self, path: str, usage_text: str) -> Iterator[DataPlace]:
         if self._is_local(path) and not _NO_DATA.match(path):
             if Path(path).is_dir():
-                yield DataPlace(path, usage, "others use it, too" if is_node_folder(path) else "")
+                yield DataPlace(path, usage_text, "others use it, too" if is_node_folder(path) else "")
             elif Path(path).is_file():
-                yield DataPlace(path, usage, "it is no directory")
+                yield DataPlace(path, usage_text, "it is no directory")
 
     def _is_local(self, path: str) -> bool:
         """Tell whether a path lies on a disk, and not in a covered directory."""
@@ -131,6 +131,6 @@ class DataFinder:
 
     def _paths_of(self, mount: Mount) -> Iterator[str]:
         """Yield the paths under which the node sees a mount of another namespace."""
-        for each in self._table:
-            if each.device == mount.device and is_below(mount.root, [each.root]):
-                yield str(PurePosixPath(each.mount_point, os.path.relpath(mount.root, each.root)))
+        for entry in self._table:
+            if entry.device == mount.device and is_below(mount.root, [entry.root]):
+                yield str(PurePosixPath(entry.mount_point, os.path.relpath(mount.root, entry.root)))

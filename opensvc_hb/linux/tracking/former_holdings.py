@@ -15,27 +15,27 @@ from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 
-def _path(runtime: str, owner: str) -> str:
-    return f"{runtime}/{owner}.declared"
+def _path(runtime_dir: str, owner_name: str) -> str:
+    return f"{runtime_dir}/{owner_name}.declared"
 
 
-def read(runtime: str, owner: str) -> tuple[Holding, ...]:
+def read(runtime_dir: str, owner_name: str) -> tuple[Holding, ...]:
     try:
-        entries = json.loads(text_of(_path(runtime, owner)) or "[]")
-        return tuple(Holding(HoldingKind[kind], name) for kind, name in entries)
+        json_entries = json.loads(text_of(_path(runtime_dir, owner_name)) or "[]")
+        return tuple(Holding(HoldingKind[kind_name], name) for kind_name, name in json_entries)
     except (ValueError, KeyError, TypeError):
         return ()
 
 
-def record(runtime: str, owner: str, holdings: Iterable[Holding]) -> None:
-    known = read(runtime, owner)
-    merged = tuple(dict.fromkeys((*known, *holdings)))
-    if merged != known:
+def record(run_dir: str, owner: str, holdings: Iterable[Holding]) -> None:
+    recorded = read(run_dir, owner)
+    merged = tuple(dict.fromkeys((*recorded, *holdings)))
+    if merged != recorded:
         with contextlib.suppress(OSError):  # the next status tries again
-            run_file.put(_path(runtime, owner), json.dumps([(h.kind.name, h.name) for h in merged]).encode())
+            run_file.put(_path(run_dir, owner), json.dumps([(h.kind.name, h.name) for h in merged]).encode())
 
 
-def forget(runtime: str, owners: Iterable[str]) -> None:
-    for owner in owners:
+def forget(runtime_dir: str, owner_names: Iterable[str]) -> None:
+    for owner_name in owner_names:
         with contextlib.suppress(OSError):
-            run_file.remove(_path(runtime, owner))
+            run_file.remove(_path(runtime_dir, owner_name))

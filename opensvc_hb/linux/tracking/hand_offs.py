@@ -18,16 +18,16 @@ from opensvc_hb.node.ownership import UNIT_SUFFIXES, Holding, HoldingKind
 _START = r"(?:(?:reload-or-|try-)?(?:re)?start|\$\{?[1@*]\}?)"  # or a script's own argument
 _OPTIONS = r"(?:-\S+ )*"
 _UNIT = "a section [app#N] with  unit = {0}  and  start = 0  (for a unit of the node's own: node_units = {0})"
-_IP = "a section [ip#N] with  ipname = {}"
-_KVM = "a section [container#N] with  type = kvm  and  name = {}"
+_IP_REMEDY = "a section [ip#N] with  ipname = {}"
+_KVM_REMEDY = "a section [container#N] with  type = kvm  and  name = {}"
 # By program: the pattern of arguments that start something, capturing its name; the holding's kind; the fix.
 _MANAGERS: dict[str, tuple[str, Optional[HoldingKind], str]] = {
     "systemctl": (rf"{_OPTIONS}(?:{_START}|enable(?=.* --now)) {_OPTIONS}([^-].*)", HoldingKind.UNIT, _UNIT),
     "service": (rf"(\S+) {_START}", HoldingKind.UNIT, _UNIT),
-    "virsh": (rf"(?:.* )?(?:create|{_START}) {_OPTIONS}(\S+).*", HoldingKind.MACHINE, _KVM),
+    "virsh": (rf"(?:.* )?(?:create|{_START}) {_OPTIONS}(\S+).*", HoldingKind.MACHINE, _KVM_REMEDY),
     "mount": (r".* (\S+)|([/$]\S+)", HoldingKind.MOUNT_POINT, "a section [fs#N] with  mnt = {}"),
-    "ip": (rf"{_OPTIONS}a\w* (?:add|replace) (?:dev \S+ )?([^\s/]+).*", HoldingKind.ADDRESS, _IP),
-    "ifconfig": (r"\S+ (?:inet )?([\d$][^\s/]*).*", HoldingKind.ADDRESS, _IP),
+    "ip": (rf"{_OPTIONS}a\w* (?:add|replace) (?:dev \S+ )?([^\s/]+).*", HoldingKind.ADDRESS, _IP_REMEDY),
+    "ifconfig": (r"\S+ (?:inet )?([\d$][^\s/]*).*", HoldingKind.ADDRESS, _IP_REMEDY),
     "tmux": (r"(?:.* )?new(?:-session|-window|w)?(?: .*)?", None, ""),
     **dict.fromkeys(("systemd-run", "lxc-start", "at", "batch"), (".*", None, "")),
     **dict.fromkeys(
@@ -37,16 +37,16 @@ _MANAGERS: dict[str, tuple[str, Optional[HoldingKind], str]] = {
 }
 _ENGINES = ("docker", "docker.io", "docker-compose", "podman")
 # A login session takes a process out of its unit's control group. The tag of a start script survives that.
-_LOGIN = re.compile(r"su( .*)?|runuser( .*)? (-|-l|--login)( .*)?|sudo( .*)? (-i|--login)( .*)?")
+_LOGIN_COMMAND = re.compile(r"su( .*)?|runuser( .*)? (-|-l|--login)( .*)?|sudo( .*)? (-i|--login)( .*)?")
 _SHELL = r"(?:ba|da|k|z)?sh"
-_WRAPPER = re.compile(
+_WRAPPER_COMMAND = re.compile(
     rf"{_SHELL}|su|sudo|runuser|setpriv|env|exec|eval|nohup|setsid|timeout|nice|ionice|chrt|flock|source|\."
 )
-_SKIPPED = re.compile(r"if|then|else|elif|do|while|until|[!{]|\w+=.*", re.DOTALL)
-_TOKEN = re.compile(r"""#.*|[;&|()`\n]|(?:[^\s;&|()`'"]|'[^']*'|"(?:[^"\\]|\\.)*")+""")
-_QUOTED = re.compile(r"""'([^']*)'|"((?:[^"\\]|\\.)*)\"""")
+_SKIPPED_WORD = re.compile(r"if|then|else|elif|do|while|until|[!{]|\w+=.*", re.DOTALL)
+_SHELL_TOKEN = re.compile(r"""#.*|[;&|()`\n]|(?:[^\s;&|()`'"]|'[^']*'|"(?:[^"\\]|\\.)*")+""")
+_QUOTED_TEXT = re.compile(r"""'([^']*)'|"((?:[^"\\]|\\.)*)\"""")
 _CALL = re.compile(r"""\b(?:run|call|check_call|check_output|Popen|system)\(\s*\[?\s*f?(["'][^\])\n]*)""")
-_VARIABLE = re.compile(r"\$(?:\{(\w+)\}|(\w+))")
+_SHELL_VARIABLE = re.compile(r"\$(?:\{(\w+)\}|(\w+))")
 # Scripts of packages detect that systemd runs them, so their other branches would be misleading.
 _PACKAGE_PATH = re.compile(r"/(usr/(?!local/)|s?bin/|lib|etc/init\.d/)")
 _SYSTEMD_RUNS = Path("/run/systemd/system")
@@ -79,11 +79,11 @@ class HandOffScanner:
         if not argv or depth > _DEPTH_MAX:
             return
         program, arguments = argv[0].rpartition("/")[2], " ".join(argv[1:])
-        if self._is_unit and _LOGIN.fullmatch(f"{program} {arguments}"):
+        if self._is_unit and _LOGIN_COMMAND.fullmatch(f"{program} {arguments}"):
             yield HandOff(self._source, program, remedy="User=  in the unit, instead of the login")
         if program == "cd" and arguments.startswith("/"):
             self._folder = arguments
-        elif _WRAPPER.fullmatch(program):
+        elif _WRAPPER_COMMAND.fullmatch(program):
             i = next((i for i, word in enumerate(argv) if i and _is_command(word)), len(argv))
             is_line = " " in "".join(argv[i : i + 1])
             yield from self._scan_text(argv[i], depth) if is_line else self.scan_argv(argv[i:], depth + 1)
@@ -94,17 +94,17 @@ class HandOffScanner:
         elif argv[0].startswith("/etc/init.d/") and not self._is_unit and _SYSTEMD_RUNS.is_dir():
             yield from self._scan_manager("service", f"{program} {arguments}")
         elif argv[0].startswith("/") and not (_PACKAGE_PATH.match(argv[0]) and (depth or self._is_unit)):
-            previous, self._source = self._source, argv[0]
+            outer_source, self._source = self._source, argv[0]
             yield from self._scan_text(_as_shell(script_text(argv[0])), depth)
-            self._source = previous
+            self._source = outer_source
 
-    def _scan_text(self, text: str, depth: int) -> Iterator[HandOff]:
+    def _scan_text(self, text: str, nesting_depth: int) -> Iterator[HandOff]:
         self._variables.update((name, self._expanded(value)) for name, value in parse_variables(text).items())
         for argv in _split_commands(text):
-            yield from self.scan_argv(argv, depth + 1)
+            yield from self.scan_argv(argv, nesting_depth + 1)
 
     def _expanded(self, word: str) -> str:
-        return _VARIABLE.sub(lambda match: self._variables.get(match[1] or match[2], match[0]), word)
+        return _SHELL_VARIABLE.sub(lambda match: self._variables.get(match[1] or match[2], match[0]), word)
 
     def _scan_engine(self, argv: Sequence[str]) -> Iterator[HandOff]:
         args = [part for word in argv for part in (word.split() if word.startswith("-") else [word])]
@@ -124,20 +124,20 @@ class HandOffScanner:
             yield HandOff(self._source, cmd.engine, remedy=f"containers = {word}")
 
     def _scan_manager(self, program: str, arguments: str) -> Iterator[HandOff]:
-        pattern, kind, remedy = _MANAGERS[program]
+        pattern, holding_kind, remedy = _MANAGERS[program]
         match = re.fullmatch(pattern, arguments)
         if match is None or "remount" in arguments:
             return
-        if kind is None or "--user" in arguments:
+        if holding_kind is None or "--user" in arguments:
             yield HandOff(self._source, program)
             return
         for name in (word for word in match[match.lastindex or 0].split() if not word.startswith("-")):
-            is_short = kind is HoldingKind.UNIT and not name.endswith((*UNIT_SUFFIXES, ".target"))
-            holding = Holding(kind, f"{name}.service" if is_short else name.rstrip("/"))
+            is_short = holding_kind is HoldingKind.UNIT and not name.endswith((*UNIT_SUFFIXES, ".target"))
+            holding = Holding(holding_kind, f"{name}.service" if is_short else name.rstrip("/"))
             if "$" in name:
                 yield HandOff(self._source, program)
-            elif kind is not HoldingKind.UNIT or not has_node_unit_name(holding.name):
-                suffix = "" if kind is HoldingKind.UNIT else "  in place of that command"
+            elif holding_kind is not HoldingKind.UNIT or not has_node_unit_name(holding.name):
+                suffix = "" if holding_kind is HoldingKind.UNIT else "  in place of that command"
                 yield HandOff(self._source, program, holding, remedy.format(name) + suffix)
 
 
@@ -149,20 +149,20 @@ def _is_command(word: str) -> bool:
 @functools.lru_cache(maxsize=64)
 def _split_commands(text: str) -> tuple[tuple[str, ...], ...]:
     """Split a shell script into simple commands, without keywords, assignments and redirections."""
-    commands: list[list[str]] = [[]]
-    substituted: list[tuple[str, ...]] = []
+    argv_list: list[list[str]] = [[]]
+    substitutions: list[tuple[str, ...]] = []
     is_redirected = False
-    for token in _TOKEN.findall(re.sub(r"\\\r?\n|\d?>&[\d-]", " ", text)):
+    for token in _SHELL_TOKEN.findall(re.sub(r"\\\r?\n|\d?>&[\d-]", " ", text)):
         if token[0] in "#;&|()`\n":
-            commands.append([])
+            argv_list.append([])
             continue
-        word = _QUOTED.sub(lambda match: match[1] or match[2] or "", token)
-        substituted += _split_commands(word.partition("$(")[2]) if "$(" in word else ()
+        word = _QUOTED_TEXT.sub(lambda match: match[1] or match[2] or "", token)
+        substitutions += _split_commands(word.partition("$(")[2]) if "$(" in word else ()
         was_redirected, is_redirected = is_redirected, re.fullmatch(r"\d?[<>]+", token) is not None
         is_argument = not was_redirected and not re.match(r"\d?[<>]", token)
-        if is_argument and (commands[-1] or not _SKIPPED.fullmatch(word)):
-            commands[-1].append(word)
-    return (*(tuple(argv) for argv in commands if argv), *substituted)
+        if is_argument and (argv_list[-1] or not _SKIPPED_WORD.fullmatch(word)):
+            argv_list[-1].append(word)
+    return (*(tuple(argv) for argv in argv_list if argv), *substitutions)
 
 
 def script_text(path: str) -> str:
@@ -178,4 +178,4 @@ def _as_shell(text: str) -> str:
     """Return a shell script as it is; of another language, return the literal commands that it runs."""
     if re.match(rf".*\b{_SHELL}\b", text):
         return text
-    return "\n".join(call.replace(",", " ") for call in _CALL.findall(text))
+    return "\n".join(call_args.replace(",", " ") for call_args in _CALL.findall(text))

@@ -51,36 +51,36 @@ class NodeHoldings:
 
     def still_held(self, wanted: Iterable[Holding]) -> tuple[Holding, ...]:
         wanted = tuple(wanted)
-        readers: dict[HoldingKind, Callable[[], Names]] = {
+        reader_by_kind: dict[HoldingKind, Callable[[], Names]] = {
             HoldingKind.MOUNT_POINT: self._mount_points,
             HoldingKind.ADDRESS: lambda: self._node_addresses(any(_is_host(holding) for holding in wanted)),
             HoldingKind.VOLUME_GROUP: self._volume_groups,
-            HoldingKind.POOL: self._pools,
+            HoldingKind.POOL: self._zfs_pools,
             HoldingKind.REPLICATED_DISK: lambda: drbd_primaries(str(self._sys), str(self._dev)),
-            HoldingKind.ARRAY: self._arrays,
+            HoldingKind.ARRAY: self._md_arrays,
             HoldingKind.LOOP_FILE: self._loop_files,
             **dict.fromkeys(
                 UNIT_HOLDINGS, lambda: units_with_processes(units_of(wanted), f"{self._sys}/fs/cgroup")
             ),
         }
         by_kind: dict[HoldingKind, Names] = {}
-        held: list[Holding] = []
+        still_active: list[Holding] = []
         for holding in wanted:
             if holding.kind not in by_kind:
                 try:
-                    by_kind[holding.kind] = readers[holding.kind]()
+                    by_kind[holding.kind] = reader_by_kind[holding.kind]()
                 except OSError:
                     by_kind[holding.kind] = None
-            names = by_kind[holding.kind]
-            if names is None or _comparable(holding) in names:
-                held.append(holding)
-        return tuple(held)
+            active_names = by_kind[holding.kind]
+            if active_names is None or _comparable_name(holding) in active_names:
+                still_active.append(holding)
+        return tuple(still_active)
 
     def _mount_points(self) -> Names:
         """Return all mount points, from the fifth field of mountinfo; see proc(5)."""
-        lines = (self._proc / "self/mountinfo").read_text(errors="surrogateescape").splitlines()
-        fields = (line.split(" ") for line in lines)
-        return frozenset(unescaped(each[4]) for each in fields if len(each) > 4)
+        mount_lines = (self._proc / "self/mountinfo").read_text(errors="surrogateescape").splitlines()
+        rows = (line.split(" ") for line in mount_lines)
+        return frozenset(unescaped(row[4]) for row in rows if len(row) > 4)
 
     def _node_addresses(self, with_names: bool) -> Names:
         """Return each address with and without its interface; `with_names` adds recorded host names."""
@@ -94,16 +94,16 @@ class NodeHoldings:
     def _volume_groups(self) -> Names:
         return frozenset(volume_group(device) for device in (self._sys / "block").iterdir())
 
-    def _pools(self) -> Names:
+    def _zfs_pools(self) -> Names:
         """Return the imported ZFS pools; each has a folder in /proc (OpenZFS, spa_stats.c)."""
         try:
             return frozenset(pool.name for pool in (self._proc / "spl/kstat/zfs").iterdir())
         except FileNotFoundError:
             return frozenset()  # ZFS is not loaded
 
-    def _arrays(self) -> Names:
+    def _md_arrays(self) -> Names:
         """Return the UUIDs of the assembled md arrays; None if udev has no link for one of them."""
-        devices = [each for each in (self._sys / "block").iterdir() if each.name.startswith("md")]
+        devices = [entry for entry in (self._sys / "block").iterdir() if entry.name.startswith("md")]
         assembled = {each.name for each in devices if text_of(each / "md/array_state") not in ("", "clear")}
         links = self._dev / "disk/by-id"
         names = {
@@ -114,16 +114,16 @@ class NodeHoldings:
         return frozenset(names[device] for device in assembled) if assembled <= names.keys() else None
 
     def _loop_files(self) -> Names:
-        devices = [d for d in (self._sys / "block").iterdir() if d.name.startswith("loop")]
+        devices = [entry for entry in (self._sys / "block").iterdir() if entry.name.startswith("loop")]
         return frozenset(text_of(device / "loop/backing_file") for device in devices)
 
 
 @functools.lru_cache(maxsize=4096)
-def _comparable(holding: Holding) -> str:
+def _comparable_name(holding: Holding) -> str:
     """Return a holding's name in the form that `NodeHoldings` reads, with IP addresses normalised."""
-    address, on, interface = holding.name.partition(" on ")
+    address, separator, interface = holding.name.partition(" on ")
     is_address = holding.kind is HoldingKind.ADDRESS and not _is_host(holding)
-    return f"{ipaddress.ip_address(address)}{on}{interface}" if is_address else holding.name
+    return f"{ipaddress.ip_address(address)}{separator}{interface}" if is_address else holding.name
 
 
 @functools.lru_cache(maxsize=4096)
@@ -140,32 +140,32 @@ def volume_group(device: Path) -> str:
     """Return the volume group of a block device, given by its sysfs folder; "" if it is not LVM's."""
     if not device.name.startswith("dm-") or not text_of(device / "dm/uuid").startswith("LVM-"):
         return ""
-    group = re.match(r"(?:[^-]|--)+", text_of(device / "dm/name"))
-    return group.group().replace("--", "-") if group is not None else ""
+    vg_match = re.match(r"(?:[^-]|--)+", text_of(device / "dm/name"))
+    return vg_match.group().replace("--", "-") if vg_match is not None else ""
 
 
-def drbd_primaries(sys: str, dev: str) -> Names:
+def drbd_primaries(sys_path: str, dev_path: str) -> Names:
     """Return the DRBD resources that are primary here; None if that cannot be determined.
 
     A device is read-only unless its resource is primary, and this flag can be read even if the disk hangs.
     """
     try:
-        devices = [each for each in (Path(sys) / "block").iterdir() if each.name.startswith("drbd")]
+        devices = [entry for entry in (Path(sys_path) / "block").iterdir() if entry.name.startswith("drbd")]
     except OSError:
         return None
-    writable = {device.name for device in devices if text_of(device / "ro") != "1"}
-    if not writable:
+    writable_names = {device.name for device in devices if text_of(device / "ro") != "1"}
+    if not writable_names:
         return frozenset()
-    by_name = Path(dev) / "drbd/by-res"
+    by_name = Path(dev_path) / "drbd/by-res"
     names: dict[str, str] = {}
     for name in names_in(str(by_name)):
         links = [f"{name}/{volume}" for volume in names_in(str(by_name / name))] or [name]
         names.update((os.path.basename(os.path.realpath(by_name / link)), name) for link in links)  # noqa: PTH119
-    return frozenset(names[device] for device in writable) if writable <= names.keys() else None
+    return frozenset(names[device] for device in writable_names) if writable_names <= names.keys() else None
 
 
 def describe(holdings: Iterable[object]) -> str:
     """Return a list of holdings for a message; beyond the first few they are only counted."""
     names = [str(holding) for holding in holdings]
-    shown = ", ".join(names[:SHOWN_MAX])
-    return shown if len(names) <= SHOWN_MAX else f"{shown} and {len(names) - SHOWN_MAX} more"
+    shown_text = ", ".join(names[:SHOWN_MAX])
+    return shown_text if len(names) <= SHOWN_MAX else f"{shown_text} and {len(names) - SHOWN_MAX} more"

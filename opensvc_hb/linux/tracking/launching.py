@@ -17,11 +17,11 @@ _RESET_SIGNALS = (signal.SIGPIPE, signal.SIGXFSZ)  # Python ignores these; child
 _CLOSE_RANGE_CLOEXEC = 4  # close_range(2): the descriptors stay open until a program is executed
 
 
-def own_environment(*added: Mapping[str, str]) -> dict[str, str]:
-    variables = dict(os.environ)
-    for extra in added:
-        variables.update(extra)
-    return variables
+def own_environment(*extra_envs: Mapping[str, str]) -> dict[str, str]:
+    environment = dict(os.environ)
+    for extra_env in extra_envs:
+        environment.update(extra_env)
+    return environment
 
 
 def launch(argv: Sequence[str], output: Optional[int], environment: Mapping[str, str]) -> int:

@@ -36,7 +36,7 @@ from opensvc_hb.node.ownership import ACTION_TAG, RESOURCE_TAG, ROOT_TAG, SERVIC
 FOLDER = "marks"
 _OWNER_PREFIX = "="  # the link named only "=" holds the time since which tokens are required
 # In each pair, the even number tags the processes of a start, and the odd number those of a stop.
-_FIRST, _PAIRS = 10_000, 20_000
+_FIRST_NUMBER, _NUMBER_PAIRS = 10_000, 20_000
 _TRIES = 200
 REAPED_WITHIN_S = 0.5  # a working process 1 reaps a zombie well within this time
 _DEFAULT_SLACK_NS = 50_000
@@ -67,29 +67,29 @@ _new_blocks: dict[str, _Allocation] = {}
 def set_tag(runtime: str, svcname: str, verb: str, rid: str = "") -> str:
     """Tag the processes that this thread starts from now on; return their secret token, or ""."""
     global _current_tag  # noqa: PLW0603  # as the environment is: of the whole process
-    folder, owner = f"{runtime}/{FOLDER}", f"{svcname} {rid}"
-    path = f"{folder}/{_OWNER_PREFIX}{owner}"
+    folder, owner_key = f"{runtime}/{FOLDER}", f"{svcname} {rid}"
+    path = f"{folder}/{_OWNER_PREFIX}{owner_key}"
     allocation = _new_blocks.get(path)
     if allocation is None:
-        existing = _read_block(path)
-        allocation = _allocate(folder, owner, existing)
-        if existing is None and allocation is not None:
+        stored_block = _read_block(path)
+        allocation = _allocate_block(folder, owner_key, stored_block)
+        if stored_block is None and allocation is not None:
             _new_blocks[path] = allocation
-    number = allocation.number + (verb == ownership.STOP_ACTION) if allocation is not None else 0
-    if number != _current_tag:
-        _current_tag = number
+    tag_number = allocation.number + (verb == ownership.STOP_ACTION) if allocation is not None else 0
+    if tag_number != _current_tag:
+        _current_tag = tag_number
         _write_slack("self", _current_tag)
     return allocation.token if allocation is not None else ""
 
 
-def tag_variables(runtime: str, svcname: str, rid: str) -> dict[str, str]:
+def tag_variables(runtime_dir: str, svcname: str, rid: str) -> dict[str, str]:
     """Return the environment variables that tag a program as started for a resource."""
-    return {**ownership.action_tags(_top_of(runtime), svcname, "start"), RESOURCE_TAG: rid}
+    return {**ownership.action_tags(_top_of(runtime_dir), svcname, "start"), RESOURCE_TAG: rid}
 
 
 @functools.cache
-def _top_of(runtime: str) -> Path:
-    return Path(runtime).parents[1]
+def _top_of(runtime_dir: str) -> Path:
+    return Path(runtime_dir).parents[1]
 
 
 def stop_tagging() -> None:
@@ -115,36 +115,36 @@ def forget(runtime: str, svcname: str, rids: Iterable[str], unless: Callable[[],
     """Forget a service's old tags, so that its next start gets new ones; not if `unless` returns True."""
     folder = f"{runtime}/{FOLDER}"
     paths = [f"{folder}/{_OWNER_PREFIX}{svcname} {rid}" for rid in ("", *rids)]
-    old = {path: block for path in paths if path not in _new_blocks and (block := _read_block(path))}
-    if old and not unless():
-        for path, block in old.items():
+    stale = {path: block for path in paths if path not in _new_blocks and (block := _read_block(path))}
+    if stale and not unless():
+        for path, block in stale.items():
             with contextlib.suppress(OSError):
                 os.unlink(f"{folder}/{block.number}")  # noqa: PTH108  # text, as everywhere here
                 os.unlink(path)  # noqa: PTH108
 
 
-def _allocate(folder: str, owner: str, entry: Optional[_Allocation]) -> Optional[_Allocation]:
-    """Return a resource's existing allocation `entry`, or a new one; None if that is impossible."""
-    path, session = f"{folder}/{_OWNER_PREFIX}{owner}", _own_session()
+def _allocate_block(folder: str, owner_key: str, known_block: Optional[_Allocation]) -> Optional[_Allocation]:
+    """Return a resource's existing allocation `known_block`, or a new one; None if that is impossible."""
+    path, session = f"{folder}/{_OWNER_PREFIX}{owner_key}", _own_session()
     try:
-        if entry is None:
+        if known_block is None:
             _create_folder(folder)
-            number = _claim_number(folder, owner)
-            entry = _Allocation(number, os.urandom(16).hex(), frozenset((session,))) if number else None
-            if entry is not None:
-                os.symlink(_encode(entry), path)  # noqa: PTH211
-        elif session not in entry.sessions:
-            entry = entry._replace(sessions=entry.sessions | {session})
-            os.symlink(_encode(entry), f"{path}.{os.getpid()}")  # noqa: PTH211
+            number = _claim_number(folder, owner_key)
+            known_block = _Allocation(number, os.urandom(16).hex(), frozenset((session,))) if number else None
+            if known_block is not None:
+                os.symlink(_encode_block(known_block), path)  # noqa: PTH211
+        elif session not in known_block.sessions:
+            known_block = known_block._replace(sessions=known_block.sessions | {session})
+            os.symlink(_encode_block(known_block), f"{path}.{os.getpid()}")  # noqa: PTH211
             os.rename(f"{path}.{os.getpid()}", path)  # noqa: PTH104
     except FileExistsError:  # another process has just allocated a tag
         return _read_block(path)
     except OSError:
         return None
-    return entry
+    return known_block
 
 
-def _encode(allocation: _Allocation) -> str:
+def _encode_block(allocation: _Allocation) -> str:
     return f"{allocation.number} {allocation.token} {','.join(sorted(allocation.sessions))}"
 
 
@@ -158,18 +158,18 @@ def _create_folder(folder: str) -> None:
             os.symlink("0" if is_new else str(table.ticks_now()), f"{folder}/{_OWNER_PREFIX}")  # noqa: PTH211
 
 
-def _claim_number(folder: str, owner: str) -> int:
+def _claim_number(folder: str, owner_key: str) -> int:
     for _ in range(_TRIES):
-        number = _FIRST + 2 * (int.from_bytes(os.urandom(4), "big") % _PAIRS)
+        tag_number = _FIRST_NUMBER + 2 * (int.from_bytes(os.urandom(4), "big") % _NUMBER_PAIRS)
         with contextlib.suppress(FileExistsError):
-            os.symlink(owner, f"{folder}/{number}")  # noqa: PTH211
-            return number
+            os.symlink(owner_key, f"{folder}/{tag_number}")  # noqa: PTH211
+            return tag_number
     return 0
 
 
 def _read_block(path: str) -> Optional[_Allocation]:
-    number, _, rest = (_read_link(path) or "").partition(" ")
-    token, _, sessions = rest.partition(" ")
+    number, _, tail = (_read_link(path) or "").partition(" ")
+    token, _, sessions = tail.partition(" ")
     return _Allocation(int(number), token, frozenset(sessions.split(","))) if number.isdigit() else None
 
 
@@ -191,9 +191,9 @@ def _own_session() -> str:
     return _session_of("self")
 
 
-def _write_slack(pid: str, number: int) -> None:
+def _write_slack(pid: str, tag_number: int) -> None:
     with contextlib.suppress(OSError):  # no permission without root, or the process has exited
-        write_to(f"/proc/{pid}/timerslack_ns", b"%d" % number)
+        write_to(f"/proc/{pid}/timerslack_ns", b"%d" % tag_number)
 
 
 class TagReader:
@@ -208,14 +208,14 @@ class TagReader:
 
     def reload(self) -> bool:
         """Reload the tags from their folder; tell whether there are any."""
-        names = names_in(self._folder) if self._folder else []
+        link_names = names_in(self._folder) if self._folder else []
         self._blocks = {
             name[1:]: block
-            for name in names
+            for name in link_names
             if name.startswith(_OWNER_PREFIX) and (block := _read_block(f"{self._folder}/{name}")) is not None
         }
-        self._tags = {number: tag for number, tag in self._tags.items() if str(number & ~1) in names}
-        for name in names:
+        self._tags = {number: tag for number, tag in self._tags.items() if str(number & ~1) in link_names}
+        for name in link_names:
             if name.isdigit() and int(name) not in self._tags:
                 svcname, _, rid = (_read_link(f"{self._folder}/{name}") or "").partition(" ")
                 self._tags[int(name)] = ProcessTag(svcname, rid, by_stop=False)
@@ -240,12 +240,12 @@ class TagReader:
         """Return the tag in the environment of a process; call `reload` first."""
         if f"{ROOT_TAG}={top or self._root}".encode() not in environment:
             return None
-        values = dict(line.split(b"=", 1) for line in environment if b"=" in line)
-        names = (SERVICE_TAG, RESOURCE_TAG, ACTION_TAG, TOKEN_TAG)
+        env_vars = dict(line.split(b"=", 1) for line in environment if b"=" in line)
+        tag_names = (SERVICE_TAG, RESOURCE_TAG, ACTION_TAG, TOKEN_TAG)
         svcname, rid, verb, token = (
-            values.get(name.encode(), b"").decode(errors="surrogateescape") for name in names
+            env_vars.get(name.encode(), b"").decode(errors="surrogateescape") for name in tag_names
         )
-        owners = (block for owner, block in self._blocks.items() if owner.startswith(f"{svcname} "))
+        owners = (block for owner_key, block in self._blocks.items() if owner_key.startswith(f"{svcname} "))
         is_known = bool(token) and any(block.token == token for block in owners)
         if not svcname or not (is_known or self._is_trusted(pid)):
             return None
@@ -264,8 +264,8 @@ class TagReader:
         process = read_pid(pid)
         if process is None or process.started_ticks < self._since_ticks:
             return True
-        status = bytes_of(f"/proc/{pid}/status")
-        return not status or any(b"\nUid:\t%d\t" % uid in status for uid in (0, os.getuid()))
+        status_bytes = bytes_of(f"/proc/{pid}/status")
+        return not status_bytes or any(b"\nUid:\t%d\t" % uid in status_bytes for uid in (0, os.getuid()))
 
 
 def started_by(runtime: str, svcname: str, rid: Optional[str] = None) -> tuple[Process, ...]:
@@ -276,31 +276,31 @@ def started_by(runtime: str, svcname: str, rid: Optional[str] = None) -> tuple[P
     tags = TagReader(runtime)
     tags.reload()
     processes = list_processes()
-    found = [each for each in processes.values() if each.alive and tags.belongs_to(each.pid, svcname, rid)]
-    spared = table.with_ancestors(os.getpid()) | node_helpers(processes) if found else frozenset()
-    found = [each for each in found if each.pid not in spared and not _is_our_program(each.pid)]
-    return tuple(sorted(found, key=lambda each: each.pid))
+    tagged = [proc for proc in processes.values() if proc.alive and tags.belongs_to(proc.pid, svcname, rid)]
+    spared_pids = table.with_ancestors(os.getpid()) | node_helpers(processes) if tagged else frozenset()
+    tagged = [proc for proc in tagged if proc.pid not in spared_pids and not _is_our_program(proc.pid)]
+    return tuple(sorted(tagged, key=lambda proc: proc.pid))
 
 
 def node_helpers(processes: Processes) -> frozenset[int]:
     """Return the helpers that serve the whole node, with their descendants; they inherit any tag."""
-    helpers = (pid for pid, each in processes.items() if each.name in _NODE_HELPERS)
-    return frozenset(table.with_descendants(helpers, processes))
+    helper_pids = (pid for pid, process in processes.items() if process.name in _NODE_HELPERS)
+    return frozenset(table.with_descendants(helper_pids, processes))
 
 
-def is_unreaped(runtime: str, svcname: str, rid: str) -> bool:
+def is_unreaped(runtime_dir: str, svcname: str, rid: str) -> bool:
     """Tell whether a launcher's process stays a zombie because process 1 does not reap it."""
 
-    def zombies() -> set[int]:
-        tags = TagReader(runtime)
-        tags.reload()
-        orphans = [each.pid for each in list_processes().values() if each.parent == 1 and not each.alive]
-        return {pid for pid in orphans if _is_from_start(tags.from_timer_slack(pid), svcname, rid)}
+    def find_zombies() -> set[int]:
+        tag_reader = TagReader(runtime_dir)
+        tag_reader.reload()
+        orphans = [proc.pid for proc in list_processes().values() if proc.parent == 1 and not proc.alive]
+        return {pid for pid in orphans if _is_from_start(tag_reader.from_timer_slack(pid), svcname, rid)}
 
-    found = zombies()
-    if found:
+    zombie_pids = find_zombies()
+    if zombie_pids:
         time.sleep(REAPED_WITHIN_S)
-    return bool(found & zombies())
+    return bool(zombie_pids & find_zombies())
 
 
 def _is_our_program(pid: int) -> bool:
@@ -308,15 +308,15 @@ def _is_our_program(pid: int) -> bool:
     return not argv or is_our_cmd(argv)  # no command line: the process has exited
 
 
-def running_resources(runtime: str) -> dict[str, set[str]]:
+def running_resources(runtime_dir: str) -> dict[str, set[str]]:
     """Return, for each service, the resources whose start has left a living process."""
-    tags = TagReader(runtime)
-    found: dict[str, set[str]] = {}
-    for pid in all_pids() if tags.reload() else ():
-        tag = tags.from_timer_slack(pid)
+    tag_reader = TagReader(runtime_dir)
+    rids_by_service: dict[str, set[str]] = {}
+    for pid in all_pids() if tag_reader.reload() else ():
+        tag = tag_reader.from_timer_slack(pid)
         if tag is not None and not tag.by_stop:
-            found.setdefault(tag.svcname, set()).add(tag.rid)
-    return found
+            rids_by_service.setdefault(tag.svcname, set()).add(tag.rid)
+    return rids_by_service
 
 
 def _is_from_start(tag: Optional[ProcessTag], svcname: str, rid: Optional[str]) -> bool:

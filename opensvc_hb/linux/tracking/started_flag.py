@@ -17,15 +17,15 @@ from opensvc_hb.node.paths import Root
 
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 FIRST_PROCESS = Path("/proc/1/stat")
-_ENDED, _STOPPED = "ended ", "stopped "
+_ENDED_PREFIX, _STOPPED_PREFIX = "ended ", "stopped "
 
 
 @functools.cache
 def boot_identity() -> str:
     """Identify this boot by the boot id and the start time of process 1, which may be a container's."""
-    boot = BOOT_ID.read_text(encoding="ascii").strip()
-    started = FIRST_PROCESS.read_text(encoding="utf-8", errors="replace").rpartition(")")[2].split()[19]
-    return f"{boot} {started}"
+    boot_id = BOOT_ID.read_text(encoding="ascii").strip()
+    init_start = FIRST_PROCESS.read_text(encoding="utf-8", errors="replace").rpartition(")")[2].split()[19]
+    return f"{boot_id} {init_start}"
 
 
 def flag_path(root: Root, svcname: str) -> Path:
@@ -38,13 +38,13 @@ def _path(root: Root, svcname: str) -> str:
 
 def set_started(root: Root, svcname: str) -> None:
     """Record until the next boot that the whole service was started; a failure to write is ignored."""
-    path, content = _path(root, svcname), f"{boot_identity()}\n".encode("ascii")
+    path, flag_bytes = _path(root, svcname), f"{boot_identity()}\n".encode("ascii")
     with contextlib.suppress(OSError):
         try:
-            run_file.add(path, content)
+            run_file.add(path, flag_bytes)
         except FileExistsError:
             if not is_started(root, svcname):
-                run_file.put(path, content)
+                run_file.put(path, flag_bytes)
 
 
 def clear_started(root: Root, svcname: str) -> None:
@@ -53,7 +53,7 @@ def clear_started(root: Root, svcname: str) -> None:
 
 def set_terminated(root: Root, svcname: str, was_stopped: bool = False) -> None:
     """Record that the guardian has shown the service gone, and whether a stop has succeeded."""
-    prefix = _STOPPED if was_stopped else _ENDED
+    prefix = _STOPPED_PREFIX if was_stopped else _ENDED_PREFIX
     clear_started(root, svcname)
     with contextlib.suppress(OSError):  # then the service's own checks decide
         run_file.add(_path(root, svcname), f"{prefix}{boot_identity()}\n".encode("ascii"))
@@ -61,12 +61,12 @@ def set_terminated(root: Root, svcname: str, was_stopped: bool = False) -> None:
 
 def was_killed_by_guardian(root: Root, svcname: str) -> bool:
     """Tell whether the guardian has ended the service; its checks may then read stale lock files."""
-    return _has_flag(root, svcname, _ENDED)
+    return _has_flag(root, svcname, _ENDED_PREFIX)
 
 
 def was_proven_stopped(root: Root, svcname: str) -> bool:
     """Tell whether a guardian has shown the service gone, and nobody has started it since."""
-    return was_killed_by_guardian(root, svcname) or _has_flag(root, svcname, _STOPPED)
+    return was_killed_by_guardian(root, svcname) or _has_flag(root, svcname, _STOPPED_PREFIX)
 
 
 def is_started(root: Root, svcname: str) -> bool:
@@ -74,5 +74,5 @@ def is_started(root: Root, svcname: str) -> bool:
 
 
 def _has_flag(root: Root, svcname: str, prefix: str) -> bool:
-    content = bytes_of(_path(root, svcname)).strip()
-    return bool(content) and content == f"{prefix}{boot_identity()}".encode("ascii")
+    flag_bytes = bytes_of(_path(root, svcname)).strip()
+    return bool(flag_bytes) and flag_bytes == f"{prefix}{boot_identity()}".encode("ascii")

@@ -10,8 +10,8 @@ from typing import Sequence
 from opensvc_hb.linux.containers.commands import parse_variables
 from opensvc_hb.linux.kernel_files import text_of
 
-_SETTING = re.compile(r"^\s*(\w+)\s*=[ \t]*(.*?)\s*$", re.MULTILINE)
-_COMMENT = re.compile(r"^\s*[#;].*\n", re.MULTILINE)
+_SETTING_LINE = re.compile(r"^\s*(\w+)\s*=[ \t]*(.*?)\s*$", re.MULTILINE)
+_COMMENT_LINE = re.compile(r"^\s*[#;].*\n", re.MULTILINE)
 
 
 class UnitFile:
@@ -19,14 +19,14 @@ class UnitFile:
 
     def __init__(self, unit: str, paths: Sequence[str]) -> None:
         self.text = "".join(f"{text_of(path)}\n" for path in paths)
-        stem = unit.rpartition(".")[0]
-        prefix, _, instance = stem.partition("@")
-        specifiers = {"%n": unit, "%N": stem, "%p": prefix, "%i": instance, "%H": os.uname().nodename}
+        unit_stem = unit.rpartition(".")[0]
+        prefix, _, instance = unit_stem.partition("@")
+        specifiers = {"%n": unit, "%N": unit_stem, "%p": prefix, "%i": instance, "%H": os.uname().nodename}
         specifiers["%I"] = instance.replace("-", "/").replace("\\x2d", "-")
         self._values: dict[str, list[str]] = {}
-        for key, value in _SETTING.findall(re.sub(r"\\\r?\n", " ", _COMMENT.sub("", self.text))):
-            expanded = re.sub("%.", lambda match: specifiers.get(match[0], match[0]), value)
-            self._values[key] = [*self._values.get(key, ()), expanded] if value else []
+        for key, value in _SETTING_LINE.findall(re.sub(r"\\\r?\n", " ", _COMMENT_LINE.sub("", self.text))):
+            expanded_value = re.sub("%.", lambda match: specifiers.get(match[0], match[0]), value)
+            self._values[key] = [*self._values.get(key, ()), expanded_value] if value else []
 
     def values(self, key: str) -> list[str]:
         return self._values.get(key, [])
@@ -46,9 +46,9 @@ class UnitFile:
 
     @property
     def variables(self) -> dict[str, str]:
-        pairs = (word.partition("=") for line in self.commands("Environment") for word in line)
+        env_pairs = (word.partition("=") for line in self.commands("Environment") for word in line)
         files = (text_of(path.lstrip("-")) for path in self._values.get("EnvironmentFile", ()))
-        return {**{name: value for name, _, value in pairs}, **parse_variables("\n".join(files))}
+        return {**{name: value for name, _, value in env_pairs}, **parse_variables("\n".join(files))}
 
 
 def _split_line(line: str) -> list[str]:

@@ -99,8 +99,8 @@ class Runner:
         self._permit_page = PermitPage()
         self._revoked_up_to = 0
         self._commands = Commands()
-        variables = environment_for_actions(environment)
-        supervisor = Supervisor(self._commands, log, command, variables, clock, self._permit_page, start)
+        action_env = environment_for_actions(environment)
+        supervisor = Supervisor(self._commands, log, command, action_env, clock, self._permit_page, start)
         self._thread = threading.Thread(target=supervisor.run, name="runner", daemon=True)
 
     def start(self) -> None:
@@ -113,23 +113,23 @@ class Runner:
 
     def prefetch(self, svcnames: Sequence[str]) -> None:
         """Deal out services that may start soon to a few workers, which read them and wait for the starts."""
-        for index, first in enumerate(svcnames[:PREFETCH_WORKERS]):
-            others = tuple(svcnames[index + PREFETCH_WORKERS :: PREFETCH_WORKERS])
-            request = Request("", first, 0, ActionVerb.AHEAD, PREFETCH_LIMIT_S, others=others)
+        for index, first_svcname in enumerate(svcnames[:PREFETCH_WORKERS]):
+            other_svcnames = tuple(svcnames[index + PREFETCH_WORKERS :: PREFETCH_WORKERS])
+            request = Request("", first_svcname, 0, ActionVerb.AHEAD, PREFETCH_LIMIT_S, others=other_svcnames)
             self._commands.put(Submit(request, lambda _finished: None))
 
-    def update_permit(self, permit: StartPermit) -> None:
-        self._permit_page.write(permit)
-        if permit.revoked_up_to > self._revoked_up_to:
-            self._revoked_up_to = permit.revoked_up_to
-            self._commands.put(Void(permit.revoked_up_to))
+    def update_permit(self, start_permit: StartPermit) -> None:
+        self._permit_page.write(start_permit)
+        if start_permit.revoked_up_to > self._revoked_up_to:
+            self._revoked_up_to = start_permit.revoked_up_to
+            self._commands.put(Void(start_permit.revoked_up_to))
 
-    def _on_done(self, action: RunAction, finished: Finished) -> None:
-        details = (finished.outcome, finished.avail, finished.exit_status, finished.detail)
-        self._inbox.put(ActionFinished(action.service, action.action_id, action.verb, *details))
+    def _on_done(self, action: RunAction, run_result: Finished) -> None:
+        result_fields = (run_result.outcome, run_result.avail, run_result.exit_status, run_result.detail)
+        self._inbox.put(ActionFinished(action.service, action.action_id, action.verb, *result_fields))
 
-    def _on_pending(self, action: RunAction, pending: Awaits) -> None:
-        self._inbox.put(StartWaits(action.service, action.action_id, pending.what, pending.until))
+    def _on_pending(self, action: RunAction, awaits_msg: Awaits) -> None:
+        self._inbox.put(StartWaits(action.service, action.action_id, awaits_msg.what, awaits_msg.until))
 
     def cancel(self, action: CancelAction) -> None:
         """Cancel an action, if it still runs."""
@@ -139,7 +139,7 @@ class Runner:
         self, reply: Callable[[DeclareAnswer], None], limit_s: float = DECLARE_LIMIT_S, at_once: bool = False
     ) -> None:
         request = Request("", "", 0, ActionVerb.DECLARE, limit_s, at_once=at_once)
-        self._commands.put(Submit(request, lambda finished: reply(_read_declared(finished))))
+        self._commands.put(Submit(request, lambda run_result: reply(_read_declared(run_result))))
 
     def status(
         self,
@@ -148,40 +148,40 @@ class Runner:
         limit_s: float = STATUS_LIMIT_S,
     ) -> None:
         """Request these services' statuses within `limit_s`; `callback` gets each on the runner thread."""
-        waiting = dict.fromkeys(svcnames)  # changed only on the runner thread
+        pending_names = dict.fromkeys(svcnames)  # changed only on the runner thread
 
         def on_evaluated(answer: Evaluated) -> None:
-            if answer.svcname not in waiting:
+            if answer.svcname not in pending_names:
                 return
-            del waiting[answer.svcname]
+            del pending_names[answer.svcname]
             if answer.status is None:
                 callback(NotEvaluated(answer.svcname, answer.reason))
             else:
                 callback(StatusEvaluated(answer.svcname, answer.status, answer.age_s))
 
-        def on_finished(finished: Finished) -> None:
-            for svcname in list(waiting):
-                callback(NotEvaluated(svcname, finished.detail, among_others=len(svcnames) > 1))
+        def on_finished(run_result: Finished) -> None:
+            for svcname in list(pending_names):
+                callback(NotEvaluated(svcname, run_result.detail, among_others=len(svcnames) > 1))
 
-        first, *others = svcnames
-        request = Request("", first, 0, ActionVerb.STATUS, limit_s, others=tuple(others))
+        first_svcname, *other_svcnames = svcnames
+        request = Request("", first_svcname, 0, ActionVerb.STATUS, limit_s, others=tuple(other_svcnames))
         self._commands.put(Submit(request, on_finished, on_evaluated=on_evaluated))
 
     def compare(self, callback: Callable[[object], None]) -> None:
         """Request a round of the comparison; `callback` gets its document, or None."""
         request = Request("", "", 0, ActionVerb.COMPARE, STATUS_LIMIT_S)
-        self._commands.put(Submit(request, lambda finished: callback(finished.document)))
+        self._commands.put(Submit(request, lambda run_result: callback(run_result.document)))
 
-    def notify(self, notice: Request, answer: Callable[[Finished], None]) -> None:
+    def notify(self, notify_request: Request, answer: Callable[[Finished], None]) -> None:
         """Queue the site's notification command; `answer` is called on the runner thread."""
-        self._commands.put(Submit(notice, answer))
+        self._commands.put(Submit(notify_request, answer))
 
     def close(self, wait_s: float = 0.0) -> None:
         """Accept no new requests, and wait up to `wait_s` for running actions, which are not ended."""
-        close = Close()
-        self._commands.put(close)
+        close_command = Close()
+        self._commands.put(close_command)
         if self._thread.is_alive():
-            close.is_done.wait(_CLOSE_WITHIN_S)
+            close_command.is_done.wait(_CLOSE_WITHIN_S)
             self._thread.join(wait_s)
 
 
@@ -190,20 +190,20 @@ def environment_for_actions(environment: Mapping[str, str]) -> dict[str, str]:
 
     OpenSVC agent 1.5 needs the PATH.
     """
-    untagged = without_tags(environment)
-    variables = {name: value for name, value in untagged.items() if name not in _SYSTEMD_VARIABLES}
-    variables.setdefault("PATH", SYSTEM_PATH)
-    return variables
+    untagged_env = without_tags(environment)
+    action_env = {name: value for name, value in untagged_env.items() if name not in _SYSTEMD_VARIABLES}
+    action_env.setdefault("PATH", SYSTEM_PATH)
+    return action_env
 
 
-def _read_declared(finished: Finished) -> DeclareAnswer:
-    if finished.outcome is not ActionResult.DONE or finished.document is None:
-        return NotEvaluated("", finished.detail)
-    services = finished.document["services"]
+def _read_declared(run_result: Finished) -> DeclareAnswer:
+    if run_result.outcome is not ActionResult.DONE or run_result.document is None:
+        return NotEvaluated("", run_result.detail)
+    services = run_result.document["services"]
     held = {svc["svcname"]: tuple(read_record(Holding, item) for item in svc["holds"]) for svc in services}
     return Declared(
         tuple(read_record(Service, svc) for svc in services),
-        tuple(finished.document["errors"]),
-        {svcname: holds for svcname, holds in held.items() if holds},
-        frozenset(finished.document["disabled"]),
+        tuple(run_result.document["errors"]),
+        {svcname: holdings for svcname, holdings in held.items() if holdings},
+        frozenset(run_result.document["disabled"]),
     )

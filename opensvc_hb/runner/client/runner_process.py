@@ -16,7 +16,7 @@ from opensvc_hb.runner.protocol.inflight_log import InflightLog
 from opensvc_hb.runner.protocol.messages import Channel, Ping
 from opensvc_hb.runner.protocol.start_permit import PermitPage
 
-_NICE = -10  # the runner must not queue behind the workers that it feeds; workers go back to 0
+_RUNNER_NICE = -10  # the runner must not queue behind the workers that it feeds; workers go back to 0
 _PING_EVERY_S = 10.0
 _PONG_WITHIN_S = 30.0
 
@@ -29,15 +29,15 @@ class RunnerProcess:
     ) -> None:
         our_end, child_end = socket.socketpair()
         self.inflight = InflightLog()
-        with child_end, contextlib.ExitStack() as cleanup:
-            cleanup.callback(self.inflight.close)
-            cleanup.callback(our_end.close)
+        with child_end, contextlib.ExitStack() as exit_stack:
+            exit_stack.callback(self.inflight.close)
+            exit_stack.callback(our_end.close)
             fds = [child_end.fileno(), self.inflight.descriptor, page.descriptor]
             arguments = [*argv, "--fd", str(fds[0]), "--book", str(fds[1]), "--leave", str(fds[2])]
             self._program = start(arguments, fds, environment)
-            cleanup.pop_all()
+            exit_stack.pop_all()
         with contextlib.suppress(OSError):
-            set_priority(_NICE, self._program.pid)  # set from here, so that its imports profit too
+            set_priority(_RUNNER_NICE, self._program.pid)  # set from here, so that its imports profit too
         self.channel = Channel(our_end)
         self.pid = self._program.pid
         self.started_at = self._pinged_at = self._heard_at = now
@@ -53,8 +53,8 @@ class RunnerProcess:
     def on_message(self, now: float) -> None:
         self._heard_at = now
 
-    def on_pong(self, number: int) -> None:
-        self._awaits_reply = self._awaits_reply and number != self._pings
+    def on_pong(self, ping_number: int) -> None:
+        self._awaits_reply = self._awaits_reply and ping_number != self._pings
 
     def check_at(self, has_requests: bool) -> Optional[float]:
         """Return when `check` is due; None while no request or ping awaits an answer."""

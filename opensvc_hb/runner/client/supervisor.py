@@ -35,7 +35,7 @@ _PAUSE_LONGEST_S = 5.0
 _STEADY_AFTER_S = 10.0  # if a runner has lived this long, the pause before the next one is reset
 # For this long, the status document that came with a start's result answers status queries.
 _CACHE_S = 10.0
-_CANCELLED = "cancelled before it began"
+_CANCELLED_TEXT = "cancelled before it began"
 _DROPPED_MAX = 1000
 _EXIT_WITHIN_S = 2.0  # time for a runner to exit by itself after its socket has closed
 _FLUSH_WITHIN_S = 1.0  # how long the last requests wait for room in the runner's socket
@@ -123,10 +123,10 @@ class Supervisor:
 
     def __post_init__(self) -> None:
         self._selector = selectors.DefaultSelector()
-        self._pending: dict[int, _PendingRequest] = {}
-        # Subsets of `_pending`: requests not sent yet, and requests that a dead runner had begun. A thousand
-        # takeovers may come at once, so no step may scan all of `_pending` for each of them.
-        self._unsent: dict[int, _PendingRequest] = {}
+        self._requests: dict[int, _PendingRequest] = {}
+        # Subsets of `_requests`: requests not sent yet, and requests that a dead runner had begun. A thousand
+        # takeovers may come at once, so no step may scan all of `_requests` for each of them.
+        self._unsent_requests: dict[int, _PendingRequest] = {}
         self._orphans: dict[int, _Orphan] = {}
         # IDs of cancelled actions that were not found: they have finished, or their request is on its way.
         self._early_cancels: deque[int] = deque(maxlen=_DROPPED_MAX)
@@ -141,25 +141,25 @@ class Supervisor:
 
     def run(self) -> None:
         self._selector.register(self.commands, selectors.EVENT_READ, self._on_wakeup)
-        while not (self._closing and self._child is None and not self._pending):
+        while not (self._closing and self._child is None and not self._requests):
             try:
-                self._turn()
+                self._run_once()
             except Exception:  # the top of the thread
                 self.log.exception("the runner thread failed; it starts a new runner process")
                 self._on_runner_lost("the runner thread failed")
         self._selector.close()
         self.commands.close()
 
-    def _turn(self) -> None:
+    def _run_once(self) -> None:
         now = self.clock()
         if self._child is None and not self._closing and now >= self._spawn_at:
-            self._spawn(now)
+            self._spawn_runner(now)
         if self._child is not None:
             self._child.channel.flush()
-            self._watch(self._child)
+            self._watch_channel(self._child)
         for key, _mask in self._selector.select(self._wait_s()):
             key.data()
-        if self._child is not None and (reason := self._child.check(self.clock(), bool(self._pending))):
+        if self._child is not None and (reason := self._child.check(self.clock(), bool(self._requests))):
             self._on_runner_lost(reason)
         self._terminate_orphans()
 
@@ -167,7 +167,7 @@ class Supervisor:
         now = self.clock()
         due_times = [orphan.terminator.poll_at for orphan in self._orphans.values()]
         if self._child is not None:
-            check_at = self._child.check_at(bool(self._pending))
+            check_at = self._child.check_at(bool(self._requests))
             due_times.extend(at for at in (check_at,) if at is not None)
         elif not self._closing:
             due_times.append(self._spawn_at)
@@ -186,28 +186,28 @@ class Supervisor:
         if isinstance(command, Submit):
             if command.request.action_id in self._early_cancels:
                 self._early_cancels.remove(command.request.action_id)
-                command.on_finished(messages.Finished(0, ActionResult.TIMED_OUT, detail=_CANCELLED))
+                command.on_finished(messages.Finished(0, ActionResult.TIMED_OUT, detail=_CANCELLED_TEXT))
                 return
-            uncached = self._answer_from_cache(command)
-            if not uncached:
+            uncached_names = self._answer_from_cache(command)
+            if not uncached_names:
                 command.on_finished(messages.Finished(0, ActionResult.DONE))
                 return
-            if len(uncached) <= len(command.request.others):
-                request = replace(command.request, svcname=uncached[0], others=uncached[1:])
+            if len(uncached_names) <= len(command.request.others):
+                request = replace(command.request, svcname=uncached_names[0], others=uncached_names[1:])
                 command = replace(command, request=request)
-            pending = _PendingRequest(command)
-            self._pending[self._next_id] = self._unsent[self._next_id] = pending
+            pending_request = _PendingRequest(command)
+            self._requests[self._next_id] = self._unsent_requests[self._next_id] = pending_request
             self._next_id += 1
             if self._closing:
-                self._reject(self._next_id - 1, ActionResult.FAILED, "the daemon stops")
+                self._reject_request(self._next_id - 1, ActionResult.FAILED, "the daemon stops")
         elif isinstance(command, messages.Void):
-            self._send(command)
+            self._send_message(command)
         elif isinstance(command, CancelAction):
-            self._cancel(command.action_id)
+            self._cancel_action(command.action_id)
         else:
             self._closing = True
-            for request_id in list(self._unsent):
-                self._reject(request_id, ActionResult.FAILED, "the daemon stops")
+            for request_id in list(self._unsent_requests):
+                self._reject_request(request_id, ActionResult.FAILED, "the daemon stops")
             if self._child is not None:
                 self._child.channel.flush(_FLUSH_WITHIN_S)
                 self._child.channel.close_write()
@@ -215,63 +215,63 @@ class Supervisor:
 
     def _answer_from_cache(self, command: Submit) -> tuple[str, ...]:
         """Answer a status query from what recent starts reported; return the remaining services."""
-        uncached: list[str] = []
+        uncached_names: list[str] = []
         for svcname in (command.request.svcname, *command.request.others):
-            document, at = self._cache.pop(svcname, (None, 0.0))
-            age_s = self.clock() - at
+            document, cached_at = self._cache.pop(svcname, (None, 0.0))
+            age_s = self.clock() - cached_at
             if document is not None and command.request.verb is ActionVerb.STATUS and age_s <= _CACHE_S:
                 command.on_evaluated(messages.Evaluated(0, svcname, status_text(document), "", age_s))
             else:
-                uncached.append(svcname)
-        return tuple(uncached)
+                uncached_names.append(svcname)
+        return tuple(uncached_names)
 
-    def _cancel(self, action_id: int) -> None:
-        is_known = False
-        for request_id, pending in list(self._pending.items()):
-            if pending.request.action_id != action_id:
+    def _cancel_action(self, action_id: int) -> None:
+        was_found = False
+        for request_id, pending_request in list(self._requests.items()):
+            if pending_request.request.action_id != action_id:
                 continue
-            is_known = pending.cancelled = True
-            if request_id in self._unsent:
-                self._reject(request_id, ActionResult.TIMED_OUT, _CANCELLED)
+            was_found = pending_request.cancelled = True
+            if request_id in self._unsent_requests:
+                self._reject_request(request_id, ActionResult.TIMED_OUT, _CANCELLED_TEXT)
             elif request_id not in self._orphans:
-                self._send(messages.Cancel(request_id))
-        if not is_known:
+                self._send_message(messages.Cancel(request_id))
+        if not was_found:
             self._early_cancels.append(action_id)
 
-    def _send(self, message: messages.Message) -> None:
+    def _send_message(self, message: messages.Message) -> None:
         """Send a message to the runner; drop it if no runner is ready."""
         if self._child is not None and self._child.is_ready:
             self._child.channel.send(message)
 
     # --- starting and losing the runner process --------------------------------------------
 
-    def _spawn(self, now: float) -> None:
+    def _spawn_runner(self, now: float) -> None:
         try:
             self._child = RunnerProcess(self.start, self.argv, self.environment, now, self.permit)
         except OSError as error:
             self._retry(now, f"cannot start the action runner: {error}")
 
-    def _watch(self, child: RunnerProcess) -> None:
+    def _watch_channel(self, child: RunnerProcess) -> None:
         events = selectors.EVENT_READ
         if child.channel.queued_bytes:
             events |= selectors.EVENT_WRITE
         if events != self._event_mask:
-            change = self._selector.modify if self._event_mask else self._selector.register
-            change(child.channel, events, lambda: self._on_channel(child))
+            set_mask = self._selector.modify if self._event_mask else self._selector.register
+            set_mask(child.channel, events, lambda: self._on_channel(child))
             self._event_mask = events
 
     def _on_channel(self, child: RunnerProcess) -> None:
         try:
-            received = child.channel.receive()
+            received_messages = child.channel.receive()
         except ValueError as error:
             self._on_runner_lost(str(error))
             return
         child.on_message(self.clock())
-        for message in received:
+        for message in received_messages:
             self._handle_message(child, message)
         if child.channel.at_end:
             self._on_runner_lost(child.reason, _EXIT_WITHIN_S)
-        elif not self._pending:
+        elif not self._requests:
             child.inflight.truncate()
 
     def _handle_message(self, child: RunnerProcess, message: messages.Message) -> None:
@@ -280,17 +280,17 @@ class Supervisor:
             for text in message.texts:
                 log.info("%s", text)
         elif isinstance(message, messages.Finished):
-            pending = self._pending.pop(message.request_id, None)
-            if pending is not None:
-                if pending.cancelled and message.outcome is ActionResult.NOT_RUN:  # it must not be retried
-                    message = replace(message, outcome=ActionResult.TIMED_OUT, detail=_CANCELLED)
-                if message.document is not None and pending.request.is_action:
-                    self._cache[pending.request.svcname] = (message.document, self.clock())
-                pending.command.on_finished(message)
-        elif isinstance(message, messages.Evaluated) and message.request_id in self._pending:
-            self._pending[message.request_id].command.on_evaluated(message)
-        elif isinstance(message, messages.Awaits) and message.request_id in self._pending:
-            self._pending[message.request_id].command.on_pending(message)
+            entry = self._requests.pop(message.request_id, None)
+            if entry is not None:
+                if entry.cancelled and message.outcome is ActionResult.NOT_RUN:  # no retry if cancelled
+                    message = replace(message, outcome=ActionResult.TIMED_OUT, detail=_CANCELLED_TEXT)
+                if message.document is not None and entry.request.is_action:
+                    self._cache[entry.request.svcname] = (message.document, self.clock())
+                entry.command.on_finished(message)
+        elif isinstance(message, messages.Evaluated) and message.request_id in self._requests:
+            self._requests[message.request_id].command.on_evaluated(message)
+        elif isinstance(message, messages.Awaits) and message.request_id in self._requests:
+            self._requests[message.request_id].command.on_pending(message)
         elif isinstance(message, messages.Ready):
             child.on_ready()
             self._send_unsent()
@@ -304,9 +304,9 @@ class Supervisor:
     def _send_unsent(self) -> None:
         if self._child is None or not self._child.is_ready:
             return
-        for request_id, pending in self._unsent.items():
-            self._send(replace(pending.request, request_id=request_id))
-        self._unsent.clear()
+        for request_id, pending_request in self._unsent_requests.items():
+            self._send_message(replace(pending_request.request, request_id=request_id))
+        self._unsent_requests.clear()
 
     def _on_runner_lost(self, reason: str, exit_within_s: float = 0.0) -> None:
         child, self._child = self._child, None
@@ -317,7 +317,7 @@ class Supervisor:
             self._selector.unregister(child.channel)
             self._event_mask = 0
         status = child.reap(exit_within_s)
-        if not (self._closing and not self._pending):
+        if not (self._closing and not self._requests):
             if now >= child.started_at + _STEADY_AFTER_S:
                 self._pause_s = _PAUSE_FIRST_S
             self._retry(now, f"the action runner (pid {child.pid}) {reason or status}", child.inflight.read())
@@ -330,8 +330,8 @@ class Supervisor:
         self._spawn_at = now + self._pause_s
         self._pause_s = min(self._pause_s * 2, _PAUSE_LONGEST_S)
         self.log.error("%s", reason)
-        self._unsent.clear()  # refilled below, in the original order
-        for request_id, pending in list(self._pending.items()):
+        self._unsent_requests.clear()  # refilled below, in the original order
+        for request_id, entry in list(self._requests.items()):
             if request_id in self._orphans:
                 continue
             session = in_flight.get(request_id)
@@ -339,20 +339,20 @@ class Supervisor:
                 self._orphans[request_id] = _Orphan(SessionTerminator(session, now), reason)
                 continue
             if request_id in in_flight:  # the start has succeeded, so only the check of its result is left
-                request = pending.request
-                pending.request = replace(request, verb=ActionVerb.EXAMINE, begin_by=None, was_started=True)
-            self._unsent[request_id] = pending
-            pending.runner_deaths += 1
-            if pending.cancelled:
-                self._reject(request_id, ActionResult.TIMED_OUT, _CANCELLED)
-            elif self._closing or pending.runner_deaths >= _ATTEMPTS_MAX:
-                prefix = "not looked at" if pending.request.verb is ActionVerb.EXAMINE else "not begun"
-                self._reject(request_id, ActionResult.FAILED, f"{prefix}: {reason}")
+                request = entry.request
+                entry.request = replace(request, verb=ActionVerb.EXAMINE, begin_by=None, was_started=True)
+            self._unsent_requests[request_id] = entry
+            entry.runner_deaths += 1
+            if entry.cancelled:
+                self._reject_request(request_id, ActionResult.TIMED_OUT, _CANCELLED_TEXT)
+            elif self._closing or entry.runner_deaths >= _ATTEMPTS_MAX:
+                prefix = "not looked at" if entry.request.verb is ActionVerb.EXAMINE else "not begun"
+                self._reject_request(request_id, ActionResult.FAILED, f"{prefix}: {reason}")
 
-    def _reject(self, request_id: int, outcome: ActionResult, detail: str) -> None:
-        self._unsent.pop(request_id, None)
-        finished = messages.Finished(request_id, outcome, detail=detail)
-        self._pending.pop(request_id).command.on_finished(finished)
+    def _reject_request(self, request_id: int, outcome: ActionResult, detail_text: str) -> None:
+        self._unsent_requests.pop(request_id, None)
+        result_message = messages.Finished(request_id, outcome, detail=detail_text)
+        self._requests.pop(request_id).command.on_finished(result_message)
 
     def _terminate_orphans(self) -> None:
         """End the actions of a dead runner, and report each as failed once its processes are gone."""
@@ -363,12 +363,12 @@ class Supervisor:
                 continue
             if processes is None:
                 processes = list_processes()
-            progress = orphan.terminator.step(now, processes)
-            if progress is TerminationState.IN_PROGRESS:
+            kill_progress = orphan.terminator.step(now, processes)
+            if kill_progress is TerminationState.IN_PROGRESS:
                 continue
-            detail = f"ended unfinished: {orphan.reason}"
-            if progress is TerminationState.LEFT_BEHIND:
+            detail_text = f"ended unfinished: {orphan.reason}"
+            if kill_progress is TerminationState.LEFT_BEHIND:
                 pids = " ".join(str(process.pid) for process in orphan.terminator.remaining)
-                detail += f"; these processes of it survive SIGKILL: {pids}"
+                detail_text += f"; these processes of it survive SIGKILL: {pids}"
             del self._orphans[request_id]
-            self._reject(request_id, ActionResult.FAILED, detail)
+            self._reject_request(request_id, ActionResult.FAILED, detail_text)

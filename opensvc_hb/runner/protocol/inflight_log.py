@@ -17,7 +17,7 @@ from typing import Optional
 from opensvc_hb.runner.protocol.sessions import Session
 
 # Request ID, then pid, start time and action start of its session; three zeros mean a successful start.
-_ENTRY = struct.Struct("=4q")
+_LOG_ENTRY = struct.Struct("=4q")
 _TRUNCATE_BYTES = 1 << 20
 
 
@@ -30,8 +30,8 @@ class InflightLog:
 
     def read(self) -> dict[int, Optional[Session]]:
         """Map each begun request to its worker's session, or to None for a successful start."""
-        data = os.pread(self.descriptor, os.fstat(self.descriptor).st_size, 0)
-        entries = _ENTRY.iter_unpack(data[: len(data) // _ENTRY.size * _ENTRY.size])
+        log_bytes = os.pread(self.descriptor, os.fstat(self.descriptor).st_size, 0)
+        entries = _LOG_ENTRY.iter_unpack(log_bytes[: len(log_bytes) // _LOG_ENTRY.size * _LOG_ENTRY.size])
         return {request_id: Session(pid, *ticks) if pid else None for request_id, pid, *ticks in entries}
 
     def truncate(self) -> None:
@@ -43,10 +43,10 @@ class InflightLog:
         os.close(self.descriptor)
 
 
-def log_begin(descriptor: int, request_id: int, session: Session) -> None:
-    os.write(descriptor, _ENTRY.pack(request_id, session.pid, session.started_ticks, session.since_ticks))
+def log_begin(log_fd: int, request_id: int, session: Session) -> None:
+    os.write(log_fd, _LOG_ENTRY.pack(request_id, session.pid, session.started_ticks, session.since_ticks))
 
 
-def log_started(descriptor: int, request_id: int) -> None:
+def log_started(log_fd: int, request_id: int) -> None:
     """Log that a start has succeeded, so that its processes are not ended if the runner dies."""
-    os.write(descriptor, _ENTRY.pack(request_id, 0, 0, 0))
+    os.write(log_fd, _LOG_ENTRY.pack(request_id, 0, 0, 0))

@@ -144,7 +144,7 @@ Message = Union[
     Request, Cancel, Void, Ping, Ready, Unable, Pong, Printed, Evaluated, Awaits, Warned, Finished
 ]
 
-_CLASSES = {cls.__name__: cls for cls in get_args(Message)}
+_MESSAGE_CLASSES = {cls.__name__: cls for cls in get_args(Message)}
 _FROM_JSON: dict[str, Callable[[Any], Any]] = {
     "verb": ActionVerb,
     "outcome": ActionResult,
@@ -157,19 +157,19 @@ _FROM_JSON: dict[str, Callable[[Any], Any]] = {
 def encode(message: Message) -> bytes:
     """Encode a message as a line of JSON, without the fields that have their default value."""
     cls = type(message)  # the class holds the defaults of a dataclass
-    fields = {
+    json_fields = {
         name: value.value if isinstance(value, enum.Enum) else value
         for name, value in vars(message).items()
         if value != getattr(cls, name, ...)
     }
-    return json.dumps({"message": cls.__name__, **fields}).encode() + b"\n"
+    return json.dumps({"message": cls.__name__, **json_fields}).encode() + b"\n"
 
 
 def decode(line: bytes) -> Message:
     """Decode a line of JSON; raises ValueError if it is not a message."""
     try:
         fields = json.loads(line.decode())  # given bytes, json would first guess the encoding
-        cls = _CLASSES[fields.pop("message")]
+        cls = _MESSAGE_CLASSES[fields.pop("message")]
         fields.update({name: convert(fields[name]) for name, convert in _FROM_JSON.items() if name in fields})
         message: Message = cls(**fields)
     except (ValueError, KeyError, TypeError, AttributeError) as error:

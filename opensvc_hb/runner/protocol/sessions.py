@@ -39,8 +39,8 @@ class Session:
 
 def session_members(session: Session, processes: Processes) -> tuple[Process, ...]:
     """Return the living processes of a session's current action, including the session leader."""
-    leader = processes.get(session.pid)
-    if leader is not None and leader.started_ticks != session.started_ticks:
+    session_leader = processes.get(session.pid)
+    if session_leader is not None and session_leader.started_ticks != session.started_ticks:
         return ()  # the pid was reused, so the session must have been empty
     return tuple(
         p
@@ -84,7 +84,7 @@ class SessionTerminator:
         self.remaining = session_members(self.session, processes)
         if not self.remaining:
             return TerminationState.GONE
-        if self.is_overdue(now) and all(p.pid != self.session.pid for p in self.remaining):
+        if self.is_overdue(now) and all(proc.pid != self.session.pid for proc in self.remaining):
             return TerminationState.LEFT_BEHIND
         for process in self.remaining:
             if now >= self._kill_at:

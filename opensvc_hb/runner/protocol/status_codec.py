@@ -28,39 +28,39 @@ ACTION_RUNNING = "another action of the service was under way"
 def status_text(document: Mapping[str, Any]) -> str:
     """Encode a status document as two JSON lines: its content, then its time stamps."""
     timestamps = {name: document[name] for name in _TIMESTAMP_KEYS if name in document}
-    content = {name: value for name, value in document.items() if name not in timestamps}
-    return f"{json.dumps(content)}\n{json.dumps(timestamps)}"
+    stable_fields = {name: value for name, value in document.items() if name not in timestamps}
+    return f"{json.dumps(stable_fields)}\n{json.dumps(timestamps)}"
 
 
 def read_status(text: str) -> dict[str, Any]:
-    content, _, timestamps = text.partition("\n")
-    return {**json.loads(content), **json.loads(timestamps)}
+    stable_text, _, timestamps_text = text.partition("\n")
+    return {**json.loads(stable_text), **json.loads(timestamps_text)}
 
 
 def service_report(service: str, document: Mapping[str, Any]) -> ResourcesReported:
     health = health_of(probes_of(document))
     is_in_action, reports = document.get("in_hand"), resource_reports(document)
-    failed, missing = (None, None) if is_in_action else (health.failed, str(document.get("lacks", "")))
+    failed, lacking = (None, None) if is_in_action else (health.failed, str(document.get("lacks", "")))
     checks = tuple(ResourceReport(rid, ProbeStatus(it), text) for rid, it, text in document.get("checks", ()))
     return ResourcesReported(
-        service, health.avail, reports, failed=failed, all_up=health.all_up, missing=missing, checks=checks
+        service, health.avail, reports, failed=failed, all_up=health.all_up, missing=lacking, checks=checks
     )
 
 
 def resource_reports(document: Mapping[str, Any]) -> tuple[ResourceReport, ...]:
-    """Return the status of each monitored resource; `unknown` where the document is inconclusive."""
+    """Return the status of each monitored resource; `unknown_rids` where the document is inconclusive."""
     doubt = FROZEN_HERE if document.get("frozen") else ACTION_RUNNING if document.get("in_hand") else ""
-    unknown = document.get("unknown", ())
+    unknown_rids = document.get("unknown", ())
     reports = []
     for rid, resource in document.get("resources", {}).items():
         if not (resource.get("monitor") or rid in document.get("restarted", ())) or resource.get("disable"):
             continue
         status = _PROBE_STATUSES.get(str(resource.get("status")), ProbeStatus.UNKNOWN)
-        detail = first_message(str(resource.get("log", "")))
-        status = down_status(detail) if status is ProbeStatus.DOWN else status
-        if rid in unknown:
+        detail_text = first_message(str(resource.get("log", "")))
+        status = down_status(detail_text) if status is ProbeStatus.DOWN else status
+        if rid in unknown_rids:
             status = ProbeStatus.UNKNOWN
         elif doubt and status is not ProbeStatus.UP:
-            status, detail = ProbeStatus.UNKNOWN, doubt
-        reports.append(ResourceReport(rid, status, detail))
+            status, detail_text = ProbeStatus.UNKNOWN, doubt
+        reports.append(ResourceReport(rid, status, detail_text))
     return tuple(reports)

@@ -31,7 +31,7 @@ class Report(NamedTuple):
     free: Optional[bool] = None
     # the order is complete, but a thread hangs in the kernel, and the process may never exit
     hangs: Optional[bool] = None
-    late: Optional[bool] = None  # it was not begun: its permit had expired, or `because` tells why
+    late: Optional[bool] = None  # the action was not begun: its permit had expired, or see `because`
     failure: Optional[str] = None  # the exception that ended the action, as one line
     warning: Optional[str] = None
     document: Optional[dict[str, Any]] = None  # the declarations; after a start, the status document
@@ -73,6 +73,6 @@ def separator_line(order: Request) -> bytes:
     return b"\n%b%d\n" % (SEPARATOR, order.request_id)
 
 
-def write_line(descriptor: int, line: bytes) -> None:
+def write_line(pipe_fd: int, line: bytes) -> None:
     while line:
-        line = line[os.write(descriptor, line) :]
+        line = line[os.write(pipe_fd, line) :]

@@ -64,7 +64,7 @@ class Dispatcher:
         self._channel = channel
         self._max_parallel = max_parallel
         self._action_ids: set[int] = set()  # request IDs of the unfinished actions
-        self._changing: set[str] = set()  # services with a queued or running change
+        self._changing_services: set[str] = set()  # services with a queued or running change
         self._clock = clock
         self._jobs: dict[int, Job] = {}
         self._job_by_pid: dict[int, Job] = {}  # each worker's current job
@@ -78,7 +78,7 @@ class Dispatcher:
         free_max = self._throttle.max_busy + _SPARE
         self._workers = WorkerPool(adapter, settings, self._size, free_max, clock, self._listener.listen_to)
         self._cannot_fork = False
-        self._draining = False
+        self._is_draining = False
 
     @property
     def is_idle(self) -> bool:
@@ -89,7 +89,7 @@ class Dispatcher:
         self._check_deadlines()
         self._queue.queue_due_rechecks()
         self._begin_queued()
-        if not self._draining and self._queue.is_empty(self._may_begin_action()):
+        if not self._is_draining and self._queue.is_empty(self._may_begin_action()):
             self._workers.retire()
         self._output.flush_if_due(is_quiet=not (self._queue.action_count or self._throttle.is_busy))
 
@@ -97,21 +97,21 @@ class Dispatcher:
         due_times = [self._due_at, self._output.flush_at()]
         stream_at = self._listener.next_stream_at()
         retry_at = self._queue.next_due_at()
-        due_times.extend(at for at in (stream_at, retry_at) if at is not None)
+        due_times.extend(due_at for due_at in (stream_at, retry_at) if due_at is not None)
         if not self._queue.is_empty(self._may_begin_action()):
             if self._has_worker():  # otherwise a finishing worker wakes the loop
                 due_times.append(0.0 if self._throttle.has_room() else self._throttle.changes_at())
-        elif not self._draining:
+        elif not self._is_draining:
             due_times.append(self._workers.retires_at())
-        earliest = min(due_times)
-        return None if earliest == _NEVER else max(0.0, earliest - self._clock())
+        earliest_at = min(due_times)
+        return None if earliest_at == _NEVER else max(0.0, earliest_at - self._clock())
 
     def drain(self) -> None:
         """Fail queued requests and end running queries, as the daemon ends; notifications still go out."""
-        self._draining = True
+        self._is_draining = True
         self._queue.notices.drain()
         for request in self._queue.remove_requests():
-            self._reject(request, ActionResult.FAILED, "the daemon ended before the action began")
+            self._reject_request(request, ActionResult.FAILED, "the daemon ended before the action began")
         for job in list(self._jobs.values()):
             is_query = not (job.request.is_action or job.request.verb is ActionVerb.NOTIFY)
             if is_query and job.termination is None:
@@ -123,7 +123,7 @@ class Dispatcher:
         for job in list(self._jobs.values()):
             if job.worker is None and job.order.verb is ActionVerb.EXAMINE:
                 self._queue.remove_start_check(job)
-                self._finish(job)
+                self._finish_job(job)
 
     def close(self) -> None:
         self._workers.retire_all()
@@ -131,22 +131,22 @@ class Dispatcher:
     # --- from a request to an order --------------------------------------------------------
 
     def submit(self, request: Request) -> None:
-        refusal = self._refusal(request)
+        refusal = self._refusal_text(request)
         if refusal:
             self._output.send_rejection(request, ActionResult.FAILED, refusal)
         else:
             if request.is_action:
                 self._action_ids.add(request.request_id)
             if request.verb in CHANGING:
-                self._changing.add(request.svcname)
+                self._changing_services.add(request.svcname)
             self._queue.add(request)
 
-    def _refusal(self, request: Request) -> str:
+    def _refusal_text(self, request: Request) -> str:
         if not request.is_action and len(self._job_by_pid) >= self._size:
             return "too many actions run for a question to be asked"
         if request.others and len(encode(request)) > ORDER_BYTES_MAX:
             return "too many services are asked for at once"
-        if request.verb in CHANGING and request.svcname in self._changing:
+        if request.verb in CHANGING and request.svcname in self._changing_services:
             return f"refused: another action of {request.svcname} has not ended"
         return ""
 
@@ -158,11 +158,11 @@ class Dispatcher:
             return needs_permit and request.action_id <= up_to
 
         for request in self._queue.remove_actions(is_revoked):
-            self._reject(request, ActionResult.NOT_RUN, PERMIT_EXPIRED)
+            self._reject_request(request, ActionResult.NOT_RUN, PERMIT_EXPIRED)
 
     def _may_begin_action(self) -> bool:
-        running = len(self._action_ids) - self._queue.action_count
-        return self._max_parallel is None or running < self._max_parallel
+        running_count = len(self._action_ids) - self._queue.action_count
+        return self._max_parallel is None or running_count < self._max_parallel
 
     def _has_worker(self) -> bool:
         return self._workers.has_free or (self._workers.has_capacity and not self._cannot_fork)
@@ -172,14 +172,14 @@ class Dispatcher:
         for _ in range(_BEGINS_PER_TURN):
             if not (self._has_worker() and self._throttle.has_room()):
                 return
-            prefetched = self._workers.next_prefetched if self._max_parallel is None else ()
-            work = self._queue.next(self._may_begin_action(), prefetched)
-            if work is None:
+            prefetched_names = self._workers.next_prefetched if self._max_parallel is None else ()
+            next_work = self._queue.next(self._may_begin_action(), prefetched_names)
+            if next_work is None:
                 return
-            if isinstance(work, Request):
-                work = Job(work, self._clock() + work.limit_s)
-                self._jobs[work.request.request_id] = work
-            self._begin(work)
+            if isinstance(next_work, Request):
+                next_work = Job(next_work, self._clock() + next_work.limit_s)
+                self._jobs[next_work.request.request_id] = next_work
+            self._begin(next_work)
 
     def _begin(self, job: Job) -> None:
         try:
@@ -198,8 +198,8 @@ class Dispatcher:
 
     def _on_fork_error(self, job: Job, error: OSError) -> None:
         """Handle a failed fork: requeue an action until a busy worker is free, else fail the request."""
-        is_exhausted = error.errno in (errno.ENFILE, errno.EAGAIN, errno.ENOMEM)
-        should_wait = is_exhausted and bool(self._job_by_pid) and job.request.is_action
+        out_of_resources = error.errno in (errno.ENFILE, errno.EAGAIN, errno.ENOMEM)
+        should_wait = out_of_resources and bool(self._job_by_pid) and job.request.is_action
         self._cannot_fork = self._cannot_fork or should_wait
         if should_wait:
             self._put_back(job)
@@ -207,7 +207,7 @@ class Dispatcher:
             self._end(job, ActionResult.FAILED, f"what became of the start cannot be looked at: {error}")
         else:
             del self._jobs[job.request.request_id]
-            self._reject(job.request, ActionResult.FAILED, f"cannot begin: {error}")
+            self._reject_request(job.request, ActionResult.FAILED, f"cannot begin: {error}")
 
     # --- reports of workers ----------------------------------------------------------------
 
@@ -239,20 +239,20 @@ class Dispatcher:
             self._check_by(job.deadline)
 
     def _on_exit(self, worker: Worker, worker_exit: WorkerExit) -> None:
-        untaken = worker.orders.take_back()
+        untaken_orders = worker.orders.take_back()
         job = self._job_by_pid.get(worker.pid)
         if job is None:
-            self._reap(worker)
+            self._reap_worker(worker)
         elif job.termination is not None:
             job.termination.poll_at = self._clock()  # other processes may remain in the session
             self._check_by(job.termination.poll_at)
-        elif worker_exit.signal_number and job.request.request_id in untaken:
+        elif worker_exit.signal_number and job.request.request_id in untaken_orders:
             self._throttle.on_finish(job.request.request_id)  # the worker was killed before it took the order
             self._release_worker(worker)
             self._put_back(job)
         elif worker_exit.signal_number:
             name = signal.Signals(worker_exit.signal_number).name
-            if self._draining:
+            if self._is_draining:
                 self._queue.notices.drain(0.0)  # the node is shutting down: do not delay that
             self._end(job, ActionResult.FAILED, f"the action's process was killed by {name}")
         else:
@@ -295,17 +295,17 @@ class Dispatcher:
     def cancel(self, request_id: int) -> None:
         request = self._queue.remove(request_id)
         if request is not None:
-            self._reject(request, ActionResult.TIMED_OUT, "cancelled before it began")
+            self._reject_request(request, ActionResult.TIMED_OUT, "cancelled before it began")
             return
         job = self._jobs.get(request_id)
         if job is not None and job.termination is None:
             self._end(job, ActionResult.TIMED_OUT, "cancelled")
 
-    def _end(self, job: Job, outcome: ActionResult, detail: str) -> None:
-        job.outcome, job.detail = outcome, detail
+    def _end(self, job: Job, outcome: ActionResult, detail_text: str) -> None:
+        job.outcome, job.detail = outcome, detail_text
         if job.session is None:
             self._queue.remove_start_check(job)
-            self._finish(job)
+            self._finish_job(job)
             return
         job.termination = SessionTerminator(job.session, self._clock())
         self._check_by(job.termination.poll_at)
@@ -323,11 +323,11 @@ class Dispatcher:
         if job.begin_start_check(now):
             self._queue.add_start_check(job)
             return
-        awaits = None if self._draining else job.schedule_recheck(now)
-        if awaits is None:
-            self._finish(job)
+        awaits_message = None if self._is_draining else job.schedule_recheck(now)
+        if awaits_message is None:
+            self._finish_job(job)
             return
-        self._channel.send(awaits)
+        self._channel.send(awaits_message)
         self._queue.add_recheck(job)
 
     def _release_worker(self, worker: Worker) -> None:
@@ -335,7 +335,7 @@ class Dispatcher:
         self._listener.drain(worker)
         del self._job_by_pid[worker.pid]
         if worker.exit is not None:
-            self._reap(worker)
+            self._reap_worker(worker)
         elif job.hangs:
             self._listener.close(worker)
             worker.orders.end()  # the worker's pidfd reports its exit
@@ -345,23 +345,23 @@ class Dispatcher:
             # Status queries come now and then, all day long, so their worker is not kept for the next one.
             self._workers.set_free(worker, job.request.verb is not ActionVerb.STATUS)
 
-    def _finish(self, job: Job) -> None:
+    def _finish_job(self, job: Job) -> None:
         del self._jobs[job.request.request_id]
-        self._forget(job.request)
+        self._forget_request(job.request)
         self._output.send_result(job)
 
-    def _reap(self, worker: Worker) -> None:
+    def _reap_worker(self, worker: Worker) -> None:
         """Reap a worker that has ended."""
         self._listener.close(worker)
         self._output.forget(worker)
         self._workers.reap(worker)
 
-    def _reject(self, request: Request, outcome: ActionResult, detail: str) -> None:
-        self._forget(request)
-        self._output.send_rejection(request, outcome, detail)
+    def _reject_request(self, request: Request, outcome: ActionResult, detail_text: str) -> None:
+        self._forget_request(request)
+        self._output.send_rejection(request, outcome, detail_text)
 
-    def _forget(self, request: Request) -> None:
+    def _forget_request(self, request: Request) -> None:
         self._action_ids.discard(request.request_id)
         self._queue.notices.on_finished(request.request_id)
         if request.verb in CHANGING:
-            self._changing.discard(request.svcname)
+            self._changing_services.discard(request.svcname)

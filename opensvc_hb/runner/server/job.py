@@ -73,13 +73,13 @@ class Job:
         is_over = self._error_source == "" or (self.error_text and self.order.verb is not ActionVerb.START)
         if line is None or is_over:
             return
-        source = line["whose"] if "#" in line["whose"] else ""
+        source_rid = line["whose"] if "#" in line["whose"] else ""
         if line["level"] != "ERROR":
             self._error_source = None  # the action continues after the error
-        elif source != self._error_source:
-            if source or not self.error_text:
+        elif source_rid != self._error_source:
+            if source_rid or not self.error_text:
                 self.error_text = " ".join(line["said"].split())[:_ERROR_TEXT_MAX]
-            self._error_source = source
+            self._error_source = source_rid
 
     def merge_report(self, report: Report) -> None:
         """Merge a worker's report into the job's report."""
@@ -104,14 +104,14 @@ class Job:
         report = self._successful_report() if self.order.verb is ActionVerb.EXAMINE else None
         if report is None or not report.awaits:
             return None
-        until = self.started_at + min(limit_s for _rid, limit_s in report.awaits)
-        if now >= until:
+        deadline = self.started_at + min(limit_s for _rid, limit_s in report.awaits)
+        if now >= deadline:
             return None
         self.pause_s = min(self.pause_s * PAUSE_GROWTH, PAUSE_LONGEST_S)
-        self.recheck_at = min(now + self.pause_s, until)
+        self.recheck_at = min(now + self.pause_s, deadline)
         self.limit_at = max(self.limit_at, self.recheck_at + PROBE_LIMIT_S)
         self._detach_worker(report)
-        return Awaits(self.request.request_id, ", ".join(rid for rid, _limit_s in report.awaits), until)
+        return Awaits(self.request.request_id, ", ".join(rid for rid, _limit_s in report.awaits), deadline)
 
     def _successful_report(self) -> Optional[Report]:
         is_known = self.is_complete and not self.unreadable
@@ -164,8 +164,8 @@ def continue_termination(job: Job, now: float, processes: Processes, warn: Calla
     progress = termination.step(now, processes)
     if progress is TerminationState.IN_PROGRESS and termination.is_overdue(now) and not job.warned_overdue:
         job.warned_overdue = True
-        hung = f"{request.svcname}: {request.verb.value} hangs in the kernel, not even SIGKILL"
-        warn(f"{hung} ends process {termination.session.pid}: it has not ended until it does")
+        hung_text = f"{request.svcname}: {request.verb.value} hangs in the kernel, not even SIGKILL"
+        warn(f"{hung_text} ends process {termination.session.pid}: it has not ended until it does")
     if worker is None or worker.exit is None or progress is TerminationState.IN_PROGRESS:
         return False  # the worker's pidfd wakes the loop when it exits
     if progress is TerminationState.LEFT_BEHIND:

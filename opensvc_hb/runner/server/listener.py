@@ -37,8 +37,8 @@ class WorkerListener:
     def __post_init__(self) -> None:
         # By pid, earliest first: when to begin streaming the worker's output.
         self._stream_at: dict[int, tuple[float, Worker]] = {}
-        self._watched: set[int] = set()  # output and result pipes that are in the selector
-        self._batched: set[int] = set()  # pids of the workers whose reports are read in batches
+        self._watched_fds: set[int] = set()  # output and result pipes that are in the selector
+        self._batched_pids: set[int] = set()  # pids of the workers whose reports are read in batches
 
     def listen_to(self, worker: Worker) -> None:
         self.selector.register(worker.pidfd, selectors.EVENT_READ, lambda _mask: self._on_exit(worker))
@@ -46,73 +46,73 @@ class WorkerListener:
     def expect(self, worker: Worker, is_batched: bool = False) -> None:
         """Listen to a worker that gets an order; with `is_batched` its reports are read in batches."""
         if is_batched:
-            self._batched.add(worker.pid)
-            self._unwatch(worker.result)
+            self._batched_pids.add(worker.pid)
+            self._unwatch_fd(worker.result)
         else:
-            self._watch(worker.result, self._on_result, worker)
+            self._watch_fd(worker.result, self._on_result, worker)
         self._stream_at[worker.pid] = self.clock() + _STREAM_AFTER_S, worker
 
     def next_stream_at(self) -> Optional[float]:
-        return next((at for at, _worker in self._stream_at.values()), None)
+        return next((stream_at for stream_at, _worker in self._stream_at.values()), None)
 
     def stream_due(self) -> None:
         """Start streaming the output of actions that take longer, and read batched reports."""
         now = self.clock()
-        for at, worker in list(self._stream_at.values()):
-            if now < at:
+        for stream_at, worker in list(self._stream_at.values()):
+            if now < stream_at:
                 return
             del self._stream_at[worker.pid]
-            self._watch(worker.output, self._on_output, worker)
-            if worker.pid in self._batched:
+            self._watch_fd(worker.output, self._on_output, worker)
+            if worker.pid in self._batched_pids:
                 self._stream_at[worker.pid] = now + _STREAM_AFTER_S, worker
                 self._on_result(worker)
 
     def drain(self, worker: Worker) -> None:
         """Read a worker's remaining reports and output, and stop watching its output."""
-        self._forget(worker)
-        self._unwatch(worker.output)
+        self._forget_worker(worker)
+        self._unwatch_fd(worker.output)
         while self._on_result(worker):
             pass
-        total = 0
-        while total < _DRAIN_BYTES and (count := self._on_output(worker)):
-            total += count
-        if rest := worker.output_lines.take_partial():
-            self.handle_output(worker, [rest])
+        total_bytes = 0
+        while total_bytes < _DRAIN_BYTES and (byte_count := self._on_output(worker)):
+            total_bytes += byte_count
+        if partial_line := worker.output_lines.take_partial():
+            self.handle_output(worker, [partial_line])
 
     def close(self, worker: Worker) -> None:
         """Close a worker's pipes; only its exit is still watched."""
-        self._forget(worker)
+        self._forget_worker(worker)
         worker.output, worker.result = self._close_pipe(worker.output), self._close_pipe(worker.result)
 
-    def _forget(self, worker: Worker) -> None:
+    def _forget_worker(self, worker: Worker) -> None:
         self._stream_at.pop(worker.pid, None)
-        self._batched.discard(worker.pid)
+        self._batched_pids.discard(worker.pid)
 
-    def _watch(self, descriptor: int, read: Callable[[Worker], object], worker: Worker) -> None:
-        if descriptor >= 0 and descriptor not in self._watched:
-            self._watched.add(descriptor)
-            self.selector.register(descriptor, selectors.EVENT_READ, lambda _mask: read(worker))
+    def _watch_fd(self, watched_fd: int, on_readable: Callable[[Worker], object], worker: Worker) -> None:
+        if watched_fd >= 0 and watched_fd not in self._watched_fds:
+            self._watched_fds.add(watched_fd)
+            self.selector.register(watched_fd, selectors.EVENT_READ, lambda _mask: on_readable(worker))
 
     # The next two are called when a pipe is readable, and return the number of bytes read. A job that
     # finished in the same turn may have drained and closed the pipe since.
 
     def _on_output(self, worker: Worker) -> int:
-        data = _read(worker.output)
-        if data is None:
+        chunk = _read_pipe(worker.output)
+        if chunk is None:
             return 0
-        if not data:
+        if not chunk:
             worker.output = self._close_pipe(worker.output)
-        self.handle_output(worker, worker.output_lines.feed(data))
-        return len(data)
+        self.handle_output(worker, worker.output_lines.feed(chunk))
+        return len(chunk)
 
     def _on_result(self, worker: Worker) -> int:
-        data = _read(worker.result)
-        if data is None:
+        chunk = _read_pipe(worker.result)
+        if chunk is None:
             return 0
-        if not data:
+        if not chunk:
             worker.result = self._close_pipe(worker.result)
-        self.handle_reports(worker, worker.result_lines.feed(data))
-        return len(data)
+        self.handle_reports(worker, worker.result_lines.feed(chunk))
+        return len(chunk)
 
     def _on_exit(self, worker: Worker) -> None:
         self.selector.unregister(worker.pidfd)
@@ -122,24 +122,24 @@ class WorkerListener:
         worker.exit = WorkerExit(exit_info)
         self.handle_exit(worker, worker.exit)
 
-    def _close_pipe(self, descriptor: int) -> int:
+    def _close_pipe(self, pipe_fd: int) -> int:
         """Stop watching a descriptor and close it; return -1 for the caller to store."""
-        self._unwatch(descriptor)
-        if descriptor >= 0:
-            os.close(descriptor)
+        self._unwatch_fd(pipe_fd)
+        if pipe_fd >= 0:
+            os.close(pipe_fd)
         return -1
 
-    def _unwatch(self, descriptor: int) -> None:
-        if descriptor in self._watched:
-            self._watched.remove(descriptor)
-            self.selector.unregister(descriptor)
+    def _unwatch_fd(self, watched_fd: int) -> None:
+        if watched_fd in self._watched_fds:
+            self._watched_fds.remove(watched_fd)
+            self.selector.unregister(watched_fd)
 
 
-def _read(descriptor: int) -> Optional[bytes]:
+def _read_pipe(pipe_fd: int) -> Optional[bytes]:
     """Return what can be read from a pipe: empty at its end, None if there is nothing yet."""
-    if descriptor < 0:
+    if pipe_fd < 0:
         return None
     try:
-        return os.read(descriptor, _READ_BYTES)
+        return os.read(pipe_fd, _READ_BYTES)
     except BlockingIOError:
         return None

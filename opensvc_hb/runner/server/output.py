@@ -33,59 +33,59 @@ class Output:
         self._jobs = jobs
         self._job_by_pid: dict[int, Job] = {}  # the job that each worker's output belongs to
         # Lines by label, so that the output of one service is sent in one message.
-        self._buffered: dict[str, list[str]] = {}
+        self._buffered_lines: dict[str, list[str]] = {}
         self._buffered_since = 0.0
-        self._dropped: dict[str, int] = {}
+        self._dropped_counts: dict[str, int] = {}
         self._warned_of_scope = False
 
     def feed(self, worker: Worker, lines: Sequence[bytes]) -> None:
-        texts: list[str] = []
+        output_lines: list[str] = []
         for line in lines:
-            content, separator, request_id = line.partition(SEPARATOR)
+            line_bytes, separator, request_id = line.partition(SEPARATOR)
             if not request_id.isdigit():  # not our separator: a tool may write anything
-                content, separator = line, b""
-            if content or not separator:
-                texts.append(content.decode("utf-8", errors="replace").rstrip("\r"))
+                line_bytes, separator = line, b""
+            if line_bytes or not separator:
+                output_lines.append(line_bytes.decode("utf-8", errors="replace").rstrip("\r"))
             if separator:
-                self._buffer(worker, texts[:-1] if texts[-1:] == [""] else texts)
-                texts = []
+                self._buffer_lines(worker, output_lines[:-1] if output_lines[-1:] == [""] else output_lines)
+                output_lines = []
                 if int(request_id) in self._jobs:
                     self._job_by_pid[worker.pid] = self._jobs[int(request_id)]
-        self._buffer(worker, texts)
+        self._buffer_lines(worker, output_lines)
 
     def flush_if_due(self, is_quiet: bool) -> None:
         """Send the buffered output if the runner `is_quiet`, or the output has waited long enough."""
-        if self._buffered and (is_quiet or self._clock() >= self.flush_at()):
-            for label in list(self._buffered):
+        if self._buffered_lines and (is_quiet or self._clock() >= self.flush_at()):
+            for label in list(self._buffered_lines):
                 self.flush_label(label)
 
     def flush_label(self, label: str) -> None:
         """Send this label's buffered output now; write it to stderr if the daemon is gone."""
-        texts = self._buffered.pop(label, None)
-        if texts is None:
+        output_lines = self._buffered_lines.pop(label, None)
+        if output_lines is None:
             return
         if self._channel.is_open():
-            self._channel.send(Printed(label, tuple(texts)))
+            self._channel.send(Printed(label, tuple(output_lines)))
         else:
-            for text in texts:
+            for text in output_lines:
                 _log(f"{label}: {text}")
 
     def flush_at(self) -> float:
         """Return when the buffered output must be sent at the latest."""
-        return self._buffered_since + _BUFFER_MAX_S if self._buffered else float("inf")
+        return self._buffered_since + _BUFFER_MAX_S if self._buffered_lines else float("inf")
 
     def forget(self, worker: Worker) -> None:
         self._job_by_pid.pop(worker.pid, None)
 
     def end_job(self, job: Job) -> None:
         self.flush_if_due(is_quiet=False)
-        dropped = self._dropped.pop(job.request.label, 0)
-        if dropped:
-            text = f"({dropped} lines of output were dropped: the daemon did not take them in time)"
+        dropped_count = self._dropped_counts.pop(job.request.label, 0)
+        if dropped_count:
+            text = f"({dropped_count} lines of output were dropped: the daemon did not take them in time)"
             self._channel.send(Printed(job.request.label, (text,)))
 
-    def send_rejection(self, request: Request, outcome: ActionResult, detail: str = "") -> None:
-        self._channel.send(Finished(request.request_id, outcome, detail=detail))
+    def send_rejection(self, request: Request, outcome: ActionResult, detail_text: str = "") -> None:
+        self._channel.send(Finished(request.request_id, outcome, detail=detail_text))
 
     def send_result(self, job: Job) -> None:
         request = job.request
@@ -93,27 +93,27 @@ class Output:
         if job.report.warning and not self._warned_of_scope:
             self._warned_of_scope = True
             self.warn(job.report.warning)
-        finished = job_result(job)
-        self._channel.send(finished)
-        should_log = request.is_action and finished.outcome is not ActionResult.NOT_RUN
+        job_message = job_result(job)
+        self._channel.send(job_message)
+        should_log = request.is_action and job_message.outcome is not ActionResult.NOT_RUN
         if should_log and not self._channel.is_open():
-            _log(f"{request.svcname}: {request.verb.value}: {finished.outcome.value} {finished.detail}")
+            _log(f"{request.svcname}: {request.verb.value}: {job_message.outcome.value} {job_message.detail}")
 
     def warn(self, text: str) -> None:
         self._channel.send(Warned(text))
 
-    def _buffer(self, worker: Worker, texts: Sequence[str]) -> None:
+    def _buffer_lines(self, worker: Worker, output_lines: Sequence[str]) -> None:
         job = self._job_by_pid.get(worker.pid)
-        if job is None or not texts:
+        if job is None or not output_lines:
             return
-        for text in texts:
+        for text in output_lines:
             job.scan_output(text)
         label = job.request.label
         if self._channel.queued_bytes > _UNSENT_BYTES_MAX and self._channel.is_open():
-            self._dropped[label] = self._dropped.get(label, 0) + len(texts)
+            self._dropped_counts[label] = self._dropped_counts.get(label, 0) + len(output_lines)
         else:
-            self._buffered_since = self._buffered_since if self._buffered else self._clock()
-            self._buffered.setdefault(label, []).extend(texts)
+            self._buffered_since = self._buffered_since if self._buffered_lines else self._clock()
+            self._buffered_lines.setdefault(label, []).extend(output_lines)
 
 
 def _log(text: str) -> None:

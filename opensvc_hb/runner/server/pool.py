@@ -152,7 +152,7 @@ class WorkerPool:
         worker.prefetched.update(prefetched)
         worker.free_since = self.clock() - (0.0 if is_kept else IDLE_S) + (PREFETCH_S if prefetched else 0.0)
         self._free.append(worker)
-        self._free.sort(key=lambda free: (bool(free.prefetched), free.free_since))
+        self._free.sort(key=lambda free_worker: (bool(free_worker.prefetched), free_worker.free_since))
 
     def retire(self) -> None:
         """End the free workers that exceed the limit or have been idle too long."""
@@ -168,9 +168,9 @@ class WorkerPool:
 
     def reap(self, worker: Worker) -> None:
         """Reap a worker that has ended, and close our ends of its pipes."""
-        for descriptor in (worker.pidfd, worker.output, worker.result):
-            if descriptor >= 0:
-                os.close(descriptor)
+        for worker_fd in (worker.pidfd, worker.output, worker.result):
+            if worker_fd >= 0:
+                os.close(worker_fd)
         worker.orders.close()
         os.waitpid(worker.pid, 0)
         del self._all[worker.pid]
@@ -178,13 +178,13 @@ class WorkerPool:
             self._free.remove(worker)
 
     def _fork(self) -> Worker:
-        with contextlib.ExitStack() as cleanup:
-            output, child_out = _pipe(cleanup)
-            result, child_res = _pipe(cleanup)
-            orders = OrderQueue()
-            cleanup.callback(orders.close)
-            own_orders, child_in = orders.descriptors()
-            self._max_fd = max(self._max_fd, output, child_out, result, child_res, own_orders, child_in)
+        with contextlib.ExitStack() as exit_stack:
+            output, child_out = _open_pipe(exit_stack)
+            result_fd, child_res = _open_pipe(exit_stack)
+            order_queue = OrderQueue()
+            exit_stack.callback(order_queue.close)
+            own_orders, child_in = order_queue.descriptors()
+            self._max_fd = max(self._max_fd, output, child_out, result_fd, child_res, own_orders, child_in)
             pid = os.fork()
             if pid == 0:
                 child_fds = Descriptors(child_out, child_res, child_in, self._max_fd)
@@ -192,25 +192,25 @@ class WorkerPool:
             try:
                 pidfd = os.pidfd_open(pid)
             except OSError:
-                cleanup.close()  # the worker sees its order socket close, and exits
+                exit_stack.close()  # the worker sees its order socket close, and exits
                 os.waitpid(pid, 0)
                 raise
-            cleanup.pop_all()
-        for end in (child_out, child_res):
-            os.close(end)
-        for end in (output, result):
-            os.set_blocking(end, False)
+            exit_stack.pop_all()
+        for pipe_fd in (child_out, child_res):
+            os.close(pipe_fd)
+        for pipe_fd in (output, result_fd):
+            os.set_blocking(pipe_fd, False)
         self._max_fd = max(self._max_fd, pidfd)
         process = read_pid(pid)
         assert process is not None, "an unreaped child is in the list of processes"
-        worker = Worker(pid, process.started_ticks, pidfd, output, result, orders)
+        worker = Worker(pid, process.started_ticks, pidfd, output, result_fd, order_queue)
         self._all[pid] = worker
         self.on_new_worker(worker)
         return worker
 
 
-def _pipe(cleanup: contextlib.ExitStack) -> tuple[int, int]:
-    ends = os.pipe()
-    for end in ends:
-        cleanup.callback(os.close, end)
-    return ends
+def _open_pipe(exit_stack: contextlib.ExitStack) -> tuple[int, int]:
+    pipe_fds = os.pipe()
+    for pipe_fd in pipe_fds:
+        exit_stack.callback(os.close, pipe_fd)
+    return pipe_fds

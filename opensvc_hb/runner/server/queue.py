@@ -62,41 +62,41 @@ class RequestQueue:
         return min(due_times, default=None)
 
     def queue_due_rechecks(self) -> None:
-        at = self.next_due_at()
-        if at is None or self._clock() < at:
+        due_at = self.next_due_at()
+        if due_at is None or self._clock() < due_at:
             return
         now = self._clock()
-        due = [job for job in self._rechecks if now >= job.recheck_at]
+        due_jobs = [job for job in self._rechecks if now >= job.recheck_at]
         self._rechecks = [job for job in self._rechecks if now < job.recheck_at]
-        for job in due:
+        for job in due_jobs:
             self.add_start_check(job)
 
-    def put_back(self, work: Union[Request, Job]) -> None:
+    def put_back(self, request_or_job: Union[Request, Job]) -> None:
         """Put a request or job that could not begin back at the front of its queue."""
-        if isinstance(work, Job):
-            self._start_checks.appendleft(work)
+        if isinstance(request_or_job, Job):
+            self._start_checks.appendleft(request_or_job)
         else:
-            self._actions.appendleft(work)
+            self._actions.appendleft(request_or_job)
 
     def is_empty(self, may_act: bool) -> bool:
         """Tell whether nothing is ready to begin; queued actions count only if `may_act` is true."""
         has_work = self._start_checks or self._queries or (may_act and self._actions)
         return not has_work and self._clock() < self.notices.next_at
 
-    def next(self, may_act: bool, prefetched: Collection[str] = ()) -> Union[Request, Job, None]:
-        """Remove and return the next work for a worker that has `prefetched` these services."""
+    def next(self, may_act: bool, prefetched_names: Collection[str] = ()) -> Union[Request, Job, None]:
+        """Remove and return the next work for a worker that has `prefetched_names` these services."""
         has_action = may_act and bool(self._actions)
         if self._start_checks and (not has_action or self._is_turn_of_checks()):
             return self._start_checks.popleft()
         if has_action:
-            return self._next_action(prefetched)
+            return self._next_action(prefetched_names)
         return self._queries.popleft() if self._queries else self.notices.take()
 
-    def _next_action(self, prefetched: Collection[str]) -> Request:
-        for index, request in enumerate(islice(self._actions, OVERTAKEN_MAX if prefetched else 0)):
+    def _next_action(self, prefetched_names: Collection[str]) -> Request:
+        for index, request in enumerate(islice(self._actions, OVERTAKEN_MAX if prefetched_names else 0)):
             if request.verb is not ActionVerb.START:
                 break
-            if request.svcname in prefetched:
+            if request.svcname in prefetched_names:
                 del self._actions[index]
                 return request
         return self._actions.popleft()
@@ -108,16 +108,16 @@ class RequestQueue:
                 return request
         return None
 
-    def remove_actions(self, matches: Callable[[Request], bool]) -> list[Request]:
-        removed = [request for request in self._actions if matches(request)]
-        if removed:
-            self._actions = deque(request for request in self._actions if not matches(request))
-        return removed
+    def remove_actions(self, predicate: Callable[[Request], bool]) -> list[Request]:
+        removed_requests = [request for request in self._actions if predicate(request)]
+        if removed_requests:
+            self._actions = deque(request for request in self._actions if not predicate(request))
+        return removed_requests
 
     def remove_start_check(self, job: Job) -> None:
-        for waiting in (self._start_checks, self._rechecks):
-            if job in waiting:
-                waiting.remove(job)
+        for check_queue in (self._start_checks, self._rechecks):
+            if job in check_queue:
+                check_queue.remove(job)
 
     def remove_requests(self) -> list[Request]:
         requests = [*self._actions, *self._queries]
@@ -126,6 +126,6 @@ class RequestQueue:
         return requests
 
     def _is_turn_of_checks(self) -> bool:
-        overdue = self._clock() >= self._start_checks[0].check_by
-        self._check_was_last = overdue and not self._check_was_last
+        is_overdue = self._clock() >= self._start_checks[0].check_by
+        self._check_was_last = is_overdue and not self._check_was_last
         return self._check_was_last

@@ -38,7 +38,7 @@ class Throttle:
     ) -> None:
         self._clock = clock
         self._processors = processors or len(os.sched_getaffinity(0))
-        self._running = running
+        self._count_runnable = running
         self._began_at: dict[int, float] = {}
         self._poll_at = 0.0
         self.pause_s = POLL_S
@@ -56,16 +56,16 @@ class Throttle:
     @property
     def is_busy(self) -> bool:
         """Tell whether an action was begun a moment ago, and has not ended."""
-        self._expire(self._clock())
+        self._drop_expired(self._clock())
         return bool(self._began_at)
 
     def has_room(self) -> bool:
         now = self._clock()
-        self._expire(now)
+        self._drop_expired(now)
         if len(self._began_at) < self.max_busy:
             return True
         if now >= self._poll_at:
-            self._idle_processors = self._processors - (self._running() - 1)
+            self._idle_processors = self._processors - (self._count_runnable() - 1)
             self.pause_s = POLL_S if self._idle_processors > 0 else min(2 * self.pause_s, SLOW_POLL_S)
             self._poll_at = now + self.pause_s
         return self._idle_processors > 0
@@ -73,10 +73,10 @@ class Throttle:
     def changes_at(self) -> float:
         return min(next(iter(self._began_at.values()), 0.0) + BUSY_S, self._poll_at)
 
-    def _expire(self, now: float) -> None:
+    def _drop_expired(self, now: float) -> None:
         """Stop counting the actions that began more than BUSY_S ago."""
         while self._began_at:
-            oldest = next(iter(self._began_at))
-            if now < self._began_at[oldest] + BUSY_S:
+            oldest_id = next(iter(self._began_at))
+            if now < self._began_at[oldest_id] + BUSY_S:
                 return
-            del self._began_at[oldest]
+            del self._began_at[oldest_id]

@@ -88,13 +88,13 @@ class RunResult(NamedTuple):
     is_kept: bool = False  # no driver that was called changes this process
 
 
-def run_order(order: Request, adapter: AgentAdapter, send: Send, settings: WorkerSettings) -> RunResult:
+def run_order(order: Request, adapter: AgentAdapter, reply: Send, settings: WorkerSettings) -> RunResult:
     verb, svcname, lock_directories = order.verb, order.svcname, settings.lock_directories
     if verb is ActionVerb.STATUS:
         svcnames = (svcname, *order.others)
         adapter.gather(svcnames)
-        reported = [_report_status(name, adapter, send) for name in svcnames]
-        return RunResult(Report(), all(reported))
+        was_reported = [_report_status(name, adapter, reply) for name in svcnames]
+        return RunResult(Report(), all(was_reported))
     if verb is ActionVerb.DECLARE:
         declarations = adapter.declare(order.at_once)
         errors = (*declarations.errors, *adapter.keep_units(declarations))
@@ -117,23 +117,23 @@ def run_order(order: Request, adapter: AgentAdapter, send: Send, settings: Worke
         return _run_gated(order, settings, lambda may_begin: adapter.prepare(svcname) if may_begin() else 1)
     if verb is ActionVerb.EXAMINE:
         return _probe_result(Report(), adapter.examine(svcname, order.was_started))
-    lock = lock_inflight(f"{lock_directories[0]}/.{svcname}.begun")
+    lock_fd = lock_inflight(f"{lock_directories[0]}/.{svcname}.begun")
     try:
         warning = settings.groups.enter(svcname) if settings.groups is not None else ""
         if warning:
-            send(Report(warning=warning))
-        result = _run_change(order, adapter, settings)
-        result = result._replace(is_kept=verb is ActionVerb.START and adapter.is_kept)
+            reply(Report(warning=warning))
+        run_result = _run_change(order, adapter, settings)
+        run_result = run_result._replace(is_kept=verb is ActionVerb.START and adapter.is_kept)
     finally:
-        if lock >= 0:
-            os.close(lock)  # the action has finished; the probe below may hang
-    if verb in (ActionVerb.START, ActionVerb.RESTART) or result.report.late:
-        return result
-    send(result.report)
-    if not result.is_clean:
+        if lock_fd >= 0:
+            os.close(lock_fd)  # the action has finished; the probe below may hang
+    if verb in (ActionVerb.START, ActionVerb.RESTART) or run_result.report.late:
+        return run_result
+    reply(run_result.report)
+    if not run_result.is_clean:
         wait_for_action(lock_directories, svcname)  # the holder of the lock may be starting the service
-    probed = _probe_result(result.report, adapter.held(svcname))
-    return RunResult(probed.report, result.is_clean and probed.is_clean)
+    probe_result = _probe_result(run_result.report, adapter.held(svcname))
+    return RunResult(probe_result.report, run_result.is_clean and probe_result.is_clean)
 
 
 def _run_change(order: Request, adapter: AgentAdapter, settings: WorkerSettings) -> RunResult:
@@ -149,8 +149,8 @@ def _run_change(order: Request, adapter: AgentAdapter, settings: WorkerSettings)
     return _run_gated(order, settings, lambda may_begin: adapter.start(order.svcname, may_begin))
 
 
-def _run_gated(order: Request, settings: WorkerSettings, act: Callable[[MayBegin], int]) -> RunResult:
-    """Run `act`, and report it as late if its permit has expired by the time it is ready to begin."""
+def _run_gated(order: Request, settings: WorkerSettings, run_action: Callable[[MayBegin], int]) -> RunResult:
+    """Run `run_action`, and report it as late if its permit has expired by the time it is ready to begin."""
     is_late = False
 
     def may_begin() -> bool:
@@ -158,7 +158,7 @@ def _run_gated(order: Request, settings: WorkerSettings, act: Callable[[MayBegin
         is_late = not may_still_begin(settings.permit, order)
         return not is_late
 
-    exit_status = act(may_begin)
+    exit_status = run_action(may_begin)
     return RunResult(Report(late=True)) if is_late else _exit_result(exit_status)
 
 
@@ -166,12 +166,12 @@ def _exit_result(exit_status: int) -> RunResult:
     return RunResult(Report(exit_status=exit_status), exit_status == 0)
 
 
-def _probe_result(previous: Report, probe: ProbeResult) -> RunResult:
+def _probe_result(previous_report: Report, probe: ProbeResult) -> RunResult:
     document = None if probe.document is None else dict(probe.document)
-    report = previous._replace(
+    report = previous_report._replace(
         avail=probe.avail.value,
         because=probe.because or None,
-        awaits=[list(pending) for pending in probe.awaits],
+        awaits=[list(awaited) for awaited in probe.awaits],
         document=document,
     )
     return RunResult(report, probe.avail is not Avail.UNKNOWN)
@@ -186,12 +186,12 @@ def error_text(error: BaseException) -> str:
     return f"{type(error).__name__}: {reason[0]}" if reason else type(error).__name__
 
 
-def _report_status(svcname: str, adapter: AgentAdapter, send: Send) -> bool:
+def _report_status(svcname: str, adapter: AgentAdapter, send_report: Send) -> bool:
     """Report one service's status or error; return False after an unexpected exception."""
     try:
-        send(Report(svcname=svcname, status=status_text(adapter.status(svcname))))
+        send_report(Report(svcname=svcname, status=status_text(adapter.status(svcname))))
     except (Exception, SystemExit) as error:  # the driver boundary: arbitrary driver code runs here
-        send(Report(svcname=svcname, failure=error_text(error)))
+        send_report(Report(svcname=svcname, failure=error_text(error)))
         return isinstance(error, HbError)
     return True
 
@@ -202,9 +202,9 @@ def lock_inflight(path: str) -> int:
     Without it, a daemon restarted before the agent locks the service would see no sign of the action.
     """
     with contextlib.suppress(OSError):  # not fatal: the service's own lock follows soon
-        descriptor = open_lock_in_new_folder(path, os.O_RDONLY)
-        fcntl.flock(descriptor, fcntl.LOCK_SH)
-        return descriptor
+        lock_fd = open_lock_in_new_folder(path, os.O_RDONLY)
+        fcntl.flock(lock_fd, fcntl.LOCK_SH)
+        return lock_fd
     return -1
 
 
@@ -212,11 +212,11 @@ def wait_for_action(lock_directories: Sequence[Path], svcname: str) -> None:
     """Wait until no action runs on the service; only the runner's time limit bounds this wait."""
     for directory in lock_directories:
         for name in (f".{svcname}.begun", svcname):
-            descriptor = open_existing(directory / name)
-            if descriptor is None:
+            lock_fd = open_existing(directory / name)
+            if lock_fd is None:
                 continue
             try:
-                if not try_lock(descriptor) and is_held_by_ours(descriptor):
-                    fcntl.flock(descriptor, fcntl.LOCK_EX)
+                if not try_lock(lock_fd) and is_held_by_ours(lock_fd):
+                    fcntl.flock(lock_fd, fcntl.LOCK_EX)
             finally:
-                os.close(descriptor)
+                os.close(lock_fd)

@@ -32,7 +32,7 @@ _THREAD_EXIT_S = 0.05
 _NAMESPACES = ("mnt", "net", "uts", "ipc", "user", "pid_for_children")
 _LIMITS = tuple(sorted({getattr(resource, name) for name in dir(resource) if name.startswith("RLIMIT_")}))
 _SIGNALS = tuple(sorted(int(number) for number in signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}))
-_TIMERS = (signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF)
+_INTERVAL_TIMERS = (signal.ITIMER_REAL, signal.ITIMER_VIRTUAL, signal.ITIMER_PROF)
 _FD_DIRECTORY = "/proc/self/fd"
 
 
@@ -43,19 +43,19 @@ class Baseline:
         self._leftovers = leftovers
         self._nice = 0
         self._environment = dict(os.environb)
-        self._handlers = tuple(signal.getsignal(number) for number in _SIGNALS)
+        self._handlers = tuple(signal.getsignal(signum) for signum in _SIGNALS)
         self._has_no_handlers = all(handler in (signal.SIG_DFL, None) for handler in self._handlers)
         self._signals_and_rights = _signals_and_rights()
         self._streams = (sys.stdin, sys.stdout, sys.stderr)
         self._fixed_attributes = _fixed_attributes()
-        self._descriptors = _descriptors()
+        self._descriptors = _open_fds()
         self._module_count = len(sys.modules)
 
-    def begin_action(self, svcname: str, nice: int) -> None:
-        if nice != self._nice:
+    def begin_action(self, svcname: str, niceness: int) -> None:
+        if niceness != self._nice:
             with contextlib.suppress(OSError):  # the kernel rate-limits this for unprivileged users
-                self._nice = nice
-                set_priority(nice)
+                self._nice = niceness
+                set_priority(niceness)
         self._leftovers.begin(svcname)
 
     def restore(self, is_kept: bool = False) -> bool:
@@ -71,7 +71,7 @@ class Baseline:
                 and (sys.stdin, sys.stdout, sys.stderr) == self._streams
                 and _reaped_all()
                 and _fixed_attributes() == self._fixed_attributes
-                and _descriptors() == self._descriptors
+                and _open_fds() == self._descriptors
                 and not self._leftovers.may_exist()
             )
         except OSError:
@@ -84,7 +84,7 @@ class Baseline:
             os.environb.clear()
             os.environb.update(self._environment)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
-        for timer in _TIMERS:
+        for timer in _INTERVAL_TIMERS:
             signal.setitimer(timer, 0)
         if self._nice or os.getpriority(os.PRIO_PROCESS, 0):
             self._nice = 0
@@ -94,11 +94,11 @@ class Baseline:
         """Restore the signal handlers; tell whether signals and capabilities are as before."""
         if self._has_no_handlers and _signals_and_rights() == self._signals_and_rights:
             return True
-        for number, handler in zip(_SIGNALS, self._handlers):
-            if signal.getsignal(number) is not handler:
+        for signum, handler in zip(_SIGNALS, self._handlers):
+            if signal.getsignal(signum) is not handler:
                 if handler is None:  # installed by a C library, so Python cannot restore it
                     return False
-                signal.signal(number, handler)
+                signal.signal(signum, handler)
         return _signals_and_rights() == self._signals_and_rights
 
 
@@ -129,13 +129,13 @@ def _reaped_all() -> bool:
     return False
 
 
-def _descriptors() -> dict[str, str]:
+def _open_fds() -> dict[str, str]:
     """Return the target of each open descriptor, except the one used for this listing."""
-    targets: dict[str, str] = {}
+    by_fd: dict[str, str] = {}
     for name in os.listdir(_FD_DIRECTORY):  # noqa: PTH208  # names only
         with contextlib.suppress(FileNotFoundError):
-            targets[name] = os.readlink(f"{_FD_DIRECTORY}/{name}")  # noqa: PTH115  # the text, no path of ours
-    return targets
+            by_fd[name] = os.readlink(f"{_FD_DIRECTORY}/{name}")  # noqa: PTH115  # the text, no path of ours
+    return by_fd
 
 
 def _signals_and_rights() -> bytes:

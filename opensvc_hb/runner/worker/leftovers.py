@@ -97,10 +97,10 @@ class Leftovers:
             checked = last
         return True
 
-    def _may_be_ours(self, pid: int, since: int, last: int) -> bool:
+    def _may_be_ours(self, pid: int, begin_pid: int, last_pid: int) -> bool:
         # A process either inherits its session, which is the worker's, or begins a new one with its own pid.
         session = self.session(pid)
-        if session is None or (session != self.pid and session <= since):
+        if session is None or (session != self.pid and session <= begin_pid):
             return False
         process = self.process_of(pid)
         if process is None or not process.alive:
@@ -117,7 +117,7 @@ class Leftovers:
                 return True
             if ancestor.parent in self.ancestors:
                 return self._may_be_our_orphan(pid)
-            if not since < ancestor.parent <= last:
+            if not begin_pid < ancestor.parent <= last_pid:
                 return False
             ancestor = self.process_of(ancestor.parent)
         return True

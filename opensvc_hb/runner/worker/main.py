@@ -60,31 +60,31 @@ class Descriptors:
     highest: int  # an upper bound on the open descriptors of the process
 
 
-def run_worker(adapter: AgentAdapter, descriptors: Descriptors, settings: WorkerSettings) -> NoReturn:
+def run_worker(adapter: AgentAdapter, worker_fds: Descriptors, settings: WorkerSettings) -> NoReturn:
     """Run a worker's main loop right after the fork; exits the process instead of returning."""
     status = 1
     try:
-        _reset_inherited_state(descriptors, settings)
-        baseline = Baseline(Leftovers(os.getpid(), settings.ancestors))
+        _reset_inherited_state(worker_fds, settings)
+        process_baseline = Baseline(Leftovers(os.getpid(), settings.ancestors))
         process = read_pid(os.getpid())
         assert process is not None, "it runs"
         orders_left = ORDERS_MAX
-        packet = _next_order(descriptors.orders, settings.groups)
+        packet = _next_order(worker_fds.orders, settings.groups)
         while packet:
             order = decode(packet)
             assert isinstance(order, Request), "it is given nothing else"
             if order.verb is not ActionVerb.EXAMINE:
                 session = Session(process.pid, process.started_ticks, ticks_now())
                 log_begin(settings.inflight_log, order.request_id, session)
-            if poll_one(descriptors.orders, 0, 0):  # hung up: the runner is gone
+            if poll_one(worker_fds.orders, 0, 0):  # hung up: the runner is gone
                 break  # the daemon may have read the log before our entry, and will retry
             orders_left -= 1
-            is_free = _handle_order(order, adapter, settings, descriptors, baseline, orders_left > 0)
-            packet = _next_order(descriptors.orders, settings.groups) if is_free else b""
+            is_free = _handle_order(order, adapter, settings, worker_fds, process_baseline, orders_left > 0)
+            packet = _next_order(worker_fds.orders, settings.groups) if is_free else b""
         status = 0
     except (Exception, SystemExit) as error:  # the driver boundary: arbitrary driver code runs here
         with contextlib.suppress(Exception):  # stdout or the pipe may be what failed
-            write_line(descriptors.result, Report(failure=error_text(error)).encode())
+            write_line(worker_fds.result, Report(failure=error_text(error)).encode())
     finally:
         with contextlib.suppress(Exception):
             sys.stdout.flush()
@@ -92,57 +92,57 @@ def run_worker(adapter: AgentAdapter, descriptors: Descriptors, settings: Worker
         os._exit(status)
 
 
-def _next_order(descriptor: int, groups: Optional[Groups]) -> bytes:
+def _next_order(order_fd: int, cgroups: Optional[Groups]) -> bytes:
     """Return the next order, waiting outside any service's control group; b"" if the worker must end."""
-    events = poll_one(descriptor, select.POLLIN, 0)
+    events = poll_one(order_fd, select.POLLIN, 0)
     if not events:
-        if groups is not None and not groups.leave():
+        if cgroups is not None and not cgroups.leave():
             return b""
         _set_name(_IDLE_NAME)
-        events = poll_one(descriptor, select.POLLIN, None)
-    return b"" if events & select.POLLHUP else os.read(descriptor, _READ_BYTES)
+        events = poll_one(order_fd, select.POLLIN, None)
+    return b"" if events & select.POLLHUP else os.read(order_fd, _READ_BYTES)
 
 
 def _handle_order(
     order: Request,
     adapter: AgentAdapter,
     settings: WorkerSettings,
-    descriptors: Descriptors,
-    baseline: Baseline,
+    worker_fds: Descriptors,
+    process_baseline: Baseline,
     may_continue: bool,
 ) -> bool:
     _set_name(f"{order.verb.value}:{order.svcname}")
     write_line(1, separator_line(order))
-    baseline.begin_action(order.svcname, _NICE.get(order.verb, 0))
+    process_baseline.begin_action(order.svcname, _NICE.get(order.verb, 0))
 
-    def send(report: Report) -> None:
-        write_line(descriptors.result, report.encode())
+    def send_report(report: Report) -> None:
+        write_line(worker_fds.result, report.encode())
 
-    groups = settings.groups
-    if groups is not None and order.verb not in CHANGING:
-        groups.leave()
-    result = run_order(order, adapter, send, settings)
+    cgroups = settings.groups
+    if cgroups is not None and order.verb not in CHANGING:
+        cgroups.leave()
+    result = run_order(order, adapter, send_report, settings)
     if order.verb is ActionVerb.START and result.report.exit_status == 0:
         log_started(settings.inflight_log, order.request_id)
     sys.stdout.flush()
     sys.stderr.flush()
-    can_leave_group = groups is None or groups.can_leave or groups.leave()
+    can_leave_group = cgroups is None or cgroups.can_leave or cgroups.leave()
     is_last = not may_continue or order.verb in (ActionVerb.DECLARE, ActionVerb.COMPARE)
-    free = not is_last and can_leave_group and result.is_clean and baseline.restore(result.is_kept)
-    hangs = threading.active_count() > 1
-    send(result.report._replace(complete=True, free=free or None, hangs=hangs or None))
-    return free
+    is_free = not is_last and can_leave_group and result.is_clean and process_baseline.restore(result.is_kept)
+    has_threads = threading.active_count() > 1
+    send_report(result.report._replace(complete=True, free=is_free or None, hangs=has_threads or None))
+    return is_free
 
 
-def _reset_inherited_state(descriptors: Descriptors, settings: WorkerSettings) -> None:
+def _reset_inherited_state(worker_fds: Descriptors, settings: WorkerSettings) -> None:
     os.setsid()
-    os.dup2(descriptors.output, 1)
-    os.dup2(descriptors.output, 2)
-    own_fds = (descriptors.result, descriptors.orders, settings.inflight_log, settings.permit)
-    _close_others((0, 1, 2, *own_fds), descriptors.highest)
-    for number in settings.changed_signals:
+    os.dup2(worker_fds.output, 1)
+    os.dup2(worker_fds.output, 2)
+    own_fds = (worker_fds.result, worker_fds.orders, settings.inflight_log, settings.permit)
+    _close_others((0, 1, 2, *own_fds), worker_fds.highest)
+    for signum in settings.changed_signals:
         with contextlib.suppress(OSError):  # real-time signals kept by the C library
-            signal.signal(number, signal.SIG_DFL)
+            signal.signal(signum, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     os.umask(0o022)
     os.chdir("/")
@@ -154,17 +154,17 @@ def _reset_inherited_state(descriptors: Descriptors, settings: WorkerSettings) -
     with contextlib.suppress(OSError):
         if settings.is_protected and int(OOM_ADJUSTMENT.read_text()) < 0:
             OOM_ADJUSTMENT.write_text("0")
-    hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    resource.setrlimit(resource.RLIMIT_NOFILE, (settings.files_max, hard))
+    hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (settings.files_max, hard_limit))
 
 
-def _close_others(keep: Sequence[int], highest: int) -> None:
-    """Close all descriptors up to `highest`, except those in `keep`."""
-    low = 0
-    for descriptor in (*sorted(keep), highest + 1):
-        if low < descriptor:
-            os.closerange(low, descriptor)
-        low = descriptor + 1
+def _close_others(kept_fds: Sequence[int], highest_fd: int) -> None:
+    """Close all descriptors up to `highest_fd`, except those in `kept_fds`."""
+    first_fd = 0
+    for kept_fd in (*sorted(kept_fds), highest_fd + 1):
+        if first_fd < kept_fd:
+            os.closerange(first_fd, kept_fd)
+        first_fd = kept_fd + 1
 
 
 def _set_name(name: str) -> None:

@@ -21,7 +21,7 @@ from opensvc_hb.runner.protocol.messages import Request
 EXCLUSIVE_S = 3.0  # how long a running command keeps the next one waiting
 DRAIN_S = 60.0
 NEVER = float("inf")
-_VARIABLES = {
+_EVENT_ENV = {
     "OPENSVC_EVENT": "event",
     "OPENSVC_NODE": "node",
     "OPENSVC_TIME": "wall",
@@ -45,7 +45,7 @@ class NotifyQueue:
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._waiting: list[Request] = []
-        self._running: dict[int, float] = {}  # by request ID: until when no other command starts
+        self._busy_until: dict[int, float] = {}  # by request ID: until when no other command starts
         self._drop_at = self.next_at = NEVER
 
     def __len__(self) -> int:
@@ -63,14 +63,14 @@ class NotifyQueue:
             self._update_next_at()
         if now < self.next_at:
             return None
-        first = next(request for request in self._waiting if request.due_at <= now)
-        self._waiting.remove(first)
-        self._running[first.request_id] = now + EXCLUSIVE_S
+        due_request = next(request for request in self._waiting if request.due_at <= now)
+        self._waiting.remove(due_request)
+        self._busy_until[due_request.request_id] = now + EXCLUSIVE_S
         self._update_next_at()
-        return first
+        return due_request
 
     def on_finished(self, request_id: int) -> None:
-        if self._running.pop(request_id, None) is not None:
+        if self._busy_until.pop(request_id, None) is not None:
             self._update_next_at()
 
     def drain(self, within_s: float = DRAIN_S) -> None:
@@ -81,20 +81,20 @@ class NotifyQueue:
 
     def _update_next_at(self) -> None:
         due_times = [request.due_at for request in self._waiting]
-        self.next_at = max(min(due_times), *self._running.values(), 0.0) if due_times else NEVER
+        self.next_at = max(min(due_times), *self._busy_until.values(), 0.0) if due_times else NEVER
 
 
 def run_notify_command(order: Request) -> str:
     """Run the site's notification command; return why it failed, or "" on success."""
     assert order.event is not None, "it is what the command is told"
-    variables = {name: str(order.event.get(key, "")).replace("\0", "") for name, key in _VARIABLES.items()}
-    options: dict[str, Any] = {"env": {**os.environ, **variables}, "stderr": subprocess.STDOUT}
+    event_env = {name: str(order.event.get(key, "")).replace("\0", "") for name, key in _EVENT_ENV.items()}
+    options: dict[str, Any] = {"env": {**os.environ, **event_env}, "stderr": subprocess.STDOUT}
     try:
         if order.user:
-            account = pwd.getpwnam(order.user)
-            groups = os.getgrouplist(order.user, account.pw_gid)
-            options.update(user=account.pw_uid, group=account.pw_gid, extra_groups=groups)
-            options["env"].update(HOME=account.pw_dir, USER=order.user, LOGNAME=order.user)
+            passwd_entry = pwd.getpwnam(order.user)
+            group_ids = os.getgrouplist(order.user, passwd_entry.pw_gid)
+            options.update(user=passwd_entry.pw_uid, group=passwd_entry.pw_gid, extra_groups=group_ids)
+            options["env"].update(HOME=passwd_entry.pw_dir, USER=order.user, LOGNAME=order.user)
         with os.fdopen(os.memfd_create("event"), "w+b") as stdin:  # not a pipe: unread, it would kill us
             stdin.write(json.dumps(order.event).encode() + b"\n")
             stdin.seek(0)

@@ -33,15 +33,15 @@ class WorkerSettings:
 
 
 def settings_of_this_process(
-    lock_directories: tuple[Path, ...], files_max: int, inflight_log: int, permit: int
+    lock_directories: tuple[Path, ...], files_max: int, inflight_log: int, permit_fd: int
 ) -> WorkerSettings:
-    changeable = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
-    changed = tuple(sorted(int(sig) for sig in changeable if signal.getsignal(sig) is not signal.SIG_DFL))
+    catchable = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
+    custom_sigs = tuple(sorted(int(sig) for sig in catchable if signal.getsignal(sig) is not signal.SIG_DFL))
     try:
         is_protected = int(OOM_ADJUSTMENT.read_text()) < 0
     except OSError:
         is_protected = False
-    groups, ancestors = setup_service_groups(), with_ancestors(os.getppid()) - {0}
+    cgroups, ancestors = setup_service_groups(), with_ancestors(os.getppid()) - {0}
     return WorkerSettings(
-        lock_directories, files_max, groups, ancestors, inflight_log, permit, changed, is_protected
+        lock_directories, files_max, cgroups, ancestors, inflight_log, permit_fd, custom_sigs, is_protected
     )

@@ -21,8 +21,8 @@ PROBE_S = 0.01
 VERIFY_TAKES_S = 0.05
 LOCK_POLL_S = 0.02
 # Details of an action that was ended before its result could be probed, as at its time limit.
-KILLED = "killed by the guardian"
-CANCELLED = "cancelled"
+KILLED_TEXT = "killed by the guardian"
+CANCELLED_TEXT = "cancelled"
 
 ActionKey = tuple[str, str, ActionVerb]  # node, service, verb
 
@@ -63,10 +63,10 @@ class ActionFaults:
         return (ActionResult.FAILED, "it fails here") if key in self.failing else (ActionResult.DONE, "")
 
     def clear(self) -> None:
-        for kinds in (self.failing, self.hanging, self.dirty, self.blind, self.unkillable, self.leaking):
-            kinds.clear()
-        for table in (self.action_s, self.ready_delay_s, self.power):
-            table.clear()
+        for fault_set in (self.failing, self.hanging, self.dirty, self.blind, self.unkillable, self.leaking):
+            fault_set.clear()
+        for fault_map in (self.action_s, self.ready_delay_s, self.power):
+            fault_map.clear()
 
 
 @dataclass
@@ -97,8 +97,8 @@ class Runner:
     faults: ActionFaults
     finished: Callable[[Action, ActionFinished], None]
     awaits: Callable[[Action, float], None]
-    occupied: Callable[[str], None]
-    freed: Callable[[str], None]
+    on_occupied: Callable[[str], None]
+    on_freed: Callable[[str], None]
     true_duration: Callable[[float], float]
 
     def __post_init__(self) -> None:
@@ -136,7 +136,7 @@ class Runner:
     def cancel(self, daemon_run: int, action_id: int) -> None:
         for action in self.actions:
             if action.run_id == daemon_run and action.request.action_id == action_id:
-                self.timeline.after(0.0, self._end, action, ActionResult.TIMED_OUT, CANCELLED)
+                self.timeline.after(0.0, self._end, action, ActionResult.TIMED_OUT, CANCELLED_TEXT)
 
     def kill_service(self, service: str, frees_all: bool) -> None:
         """Kill all processes of a service, including its start, stop and restart actions."""
@@ -148,7 +148,7 @@ class Runner:
             self._clear(service)
         for action in list(self.actions):
             if action.request.service == service and action.request.verb in CHANGING:
-                self._end(action, ActionResult.FAILED, KILLED)
+                self._end(action, ActionResult.FAILED, KILLED_TEXT)
         if frees_all:
             self._clear(service)  # again, for the remains of a killed start
         elif service in self.running and not self.starts_indirectly:
@@ -163,11 +163,11 @@ class Runner:
         self.hidden.discard(service)
         (self.mixed.add if avail is Avail.MIXED else self.mixed.discard)(service)
         self.broken.discard(service)
-        self.occupied(service)
+        self.on_occupied(service)
 
-    def set_resource(self, service: str, status: ProbeStatus) -> None:
-        self._broken_status[service] = status
-        if status is ProbeStatus.UP or service not in self.running:
+    def set_resource(self, service: str, exit_status: ProbeStatus) -> None:
+        self._broken_status[service] = exit_status
+        if exit_status is ProbeStatus.UP or service not in self.running:
             self.broken.discard(service)
         else:
             self.broken.add(service)
@@ -188,8 +188,8 @@ class Runner:
     def wake(self) -> None:
         """Resume the machine's processes; actions that were due to end during the pause end now."""
         self._asleep = False
-        deferred, self._deferred = self._deferred, []
-        for finish in deferred:
+        deferred_calls, self._deferred = self._deferred, []
+        for finish in deferred_calls:
             finish()
 
     # -- the true state --------------------------------------------------------------------
@@ -230,8 +230,8 @@ class Runner:
         """Return the status of the service's monitored resource on this machine."""
         if (self.node, service) in self.faults.blind:
             return ProbeStatus.UNKNOWN
-        partly = self.mixed | self.broken | self.hidden
-        if service in self.running and service not in partly:
+        partly_up = self.mixed | self.broken | self.hidden
+        if service in self.running and service not in partly_up:
             return ProbeStatus.UP
         down = ProbeStatus.DOWN
         return self._broken_status.get(service, down) if service in self.broken else down
@@ -266,7 +266,7 @@ class Runner:
             return
         action.is_running = True
         if verb in _STARTING_VERBS:
-            self.occupied(service)
+            self.on_occupied(service)
         if key in self.faults.hanging:
             return
         lasts_s = action.request.pause_s + self.faults.duration_s(key)
@@ -304,13 +304,13 @@ class Runner:
         action.has_ended = True
         self.actions.remove(action)
         status = 0 if outcome is ActionResult.DONE else 1
-        is_unprobed = verb is ActionVerb.RESTART or outcome is ActionResult.TIMED_OUT or detail == KILLED
+        is_unprobed = verb is ActionVerb.RESTART or outcome is ActionResult.TIMED_OUT or detail == KILLED_TEXT
         if ran and verb in CHANGING and not is_unprobed and service not in self.running:
-            self.freed(service)
+            self.on_freed(service)
         avail = Avail.UNKNOWN if is_unprobed else self.probe(service)
         if service in self.hidden and not is_unprobed:
             detail = "fs#1 holds /elsewhere"
-        ran_to_end = (ran or action.waits) and detail not in (KILLED, CANCELLED)
+        ran_to_end = (ran or action.waits) and detail not in (KILLED_TEXT, CANCELLED_TEXT)
         if ran_to_end and verb in CHANGING and action.run_id is not None:
             has_failed = outcome is not ActionResult.DONE or avail in _FAILING_STATUSES.get(verb, ())
             (self.failed.add if has_failed else self.failed.discard)(service)
@@ -324,8 +324,8 @@ class Runner:
         if late_s <= 0.0:
             return False
         self.mixed.add(service)
-        number = self._start_counts[service] = self._start_counts.get(service, 0) + 1
-        self.timeline.after(late_s, self._become_ready, service, number)
+        start_number = self._start_counts[service] = self._start_counts.get(service, 0) + 1
+        self.timeline.after(late_s, self._become_ready, service, start_number)
         if action.run_id is None:
             return False  # no daemon waits for this start
         action.waits = True
@@ -334,31 +334,31 @@ class Runner:
         self.timeline.after(min(late_s, ready_s), self._end, action, ActionResult.DONE, "")
         return True
 
-    def _become_ready(self, service: str, number: int) -> None:
-        if self._start_counts.get(service) == number:
+    def _become_ready(self, service: str, start_number: int) -> None:
+        if self._start_counts.get(service) == start_number:
             self.mixed.discard(service)
 
     def _take_effect(self, service: str, verb: ActionVerb, outcome: ActionResult) -> None:
         if verb is ActionVerb.START and outcome is ActionResult.DONE:
             self._set_up(service)
-            for partly in (self.mixed, self.broken, self.hidden, self.killed):
-                partly.discard(service)
-            self.occupied(service)
+            for service_set in (self.mixed, self.broken, self.hidden, self.killed):
+                service_set.discard(service)
+            self.on_occupied(service)
         elif verb is ActionVerb.RESTART and outcome is ActionResult.DONE:
             if service not in self.running:  # only one of several resources is up
                 self._set_up(service)
                 self.mixed.add(service)
             self.broken.discard(service)
-            self.occupied(service)
+            self.on_occupied(service)
         elif verb is ActionVerb.START and (self.node, service, verb) in self.faults.dirty:
             self._set_up(service)
-            hides = (self.node, service) in self.faults.leaking
-            (self.hidden if hides else self.mixed).add(service)
+            hides_leftover = (self.node, service) in self.faults.leaking
+            (self.hidden if hides_leftover else self.mixed).add(service)
         elif verb is ActionVerb.STOP and outcome is ActionResult.DONE:
             self.unstopped.discard(service)
-            leaks = service in self.running and (self.node, service) in self.faults.leaking
+            leaves_process = service in self.running and (self.node, service) in self.faults.leaking
             self._clear(service)
-            if leaks:
+            if leaves_process:
                 self._set_up(service)
                 self.hidden.add(service)
 

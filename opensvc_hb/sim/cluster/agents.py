@@ -16,50 +16,50 @@ PROBE_AFTER_S = 0.3  # the agent probes a service this long after the guardian a
 PROBE_TAKES_S = 0.05  # from the order to probe a service to the report
 
 
-def action_ended(shared: Shared, node: str, action: Action, event: ActionFinished) -> None:
+def action_ended(sim_state: Shared, node: str, action: Action, event: ActionFinished) -> None:
     """Report the end of an action to the daemon that ordered it, unless that daemon has exited."""
-    host = shared.hosts[node]
-    owners = [n for n, h in shared.hosts.items() if event.service in h.running]
-    if len(owners) > 1:
-        shared.overlaps.append((shared.now, event.service))
+    host = sim_state.hosts[node]
+    running_nodes = [name for name, h in sim_state.hosts.items() if event.service in h.running]
+    if len(running_nodes) > 1:
+        sim_state.overlaps.append((sim_state.now, event.service))
     if host.openha is not None:
         host.openha.action_ended(event)
     elif action.run_id == host.run_id:
-        shared.post(node, event)
+        sim_state.post(node, event)
         if event.verb is ActionVerb.RESTART:
-            probe_next(shared, node, event.service)
+            probe_next(sim_state, node, event.service)
 
 
-def probe_next(shared: Shared, node: str, service: str, after_s: float = PROBE_TAKES_S) -> None:
-    shared.timeline.after(after_s, _probe, shared, node, service)
+def probe_next(sim_state: Shared, node: str, service: str, after_s: float = PROBE_TAKES_S) -> None:
+    sim_state.timeline.after(after_s, _probe, sim_state, node, service)
 
 
-def evaluate(shared: Shared, node: str) -> None:
+def evaluate(sim_state: Shared, node: str) -> None:
     """Probe every service of a node, and schedule the next round."""
-    every_s = shared.settings.evaluate_every_s
+    every_s = sim_state.settings.evaluate_every_s
     assert every_s is not None, "asked by who makes the host"
-    for service in shared.hosts[node].config.services:
-        _probe(shared, node, service)
-    shared.timeline.after(every_s, evaluate, shared, node)
+    for service in sim_state.hosts[node].config.services:
+        _probe(sim_state, node, service)
+    sim_state.timeline.after(every_s, evaluate, sim_state, node)
 
 
-def _probe(shared: Shared, node: str, service: str) -> None:
-    host = shared.hosts[node]
+def _probe(sim_state: Shared, node: str, service: str) -> None:
+    host = sim_state.hosts[node]
     if host.core is not None and not host.asleep and not host.runner.is_acting(service):
-        status = ProbeStatus.DOWN if (node, service) in shared.faults.unfit else ProbeStatus.UP
+        status = ProbeStatus.DOWN if (node, service) in sim_state.faults.unfit else ProbeStatus.UP
         rids = host.config.services[service].required_checks if service in host.config.services else ()
         checks = tuple(ResourceReport(rid, status, "simulated") for rid in rids)
-        shared.post(node, replace(make_report(host, service), checks=checks))
+        sim_state.post(node, replace(make_report(host, service), checks=checks))
 
 
 def make_report(host: Host, service: str) -> ResourcesReported:
-    configured = host.config.services.get(service)
-    resources = configured.monitoring.resources if configured is not None else ()
+    service_config = host.config.services.get(service)
+    resources = service_config.monitoring.resources if service_config is not None else ()
     parts = tuple(ResourceReport(resource.rid, host.runner.rid_status(service)) for resource in resources[:1])
     avail = host.runner.avail(service)
     states = {Avail.MIXED: ProbeStatus.DOWN, Avail.DOWN: ProbeStatus.DOWN, Avail.UNKNOWN: ProbeStatus.UNKNOWN}
     # A broken service reports its monitored resource, if it has one; a partly up service reports another
     # resource.
     rid = resources[0].rid if resources and service not in host.runner.mixed else "fs#1"
-    failed = (ResourceReport(rid, states[avail]),) if avail in states else ()
-    return ResourcesReported(service, avail, parts, failed=failed, all_up=avail is Avail.UP)
+    failed_reports = (ResourceReport(rid, states[avail]),) if avail in states else ()
+    return ResourcesReported(service, avail, parts, failed=failed_reports, all_up=avail is Avail.UP)

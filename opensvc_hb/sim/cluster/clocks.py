@@ -23,9 +23,9 @@ class Clock:
         """Convert a true time to this clock's reading."""
         return self.start_reading_s + (now - self.started_at) * self.rate
 
-    def true_time(self, reading: float) -> float:
+    def true_time(self, local_time: float) -> float:
         """Convert a reading of this clock to true time."""
-        return self.started_at + (reading - self.start_reading_s) / self.rate
+        return self.started_at + (local_time - self.start_reading_s) / self.rate
 
     def true_duration(self, seconds: float) -> float:
         """Convert a duration on this clock to true seconds."""

@@ -19,21 +19,21 @@ from opensvc_hb.sim.cluster.shared_state import Shared
 
 CLONE_SUFFIX = "'"  # appended to a node's name for its clone
 
-_EMPTY = Content(b"", None)
+_EMPTY_SLOT = Content(b"", None)
 
 
-def is_undetectable_clone(shared: Shared, service: str) -> bool:
+def is_undetectable_clone(sim_state: Shared, service: str) -> bool:
     """Tell whether a clone sends beats for a node whose daemon is silent and has the service FROZEN_START.
 
     Such a service needs neither a daemon nor a lease, and the clone looks exactly like the node after a
     reboot. A double start is accepted here, because otherwise a rebooted node could not rejoin.
     """
-    for name, host in shared.hosts.items():
-        clone = shared.hosts.get(name + CLONE_SUFFIX)
-        record = host.stored.instances.get(service)
-        is_frozen = service in host.running and record is not None and record.state is State.FROZEN_START
-        is_silent = host.core is None or host.paused
-        if is_frozen and is_silent and clone is not None and clone.has_sent_beat:
+    for name, host in sim_state.hosts.items():
+        clone = sim_state.hosts.get(name + CLONE_SUFFIX)
+        stored = host.stored.instances.get(service)
+        is_frozen = service in host.running and stored is not None and stored.state is State.FROZEN_START
+        is_daemon_silent = host.core is None or host.paused
+        if is_frozen and is_daemon_silent and clone is not None and clone.has_sent_beat:
             return True
     return False
 
@@ -42,7 +42,7 @@ def poll_slot(link: Link, disk: Disk, port: DaemonPort, is_sending: Callable[[],
     """Read the node's own slot now, and then periodically, until its daemon begins to write there."""
     # `is_sending`: tells whether this daemon has begun to send beats.
     poll_s = port.true_duration(min(link.timeout_s / READS_PER_TIMEOUT, READ_PAUSE_MAX_S))
-    works: Optional[bool] = None
+    is_disk_ok: Optional[bool] = None
     last_content: Optional[Content] = None
     while True:
         yield port.when_running
@@ -51,13 +51,13 @@ def poll_slot(link: Link, disk: Disk, port: DaemonPort, is_sending: Callable[[],
         if port.path.hangs:
             yield port.path.stuck.append
             continue
-        content = port.open(disk).get(link.id, _EMPTY)
-        promise_s = content.beat.restarting_for_s if content.beat is not None else 0.0
-        if works is not (not port.path.fails):
-            works, last_content = not port.path.fails, None
-            port.put(OwnLinkListening(link.id, works, promise_s if works else 0.0))
-        if works:
-            if last_content is not None and content != last_content:
+        slot_content = port.open(disk).get(link.id, _EMPTY_SLOT)
+        promise_s = slot_content.beat.restarting_for_s if slot_content.beat is not None else 0.0
+        if is_disk_ok is not (not port.path.fails):
+            is_disk_ok, last_content = not port.path.fails, None
+            port.put(OwnLinkListening(link.id, is_disk_ok, promise_s if is_disk_ok else 0.0))
+        if is_disk_ok:
+            if last_content is not None and slot_content != last_content:
                 port.put(DuplicateNodeDetected(link.id, promise_s))
-            last_content = content
+            last_content = slot_content
         yield partial(port.timeline.after, poll_s)

@@ -18,63 +18,63 @@ from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.shared_state import Shared
 
 
-def connect(shared: Shared, host: Host) -> None:
+def connect(sim_state: Shared, host: Host) -> None:
     """Start the disk threads of a new daemon, or of one whose links are new."""
-    port = _port(shared, host)
+    port = _port(sim_state, host)
     for link in host.config.links:
         if not link.type.is_slot:
             continue
-        disk = _disk_of(shared, host, link)
+        disk = _disk_of(sim_state, host, link)
         if link.node == host.config.node:
             host.writers[link.id] = Writer(link, disk, port)
             continue
-        record = host.stored.peers.get(link.node)
-        floor = record.incarnation if record is not None else 0
+        stored_peer = host.stored.peers.get(link.node)
+        min_incarnation = stored_peer.incarnation if stored_peer is not None else 0
         if host.core is not None and link.node in host.core.peers:
-            floor = host.core.peers[link.node].incarnation
-        is_cut = partial(contains, shared.cuts, (link.id, host.name))
-        host.readers[link.id] = Reader(link, disk, port, is_cut, floor)
+            min_incarnation = host.core.peers[link.node].incarnation
+        is_cut = partial(contains, sim_state.cuts, (link.id, host.name))
+        host.readers[link.id] = Reader(link, disk, port, is_cut, min_incarnation)
 
 
-def watch_own_slot(shared: Shared, host: Host, link: Link) -> None:
+def watch_own_slot(sim: Shared, host: Host, link: Link) -> None:
     """Start reading a daemon's own slot for the duplicate name check."""
-    run_thread(poll_slot(link, _disk_of(shared, host, link), _port(shared, host), lambda: not host.reads_own))
+    run_thread(poll_slot(link, _disk_of(sim, host, link), _port(sim, host), lambda: not host.reads_own))
 
 
-def has_promise_in_slot(shared: Shared, node: str) -> bool:
+def has_promise_in_slot(sim_state: Shared, node: str) -> bool:
     """Tell whether a node's slot holds a restart promise; always True for a node without a lease."""
-    beat = beat_in_slot(shared, node)
-    is_leased = node in shared.hosts[node].config.lease_links
-    return not is_leased or (beat is not None and beat.restarting_for_s > 0)
+    beat = beat_in_slot(sim_state, node)
+    has_lease_link = node in sim_state.hosts[node].config.lease_links
+    return not has_lease_link or (beat is not None and beat.restarting_for_s > 0)
 
 
-def beat_in_slot(shared: Shared, node: str) -> Optional[Beat]:
+def beat_in_slot(sim_state: Shared, node: str) -> Optional[Beat]:
     """Return the beat in a node's slot; None if it has no lease, or the slot is torn."""
-    host = shared.hosts[node]
+    host = sim_state.hosts[node]
     link = host.config.lease_links.get(node)
-    content = None if link is None else _disk_of(shared, host, link).slots.get(link.id)
-    return content.beat if content is not None else None
+    slot_content = None if link is None else _disk_of(sim_state, host, link).slots.get(link.id)
+    return slot_content.beat if slot_content is not None else None
 
 
-def _disk_of(shared: Shared, host: Host, link: Link) -> Disk:
-    disk = shared.disks.get((host.name, link.device))
-    return shared.disks.setdefault(("", link.device), Disk()) if disk is None else disk
+def _disk_of(sim_state: Shared, host: Host, link: Link) -> Disk:
+    disk = sim_state.disks.get((host.name, link.device))
+    return sim_state.disks.setdefault(("", link.device), Disk()) if disk is None else disk
 
 
-def _port(shared: Shared, host: Host) -> DaemonPort:
+def _port(sim_state: Shared, host: Host) -> DaemonPort:
     """Return the `DaemonPort` through which the threads of a host's current links reach its daemon."""
-    daemon_run, opened = host.run_id, host.links_opened
+    daemon_run, links_opened = host.run_id, host.links_opened
 
     def put(event: Event) -> None:
-        if host.run_id == daemon_run and host.links_opened == opened:
-            shared.post(host.name, event)
+        if host.run_id == daemon_run and host.links_opened == links_opened:
+            sim_state.post(host.name, event)
 
     def unless_relinked(callback: Callable[[], None]) -> None:
-        if host.links_opened == opened:
+        if host.links_opened == links_opened:
             when_running(host, callback, daemon_run)
 
-    clock, duration = partial(shared.local_time, host.name), host.clock.true_duration
-    return DaemonPort(shared.timeline, shared.random, host.path, put, clock, unless_relinked, duration)
+    clock, duration = partial(sim_state.local_time, host.name), host.clock.true_duration
+    return DaemonPort(sim_state.timeline, sim_state.random, host.path, put, clock, unless_relinked, duration)
 
 
 def when_running(host: Host, callback: Callable[[], None], daemon_run: Optional[int] = None) -> None:

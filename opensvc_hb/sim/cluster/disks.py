@@ -77,8 +77,8 @@ class DiskPath:
 
     def release(self) -> None:
         self.hangs = False
-        stuck, self.stuck = self.stuck, []
-        for resume in stuck:
+        stuck_io, self.stuck = self.stuck, []
+        for resume in stuck_io:
             resume()
 
 
@@ -87,7 +87,7 @@ class DaemonPort:
     """What a disk thread needs of the daemon it belongs to."""
 
     timeline: Timeline
-    chance: SeededRandom
+    random: SeededRandom
     path: DiskPath
     put: Callable[[ev.Event], None]  # gives the daemon an event
     clock: Callable[[], float]  # reads the node's clock
@@ -99,12 +99,12 @@ class DaemonPort:
         """Return the slots of the disk that the device name currently points to."""
         return (self.path.other or disk).slots
 
-    def transfer_s(self, stream: str) -> float:
-        return self.chance.uniform(stream, TRANSFER_MIN_S, TRANSFER_MAX_S) + self.path.slow_s
+    def transfer_s(self, random_stream: str) -> float:
+        return self.random.uniform(random_stream, TRANSFER_MIN_S, TRANSFER_MAX_S) + self.path.slow_s
 
-    def transfer(self, stream: str) -> Iterator[Wait]:
+    def transfer(self, random_stream: str) -> Iterator[Wait]:
         """Wait for the end of a transfer, and then for as long as the path hangs."""
-        yield partial(self.timeline.after, self.transfer_s(stream))
+        yield partial(self.timeline.after, self.transfer_s(random_stream))
         while self.path.hangs:
             yield self.path.stuck.append
 
@@ -128,8 +128,8 @@ class Writer:
         self._disk = disk
         self._port = port
         self._mailbox: Optional[tuple[Beat, bool, float]] = None
-        self._busy = False
-        self._failed = False
+        self._is_busy = False
+        self._has_failed = False
         self._found_id: Optional[tuple[int, int]] = None
         self._last_content: Optional[Content] = None
         self._slots = port.open(disk)
@@ -137,24 +137,24 @@ class Writer:
 
     def enqueue(self, beat: Beat, with_table: bool) -> None:
         """Queue a beat for writing; it replaces a queued beat, but keeps a pending table request."""
-        queued = self._mailbox
-        if queued is not None and queued[1] and queued[0].table_digest == beat.table_digest:
+        queued_beat = self._mailbox
+        if queued_beat is not None and queued_beat[1] and queued_beat[0].table_digest == beat.table_digest:
             with_table = True
         self._mailbox = (beat, with_table, self._port.clock())
-        if not self._busy:
+        if not self._is_busy:
             run_thread(self._work())
 
     def _work(self) -> Iterator[Wait]:
-        self._busy = True
+        self._is_busy = True
         while self._mailbox is not None:
-            queued, self._mailbox = self._mailbox, None
-            problem = (yield from self._read_own_slot()) or (yield from self._write_beat(*queued))
-            if problem:
+            queued_beat, self._mailbox = self._mailbox, None
+            problem_text = (yield from self._read_own_slot()) or (yield from self._write_beat(*queued_beat))
+            if problem_text:
                 self._found_id = self._last_content = None
-                if not self._failed:
-                    self._failed = True
-                    self._port.put(ev.LinkFailed(self._link.id, problem))
-        self._busy = False
+                if not self._has_failed:
+                    self._has_failed = True
+                    self._port.put(ev.LinkFailed(self._link.id, problem_text))
+        self._is_busy = False
 
     def _read_own_slot(self) -> Work:
         """Read our own slot, unless that was done since the path works."""
@@ -186,7 +186,7 @@ class Writer:
         content = self._disk.content_of(beat if with_table else replace(beat, table=None))
         problem = (yield from self._write(content)) or (yield from self._read_back(content))
         if not problem:
-            self._failed = False
+            self._has_failed = False
             self._last_content, self._has_written = content, True
             self._port.put(ev.SlotWritten(self._link.id, beat.incarnation, beat.sequence, began_at))
         return problem
@@ -200,31 +200,31 @@ class Writer:
             return False
         return (stored.beat.incarnation, stored.beat.sequence) >= (own.beat.incarnation, own.beat.sequence)
 
-    def _write(self, content: Content) -> Work:
+    def _write(self, slot_content: Content) -> Work:
         """Complete a write, unless the path hangs, fails, or loses or tears the write."""
         port, path = self._port, self._port.path
         while path.hangs:
             yield path.stuck.append
             yield partial(port.timeline.after, port.transfer_s(f"late {self._link.id}"))
         yield from port.transfer(f"write {self._link.id}")
-        failed = path.fails or path.is_read_only
-        if failed:
+        has_io_error = path.fails or path.is_read_only
+        if has_io_error:
             pass
         elif path.loses > 0:
             path.loses -= 1
         elif path.tears > 0:
             path.tears -= 1
-            self._slots[self._link.id] = replace(content, beat=None)
+            self._slots[self._link.id] = replace(slot_content, beat=None)
         else:
-            self._slots[self._link.id] = content
+            self._slots[self._link.id] = slot_content
         yield port.when_running
-        return "the write failed" if failed else ""
+        return "the write failed" if has_io_error else ""
 
-    def _read_back(self, content: Content) -> Work:
+    def _read_back(self, slot_content: Content) -> Work:
         yield from self._port.transfer(f"read back {self._link.id}")
-        found = None if self._port.path.fails else self._slots.get(self._link.id)
+        read_content = None if self._port.path.fails else self._slots.get(self._link.id)
         yield self._port.when_running
-        return "" if found == content else "read back differs"
+        return "" if read_content == slot_content else "read back differs"
 
 
 @dataclass(eq=False)
@@ -255,13 +255,13 @@ class Reader:
         self._is_reading = False
         self._failed = False
 
-    def drain(self, token: int) -> None:
+    def drain(self, drain_token: int) -> None:
         """Answer with `LinkDrained` after a new read; a read already in progress does not count."""
-        self._tokens.append(token)
+        self._tokens.append(drain_token)
         self.begin()
 
-    def _due(self, number: int) -> None:
-        if number == self._read_count and not self._is_reading:
+    def _on_read_due(self, timer_number: int) -> None:
+        if timer_number == self._read_count and not self._is_reading:
             self.port.when_running(self.begin)
 
     def begin(self) -> None:
@@ -273,23 +273,23 @@ class Reader:
         port = self.port
         self._is_reading = True
         self._read_count += 1
-        tokens, self._tokens, began_at = self._tokens, [], port.clock()
+        drain_tokens, self._tokens, began_at = self._tokens, [], port.clock()
         while port.path.hangs:
             yield port.path.stuck.append
         stream = f"read {self.link.id}"
         takes_s = port.transfer_s(stream)
-        early = port.chance.draw(stream) < 0.5  # the read sees the slot as of its beginning, else its end
+        is_early = port.random.draw(stream) < 0.5  # the read sees the slot as of its beginning, else its end
         at_start = self._slots.get(self.link.id)
         yield partial(port.timeline.after, takes_s)
         while port.path.hangs:
             yield port.path.stuck.append
-        previous, self._slots = self._slots, port.open(self.disk)
-        failed = port.path.fails or self.is_cut() or self._slots is not previous
-        found = at_start if early else self._slots.get(self.link.id)
+        old_slots, self._slots = self._slots, port.open(self.disk)
+        has_io_error = port.path.fails or self.is_cut() or self._slots is not old_slots
+        read_content = at_start if is_early else self._slots.get(self.link.id)
         yield port.when_running
-        self._end_read(tokens, began_at, failed, found)
+        self._end_read(drain_tokens, began_at, has_io_error, read_content)
 
-    def _end_read(self, tokens: list[int], began_at: float, failed: bool, found: Optional[Content]) -> None:
+    def _end_read(self, tokens: list[int], began_at: float, failed: bool, content: Optional[Content]) -> None:
         self._is_reading = False
         view: Optional[ev.SlotView] = None
         if failed:
@@ -299,37 +299,37 @@ class Reader:
                 self.port.put(ev.LinkFailed(self.link.id, "the read failed"))
         else:
             self._failed = False
-            view = self._evaluate(began_at, found)
-        for token in tokens:
-            self.port.put(ev.LinkDrained(self.link.id, token, view))
+            view = self._evaluate_read(began_at, content)
+        for drain_token in tokens:
+            self.port.put(ev.LinkDrained(self.link.id, drain_token, view))
         if self._tokens:
             self.begin()
         else:
-            self.port.timeline.after(self._poll_s, self._due, self._read_count)
+            self.port.timeline.after(self._poll_s, self._on_read_due, self._read_count)
 
-    def _evaluate(self, read_at: float, found: Optional[Content]) -> ev.SlotView:
+    def _evaluate_read(self, read_at: float, read_content: Optional[Content]) -> ev.SlotView:
         """Evaluate a read of the slot: deliver a new beat, and return the view of the slot."""
         now = self.port.clock()
-        beat = found.beat if found is not None else None
-        if found is None or beat is None:
+        beat = read_content.beat if read_content is not None else None
+        if read_content is None or beat is None:
             self._last_content, self._is_baseline = None, False
-            digest = found.digest if found else b""
-            return ev.SlotView(read_at, now, digest, "cannot be read", is_blank=found is None)
-        position = (beat.incarnation, beat.sequence, found.digest)
-        if position < self._accepted and self._is_provisional and beat.incarnation >= self.floor:
+            digest = read_content.digest if read_content else b""
+            return ev.SlotView(read_at, now, digest, "cannot be read", is_blank=read_content is None)
+        write_id = (beat.incarnation, beat.sequence, read_content.digest)
+        if write_id < self._accepted and self._is_provisional and beat.incarnation >= self.floor:
             self._is_baseline = True  # no beat newer than the first content was seen
-        elif position < self._accepted:
+        elif write_id < self._accepted:
             self._last_content, self._is_baseline = None, False
-            return ev.SlotView(read_at, now, found.digest, "older than what was read before")
-        if found != self._last_content:
-            baseline, self._is_baseline = self._is_baseline, False
-            self._last_content, self._unchanged_since = found, now
-            self._accepted, self._is_provisional = position, baseline
-            if not baseline:
+            return ev.SlotView(read_at, now, read_content.digest, "older than what was read before")
+        if read_content != self._last_content:
+            is_first_read, self._is_baseline = self._is_baseline, False
+            self._last_content, self._unchanged_since = read_content, now
+            self._accepted, self._is_provisional = write_id, is_first_read
+            if not is_first_read:
                 self.port.put(ev.BeatReceived(self.link.id, beat, now))
             elif beat.restarting_for_s > 0:
-                number = (beat.incarnation, beat.sequence)
-                self.port.put(ev.PromiseFound(self.link.id, *number, beat.restarting_for_s))
-        since = self._unchanged_since
+                beat_id = (beat.incarnation, beat.sequence)
+                self.port.put(ev.PromiseFound(self.link.id, *beat_id, beat.restarting_for_s))
+        unchanged_since = self._unchanged_since
         lease_fields = (beat.longest_timeout_s, beat.incarnation, beat.sequence)
-        return ev.SlotView(read_at, since, found.digest, "", *lease_fields)
+        return ev.SlotView(read_at, unchanged_since, read_content.digest, "", *lease_fields)

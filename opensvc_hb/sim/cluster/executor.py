@@ -22,7 +22,7 @@ from opensvc_hb.sim.cluster.disk_threads import when_running
 from opensvc_hb.sim.cluster.hosts import CrashKind, Host
 from opensvc_hb.sim.cluster.shared_state import Shared
 
-UNSTORED = "not started, its state cannot be stored"
+UNSTORED_TEXT = "not started, its state cannot be stored"
 CONFIRM_WITHIN_S = 0.25  # how long a daemon waits for its guardian to confirm an order that adds a service
 
 
@@ -54,21 +54,21 @@ class SimExecutor:
                 self._shared.timeline.after(wait_s, self._unblock_loop, node, daemon_run)
                 return
         if not effects and host.step_effects:
-            done, host.step_effects = host.step_effects, ()
-            self._shared.on_step(node, done, True)
+            done_effects, host.step_effects = host.step_effects, ()
+            self._shared.on_step(node, done_effects, True)
 
     def _crash_if_due(self, node: str, host: Host) -> bool:
         """If a crash is scheduled before this effect, carry it out and return True."""
-        crash = host.crash
-        assert crash is not None, "checked by `resume`"
-        matters = any(isinstance(e, (fx.Persist, fx.RunAction, fx.Exit)) for e in host.step_effects)
-        done = len(host.step_effects) - len(host.effects)
-        if not matters or done != crash.effects % len(host.step_effects):
+        planned_crash = host.crash
+        assert planned_crash is not None, "checked by `resume`"
+        has_side_effects = any(isinstance(e, (fx.Persist, fx.RunAction, fx.Exit)) for e in host.step_effects)
+        done_count = len(host.step_effects) - len(host.effects)
+        if not has_side_effects or done_count != planned_crash.effects % len(host.step_effects):
             return False
-        if crash.kind is CrashKind.PAUSE:
+        if planned_crash.kind is CrashKind.PAUSE:
             host.crash = None
             self._shared.pause_daemon(node)
-        elif crash.kind is CrashKind.MACHINE:
+        elif planned_crash.kind is CrashKind.MACHINE:
             self._shared.kill(node)
         else:
             self._shared.kill_daemon(node)
@@ -78,18 +78,18 @@ class SimExecutor:
     def _perform(self, node: str, host: Host, effect: fx.Effect) -> float:
         """Carry out one effect; return how long the event loop waits afterwards, true seconds."""
         if isinstance(effect, fx.RunAction) and host.barrier.refuses(effect):
-            self._report_not_run(node, effect, UNSTORED)
+            self._report_not_run(node, effect, UNSTORED_TEXT)
             return 0.0
         return 0.0 if host.barrier.defers(effect) else self._dispatch(node, host, effect)
 
     def _dispatch(self, node: str, host: Host, effect: fx.Effect) -> float:
-        shared = self._shared
+        sim_state = self._shared
         if isinstance(effect, fx.SendNow):
             send = host.barrier.beat_to_send(effect)
             if send is not None:
-                transport.deliver(shared, node, send.beat, send.with_table)
+                transport.deliver(sim_state, node, send.beat, send.with_table)
         elif isinstance(effect, fx.SendNameQuery):
-            transport.send_name_query(shared, node)
+            transport.send_name_query(sim_state, node)
         elif isinstance(effect, fx.ArmTimer):
             self._arm_timer(node, effect.at)
         elif isinstance(effect, fx.Persist):
@@ -97,7 +97,7 @@ class SimExecutor:
         elif isinstance(effect, fx.Journal):
             rule = f" {effect.rule}" if effect.rule else ""
             why = f"  {effect.reason}" if effect.reason else ""
-            shared.log_line(node, f"{effect.service or '-'} [{effect.kind}{rule}] {effect.text}{why}")
+            sim_state.log_line(node, f"{effect.service or '-'} [{effect.kind}{rule}] {effect.text}{why}")
         elif isinstance(effect, fx.ArmGuardian):
             return self._arm_guardian(host, effect)
         elif isinstance(effect, fx.DrainLinks):
@@ -105,28 +105,28 @@ class SimExecutor:
         elif isinstance(effect, fx.RunAction):
             self._run_action(node, host, effect)
         elif isinstance(effect, fx.CancelAction):
-            deferred = host.barrier.cancel(effect.action_id)
-            if deferred is not None:
-                self._report_not_run(node, deferred, "not begun: it was cancelled")
+            held_action = host.barrier.cancel(effect.action_id)
+            if held_action is not None:
+                self._report_not_run(node, held_action, "not begun: it was cancelled")
             else:
                 host.runner.cancel(host.run_id, effect.action_id)
         elif isinstance(effect, fx.Reply):
-            shared.replies[effect.command_id] = effect
-            shared.log_line(node, f"answers: {effect.code.name} {effect.text}")
+            sim_state.replies[effect.command_id] = effect
+            sim_state.log_line(node, f"answers: {effect.code.name} {effect.text}")
         elif isinstance(effect, (fx.WatchServices, fx.KillProgram, fx.PrefetchServices)):
             pass  # not modelled: all services are probed at one pace, and no stop waits for a program
         elif isinstance(effect, fx.ProbeService):
-            agents.probe_next(shared, node, effect.service)
+            agents.probe_next(sim_state, node, effect.service)
         elif isinstance(effect, fx.ResetNode):
-            shared.log_line(node, "is crashed" if effect.crashes else "is rebooted")
-            shared.reset(node)
+            sim_state.log_line(node, "is crashed" if effect.crashes else "is rebooted")
+            sim_state.reset(node)
         elif isinstance(effect, (fx.FenceNode, fx.CancelFencing)):
-            fences.handle_order(shared, node, effect)
+            fences.handle_order(sim_state, node, effect)
         else:
             if effect.reply is not None:
                 self._dispatch(node, host, effect.reply)
-            shared.log_line(node, "daemon exits")
-            shared.kill_daemon(node)
+            sim_state.log_line(node, "daemon exits")
+            sim_state.kill_daemon(node)
         return 0.0
 
     def _persist(self, node: str, host: Host, stored: Stored) -> float:
@@ -140,8 +140,8 @@ class SimExecutor:
         self._release_deferred(node, host)
         return min(takes_s, STORE_WAIT_S)
 
-    def _write(self, node: str, host: Host, record: tuple[int, Stored]) -> None:
-        host.writing, host.next_write = record, None  # a newer record replaces one that waits
+    def _write(self, node: str, host: Host, pending_write: tuple[int, Stored]) -> None:
+        host.writing, host.next_write = pending_write, None  # a newer record replaces one that waits
         takes_s = host.store.takes_s
         if takes_s > 0:
             self._shared.timeline.after(takes_s, self._on_stored, node, host.run_id, takes_s > STORE_WAIT_S)
@@ -154,12 +154,12 @@ class SimExecutor:
         if host.run_id != daemon_run:
             return
         assert host.writing is not None, "it ends now"
-        number, stored = host.writing
+        write_number, stored_state = host.writing
         host.writing = None
         if host.store.fails:
-            host.store_progress = (host.store_progress[0], number)
+            host.store_progress = (host.store_progress[0], write_number)
         else:
-            host.stored, host.store_progress = stored, (number, 0)
+            host.stored, host.store_progress = stored_state, (write_number, 0)
         when_running(host, lambda: self._write_next(node, daemon_run, is_late))
 
     def _write_next(self, node: str, daemon_run: int, is_late: bool) -> None:
@@ -173,44 +173,44 @@ class SimExecutor:
 
     def _release_deferred(self, node: str, host: Host) -> None:
         """Perform the effects whose records are now stored, and fail the starts whose records are not."""
-        ready, refused = host.barrier.advance(*host.store_progress)
-        for action in refused:
-            self._report_not_run(node, action, UNSTORED)
-        for effect in ready:
+        ready_effects, refused_actions = host.barrier.advance(*host.store_progress)
+        for action in refused_actions:
+            self._report_not_run(node, action, UNSTORED_TEXT)
+        for effect in ready_effects:
             self._dispatch(node, host, effect)
 
     def _arm_guardian(self, host: Host, effect: fx.ArmGuardian) -> float:
         if host.guardian.order(effect):
             host.unguarded = frozenset()
             return 0.0
-        guarded = frozenset(name for name, _ in effect.services if host.guardian.guards(name))
-        previous = host.unguarded
-        host.unguarded = frozenset(name for name, _ in effect.services) - guarded
-        return CONFIRM_WITHIN_S if host.unguarded - previous else 0.0
+        guarded_names = frozenset(name for name, _ in effect.services if host.guardian.guards(name))
+        old_unguarded = host.unguarded
+        host.unguarded = frozenset(name for name, _ in effect.services) - guarded_names
+        return CONFIRM_WITHIN_S if host.unguarded - old_unguarded else 0.0
 
-    def _drain_links(self, node: str, host: Host, token: int) -> None:
+    def _drain_links(self, node: str, host: Host, drain_token: int) -> None:
         """Have every listener deliver its unread beats, then answer with `LinkDrained`."""
-        shared = self._shared
+        sim_state = self._shared
         for link in host.config.links:
             if link.node == host.config.node:
                 continue
             reader = host.readers.get(link.id)
             if reader is not None:
-                shared.timeline.after(0.0, self._drain_reader, node, host.run_id, link.id, token)
+                sim_state.timeline.after(0.0, self._drain_reader, node, host.run_id, link.id, drain_token)
             else:
-                wait_s = max(0.0, host.listens_at.get(link.id, 0.0) - shared.now)
-                shared.timeline.after(wait_s, self._deliver_unread, node, host.run_id, link.id)
-                shared.post_after(wait_s, node, LinkDrained(link.id, token))
+                wait_s = max(0.0, host.listens_at.get(link.id, 0.0) - sim_state.now)
+                sim_state.timeline.after(wait_s, self._deliver_unread, node, host.run_id, link.id)
+                sim_state.post_after(wait_s, node, LinkDrained(link.id, drain_token))
 
-    def _drain_reader(self, node: str, daemon_run: int, link_id: str, token: int) -> None:
+    def _drain_reader(self, node: str, daemon_run: int, link_id: str, drain_token: int) -> None:
         host = self._shared.hosts[node]
         reader = host.readers.get(link_id)
         if host.run_id != daemon_run or reader is None:
             return
         if host.paused:
-            host.deferred.append(lambda: self._drain_reader(node, daemon_run, link_id, token))
+            host.deferred.append(lambda: self._drain_reader(node, daemon_run, link_id, drain_token))
         else:
-            reader.drain(token)
+            reader.drain(drain_token)
 
     def _run_action(self, node: str, host: Host, action: fx.RunAction) -> None:
         if action.verb is ActionVerb.STOP:
@@ -225,17 +225,17 @@ class SimExecutor:
             host.runner.run(action, host.run_id)
 
     def _report_not_run(self, node: str, action: fx.RunAction, detail: str) -> None:
-        result = ActionResult.UNSTORED if detail == UNSTORED else ActionResult.NOT_RUN
+        result = ActionResult.UNSTORED if detail == UNSTORED_TEXT else ActionResult.NOT_RUN
         event = ActionFinished(
             action.service, action.action_id, action.verb, result, Avail.UNKNOWN, 1, detail
         )
         self._shared.post_after(0.0, node, event)
 
 
-def _note_stop_cause(host: Host, stop: fx.RunAction) -> None:
+def _note_stop_cause(host: Host, stop_action: fx.RunAction) -> None:
     """Record whether a stop was requested, or forced by a lost lease, a leave or a failed start."""
-    action = host.core.instances[stop.service].action if host.core is not None else None
+    action = host.core.instances[stop_action.service].action if host.core is not None else None
     is_forced = action is not None and (
         action.purpose in (Purpose.LEASE, Purpose.LEAVE) or action.success_state is State.START_FAILED
     )
-    (host.forced_stops.add if is_forced else host.forced_stops.discard)(stop.service)
+    (host.forced_stops.add if is_forced else host.forced_stops.discard)(stop_action.service)

@@ -21,44 +21,44 @@ def is_proven(is_done: bool, reports_off: bool) -> bool:
     return is_done and reports_off
 
 
-def handle_order(shared: Shared, node: str, effect: Union[fx.FenceNode, fx.CancelFencing]) -> None:
+def handle_order(sim_state: Shared, node: str, effect: Union[fx.FenceNode, fx.CancelFencing]) -> None:
     """Handle a daemon's order to power off another node, or the cancellation of that order."""
     if isinstance(effect, fx.CancelFencing):
-        shared.cancelled_fences.add((node, shared.hosts[node].run_id, effect.token))
+        sim_state.cancelled_fences.add((node, sim_state.hosts[node].run_id, effect.token))
         return
-    half_s = shared.settings.fence_s / 2
-    shared.timeline.after(half_s, _on_order_arrived, shared, node, shared.hosts[node].run_id, effect)
+    half_s = sim_state.settings.fence_s / 2
+    sim_state.timeline.after(half_s, _on_order_arrived, sim_state, node, sim_state.hosts[node].run_id, effect)
 
 
-def _on_order_arrived(shared: Shared, node: str, run_id: int, effect: fx.FenceNode) -> None:
-    if not shared.hosts[node].is_on:
+def _on_order_arrived(sim: Shared, node: str, run_id: int, effect: fx.FenceNode) -> None:
+    if not sim.hosts[node].is_on:
         return
-    if (node, run_id, effect.token) in shared.cancelled_fences:
-        _report(shared, node, run_id, effect, False, "called off")
+    if (node, run_id, effect.token) in sim.cancelled_fences:
+        _report(sim, node, run_id, effect, False, "called off")
         return
-    if shared.hosts[node].run_id == run_id and not effect.status_only:
-        shared.on_fence_order(node, effect.node)
-    half_s, mode = shared.settings.fence_s / 2, shared.faults.power.get(effect.node, "works")
+    if sim.hosts[node].run_id == run_id and not effect.status_only:
+        sim.on_fence_order(node, effect.node)
+    half_s, mode = sim.settings.fence_s / 2, sim.faults.power.get(effect.node, "works")
     if mode == "works":
-        shared.timeline.after(half_s, _carry_out, shared, node, run_id, effect)
+        sim.timeline.after(half_s, _carry_out, sim, node, run_id, effect)
     elif mode == "lies":
         is_off = is_proven(is_done=False, reports_off=True)
-        shared.timeline.after(half_s, _report, shared, node, run_id, effect, is_off, "its device lies")
+        sim.timeline.after(half_s, _report, sim, node, run_id, effect, is_off, "its device lies")
     else:
         takes_s = half_s if mode == "fails" else HANG_FACTOR * 2 * half_s
-        shared.timeline.after(takes_s, _report, shared, node, run_id, effect, False, f"its device {mode}")
+        sim.timeline.after(takes_s, _report, sim, node, run_id, effect, False, f"its device {mode}")
 
 
-def _carry_out(shared: Shared, node: str, run_id: int, effect: fx.FenceNode) -> None:
-    is_on = shared.hosts[effect.node].is_on
+def _carry_out(sim: Shared, node: str, run_id: int, effect: fx.FenceNode) -> None:
+    is_on = sim.hosts[effect.node].is_on
     if is_on and not effect.status_only:
-        shared.log_line(effect.node, f"is switched off by {node}")
-        shared.on_switched_off(node, effect.node)
-        shared.switch_off(effect.node)
+        sim.log_line(effect.node, f"is switched off by {node}")
+        sim.on_switched_off(node, effect.node)
+        sim.switch_off(effect.node)
         is_on = False
-    _report(shared, node, run_id, effect, not is_on, "its device says on" if is_on else "its device says off")
+    _report(sim, node, run_id, effect, not is_on, "its device says on" if is_on else "its device says off")
 
 
-def _report(shared: Shared, node: str, run_id: int, effect: fx.FenceNode, is_off: bool, detail: str) -> None:
-    if shared.hosts[node].run_id == run_id:
-        shared.post(node, FenceResult(effect.token, effect.node, is_off, detail))
+def _report(sim: Shared, node: str, run_id: int, effect: fx.FenceNode, is_off: bool, detail: str) -> None:
+    if sim.hosts[node].run_id == run_id:
+        sim.post(node, FenceResult(effect.token, effect.node, is_off, detail))

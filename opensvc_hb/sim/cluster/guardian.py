@@ -86,55 +86,55 @@ class Guardian:
         if self.watchdog_s and self.memory.order is not None and self.memory.order.services:
             self.timeline.after(self.watchdog_s, self._watchdog_fires, self._sleep_count)
 
-    def _watchdog_fires(self, sleep: int) -> None:
-        if self._asleep and not self._is_off and sleep == self._sleep_count:
+    def _watchdog_fires(self, sleep_number: int) -> None:
+        if self._asleep and not self._is_off and sleep_number == self._sleep_count:
             self.acted("", "the watchdog resets the node")
             self.reset()
 
     def wake(self) -> None:
         """Resume after a pause: run the delayed stops and kills, then check the deadlines."""
         self._asleep = False
-        deferred, self._deferred = self._deferred, []
-        for callback in deferred:
+        deferred_calls, self._deferred = self._deferred, []
+        for callback in deferred_calls:
             callback()
         self._check()
 
-    def _due(self, number: int) -> None:
-        if number == self._check_count:
+    def _on_check_due(self, timer_number: int) -> None:
+        if timer_number == self._check_count:
             self._check()
 
     def _check(self) -> None:
         if self._asleep or self._is_off or self.memory.order is None:
             return
         self._check_count += 1
-        observed = {name: self.runner.observe(name) for name, _ in self.memory.order.services}
-        self.memory, actions, next_at = schedule.next_actions(self.memory, observed, self.clock())
+        observations = {name: self.runner.observe(name) for name, _ in self.memory.order.services}
+        self.memory, actions, next_at = schedule.next_actions(self.memory, observations, self.clock())
         for action in actions:
             if isinstance(action, schedule.StopInstance):
                 self.acted(action.service, f"the guardian stops {action.service}")
-                self.timeline.after(self.kill_s, self._stop, action.service, action.svcname)
+                self.timeline.after(self.kill_s, self._stop_service, action.service, action.svcname)
             elif isinstance(action, schedule.KillInstance):
                 self.acted(action.service, f"the guardian kills {action.service}")
-                self.timeline.after(self.kill_s, self._kill, action.service)
+                self.timeline.after(self.kill_s, self._kill_service, action.service)
                 if action.then_stops:
-                    self.timeline.after(self.kill_s, self._stop, action.service, action.svcname)
+                    self.timeline.after(self.kill_s, self._stop_service, action.service, action.svcname)
             else:
                 self.acted("", f"the guardian resets the node: {', '.join(action.services)} held")
                 self.reset()
                 if self._is_off:
                     return
         if next_at is not None:
-            at = max(self.true_time(next_at), self.timeline.now) + ROUNDING_S
-            self.timeline.timer(at, self._due, self._check_count)
+            due_at = max(self.true_time(next_at), self.timeline.now) + ROUNDING_S
+            self.timeline.timer(due_at, self._on_check_due, self._check_count)
 
-    def _stop(self, service: str, svcname: str) -> None:
+    def _stop_service(self, service: str, svcname: str) -> None:
         if self._asleep:
-            self._deferred.append(lambda: self._stop(service, svcname))
+            self._deferred.append(lambda: self._stop_service(service, svcname))
         elif not self._is_off:
             self.runner.run(RunAction(service, svcname, GUARD_ACTION_ID, ActionVerb.STOP, STOP_LIMIT_S), None)
 
-    def _kill(self, service: str) -> None:
+    def _kill_service(self, service: str) -> None:
         if self._asleep:
-            self._deferred.append(lambda: self._kill(service))
+            self._deferred.append(lambda: self._kill_service(service))
         elif not self._is_off:
             self.runner.kill_service(service, frees_all=not self.holds_more)

@@ -30,7 +30,7 @@ class OtherProgram(Protocol):
 
     states: dict[str, State]
 
-    def hear(self, link_id: str, states: dict[str, State]) -> None:
+    def hear(self, link_id: str, peer_states: dict[str, State]) -> None:
         """Process a beat of the other node."""
 
     def command(self, verb: Verb, name: str) -> bool:
@@ -146,8 +146,8 @@ class Host:
 
     def local_time(self, now: float) -> float:
         """Return the reading of the machine's monotonic clock at the true time `now`."""
-        reading = self.clock.reading_at(now)
-        return reading if self.core is None else max(reading, self.core.step_at)
+        clock_reading = self.clock.reading_at(now)
+        return clock_reading if self.core is None else max(clock_reading, self.core.step_at)
 
     def forget_daemon(self) -> None:
         """Clear the daemon's in-memory state, because it has exited or a new daemon starts."""

@@ -28,9 +28,9 @@ LAG_MAX_S = 0.2  # the longest lag of a thread when its daemon resumes
 class Inboxes:
     """The inboxes of all daemons of a world."""
 
-    def __init__(self, shared: Shared) -> None:
-        self._shared = shared
-        self._executor = SimExecutor(shared, self.arm, self.resume, self.deliver)
+    def __init__(self, sim_state: Shared) -> None:
+        self._shared = sim_state
+        self._executor = SimExecutor(sim_state, self.arm, self.resume, self.deliver)
 
     def give(self, node: str, *events: ev.Event) -> None:
         host = self._shared.hosts[node]
@@ -43,9 +43,9 @@ class Inboxes:
 
     def later(self, delay_s: float, node: str, event: ev.Event) -> None:
         """Deliver an event after `delay_s`, unless the daemon has exited or restarted by then."""
-        self._shared.timeline.after(delay_s, self._arrive, node, self._shared.hosts[node].run_id, event)
+        self._shared.timeline.after(delay_s, self._on_arrival, node, self._shared.hosts[node].run_id, event)
 
-    def _arrive(self, node: str, run_id: int, event: ev.Event) -> None:
+    def _on_arrival(self, node: str, run_id: int, event: ev.Event) -> None:
         host = self._shared.hosts[node]
         if host.run_id != run_id or host.core is None:
             return
@@ -79,12 +79,12 @@ class Inboxes:
             for event in host.unread.pop(link_id, []):
                 self.give(node, event)
 
-    def arm(self, node: str, at: float) -> None:
+    def arm(self, node: str, local_at: float) -> None:
         """Set the timer of a daemon, by its own clock."""
         host = self._shared.hosts[node]
-        host.timer = at
-        due = max(host.clock.true_time(at), self._shared.now)
-        self._shared.timeline.timer(due, self._timer_due, node, host.run_id, at)
+        host.timer = local_at
+        due_at = max(host.clock.true_time(local_at), self._shared.now)
+        self._shared.timeline.timer(due_at, self._timer_due, node, host.run_id, local_at)
 
     def _timer_due(self, node: str, daemon_run: int, at: float) -> None:
         host = self._shared.hosts[node]
@@ -94,17 +94,17 @@ class Inboxes:
             host.timer = None
             self._step(node, host, (ev.Ticked(),), at)
 
-    def _step(self, node: str, host: Host, events: tuple[ev.Event, ...], at: float = 0.0) -> None:
-        core = host.core
-        assert core is not None, "a daemon takes it in"
-        now = max(host.local_time(self._shared.now), at)
+    def _step(self, node: str, host: Host, events: tuple[ev.Event, ...], local_at: float = 0.0) -> None:
+        core_state = host.core
+        assert core_state is not None, "a daemon takes it in"
+        now = max(host.local_time(self._shared.now), local_at)
         for event in events:
             if isinstance(event, ev.ResourcesReported):
                 for report in event.resources:
-                    results = host.probes.get(event.service, ())
-                    host.probes[event.service] = (*results[-1:], report.status)
-        host.core, effects = steps(core, events, now)
-        host.permit = renew_permit(host.permit, host.core, core.next_id)
+                    probe_results = host.probes.get(event.service, ())
+                    host.probes[event.service] = (*probe_results[-1:], report.status)
+        host.core, effects = steps(core_state, events, now)
+        host.permit = renew_permit(host.permit, host.core, core_state.next_id)
         self._shared.steps_count += len(events)
         numbers = (self._shared.now, host.core.incarnation, host.core.sequence, host.core.next_id)
         label = f"{node}{type(events[0]).__name__}".encode()
@@ -125,15 +125,15 @@ class Inboxes:
 
     def wake(self, node: str, host: Host) -> None:
         """Resume a paused daemon; with a seed, its threads resume in random order."""
-        deferred, host.deferred = host.deferred, []
+        deferred_calls, host.deferred = host.deferred, []
         if self._shared.settings.seed is None:
-            queued, host.queued_events = [ev.Ticked(), *host.queued_events], []
-            for event in queued:
+            queued_events, host.queued_events = [ev.Ticked(), *host.queued_events], []
+            for event in queued_events:
                 self.give(node, event)
-            for callback in deferred:
+            for callback in deferred_calls:
                 self._shared.timeline.after(0.0, callback)
             return
-        for callback in deferred:
+        for callback in deferred_calls:
             self._shared.timeline.after(self._shared.random.uniform(f"lag {node}", 0.0, LAG_MAX_S), callback)
         for link in host.config.links:
             if link.node == host.config.node or link.type.is_slot:

@@ -18,51 +18,51 @@ from opensvc_hb.sim.cluster.reservations import Reservations
 from opensvc_hb.sim.cluster.shared_state import Shared
 
 
-def new_host(shared: Shared, reservations: Reservations, config: Config, node: str) -> Host:
+def new_host(sim: Shared, reservations: Reservations, config: Config, node: str) -> Host:
     """Return a machine that is off."""
 
     def occupied(service: str) -> None:
         reservations.reserve(node, service)
-        shared.on_occupied(node, service)
+        sim.on_occupied(node, service)
 
     def true_duration(seconds: float) -> float:
         return host.clock.true_duration(seconds)
 
     def awaits(action: Action, ready_s: float) -> None:
         request = action.request
-        event = StartWaits(request.service, request.action_id, "app#1", shared.local_time(node) + ready_s)
-        if action.run_id == shared.hosts[node].run_id:
-            shared.post(node, event)
+        event = StartWaits(request.service, request.action_id, "app#1", sim.local_time(node) + ready_s)
+        if action.run_id == sim.hosts[node].run_id:
+            sim.post(node, event)
 
-    finished, freed = partial(agents.action_ended, shared, node), partial(reservations.release, node)
-    runner = Runner(node, shared.timeline, shared.faults, finished, awaits, occupied, freed, true_duration)
-    runner.starts_indirectly = shared.settings.has_others_begin
-    host = Host(config, runner, new_guardian(shared, node, runner), node)
-    host.has_sent_beat = not shared.settings.has_twins
-    if shared.settings.evaluate_every_s is not None:
-        shared.timeline.after(shared.settings.evaluate_every_s, agents.evaluate, shared, node)
+    on_finished, freed = partial(agents.action_ended, sim, node), partial(reservations.release, node)
+    runner = Runner(node, sim.timeline, sim.faults, on_finished, awaits, occupied, freed, true_duration)
+    runner.starts_indirectly = sim.settings.has_others_begin
+    host = Host(config, runner, new_guardian(sim, node, runner), node)
+    host.has_sent_beat = not sim.settings.has_twins
+    if sim.settings.evaluate_every_s is not None:
+        sim.timeline.after(sim.settings.evaluate_every_s, agents.evaluate, sim, node)
     return host
 
 
-def new_clock(shared: Shared, node: str) -> Clock:
-    rate = shared.settings.rates.get(node)
-    if rate is None:
+def new_clock(sim_state: Shared, node: str) -> Clock:
+    clock_rate = sim_state.settings.rates.get(node)
+    if clock_rate is None:
         return Clock()
-    return Clock(shared.now, shared.random.uniform(f"clock {node}", 1.0, 1000.0), rate)
+    return Clock(sim_state.now, sim_state.random.uniform(f"clock {node}", 1.0, 1000.0), clock_rate)
 
 
-def new_guardian(shared: Shared, node: str, runner: Runner) -> Guardian:
+def new_guardian(sim: Shared, node: str, runner: Runner) -> Guardian:
     def acted(service: str, text: str) -> None:
-        shared.log_line(node, text)
-        shared.on_guardian(node, service)
-        shared.post(node, GuardianActed((service,) if service else (), text))
+        sim.log_line(node, text)
+        sim.on_guardian(node, service)
+        sim.post(node, GuardianActed((service,) if service else (), text))
         if service:
-            agents.probe_next(shared, node, service, agents.PROBE_AFTER_S)
+            agents.probe_next(sim, node, service, agents.PROBE_AFTER_S)
 
-    def real_time(reading: float) -> float:
-        return shared.hosts[node].clock.true_time(reading)
+    def real_time(local_time: float) -> float:
+        return sim.hosts[node].clock.true_time(local_time)
 
-    clock, reset, conf = partial(shared.local_time, node), partial(shared.reset, node), shared.settings
+    clock, reset, conf = partial(sim.local_time, node), partial(sim.reset, node), sim.settings
     return Guardian(
-        shared.timeline, runner, clock, real_time, acted, reset, conf.kill_s, conf.holds_more, conf.watchdog_s
+        sim.timeline, runner, clock, real_time, acted, reset, conf.kill_s, conf.holds_more, conf.watchdog_s
     )

@@ -49,24 +49,24 @@ class Network:
         faults = self.faults
         if faults is NO_FAULTS:
             return USUAL_DELAYS
-        stream = f"{link_id}>{listener}"
-        if self._random.draw(stream) < faults.loss and not self._must_pass(beat.sender, listener):
+        random_stream = f"{link_id}>{listener}"
+        if self._random.draw(random_stream) < faults.loss and not self._must_pass(beat.sender, listener):
             return frozenset()
         self._passed_at[beat.sender, listener] = self._clock()
-        copies = {self._delay_s(stream)}
-        if self._random.draw(stream) < faults.duplicates:
-            copies.add(self._delay_s(stream))
-        return frozenset(copies)
+        copy_delays = {self._delay_s(random_stream)}
+        if self._random.draw(random_stream) < faults.duplicates:
+            copy_delays.add(self._delay_s(random_stream))
+        return frozenset(copy_delays)
 
     def loses_table(self, link_id: str, listener: str) -> bool:
         """Tell whether the next beat arrives without its table, because those datagrams are lost."""
-        share = self.faults.table_loss
-        return share > 0 and self._random.draw(f"bare {link_id}>{listener}") < share
+        loss_rate = self.faults.table_loss
+        return loss_rate > 0 and self._random.draw(f"bare {link_id}>{listener}") < loss_rate
 
-    def _delay_s(self, stream: str) -> float:
-        if self._random.draw(stream) < LATE_SHARE:
+    def _delay_s(self, random_stream: str) -> float:
+        if self._random.draw(random_stream) < LATE_SHARE:
             return DELAY_S
-        return self._random.uniform(stream, 0.0, self.faults.delay_s)
+        return self._random.uniform(random_stream, 0.0, self.faults.delay_s)
 
     def _must_pass(self, sender: str, listener: str) -> bool:
         passed_at = self._passed_at.get((sender, listener), float("-inf"))

@@ -32,10 +32,10 @@ class OpenHaNode:
     """The C program on one machine. Its scripts are the machine's runner's."""
 
     # `shared`: the world's state. `node`: the machine's name.
-    def __init__(self, shared: Shared, node: str) -> None:
-        self._shared = shared
+    def __init__(self, sim_state: Shared, node: str) -> None:
+        self._shared = sim_state
         self._node = node
-        self._config = shared.hosts[node].config
+        self._config = sim_state.hosts[node].config
         self._is_dead = False
         self._heard_at: dict[str, float] = {}
         self._freezes: dict[str, bool] = {}
@@ -45,22 +45,22 @@ class OpenHaNode:
         self.states: dict[str, State] = {}
         self.peer_states: dict[str, State] = {}
         for name in self._config.services:
-            runs = name in shared.hosts[node].running
-            self.states[name] = State.STARTED if runs else State.STOPPED
+            is_running = name in sim_state.hosts[node].running
+            self.states[name] = State.STARTED if is_running else State.STOPPED
             self.peer_states[name] = State.FROZEN_STOP
-        self._beat()
-        self._after(MONITOR_DELAY_S, self._monitor_round)
+        self._send_beat()
+        self._call_later(MONITOR_DELAY_S, self._monitor_round)
 
     def end(self) -> None:
         self._is_dead = True
 
-    def hear(self, link_id: str, states: dict[str, State]) -> None:
+    def hear(self, link_id: str, peer_states: dict[str, State]) -> None:
         if self._is_dead:
             return
         self._heard_at[link_id] = self._shared.now
         for name in self.states:
-            if name in states:
-                self.peer_states[name] = _WIRE_STATES.get(states[name], states[name])
+            if name in peer_states:
+                self.peer_states[name] = _WIRE_STATES.get(peer_states[name], peer_states[name])
 
     def command(self, verb: Verb, name: str) -> bool:
         """Do what `service -A` does; tell whether the state allowed it."""
@@ -87,54 +87,54 @@ class OpenHaNode:
         """Process the end of a script; ignore scripts that another program started."""
         if self._is_dead or event.action_id not in self._script_ids:
             return
-        name, done = event.service, event.outcome is ActionResult.DONE
+        name, has_succeeded = event.service, event.outcome is ActionResult.DONE
         if event.verb is ActionVerb.START:
             self._starting.discard(name)
-            self._set_state(name, State.STARTED if done else State.START_FAILED)
-        elif self._freezes.get(name, False) and done:
+            self._set_state(name, State.STARTED if has_succeeded else State.START_FAILED)
+        elif self._freezes.get(name, False) and has_succeeded:
             self._set_state(name, State.FROZEN_STOP)
         else:
-            self._set_state(name, State.STOPPED if done else State.STOP_FAILED)
+            self._set_state(name, State.STOPPED if has_succeeded else State.STOP_FAILED)
 
     # -- inside --------------------------------------------------------------------------------
 
-    def _after(self, seconds: float, callback: Callable[..., None], *arguments: object) -> None:
+    def _call_later(self, seconds: float, callback: Callable[..., None], *call_args: object) -> None:
         def if_alive() -> None:
             if not self._is_dead:
-                callback(*arguments)
+                callback(*call_args)
 
         self._shared.timeline.after(seconds, if_alive)
 
-    def _beat(self) -> None:
-        shared = self._shared
-        states: tuple[tuple[str, State], ...] = tuple(self.states.items())
+    def _send_beat(self) -> None:
+        sim = self._shared
+        service_states: tuple[tuple[str, State], ...] = tuple(self.states.items())
         for link in self._config.links_from(self._node):
             if link.type.is_slot:
                 continue
-            event = OpenHaBeatReceived(link.id, self._node, states, int(shared.now), 4711)
-            for listener, other in shared.listeners(self._node, link.id):
-                if other.core is not None:
-                    shared.post_after(LINK_DELAY_S, listener, event)
-                elif other.openha is not None:
-                    shared.timeline.after(LINK_DELAY_S, other.openha.hear, link.id, dict(states))
-        self._after(BEAT_S, self._beat)
+            event = OpenHaBeatReceived(link.id, self._node, service_states, int(sim.now), 4711)
+            for listener, other_host in sim.listeners(self._node, link.id):
+                if other_host.core is not None:
+                    sim.post_after(LINK_DELAY_S, listener, event)
+                elif other_host.openha is not None:
+                    sim.timeline.after(LINK_DELAY_S, other_host.openha.hear, link.id, dict(service_states))
+        self._call_later(BEAT_S, self._send_beat)
 
     def _monitor_round(self) -> None:
         """Do one round of OpenHA's monitor: offer to start what the other node does not run."""
         now = self._shared.now
         links = [link for link in self._config.links if link.node != self._node and not link.type.is_slot]
-        silent = all(now - self._heard_at.get(link.id, -1e9) >= link.timeout_s for link in links)
+        is_peer_silent = all(now - self._heard_at.get(link.id, -1e9) >= link.timeout_s for link in links)
         for name, state in list(self.states.items()):
-            if silent:
+            if is_peer_silent:
                 self.peer_states[name] = State.UNKNOWN
             is_free = name not in self._starting
             if is_free and state in (State.STOPPED, State.UNKNOWN) and self.peer_states[name] in _MAY_START:
                 self._starting.add(name)
                 self._set_state(name, State.START_READY)
-                self._after(OFFER_S, self._decide, name, self.peer_states[name])
-        self._after(POLL_S, self._monitor_round)
+                self._call_later(OFFER_S, self._decide_start, name, self.peer_states[name])
+        self._call_later(POLL_S, self._monitor_round)
 
-    def _decide(self, name: str, peer_state_before: State) -> None:
+    def _decide_start(self, name: str, peer_state_before: State) -> None:
         """Start the service five seconds after the offer, unless the other node's state forbids it."""
         peer_state = self.peer_states[name]
         if self._config.services[name].role(self._node) is Role.PRIMARY:
@@ -150,9 +150,9 @@ class OpenHaNode:
 
     def _run(self, name: str, verb: ActionVerb) -> None:
         service = self._config.services[name]
-        number = self._shared.timeline.next_id()
-        self._script_ids.add(number)
-        request = RunAction(name, service.svcname, number, verb, service.start_limit_s, None)
+        action_id = self._shared.timeline.next_id()
+        self._script_ids.add(action_id)
+        request = RunAction(name, service.svcname, action_id, verb, service.start_limit_s, None)
         self._shared.hosts[self._node].runner.run(request, None)
 
     def _set_state(self, name: str, state: State) -> None:

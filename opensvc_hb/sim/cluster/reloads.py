@@ -36,67 +36,67 @@ def visible_config(host: Host) -> Config:
     return replace(host.config, services=services)
 
 
-def change_config(shared: Shared, node: str, config: Config) -> None:
+def change_config(sim_state: Shared, node: str, config: Config) -> None:
     """Give a node another configuration, which a running daemon reads at once."""
-    host = shared.hosts[node]
-    previous, host.config = host.config, config
+    host = sim_state.hosts[node]
+    old_config, host.config = host.config, config
     if host.core is None:
         return
-    if config.links == previous.links:
-        shared.post(node, ConfigurationChanged(visible_config(host)))
+    if config.links == old_config.links:
+        sim_state.post(node, ConfigurationChanged(visible_config(host)))
     else:
-        when_running(host, lambda: _close_links(shared, host, previous))
+        when_running(host, lambda: _close_links(sim_state, host, old_config))
 
 
-def restore_services(shared: Shared, node: str) -> None:
+def restore_services(sim_state: Shared, node: str) -> None:
     """Let the agent report its services again, and reload the configuration."""
-    host = shared.hosts[node]
+    host = sim_state.hosts[node]
     if host.agent_is_mute or host.files_gone:
         host.agent_is_mute = host.files_gone = False
-        _reload(shared, node)
+        _reload(sim_state, node)
 
 
-def set_file_validity(shared: Shared, node: str, service: str, is_valid: bool) -> None:
+def set_file_validity(sim_state: Shared, node: str, service: str, is_valid: bool) -> None:
     """Mark a service's file as valid or invalid, and reload the configuration if that is a change."""
-    host = shared.hosts[node]
-    invalid = host.wrong_files - {service} if is_valid else host.wrong_files | {service}
-    if invalid != host.wrong_files:
-        host.wrong_files = invalid
-        _reload(shared, node)
+    host = sim_state.hosts[node]
+    invalid_files = host.wrong_files - {service} if is_valid else host.wrong_files | {service}
+    if invalid_files != host.wrong_files:
+        host.wrong_files = invalid_files
+        _reload(sim_state, node)
 
 
-def remove_service_files(shared: Shared, node: str) -> None:
+def remove_service_files(sim_state: Shared, node: str) -> None:
     """Remove a node's service files, and reload the configuration."""
-    shared.hosts[node].files_gone = True
-    _reload(shared, node)
+    sim_state.hosts[node].files_gone = True
+    _reload(sim_state, node)
 
 
-def _reload(shared: Shared, node: str) -> None:
-    host = shared.hosts[node]
+def _reload(sim_state: Shared, node: str) -> None:
+    host = sim_state.hosts[node]
     if host.core is not None and not host.pending_relinks:
-        shared.post(node, ConfigurationChanged(visible_config(host)))
+        sim_state.post(node, ConfigurationChanged(visible_config(host)))
 
 
-def _close_links(shared: Shared, host: Host, previous: Config) -> None:
+def _close_links(sim_state: Shared, host: Host, old_config: Config) -> None:
     """Close the old links; messages that wait on them are lost."""
     host.pending_relinks += 1
     host.links_opened += 1
     for table in (host.writers, host.readers, host.unread):
         table.clear()
-    shortest_s = min(link.timeout_s for link in previous.links)
-    is_stuck = host.path.hangs or host.path.slow_s > 0
-    wait_s = min(CLOSE_MAX_S, CLOSE_SHARE * shortest_s) if is_stuck else CLOSE_S
-    shared.timeline.after(wait_s, when_running, host, partial(_open_links, shared, host, host.run_id))
+    shortest_s = min(link.timeout_s for link in old_config.links)
+    is_disk_stuck = host.path.hangs or host.path.slow_s > 0
+    wait_s = min(CLOSE_MAX_S, CLOSE_SHARE * shortest_s) if is_disk_stuck else CLOSE_S
+    sim_state.timeline.after(wait_s, when_running, host, partial(_open_links, sim_state, host, host.run_id))
 
 
-def _open_links(shared: Shared, host: Host, daemon_run: int) -> None:
+def _open_links(sim_state: Shared, host: Host, daemon_run: int) -> None:
     if host.run_id != daemon_run:
         return
     host.pending_relinks -= 1
     if host.pending_relinks:
         return  # another reload has begun meanwhile
     host.newest_beats.clear()
-    connect(shared, host)
-    shared.post(host.name, ConfigurationChanged(visible_config(host), has_new_links=True))
+    connect(sim_state, host)
+    sim_state.post(host.name, ConfigurationChanged(visible_config(host), has_new_links=True))
     for reader in list(host.readers.values()):
         reader.begin()

@@ -32,26 +32,26 @@ class SimReplica:
     writes: int = 0  # the number of writes in this replica
     solo_writes: int = 0  # writes since the other replica was last connected
     is_old: bool = False  # marked as outdated
-    may_be_old: bool = False  # its machine was off, and did not write alone before
+    may_be_old: bool = False  # whether the node was powered off, and was not the only writer before
     knows_other_old: bool = False  # the other copy is known to be older
     # this node's clock at the last poll that found both replicas connected, in this run of its daemon
     connected_at: Optional[float] = None
-    daemon_run: int = 0  # that run's number
+    daemon_run: int = 0  # the number of the daemon run to which `connected_at` belongs
     last_report: Optional[ReplicaReported] = None  # the last report to that daemon
 
 
 class Replicas:
     """The copies of all disks."""
 
-    def __init__(self, shared: Shared) -> None:
-        self._shared = shared
+    def __init__(self, sim_state: Shared) -> None:
+        self._shared = sim_state
         self._replicas: dict[tuple[str, str], SimReplica] = {}
-        self._connected: dict[str, bool] = {}
+        self._is_connected: dict[str, bool] = {}
         # broken invariants: a replica was written to that lacks a confirmed write, or both replicas diverged
         self.errors: list[str] = []
         self.is_cut = False  # the link between the copies does not work
-        if shared.settings.copies_s:
-            shared.timeline.after(shared.settings.copies_s, self._poll)
+        if sim_state.settings.copies_s:
+            sim_state.timeline.after(sim_state.settings.copies_s, self._poll)
 
     def on_boot(self, node: str) -> None:
         """After a boot, mark a node's replicas as possibly outdated, unless the peer's are known to be."""
@@ -60,92 +60,92 @@ class Replicas:
                 replica.may_be_old = not replica.knows_other_old
 
     def _poll(self) -> None:
-        shared = self._shared
-        names = sorted({name for host in shared.hosts.values() for name in host.config.replicated})
-        for name in names:
-            hosts = {node: host for node, host in shared.hosts.items() if name in host.config.services}
+        sim_state = self._shared
+        service_names = sorted({name for host in sim_state.hosts.values() for name in host.config.replicated})
+        for name in service_names:
+            hosts = {node: host for node, host in sim_state.hosts.items() if name in host.config.services}
             replicas = {node: self._replicas.setdefault((node, name), SimReplica()) for node in hosts}
             self._connect(name, hosts, replicas)
             for node, host in hosts.items():
                 if host.is_on and not host.asleep:
                     self._write(node, host, name, replicas)
-                    self._report(node, host, name, replicas[node])
-        shared.timeline.after(shared.settings.copies_s, self._poll)
+                    self._report_replica(node, host, name, replicas[node])
+        sim_state.timeline.after(sim_state.settings.copies_s, self._poll)
 
     def _connect(self, name: str, hosts: dict[str, Host], replicas: dict[str, SimReplica]) -> None:
         """Connect the copies if possible, and update the older one."""
         can_connect = not self.is_cut and len(hosts) == 2
         can_connect = can_connect and all(host.is_on and not host.asleep for host in hosts.values())
-        if not can_connect or self._connected.get(name):
-            self._connected[name] = can_connect
+        if not can_connect or self._is_connected.get(name):
+            self._is_connected[name] = can_connect
             return
-        newest = max(replicas.values(), key=lambda replica: replica.writes)
+        newest_replica = max(replicas.values(), key=lambda replica: replica.writes)
         for node, replica in replicas.items():
-            if replica.writes < newest.writes and name in hosts[node].running:
+            if replica.writes < newest_replica.writes and name in hosts[node].running:
                 return  # a replica in use is not resynchronised
         if all(replica.solo_writes for replica in replicas.values()):
             self.errors.append(f"both copies of {name} have grown")
         for replica in replicas.values():
-            replica.writes, replica.solo_writes = newest.writes, 0
+            replica.writes, replica.solo_writes = newest_replica.writes, 0
             replica.is_old = replica.may_be_old = replica.knows_other_old = False
-        self._connected[name] = True
+        self._is_connected[name] = True
 
     def _write(self, node: str, host: Host, name: str, replicas: dict[str, SimReplica]) -> None:
         """Simulate a write by the node that runs a service; without a proof a disconnected write waits."""
-        copy = replicas[node]
-        waiting_since, copy.wait_since = copy.wait_since, None
+        replica = replicas[node]
+        waiting_since, replica.wait_since = replica.wait_since, None
         if name not in host.running:
             return
-        if copy.is_old:
+        if replica.is_old:
             self.errors.append(f"{node} has started {name} from a copy that is marked as old")
-        if self._connected[name]:
-            for item in replicas.values():
-                item.writes += 1
-        elif copy.knows_other_old:
-            if copy.writes < max(item.writes for item in replicas.values()):
+        if self._is_connected[name]:
+            for other_replica in replicas.values():
+                other_replica.writes += 1
+        elif replica.knows_other_old:
+            if replica.writes < max(other_replica.writes for other_replica in replicas.values()):
                 self.errors.append(f"{node} writes to a copy of {name} that lacks what was written")
-            copy.writes += 1
-            copy.solo_writes += 1
+            replica.writes += 1
+            replica.solo_writes += 1
         elif host.core is not None and not host.is_busy and name in host.core.instances:
             status = EXIT_STATUS.get(write_proof(host.core, name, host.local_time(self._shared.now)), 0)
-            if status == PROVEN_OLD or (status == PROVEN_GONE and not copy.may_be_old):
-                copy.knows_other_old, copy.may_be_old = True, False
+            if status == PROVEN_OLD or (status == PROVEN_GONE and not replica.may_be_old):
+                replica.knows_other_old, replica.may_be_old = True, False
                 self._shared.log_line(node, f"writes to {name} go on without the other copy: exit {status}")
             elif self._nodes_in_contact():
-                copy.wait_since = self._shared.now if waiting_since is None else waiting_since
-                waits_s = self._shared.now - copy.wait_since - EXTRA_S - 2 * self._shared.settings.copies_s
+                replica.wait_since = self._shared.now if waiting_since is None else waiting_since
+                waits_s = self._shared.now - replica.wait_since - EXTRA_S - 2 * self._shared.settings.copies_s
                 if waits_s > WAIT_INTERVALS * host.config.beat_interval_s:
                     self.errors.append(f"writes to {name} wait on {node}, although the nodes hear each other")
 
     def _nodes_in_contact(self) -> bool:
         """Tell whether all daemons are running, responsive, and hear each other."""
         hosts = self._shared.hosts.values()
-        cores = [host.core for host in hosts if host.core is not None and not host.is_busy]
-        return len(cores) == len(hosts) and all(map(_hears_all_peers, cores))
+        core_states = [host.core for host in hosts if host.core is not None and not host.is_busy]
+        return len(core_states) == len(hosts) and all(map(_hears_all_peers, core_states))
 
-    def _report(self, node: str, host: Host, name: str, replica: SimReplica) -> None:
+    def _report_replica(self, node: str, host: Host, name: str, replica: SimReplica) -> None:
         """Report the state of its replica to a daemon, if the state has changed."""
         if host.core is None:
             return
         instance = host.core.instances.get(name)
         must_outdate = instance is not None and instance.replica is not None and instance.replica.must_outdate
-        if must_outdate and not self._connected[name] and name not in host.running:
+        if must_outdate and not self._is_connected[name] and name not in host.running:
             replica.is_old = True
         if replica.daemon_run != host.run_id:
             replica.daemon_run, replica.connected_at, replica.last_report = host.run_id, None, None
-        if self._connected[name]:
+        if self._is_connected[name]:
             replica.connected_at = host.clock.reading_at(self._shared.now)
         problem = "it is old" if replica.is_old else "it may be old" if replica.may_be_old else ""
-        is_cut = not (self._connected[name] or problem or replica.knows_other_old)
-        previous = replica.last_report
-        if previous is None or (previous.lacks, previous.is_cut) != (problem, is_cut):
+        is_cut = not (self._is_connected[name] or problem or replica.knows_other_old)
+        last_report = replica.last_report
+        if last_report is None or (last_report.lacks, last_report.is_cut) != (problem, is_cut):
             replica.last_report = ReplicaReported(name, problem, is_cut, connected_at=replica.connected_at)
             self._shared.post(node, replica.last_report)
 
 
-def _hears_all_peers(core: NodeState) -> bool:
+def _hears_all_peers(state: NodeState) -> bool:
     """Tell whether a node and all its peers have heard each other within two beat intervals."""
-    since = core.step_at - 2 * core.config.beat_interval_s
-    return core.phase is Phase.RUNNING and all(
-        peer.liveness is Liveness.ALIVE and (peer.acked_at or 0.0) > since for peer in core.peers.values()
+    since = state.step_at - 2 * state.config.beat_interval_s
+    return state.phase is Phase.RUNNING and all(
+        peer.liveness is Liveness.ALIVE and (peer.acked_at or 0.0) > since for peer in state.peers.values()
     )

@@ -19,8 +19,8 @@ FOREIGN_HOST = "a stranger"
 class Reservations:
     """Who has the disks of each service."""
 
-    def __init__(self, shared: Shared) -> None:
-        self._shared = shared
+    def __init__(self, sim_state: Shared) -> None:
+        self._shared = sim_state
         self._holders: dict[str, str] = {}
         # by (node, service): when the node lost the disks, true seconds, and the epoch of its instance then
         self.lost_at: dict[tuple[str, str], tuple[float, int]] = {}
@@ -41,7 +41,7 @@ class Reservations:
         self.foreign_hosts.pop(service, None)
         self.release(FOREIGN_HOST, service)
 
-    def _steal(self, node: str, service: str) -> None:
+    def _steal_disks(self, node: str, service: str) -> None:
         host = self._shared.hosts[node]
         if service not in self.foreign_hosts or self._holders.get(service) != node or host.core is None:
             return
@@ -55,26 +55,26 @@ class Reservations:
 
     def reserve(self, node: str, service: str) -> None:
         """Reserve a service's disks for the node that starts it, preempting any other holder."""
-        shared = self._shared
-        if not shared.settings.watch_s or service in shared.hosts[node].running:
+        sim_state = self._shared
+        if not sim_state.settings.watch_s or service in sim_state.hosts[node].running:
             return
-        previous, self._holders[service] = self._holders.get(service), node
+        old_holder, self._holders[service] = self._holders.get(service), node
         lost_at, _ = self.lost_at.pop((node, service), (0.0, 0))
         self.free_since.pop(service, None)
         if service in self.foreign_hosts:
-            shared.timeline.after(self.foreign_hosts[service], self._steal, node, service)
-        if previous is not None and previous not in (node, FOREIGN_HOST):
-            self.taken_at[service] = (*self.taken_at.get(service, ()), shared.now)
+            sim_state.timeline.after(self.foreign_hosts[service], self._steal_disks, node, service)
+        if old_holder is not None and old_holder not in (node, FOREIGN_HOST):
+            self.taken_at[service] = (*self.taken_at.get(service, ()), sim_state.now)
             is_stolen = lost_at in self.stolen_at.get((node, service), ())
             self.previous_loss_at[service] = 0.0 if is_stolen else lost_at
-            host = shared.hosts[previous]
+            host = sim_state.hosts[old_holder]
             instances = host.core.instances if host.core is not None else host.stored.instances
             if service in instances and service not in self._forgotten:
-                self.lost_at[previous, service] = (shared.now, instances[service].epoch)
+                self.lost_at[old_holder, service] = (sim_state.now, instances[service].epoch)
         self._forgotten.discard(service)
         if not self._is_polling:
             self._is_polling = True
-            shared.timeline.after(shared.settings.watch_s, self._poll)
+            sim_state.timeline.after(sim_state.settings.watch_s, self._poll)
 
     def release(self, node: str, service: str) -> None:
         """Release the disks of a service that has ended on a node."""
@@ -83,21 +83,21 @@ class Reservations:
             self.free_since[service] = self._shared.now
 
     def _poll(self) -> None:
-        shared = self._shared
-        for node, host in shared.hosts.items():
+        sim_state = self._shared
+        for node, host in sim_state.hosts.items():
             if host.core is None or host.asleep:
                 continue
             for name in tuple(self.free_since):
-                lost = host.core.instances.get(name)
-                if lost is not None and lost_disks(lost):
-                    shared.post(node, DisksReleased(name, lost.epoch))
+                lost_instance = host.core.instances.get(name)
+                if lost_instance is not None and lost_disks(lost_instance):
+                    sim_state.post(node, DisksReleased(name, lost_instance.epoch))
         for (node, service), (_, epoch) in tuple(self.lost_at.items()):
-            host = shared.hosts[node]
+            host = sim_state.hosts[node]
             instance = host.core.instances.get(service) if host.core is not None else None
             if instance is None or host.asleep or not instance.verified or instance.epoch != epoch:
                 continue
             if instance.state in HAS_DISKS:
                 holder = self._holders.get(service)
                 text = "another node has had its disks" if holder is None else f"{holder} has its disks"
-                shared.post(node, DisksTaken(service, epoch, text))
-        shared.timeline.after(shared.settings.watch_s, self._poll)
+                sim_state.post(node, DisksTaken(service, epoch, text))
+        sim_state.timeline.after(sim_state.settings.watch_s, self._poll)

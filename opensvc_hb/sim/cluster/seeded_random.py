@@ -21,18 +21,18 @@ class SeededRandom:
 
     def __init__(self, seed: Optional[int]) -> None:
         self._seed = seed
-        self._counts: dict[str, int] = {}
+        self._draw_counts: dict[str, int] = {}
 
     def draw(self, stream: str) -> float:
         """Return the next number of a stream, in the range [0, 1)."""
         if self._seed is None:
             return 0.0
-        count = self._counts[stream] = self._counts.get(stream, 0) + 1
-        start = zlib.crc32(stream.encode()) << 32 ^ self._seed
-        mixed = (start + count * 0x9E3779B97F4A7C15) & _MASK
-        mixed = (mixed ^ mixed >> 30) * 0xBF58476D1CE4E5B9 & _MASK
-        mixed = (mixed ^ mixed >> 27) * 0x94D049BB133111EB & _MASK
-        return (mixed ^ mixed >> 31) / 18446744073709551616.0
+        draw_count = self._draw_counts[stream] = self._draw_counts.get(stream, 0) + 1
+        stream_seed = zlib.crc32(stream.encode()) << 32 ^ self._seed
+        hash_value = (stream_seed + draw_count * 0x9E3779B97F4A7C15) & _MASK
+        hash_value = (hash_value ^ hash_value >> 30) * 0xBF58476D1CE4E5B9 & _MASK
+        hash_value = (hash_value ^ hash_value >> 27) * 0x94D049BB133111EB & _MASK
+        return (hash_value ^ hash_value >> 31) / 18446744073709551616.0
 
     def uniform(self, stream: str, low: float, high: float) -> float:
         """Return a number between `low` and `high`; always `low` if there is no seed."""

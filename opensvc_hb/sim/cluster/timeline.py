@@ -23,17 +23,17 @@ class Timeline:
         self._count += 1
         return self._count
 
-    def after(self, delay_s: float, callback: Callable[..., None], *arguments: object) -> None:
-        heapq.heappush(self._heap, (self.now + delay_s, 0, self.next_id(), callback, arguments))
+    def after(self, delay_s: float, callback: Callable[..., None], *call_args: object) -> None:
+        heapq.heappush(self._heap, (self.now + delay_s, 0, self.next_id(), callback, call_args))
 
-    def timer(self, at: float, callback: Callable[..., None], *arguments: object) -> None:
-        """Call `callback` at the time `at`, after everything else that is due at that time."""
-        heapq.heappush(self._heap, (at, 1, self.next_id(), callback, arguments))
+    def timer(self, due_at: float, callback: Callable[..., None], *call_args: object) -> None:
+        """Call `callback` at the time `due_at`, after everything else that is due at that time."""
+        heapq.heappush(self._heap, (due_at, 1, self.next_id(), callback, call_args))
 
-    def run_until(self, end: float) -> None:
+    def run_until(self, end_at: float) -> None:
         heap = self._heap
-        while heap and heap[0][0] <= end:
-            at, _, _, callback, arguments = heapq.heappop(heap)
-            self.now = max(self.now, at)
-            callback(*arguments)
-        self.now = max(self.now, end)
+        while heap and heap[0][0] <= end_at:
+            due_at, _, _, callback, call_args = heapq.heappop(heap)
+            self.now = max(self.now, due_at)
+            callback(*call_args)
+        self.now = max(self.now, end_at)

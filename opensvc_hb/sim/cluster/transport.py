@@ -19,78 +19,78 @@ LINK_DELAY_S = 0.001
 REPLAYS_MAX = 30
 
 
-def deliver(shared: Shared, node: str, beat: Beat, with_table: bool) -> None:
+def deliver(sim: Shared, node: str, beat: Beat, with_table: bool) -> None:
     """Send a beat on every link of a node."""
-    host = shared.hosts[node]
+    host = sim.hosts[node]
     if host.pending_relinks:
         return
     host.has_sent_beat, host.reads_own = True, False
-    shared.beats.append((shared.now, node, beat))
-    shared.on_send(node, beat)
-    sent = replace(beat, table=beat.table if with_table else None, claimed_node="")
+    sim.beats.append((sim.now, node, beat))
+    sim.on_send(node, beat)
+    sent_beat = replace(beat, table=beat.table if with_table else None, claimed_node="")
     for link in host.config.links_from(host.config.node):
         writer = host.writers.get(link.id)
         if writer is not None:
             writer.enqueue(beat, with_table)
             continue
-        for listener, other in shared.listeners(node, link.id):
-            if other.config.node == link.node:
-                _notify_duplicate(shared, other, link, beat.restarting_for_s)
+        for listener, other_host in sim.listeners(node, link.id):
+            if other_host.config.node == link.node:
+                _notify_duplicate(sim, other_host, link, beat.restarting_for_s)
                 continue
-            if other.openha is not None:
-                states = {entry.service: entry.state for entry in beat.table or ()}
-                shared.timeline.after(LINK_DELAY_S, other.openha.hear, link.id, states)
-            if other.core is None:
+            if other_host.openha is not None:
+                service_states = {entry.service: entry.state for entry in beat.table or ()}
+                sim.timeline.after(LINK_DELAY_S, other_host.openha.hear, link.id, service_states)
+            if other_host.core is None:
                 continue
-            delays = shared.on_deliver(link.id, listener, sent)
-            arriving = replace(sent, table=None) if shared.loses_table(link.id, listener) else sent
-            for delay_s in sorted(delays):
-                shared.post_after(delay_s, listener, BeatReceived(link.id, arriving))
+            copy_delays = sim.on_deliver(link.id, listener, sent_beat)
+            arriving = replace(sent_beat, table=None) if sim.loses_table(link.id, listener) else sent_beat
+            for delay_s in sorted(copy_delays):
+                sim.post_after(delay_s, listener, BeatReceived(link.id, arriving))
 
 
-def send_name_query(shared: Shared, node: str) -> None:
+def send_name_query(sim_state: Shared, node: str) -> None:
     """Send a node's duplicate name query on its networks, and have it listen on its own links."""
-    host = shared.hosts[node]
+    host = sim_state.hosts[node]
     links = host.config.links_from(host.config.node)
     if not host.reads_own:
         host.reads_own = True
         for link in links:
             if link.type.is_slot:
-                watch_own_slot(shared, host, link)
+                watch_own_slot(sim_state, host, link)
             elif link.type is LinkType.NET:
-                shared.post_after(0.0, host.name, OwnLinkListening(link.id, True))
+                sim_state.post_after(0.0, host.name, OwnLinkListening(link.id, True))
     for link in links:
         if link.type.is_slot or host.pending_relinks:
             continue
-        for listener, other in shared.listeners(node, link.id):
-            if other.config.node == link.node:
-                _notify_duplicate(shared, other, link)
-            elif other.core is not None:
-                shared.post_after(LINK_DELAY_S, listener, DuplicateNodeDetected(link.id))
+        for listener, other_host in sim_state.listeners(node, link.id):
+            if other_host.config.node == link.node:
+                _notify_duplicate(sim_state, other_host, link)
+            elif other_host.core is not None:
+                sim_state.post_after(LINK_DELAY_S, listener, DuplicateNodeDetected(link.id))
 
 
-def _notify_duplicate(shared: Shared, other: Host, link: Link, restarting_for_s: float = 0.0) -> None:
+def _notify_duplicate(sim_state: Shared, other: Host, link: Link, restarting_for_s: float = 0.0) -> None:
     """Tell a listening machine that another machine with its name sends on its link."""
     if other.core is not None and other.reads_own and link.type is LinkType.NET:
-        shared.post_after(LINK_DELAY_S, other.name, DuplicateNodeDetected(link.id, restarting_for_s))
+        sim_state.post_after(LINK_DELAY_S, other.name, DuplicateNodeDetected(link.id, restarting_for_s))
 
 
-def replay_beats(shared: Shared, node: str, listener: str) -> None:
+def replay_beats(sim: Shared, node: str, listener: str) -> None:
     """Replay to `listener` old beats of a node, up to the sequence in the listener's store."""
-    record = shared.hosts[listener].stored.peers.get(node)
-    if record is None:
+    stored_peer = sim.hosts[listener].stored.peers.get(node)
+    if stored_peer is None:
         return
-    last_id = (record.incarnation, record.sequence)
-    old_beats = [b for _, n, b in shared.beats if n == node and (b.incarnation, b.sequence) <= last_id]
+    last_id = (stored_peer.incarnation, stored_peer.sequence)
+    old_beats = [b for _, n, b in sim.beats if n == node and (b.incarnation, b.sequence) <= last_id]
     for index, beat in enumerate(old_beats[-REPLAYS_MAX:]):
-        for link in shared.hosts[listener].config.links_from(node):
+        for link in sim.hosts[listener].config.links_from(node):
             if not link.type.is_slot:
-                shared.post_after(index * beat.longest_timeout_s / 2, listener, BeatReceived(link.id, beat))
+                sim.post_after(index * beat.longest_timeout_s / 2, listener, BeatReceived(link.id, beat))
 
 
-def send_unreadable(shared: Shared, node: str, listener: str, seconds: float) -> None:
+def send_unreadable(sim_state: Shared, node: str, listener: str, seconds: float) -> None:
     """Deliver unreadable messages in a node's name to `listener` for `seconds`."""
-    for link in shared.hosts[listener].config.links_from(node):
+    for link in sim_state.hosts[listener].config.links_from(node):
         every_s = link.timeout_s / REFUSAL_EVENTS_PER_TIMEOUT
         for index in range(0 if link.type.is_slot else int(seconds / every_s)):
-            shared.post_after(index * every_s, listener, BeatRefused(link.id, "of another cluster"))
+            sim_state.post_after(index * every_s, listener, BeatRefused(link.id, "of another cluster"))

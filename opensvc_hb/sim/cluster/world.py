@@ -99,8 +99,8 @@ class World(Shared):
         host.is_on, host.asleep = False, False
         host.frozen_clock_s = None
         self.switched_at = self.now
-        stream = f"stuck {node}"
-        host.path.stuck = [write for write in host.path.stuck if self.random.draw(stream) >= 0.5]
+        random_stream = f"stuck {node}"
+        host.path.stuck = [write for write in host.path.stuck if self.random.draw(random_stream) >= 0.5]
         self.log_line(node, "is killed")
 
     def boot_openha(self, node: str, booted: bool = True) -> None:
@@ -177,12 +177,12 @@ class World(Shared):
 
     def command(self, node: str, service: str, verb: Verb, force: bool = False, reason: str = "") -> int:
         """Give an operator's command for `SVC[,SVC...]`; return its last id, the key in `replies`."""
-        core, events = self.hosts[node].core, []
+        state, events = self.hosts[node].core, []
         for name in service.split(","):
             command_id, to = self.timeline.next_id(), ""
-            if core is not None:
+            if state is not None:
                 self.orders[command_id] = (node, self.hosts[node].run_id, f"{verb.value} {name}")
-                is_idle = name in core.instances and core.instances[name].state is State.STOPPED
+                is_idle = name in state.instances and state.instances[name].state is State.STOPPED
                 to = node if verb is Verb.SWITCH and is_idle else ""  # as a `switch` without `--to` advises
             events.append(ev.CommandGiven(command_id, name, verb, force, "operator", reason, to=to))
         self.inboxes.give(node, *events)
@@ -194,8 +194,8 @@ class World(Shared):
         host.is_deaf = is_deaf
         for link in host.config.links:
             if link.node != node and not link.type.is_slot:
-                failed = ev.LinkFailed(link.id, "Address already in use", is_deaf=True)
-                self.inboxes.give(node, failed if is_deaf else ev.LinkWorks(link.id))
+                failure_event = ev.LinkFailed(link.id, "Address already in use", is_deaf=True)
+                self.inboxes.give(node, failure_event if is_deaf else ev.LinkWorks(link.id))
 
     def stop(self, node: str, kind: ev.StopKind) -> None:
         """Stop a daemon cleanly."""
@@ -208,10 +208,10 @@ class World(Shared):
         reports = make_report(host, service).resources
         self.inboxes.give(node, ev.ResourcesReported(service, avail, reports))
 
-    def freeze_in_agent(self, node: str, service: str, frozen: bool) -> None:
+    def freeze_in_agent(self, node: str, service: str, is_frozen: bool) -> None:
         """Have an operator freeze a service in the agent of a node, or thaw it there."""
         host = self.hosts[node]
-        host.frozen = host.frozen | {service} if frozen else host.frozen - {service}
+        host.frozen = host.frozen | {service} if is_frozen else host.frozen - {service}
         self.inboxes.give(node, ev.AgentFlagsSeen(host.frozen))
 
     def run(self, seconds: float) -> None:

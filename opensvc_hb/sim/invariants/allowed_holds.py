@@ -43,9 +43,9 @@ def _is_frozen(_world: World, _host: Host, instance: Instance) -> bool:
 
 def _has_failed(_world: World, host: Host, instance: Instance) -> bool:
     """Tell whether the start failed, and either left resources active or the target is held."""
-    is_held = instance.target is not None and instance.target.state is TargetState.HELD
-    is_clear = host.runner.probe(instance.service) in (Avail.UP, Avail.DOWN)
-    return instance.service in host.runner.failed and (is_held or not is_clear)
+    is_target_held = instance.target is not None and instance.target.state is TargetState.HELD
+    is_status_clear = host.runner.probe(instance.service) in (Avail.UP, Avail.DOWN)
+    return instance.service in host.runner.failed and (is_target_held or not is_status_clear)
 
 
 def _is_active(_world: World, host: Host, instance: Instance) -> bool:
@@ -57,15 +57,15 @@ def _is_active(_world: World, host: Host, instance: Instance) -> bool:
 def _is_active_elsewhere(world: World, host: Host, instance: Instance) -> bool:
     """Tell whether another node may still have resources of the service active."""
     cores = [other.core for other in world.hosts.values() if other is not host and other.core is not None]
-    others = [core.instances[instance.service] for core in cores if instance.service in core.instances]
-    return any(inst.state is State.STOP_FAILED or resources_up(inst) for inst in others)
+    instances = [state.instances[instance.service] for state in cores if instance.service in state.instances]
+    return any(inst.state is State.STOP_FAILED or resources_up(inst) for inst in instances)
 
 
 def _is_slot_stale(world: World, host: Host, _instance: Instance) -> bool:
     """Tell whether a peer fell silent before it wrote its current incarnation to its slot."""
     assert host.core is not None, "it shows a row"
-    slots = [(beat_in_slot(world, node), peer) for node, peer in host.core.peers.items()]
-    return any(beat is None or beat.incarnation < peer.incarnation for beat, peer in slots)
+    slot_beats = [(beat_in_slot(world, node), peer) for node, peer in host.core.peers.items()]
+    return any(beat is None or beat.incarnation < peer.incarnation for beat, peer in slot_beats)
 
 
 def _may_not_retry(world: World, host: Host, instance: Instance) -> bool:
@@ -73,8 +73,8 @@ def _may_not_retry(world: World, host: Host, instance: Instance) -> bool:
     if _is_active_elsewhere(world, host, instance):
         return True
     assert host.core is not None, "it shows a row"
-    silent = [peer for peer in host.core.peers.values() if not peer.confirmed_dead]
-    return host.config.services[instance.service].reserves and bool(silent)
+    unfenced_peers = [peer for peer in host.core.peers.values() if not peer.confirmed_dead]
+    return host.config.services[instance.service].reserves and bool(unfenced_peers)
 
 
 def _is_related(_world: World, host: Host, instance: Instance) -> bool:
@@ -113,7 +113,7 @@ HOLDS_WITHOUT_PEER: Mapping[str, Hold] = {
 
 def current_rule(host: Host, service: str, now: float) -> Optional[Rule]:
     """Return the row that `status` shows for a service on a node; None without a daemon that knows it."""
-    core = host.core
-    if core is None or service not in core.instances:
+    core_state = host.core
+    if core_state is None or service not in core_state.instances:
         return None
-    return matching_rule(core, core.instances[service], host.local_time(now))
+    return matching_rule(core_state, core_state.instances[service], host.local_time(now))

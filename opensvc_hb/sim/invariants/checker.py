@@ -46,7 +46,7 @@ ONE_INSTANCE = "two instances"  # the name of the main invariant, which all othe
 class Violation(AssertionError):
     """An invariant was violated."""
 
-    invariant: str  # its name, the same for the same kind of failure
+    invariant: str  # the invariant's name, the same for the same kind of failure
     sentence: str  # a description of the violation
     at: float  # true seconds of the world
     lines: tuple[str, ...] = ()  # the end of the world's log
@@ -78,7 +78,7 @@ class Checker:
         # the true time of the last fault or command; None if the world's driver does not record it
         self.calm_since: Optional[float] = None
         self.late_s = 0.0  # the longest delay that a beat may have had
-        self._last: dict[str, tuple[int, Optional[NodeState]]] = {}
+        self._last_states: dict[str, tuple[int, Optional[NodeState]]] = {}
         self._move_times: dict[str, list[tuple[str, float]]] = {}  # by node, the moves of its monitor
         # restarts, monitor_moves: how often the resource monitor restarted something, and moved a service
         self.restarts = 0
@@ -88,17 +88,17 @@ class Checker:
         # By node, the services in its guardian's last order.
         self._guarded: dict[str, frozenset[tuple[str, str]]] = {}
         self._operator = False
-        self._moment = 0.0
+        self._moment_at = 0.0
         self._steps_at_moment = 0
-        self._beats = BeatChecker(world, one_instance, self.must)
-        self._takeovers = TakeoverChecker(world, self._beats.announced_timeouts, self.must)
-        self._suspended = SuspendChecker(world, one_instance, self.must)
-        self._disks = ReservationChecker(world, self.must)
-        self._failbacks = FailbackChecker(world, self.must)
-        self._moves = MoveChecker(world, self.must)
+        self._beat_checker = BeatChecker(world, one_instance, self.must)
+        self._takeover_checker = TakeoverChecker(world, self._beat_checker.announced_timeouts, self.must)
+        self._suspend_checker = SuspendChecker(world, one_instance, self.must)
+        self._disk_checker = ReservationChecker(world, self.must)
+        self._failback_checker = FailbackChecker(world, self.must)
+        self._move_checker = MoveChecker(world, self.must)
         self.replies = ReplyChecker(world, self.must)  # checks the replies to operators
         world.on_step = self._check_step
-        world.on_send = self._beats.on_send
+        world.on_send = self._beat_checker.on_send
         world.on_occupied = self._on_occupied
         world.on_guardian = self._check_guardian_action
         world.on_fence_order = self._check_fence_order
@@ -116,20 +116,20 @@ class Checker:
     def forget_numbers(self, node: str) -> None:
         """Forget a node's beat numbers and moves, because its store was lost or replaced."""
         self._move_times.pop(node, None)
-        self._beats.forget(node)
+        self._beat_checker.forget(node)
 
     def on_revert(self, node: str) -> None:
         """Reset the checks for a node that was restored from a snapshot."""
         host = self.world.hosts[node]
-        self._last[node] = (host.run_id, host.core)
-        self._beats.allow_silence(node)
-        self._suspended.on_revert(node)
+        self._last_states[node] = (host.run_id, host.core)
+        self._beat_checker.allow_silence(node)
+        self._suspend_checker.on_revert(node)
 
-    def must(self, holds: bool, sentence: str, invariant: str = "") -> None:
+    def must(self, holds: bool, error_text: str, invariant: str = "") -> None:
         """Unless `holds`, raise a `Violation` with the sentence and the end of the log."""
         if not holds:
             self.failed = True
-            raise Violation(invariant or sentence, sentence, self.world.now, log_lines(self.world))
+            raise Violation(invariant or error_text, error_text, self.world.now, log_lines(self.world))
 
     # -- callbacks from the world -------------------------------------------------------------
 
@@ -137,45 +137,45 @@ class Checker:
         host = self.world.hosts[node]
         instance = host.core.instances.get(service) if host.core is not None else None
         if instance is not None and instance.state is State.STARTING:
-            record = host.stored.instances.get(service)
-            is_stored = record is not None and instance.epoch in (record.epoch, record.highest_epoch)
+            stored = host.stored.instances.get(service)
+            is_stored = stored is not None and instance.epoch in (stored.epoch, stored.highest_epoch)
             self.must(is_stored, f"{node} starts {service} before its epoch is stored", "epoch not stored")
-        self._suspended.on_service_up(node, service)
+        self._suspend_checker.on_service_up(node, service)
         if self.one_instance:
-            where = self.world.nodes_running(service)
-            if len(where) > 1 and not is_undetectable_clone(self.world, service):
-                is_excused = self._suspended.excuses(service, where)
-                self.must(is_excused, f"{service} is up on {' and '.join(where)}", ONE_INSTANCE)
+            running_nodes = self.world.nodes_running(service)
+            if len(running_nodes) > 1 and not is_undetectable_clone(self.world, service):
+                is_excused = self._suspend_checker.excuses(service, running_nodes)
+                self.must(is_excused, f"{service} is up on {' and '.join(running_nodes)}", ONE_INSTANCE)
             for other, other_host in self.world.hosts.items():
                 # A stop on a paused machine touches nothing, and is killed when the machine resumes.
                 is_late = other != node and other_host.runner.is_stopping(service) and not other_host.asleep
-                if is_late and not self._suspended.excuses(service, [node, other]):
+                if is_late and not self._suspend_checker.excuses(service, [node, other]):
                     self.must(False, f"{other} still stops {service}, which {node} starts", "late stop")
 
-    def _check_fence_order(self, node: str, other: str) -> None:
+    def _check_fence_order(self, node: str, peer_name: str) -> None:
         """Check that a node does not order the fencing of a peer that it hears."""
         host = self.world.hosts[node]
         if host.core is None or host.is_busy or host.effects:
             return
-        is_silent = host.core.peers[other].liveness in OVERDUE
-        self.must(is_silent, f"{node} hears {other}, and has it switched off", "switched off while heard")
+        is_silent = host.core.peers[peer_name].liveness in OVERDUE
+        self.must(is_silent, f"{node} hears {peer_name}, and has it switched off", "switched off while heard")
 
-    def _check_power_off(self, node: str, other: str) -> None:
+    def _check_power_off(self, node: str, other_node: str) -> None:
         """Check that two nodes do not fence each other, and that the victim tried to defend its services."""
-        self._fenced_by[other] = (node, self.world.hosts[other].run_id)
-        mutual = self._fenced_by.get(node) == (other, self.world.hosts[node].run_id - 1)
-        self.must(not mutual, f"{node} and {other} switched each other off", "both off")
-        core = self.world.hosts[other].core
-        if core is None or core.phase is not Phase.RUNNING or core.config.lease_links:
+        self._fenced_by[other_node] = (node, self.world.hosts[other_node].run_id)
+        is_mutual_fence = self._fenced_by.get(node) == (other_node, self.world.hosts[node].run_id - 1)
+        self.must(not is_mutual_fence, f"{node} and {other_node} switched each other off", "both off")
+        state = self.world.hosts[other_node].core
+        if state is None or state.phase is not Phase.RUNNING or state.config.lease_links:
             return
-        peer, needs_consent = core.peers[node], core.config.policies.takeover is TakeoverPolicy.ASK
-        acts = peer.fence is not None or peer.confirmed_dead or needs_consent
+        peer, needs_consent = state.peers[node], state.config.policies.takeover is TakeoverPolicy.ASK
+        acts_on_fence = peer.fence is not None or peer.confirmed_dead or needs_consent
         may_act = peer.liveness is Liveness.UNKNOWN and peer.heard
-        gone = peer.left_until is not None or peer.promise.within_s > 0
-        running = (name for name, instance in core.instances.items() if instance.state in RUNNING)
-        runs = any(node in core.config.services[name].nodes for name in running)
-        text = f"{other} runs what {node} may, and does nothing against it, which switches it off"
-        self.must(acts or gone or not (runs and may_act), text, "defenceless")
+        is_peer_gone = peer.left_until is not None or peer.promise.within_s > 0
+        running_names = (name for name, instance in state.instances.items() if instance.state in RUNNING)
+        shares_service = any(node in state.config.services[name].nodes for name in running_names)
+        text = f"{other_node} runs what {node} may, and does nothing against it, which switches it off"
+        self.must(acts_on_fence or is_peer_gone or not (shares_service and may_act), text, "defenceless")
 
     def _check_guardian_action(self, node: str, service: str) -> None:
         """Check that a responsive daemon stops services without a lease before its guardian has to."""
@@ -184,100 +184,100 @@ class Checker:
         if instance is None or host.is_busy or host.asleep or host.guardian.is_unreachable:
             return
         awake_s = self.world.now - host.woke_at
-        runs = instance.state in (State.STARTED, State.FROZEN_START) and instance.action is None
-        if runs and instance.verified and awake_s > AWAKE_S:
+        is_running = instance.state in (State.STARTED, State.FROZEN_START) and instance.action is None
+        if is_running and instance.verified and awake_s > AWAKE_S:
             self.must(False, f"{node} leaves it to the guardian to end {service}", "left to the guardian")
 
-    def _check_step(self, node: str, effects: tuple[fx.Effect, ...], performed: bool) -> None:
-        if performed:
+    def _check_step(self, node: str, effects: tuple[fx.Effect, ...], was_performed: bool) -> None:
+        if was_performed:
             return
         host = self.world.hosts[node]
-        daemon_run, last = self._last.get(node, (0, None))
-        core = host.core
-        assert core is not None, "it has just made a step"
-        last = last if daemon_run == host.run_id else None
-        if last is None:
+        daemon_run, last_state = self._last_states.get(node, (0, None))
+        core_state = host.core
+        assert core_state is not None, "it has just made a step"
+        last_state = last_state if daemon_run == host.run_id else None
+        if last_state is None:
             self._guarded.pop(node, None)
-            self._failbacks.on_daemon_start(node)
-        if core.dup_check is not None:
-            self._beats.allow_silence(node)
+            self._failback_checker.on_daemon_start(node)
+        if core_state.dup_check is not None:
+            self._beat_checker.allow_silence(node)
         self._check_time_advances()
-        commanded = self._check_effect_order(node, core, effects)
+        commanded = self._check_effect_order(node, core_state, effects)
         self.replies.check(node, effects)
         for effect in effects:
             if isinstance(effect, fx.RunAction) and effect.verb is ActionVerb.START:
-                assert last is not None, "a daemon's first step starts nothing"
-                self._check_start(node, core, last, effect, effect.service in commanded)
-                silent = any(peer.liveness is Liveness.UNKNOWN for peer in core.peers.values())
-                self.takeover_count += silent
+                assert last_state is not None, "a daemon's first step starts nothing"
+                self._check_start(node, core_state, last_state, effect, effect.service in commanded)
+                has_silent_peer = any(peer.liveness is Liveness.UNKNOWN for peer in core_state.peers.values())
+                self.takeover_count += has_silent_peer
             elif isinstance(effect, fx.RunAction) and effect.verb is ActionVerb.STOP:
-                self._check_stop(node, core, effect.service)
+                self._check_stop(node, core_state, effect.service)
             elif isinstance(effect, fx.RunAction) and effect.verb is ActionVerb.RESTART:
-                self._check_restart(node, core, effect.service)
+                self._check_restart(node, core_state, effect.service)
             elif isinstance(effect, fx.FenceNode) and not effect.status_only:
-                knows = core.peers[effect.node].heard or bool(core.config.lease_links)
+                knows_peer = core_state.peers[effect.node].heard or bool(core_state.config.lease_links)
                 text = f"{node} has {effect.node} switched off, and does not know what that one runs"
-                self.must(knows, text, "shot back")
+                self.must(knows_peer, text, "shot back")
             elif isinstance(effect, fx.ResetNode) and effect.service:
-                self._check_move(node, core, effect.service)
-        if last is not None and commanded:
-            self._check_stop_cancels(node, last, effects)
-            self._check_freeze_stop(node, core, effects)
-            self.replies.check_switch_has_taker(node, core, effects)
-            self.replies.check_offer_rate(core, effects)
-        if last is not None and core.instances is not last.instances:
-            for name, instance in core.instances.items():
-                previous = last.instances.get(name)
+                self._check_move(node, core_state, effect.service)
+        if last_state is not None and commanded:
+            self._check_stop_cancels(node, last_state, effects)
+            self._check_freeze_stop(node, core_state, effects)
+            self.replies.check_switch_has_taker(node, core_state, effects)
+            self.replies.check_offer_rate(core_state, effects)
+        if last_state is not None and core_state.instances is not last_state.instances:
+            for name, instance in core_state.instances.items():
+                previous = last_state.instances.get(name)
                 if previous is not None and previous.state is not instance.state and name not in commanded:
                     self._check_freeze_kept(name, previous, instance)
-        order, stored = order_for(core.standby, node), order_for(host.stored.standby, node)
-        self.must(order >= stored, f"{node} has lost {stored}", "standby forgotten")
-        is_known = all(peer.liveness is not Liveness.UNPROVEN for peer in core.peers.values())
-        for name, it in core.instances.items() if order.is_entering and is_known else ():
-            stays = core.phase is Phase.RUNNING and it.state is State.STARTED and it.action is None
+        order, stored_order = order_for(core_state.standby, node), order_for(host.stored.standby, node)
+        self.must(order >= stored_order, f"{node} has lost {stored_order}", "standby forgotten")
+        is_known = all(peer.liveness is not Liveness.UNPROVEN for peer in core_state.peers.values())
+        for name, it in core_state.instances.items() if order.is_entering and is_known else ():
+            stays = core_state.phase is Phase.RUNNING and it.state is State.STARTED and it.action is None
             goes = it.move is not None and (it.move.to != "" or not it.move.rule_id.startswith("Y"))
             self.must(goes or not stays, f"{name} stays on {node}", "standby stalls")
-        if last is not None and core.config.relations.neighbours:
-            check_relations(last, core, effects, self.must)
-        self._last[node] = (host.run_id, core)
-        self._failbacks.check(node, core)
-        if core.phase in (Phase.RUNNING, Phase.RESTARTING, Phase.LEAVING):
-            check_targets(node, core, self.must)
-        for what in self.world.replicas.errors:
-            self.must(False, what, "copies")
+        if last_state is not None and core_state.config.relations.neighbours:
+            check_relations(last_state, core_state, effects, self.must)
+        self._last_states[node] = (host.run_id, core_state)
+        self._failback_checker.check(node, core_state)
+        if core_state.phase in (Phase.RUNNING, Phase.RESTARTING, Phase.LEAVING):
+            check_targets(node, core_state, self.must)
+        for error_text in self.world.replicas.errors:
+            self.must(False, error_text, "copies")
         if self.calm_since is not None:
-            self._takeovers.check(node, core, self.calm_since, self.late_s)
-            self._disks.check(node, core, self.calm_since)
-            self._moves.check(node, core, effects, self.calm_since)
+            self._takeover_checker.check(node, core_state, self.calm_since, self.late_s)
+            self._disk_checker.check(node, core_state, self.calm_since)
+            self._move_checker.check(node, core_state, effects, self.calm_since)
 
     def _check_time_advances(self) -> None:
         """Check that the core does not set its timer to the present moment again and again."""
         world = self.world
-        if world.now > self._moment + MOMENT_S:
-            self._moment, self._steps_at_moment = world.now, world.steps_count
+        if world.now > self._moment_at + MOMENT_S:
+            self._moment_at, self._steps_at_moment = world.now, world.steps_count
         too_many = world.steps_count - self._steps_at_moment > STEPS_MAX
         self.must(not too_many, f"{STEPS_MAX} steps within {MOMENT_S} s", "no time passes")
 
-    def _check_effect_order(self, node: str, core: NodeState, effects: tuple[fx.Effect, ...]) -> list[str]:
+    def _check_effect_order(self, node: str, state: NodeState, effects: tuple[fx.Effect, ...]) -> list[str]:
         """Check the order of a step's effects; return the services that operators gave commands for."""
-        commanded = []
-        sends = 0
-        changing = CANCELLABLE | {ActionVerb.STOP}
-        started = {e.action_id: e for e in effects if isinstance(e, fx.RunAction) and e.verb in changing}
+        commanded_names = []
+        send_count = 0
+        change_verbs = CANCELLABLE | {ActionVerb.STOP}
+        started = {e.action_id: e for e in effects if isinstance(e, fx.RunAction) and e.verb in change_verbs}
         for index, effect in enumerate(effects):
             if isinstance(effect, fx.Journal):
                 if effect.kind == "operator":
                     # A command given while services are being probed is handled by a later step.
-                    commanded.append(effect.service)
+                    commanded_names.append(effect.service)
                 if effect.rule:
                     self.rules[effect.rule] = self.rules.get(effect.rule, 0) + 1
-                    is_forced = order_for(core.standby, node).stage is not Stage.ENTERING
+                    is_forced = order_for(state.standby, node).stage is not Stage.ENTERING
                     self.must(is_forced or effect.rule != "Y7", "only a forced standby stops a service")
-                    self._suspended.on_journal_entry(node, effect)
+                    self._suspend_checker.on_journal_entry(node, effect)
             elif isinstance(effect, fx.Persist):
                 self.must(index == 0, "what must be stored is stored before anything else")
             elif isinstance(effect, fx.SendNow):
-                sends += 1
+                send_count += 1
             elif isinstance(effect, fx.CancelAction) and effect.action_id in started:
                 action = started[effect.action_id]
                 text = f"{node} begins a {action.verb.value} of {action.service}, and cancels it at once"
@@ -287,76 +287,76 @@ class Checker:
                 adds_guard = not set(effect.services) <= self._guarded.get(node, frozenset())
                 self.must(not (acts and adds_guard), "the guardian is told before anything is sent or begun")
                 self._guarded[node] = frozenset(effect.services)
-        last = effects[-1]
-        self.must(isinstance(last, fx.ArmTimer), "one timer, at the end")
-        is_ahead = isinstance(last, fx.ArmTimer) and last.at > core.step_at
+        last_effect = effects[-1]
+        self.must(isinstance(last_effect, fx.ArmTimer), "one timer, at the end")
+        is_ahead = isinstance(last_effect, fx.ArmTimer) and last_effect.at > state.step_at
         self.must(is_ahead, "a timer in the past never lets time pass")
-        self.must(sends <= 1, "one beat a step at most")
-        return commanded
+        self.must(send_count <= 1, "one beat a step at most")
+        return commanded_names
 
-    def _check_stop_cancels(self, node: str, last: NodeState, effects: tuple[fx.Effect, ...]) -> None:
+    def _check_stop_cancels(self, node: str, last_state: NodeState, effects: tuple[fx.Effect, ...]) -> None:
         """Check that an operator's stop at once cancels a start that only waits for readiness."""
-        cancelled = {effect.action_id for effect in effects if isinstance(effect, fx.CancelAction)}
+        cancelled_ids = {effect.action_id for effect in effects if isinstance(effect, fx.CancelAction)}
         for effect in _commands(effects):
-            previous = last.instances.get(effect.service)
-            action = previous.action if previous is not None else None
+            old_instance = last_state.instances.get(effect.service)
+            action = old_instance.action if old_instance is not None else None
             if (
                 action is not None
                 and action.unready
                 and effect.text.startswith(("stop by", "freeze-stop by"))
             ):
                 text = f"{node} has a stop of {effect.service} wait for its start"
-                self.must(action.action_id in cancelled, text, "stop that waits")
+                self.must(action.action_id in cancelled_ids, text, "stop that waits")
 
-    def _check_freeze_stop(self, node: str, core: NodeState, effects: tuple[fx.Effect, ...]) -> None:
+    def _check_freeze_stop(self, node: str, state: NodeState, effects: tuple[fx.Effect, ...]) -> None:
         """Check that `freeze-stop` leaves a service unable to start on that node, whatever its target."""
         verbs = [(e.service, e.text.partition(" by ")[0]) for e in _commands(effects) if " by " in e.text]
         for name, verb in verbs:
             is_sole = [service for service, _ in verbs].count(name) == 1
-            if verb == "freeze-stop" and is_sole and core.phase is Phase.RUNNING and name in core.instances:
-                startable = core.instances[name].state in (State.STOPPED, State.START_READY)
+            if verb == "freeze-stop" and is_sole and state.phase is Phase.RUNNING and name in state.instances:
+                is_startable = state.instances[name].state in (State.STOPPED, State.START_READY)
                 text = f"{node} may start {name}, which was frozen"
-                self.must(not startable, text, "freeze without effect")
+                self.must(not is_startable, text, "freeze without effect")
 
     def _check_start(
-        self, node: str, core: NodeState, last: NodeState, effect: fx.RunAction, forced: bool
+        self, node: str, core: NodeState, last_state: NodeState, effect: fx.RunAction, forced: bool
     ) -> None:
         name = effect.service
-        instance, old = core.instances[name], last.instances[name]
+        instance, old = core.instances[name], last_state.instances[name]
         obstacle = core.config.services[name].obstacle
         self.must(not obstacle, f"{node} starts {name}, although {obstacle}", "started against its file")
         if instance.action is not None and instance.action.purpose is Purpose.REPAIR:
             text = f"{node} restarts parts of what does not run there"
             self.must(instance.state is State.STARTED, text, "start")
-            is_twice = old.state is State.STOPPING and set(self.world.nodes_running(name)) - {node}
-            self.must(not is_twice, f"{node} starts {name} again, which is up elsewhere", "back too late")
+            runs_twice = old.state is State.STOPPING and set(self.world.nodes_running(name)) - {node}
+            self.must(not runs_twice, f"{node} starts {name} again, which is up elsewhere", "back too late")
             return
         text = f"{node} starts what it does not announce as STARTING"
         self.must(instance.state is State.STARTING, text, "start")
         text = f"{node} starts {name}, and knows of {core.standby}"
         self.must(not core.in_standby(), text, "started in standby")
         target = known_target(core, name)
-        is_on = target is None or target.state is TargetState.ON
-        self.must(is_on, f"{node} starts {name}, and knows of {target}", "started against a wish")
+        is_target_on = target is None or target.state is TargetState.ON
+        self.must(is_target_on, f"{node} starts {name}, and knows of {target}", "started against a wish")
         text = f"{node} starts something while {core.phase.value}"
         self.must(core.phase is Phase.RUNNING, text, "start while going")
         may_unfreeze = self._operator or forced or _is_force_stop_probe(old) or may_lift_freeze(old, instance)
         self.must(
             may_unfreeze or old.state not in FROZEN, f"{node} starts {name}, which is frozen", "frozen start"
         )
-        entries = [peer.table[name] for peer in core.peers.values() if name in peer.table]
-        highest = max([old.epoch, old.highest_epoch] + [max(e.epoch, e.highest_epoch) for e in entries])
+        peer_entries = [peer.table[name] for peer in core.peers.values() if name in peer.table]
+        highest = max([old.epoch, old.highest_epoch] + [max(e.epoch, e.highest_epoch) for e in peer_entries])
         self.must(instance.epoch > highest, f"{node} starts {name} without a new epoch", "epoch")
         nodes = core.config.services[name].nodes
         for peer in core.peers.values():
             if peer.node in nodes and peer.liveness is Liveness.ALIVE:
                 self._check_offer_seen(node, old, peer)
 
-    def _check_offer_seen(self, node: str, previous: Instance, peer: Peer) -> None:
+    def _check_offer_seen(self, node: str, old_instance: Instance, peer: Peer) -> None:
         """Check that a live peer has really seen the offer before the node starts the service."""
-        offer = previous.next_start.offer
-        prefix = f"{node} starts {previous.service}"
-        self.must(offer is not None, f"{prefix} against {peer.node} without an offer", "offer")
+        offer = old_instance.next_start.offer
+        error_prefix = f"{node} starts {old_instance.service}"
+        self.must(offer is not None, f"{error_prefix} against {peer.node} without an offer", "offer")
         assert offer is not None, "just checked"
         peer_core = self.world.hosts[peer.node].core
         if peer_core is None or node not in peer_core.peers or peer.incarnation != peer_core.incarnation:
@@ -365,67 +365,67 @@ class Checker:
             return  # a clone with that name acknowledged it
         peer_view = peer_core.peers[node]
         has_seen = (peer_view.incarnation, peer_view.sequence) >= (offer.incarnation, offer.sequence)
-        self.must(has_seen, f"{prefix}: {peer.node} has not seen its offer", "offer")
-        is_timed_out = peer_view.liveness in OVERDUE and not self._suspended.is_unaware(node)
-        self.must(not is_timed_out, f"{prefix}: {peer.node} takes it for dead", "offer")
+        self.must(has_seen, f"{error_prefix}: {peer.node} has not seen its offer", "offer")
+        is_timed_out = peer_view.liveness in OVERDUE and not self._suspend_checker.is_unaware(node)
+        self.must(not is_timed_out, f"{error_prefix}: {peer.node} takes it for dead", "offer")
 
-    def _check_stop(self, node: str, core: NodeState, name: str) -> None:
-        instance = core.instances[name]
+    def _check_stop(self, node: str, core_state: NodeState, name: str) -> None:
+        instance = core_state.instances[name]
         action = instance.action
         assert action is not None, "it was just asked for"
         if action.purpose is Purpose.LEASE:
             self.lease_ends += 1
-            self._failbacks.on_lease_stop(node, name)
+            self._failback_checker.on_lease_stop(node, name)
         elif action.purpose is Purpose.SPLIT_BRAIN:
-            self._check_yield(node, core, instance)
+            self._check_yield(node, core_state, instance)
         elif action.purpose is Purpose.MONITOR or instance.monitored.moves[-1:] == (action.started_at,):
-            self._check_move(node, core, name)  # the resource monitor began the move, not an operator
+            self._check_move(node, core_state, name)  # the resource monitor began the move, not an operator
 
-    def _check_restart(self, node: str, core: NodeState, name: str) -> None:
-        instance = core.instances[name]
+    def _check_restart(self, node: str, core_state: NodeState, name: str) -> None:
+        instance = core_state.instances[name]
         self.restarts += 1
         self.must(instance.state is State.STARTED, f"{node} restarts a resource of {name}", "restart")
-        results = self.world.hosts[node].probes.get(name, ())
-        is_down = results[-1:] in ((ProbeStatus.DOWN,), (ProbeStatus.STOPPED,))
-        self.must(is_down, f"{node} restarts what it was told is {results}", "restart")
+        probe_results = self.world.hosts[node].probes.get(name, ())
+        is_down = probe_results[-1:] in ((ProbeStatus.DOWN,), (ProbeStatus.STOPPED,))
+        self.must(is_down, f"{node} restarts what it was told is {probe_results}", "restart")
 
-    def _check_move(self, node: str, core: NodeState, name: str) -> None:
+    def _check_move(self, node: str, state: NodeState, name: str) -> None:
         """Check that the monitor moves only a service seen down twice, to a ready node, and not too often."""
         self.monitor_moves += 1
         results = self.world.hosts[node].probes.get(name, ())
         prefix = f"{node} moves {name}"
         twice = results[-2:] == (ProbeStatus.DOWN, ProbeStatus.DOWN)
-        twice = twice or core.instances[name].switchover.rule_id in PLACEMENT_RULES  # these need no resource
+        twice = twice or state.instances[name].switchover.rule_id in PLACEMENT_RULES  # these need no resource
         self.must(twice, f"{prefix} and was told {[a.value for a in results]}", "moved without being down")
-        alive = [peer for peer in core.peers.values() if peer.liveness is Liveness.ALIVE]
+        alive = [peer for peer in state.peers.values() if peer.liveness is Liveness.ALIVE]
         takers = [peer for peer in alive if name in peer.table and peer.table[name].state is State.STOPPED]
         self.must(bool(takers), f"{prefix} and nobody can take it", "moved to nobody")
-        monitoring = core.config.services[name].monitoring
+        monitoring = state.config.services[name].monitoring
         window_s = monitoring.move_window_s / RATE_RATIO_MAX
         heard = [node, *(peer.node for peer in takers)]
-        times = [at for each in heard for service, at in self._move_times.get(each, ()) if service == name]
+        times = [at for mover in heard for service, at in self._move_times.get(mover, ()) if service == name]
         count = sum(self.world.now - at < window_s for at in times)
         self.must(count < monitoring.moves_max, f"{prefix} for the {count + 1}. time", "moved too often")
         host = self.world.hosts[node]
-        if not (host.store.fails or host.store.takes_s or host.writing or host.crash):  # it will be stored
+        if not (host.store.fails or host.store.takes_s or host.writing or host.crash):  # the move is stored
             self._move_times.setdefault(node, []).append((name, self.world.now))
 
-    def _check_yield(self, node: str, core: NodeState, instance: Instance) -> None:
+    def _check_yield(self, node: str, state: NodeState, instance: Instance) -> None:
         """Check that the right node yields in a split brain: by resources, then epoch, then node order."""
         # With more than two nodes the names decide last: the lists may differ for a while.
         name = instance.service
-        is_pair = len(core.config.nodes) <= 2
-        nodes = core.config.services[name].nodes if is_pair else tuple(sorted(core.config.nodes))
+        has_two_nodes = len(state.config.nodes) <= 2
+        nodes = state.config.services[name].nodes if has_two_nodes else tuple(sorted(state.config.nodes))
         own_rank = (instance.resources is not Avail.DOWN, instance.epoch, -nodes.index(node))
         peer_ranks = {}
-        for peer in core.peers.values():
+        for peer in state.peers.values():
             entry = peer.table.get(name)
             if entry is not None and entry.state in CONTENDING:
-                if peer.config_digest != core.config.digest:
+                if peer.config_digest != state.config.digest:
                     return
                 peer_ranks[peer.node] = (entry.resources_up, entry.epoch, -nodes.index(peer.node))
-        is_lower = not peer_ranks or own_rank < max(peer_ranks.values())
-        self.must(is_lower, f"{node} yields {name} {own_rank} to {peer_ranks}", "wrong side yields")
+        ranks_lower = not peer_ranks or own_rank < max(peer_ranks.values())
+        self.must(ranks_lower, f"{node} yields {name} {own_rank} to {peer_ranks}", "wrong side yields")
 
     def _check_freeze_kept(self, name: str, old: Instance, instance: Instance) -> None:
         """Check that only an operator, a split brain, a leave or a lost lease ends a freeze."""
@@ -433,10 +433,10 @@ class Checker:
             return
         if may_lift_freeze(old, instance):
             return
-        ends = instance.action is not None and instance.action.purpose in _FREEZE_ENDING_PURPOSES
+        unfreezes = instance.action is not None and instance.action.purpose in _FREEZE_ENDING_PURPOSES
         started = old.state is State.FROZEN_START and instance.state is State.STOPPING
         text = f"{name} was {old.state.name} and is {instance.state.name}"
-        self.must(ends and started, text, "frozen moved")
+        self.must(unfreezes and started, text, "frozen moved")
 
 
 _FREEZE_ENDING_PURPOSES = frozenset({Purpose.SPLIT_BRAIN, Purpose.LEAVE, Purpose.LEASE})

@@ -20,10 +20,10 @@ _STOPPED = frozenset({State.STOPPING, State.STOPPED, State.FROZEN_STOP, State.ST
 class FailbackChecker:
     """Checks nodes that stopped a service because another node had started it, or could have."""
 
-    # `must`: see `Checker.must`.
-    def __init__(self, world: World, must: Callable[[bool, str, str], None]) -> None:
+    # `assert_that`: see `Checker.must`.
+    def __init__(self, world: World, assert_that: Callable[[bool, str, str], None]) -> None:
         self._world = world
-        self._must = must
+        self._must = assert_that
         # By (node, service) that was stopped for a takeover, the run of the daemon that stopped it.
         self._stopped: dict[tuple[str, str], int] = {}
 
@@ -34,36 +34,36 @@ class FailbackChecker:
     def on_daemon_start(self, node: str) -> None:
         """At a daemon's start, track the services that the previous daemon was running."""
         host = self._world.hosts[node]
-        for service, record in host.stored.instances.items():
-            if record.state in (State.STARTED, State.FROZEN_START):
+        for service, stored_instance in host.stored.instances.items():
+            if stored_instance.state in (State.STARTED, State.FROZEN_START):
                 self._stopped[node, service] = host.run_id
 
-    def check(self, node: str, core: NodeState) -> None:
+    def check(self, node: str, core_state: NodeState) -> None:
         """Check a node that has just made a step."""
         host = self._world.hosts[node]
         for (stopped_on, service), run_id in list(self._stopped.items()):
             if stopped_on != node:
                 continue
-            instance = core.instances.get(service)
-            entries = [(p, p.table[service]) for p in core.peers.values() if service in p.table]
-            elsewhere = any(entry.state in (State.STARTED, State.FROZEN_START) for _, entry in entries)
+            instance = core_state.instances.get(service)
+            peer_entries = [(p, p.table[service]) for p in core_state.peers.values() if service in p.table]
+            elsewhere = any(entry.state in (State.STARTED, State.FROZEN_START) for _, entry in peer_entries)
             if run_id != host.run_id or instance is None or instance.state not in _STOPPED or elsewhere:
                 del self._stopped[stopped_on, service]
                 continue
-            target = known_target(core, service)
+            target = known_target(core_state, service)
             may_start = (
-                core.phase is Phase.RUNNING
+                core_state.phase is Phase.RUNNING
                 and instance.state is State.STOPPED
                 and instance.next_start.paused_until is None
-                and not core.lease.is_expired
-                and core.dup_check is None
-                and not core.in_standby()
-                and not core.config.services[service].obstacle
+                and not core_state.lease.is_expired
+                and core_state.dup_check is None
+                and not core_state.in_standby()
+                and not core_state.config.services[service].obstacle
                 and (target is None or target.state is TargetState.ON)
             )
-            alive = [(peer.node, entry) for peer, entry in entries if peer.liveness is Liveness.ALIVE]
+            alive = [(peer.node, entry) for peer, entry in peer_entries if peer.liveness is Liveness.ALIVE]
             failed = [n for n, entry in alive if entry.state is State.START_FAILED and not entry.resources_up]
             # Unless all rivals have failed, another node goes first.
-            may_start = may_start and len(failed) == len(rivals(core, instance))
+            may_start = may_start and len(failed) == len(rivals(core_state, instance))
             text = f"{node} made room for {service}, which has failed to start on {', '.join(failed)}"
             self._must(not (may_start and failed), text, "does not come back")

@@ -25,12 +25,12 @@ LATE_BEAT_S = CONFIRM_WITHIN_S + 2 * STORE_WAIT_S
 class BeatChecker:
     """Checks every beat of a world."""
 
-    # `one_instance`, `must`: as in `Checker`.
-    def __init__(self, world: World, one_instance: bool, must: Callable[[bool, str, str], None]) -> None:
+    # `one_instance`, `require`: as in `Checker`.
+    def __init__(self, world: World, one_instance: bool, require: Callable[[bool, str, str], None]) -> None:
         self.announced_timeouts: dict[str, set[float]] = {}  # by node, every T that it has announced
         self._world = world
         self._one_instance = one_instance
-        self._must = must
+        self._must = require
         self._last_ids: dict[str, tuple[int, int]] = {}
         self._announced: dict[tuple[str, str], StoredInstance] = {}
         self._target_keys: dict[tuple[str, str], tuple[int, int, str]] = {}
@@ -48,31 +48,31 @@ class BeatChecker:
     def on_send(self, node: str, beat: Beat) -> None:
         host = self._world.hosts[node]
         self._check_interval(node, host)
-        stored = host.stored
-        text = f"{node} sends incarnation {beat.incarnation}, and has stored {stored.incarnation}"
-        self._must(stored.incarnation == beat.incarnation, text, "incarnation not stored")
+        stored_state = host.stored
+        text = f"{node} sends incarnation {beat.incarnation}, and has stored {stored_state.incarnation}"
+        self._must(stored_state.incarnation == beat.incarnation, text, "incarnation not stored")
         for entry in beat.table or ():
-            record = stored.instances.get(entry.service)
-            announced = StoredInstance(entry.state, entry.state_sequence, entry.epoch, entry.highest_epoch)
-            is_stored = record is not None and (
-                (record.state is entry.state or entry.state is State.UNKNOWN)
-                and record.state_sequence == entry.state_sequence
-                and record.epoch == entry.epoch
+            stored_instance = stored_state.instances.get(entry.service)
+            sent = StoredInstance(entry.state, entry.state_sequence, entry.epoch, entry.highest_epoch)
+            is_state_stored = stored_instance is not None and (
+                (stored_instance.state is entry.state or entry.state is State.UNKNOWN)
+                and stored_instance.state_sequence == entry.state_sequence
+                and stored_instance.epoch == entry.epoch
                 # The epoch of a takeover that may follow soon is stored ahead.
-                and record.highest_epoch - entry.highest_epoch in (0, 1, 2)
+                and stored_instance.highest_epoch - entry.highest_epoch in (0, 1, 2)
             )
             # While the store fails, beats repeat the last announced state, which was stored when it was new.
-            previous = self._announced.get((node, entry.service))
-            is_repeat = previous is not None and (
-                replace(previous, state=entry.state) == announced
-                and (entry.state is previous.state or entry.state is State.UNKNOWN)
-                and record is not None
-                and record.state_sequence >= entry.state_sequence
+            last_announced = self._announced.get((node, entry.service))
+            is_repeat = last_announced is not None and (
+                replace(last_announced, state=entry.state) == sent
+                and (entry.state is last_announced.state or entry.state is State.UNKNOWN)
+                and stored_instance is not None
+                and stored_instance.state_sequence >= entry.state_sequence
             )
-            text = f"{node} announces {announced} and has stored {record}"
-            self._must(is_stored or is_repeat, text, "stored is not announced")
-            if is_stored:
-                self._announced[node, entry.service] = announced
+            text = f"{node} announces {sent} and has stored {stored_instance}"
+            self._must(is_state_stored or is_repeat, text, "stored is not announced")
+            if is_state_stored:
+                self._announced[node, entry.service] = sent
             self._check_target(node, entry)
             if entry.state in PERMISSIVE and self._one_instance:
                 text = f"{node} announces {entry.service} {entry.state.name} while it is up there"
@@ -93,11 +93,11 @@ class BeatChecker:
 
     def _check_interval(self, node: str, host: Host) -> None:
         """Check that a running daemon sends its beats on time, even if its store or disks fail."""
-        core, now = host.core, self._world.now
-        assert core is not None, "it sends"
-        since, links_opened = self._beat_at.get(node, (now, 0))
+        core_state, now = host.core, self._world.now
+        assert core_state is not None, "it sends"
+        last_beat_at, links_opened = self._beat_at.get(node, (now, 0))
         self._beat_at[node] = (now, host.links_opened)
-        if links_opened == host.links_opened and since >= host.woke_at:
-            gap_s = now - since
-            bound_s = FOLLOWER_SHARE * RATE_RATIO_MAX * core.config.beat_interval_s + LATE_BEAT_S
+        if links_opened == host.links_opened and last_beat_at >= host.woke_at:
+            gap_s = now - last_beat_at
+            bound_s = FOLLOWER_SHARE * RATE_RATIO_MAX * core_state.config.beat_interval_s + LATE_BEAT_S
             self._must(gap_s <= bound_s, f"{node} sent no beat for {gap_s:.3f} s", "silence")

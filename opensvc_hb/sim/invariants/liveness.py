@@ -69,13 +69,13 @@ class LivenessPhase:
         if self._spec.gone:
             verb, _, self._absent_node = self._spec.gone.partition("@")
             self._do(f"{verb} {self._absent_node}")
-            self._settle()
+            self._await_healthy()
             self._run_operator_commands()
             self._stall_survivor()
-            self._settle()
+            self._await_healthy()
             self._do("calm")
             self._absent_node = ""
-        self._settle()
+        self._await_healthy()
         self._check_targets()
         self._run_operator_commands()
         self._check_targets()
@@ -94,10 +94,10 @@ class LivenessPhase:
         waits_s = spec.wait_for_peer_s + spec.fence_delay_s + spec.fence_s + 2 * spec.evaluate_every_s
         return RATE_RATIO_MAX * (actions_s + absence_s + waits_s + 5 * timeout_s + RETRY_WITHIN_S) + 2.0
 
-    def _settle(self, after_operators: bool = False) -> None:
+    def _await_healthy(self, after_operators: bool = False) -> None:
         """Run the world until the cluster is healthy and stable; fail after the time limit."""
         step_s = POLL_SHARE * self._spec.longest_timeout_s
-        end = self._world.now + self._bound_s()
+        end_at = self._world.now + self._bound_s()
         quiet_since = None
         while True:
             self._start_all()
@@ -110,15 +110,15 @@ class LivenessPhase:
                     return
             else:
                 quiet_since = None
-                self._checker.must(self._world.now < end, problem, NOT_UP)
+                self._checker.must(self._world.now < end_at, problem, NOT_UP)
             self._world.run(step_s)
 
     def _stable_s(self) -> float:
         """Return how long the cluster must stay healthy; after a failure, until the next probe."""
         cores = [host.core for host in self._nodes().values() if host.core]
-        failed = any(instance.state in _FAILED for core in cores for instance in core.instances.values())
+        has_failure = any(instance.state in _FAILED for core in cores for instance in core.instances.values())
         probe_s = self._spec.evaluate_every_s + self._spec.longest_timeout_s
-        return probe_s if failed else POLL_SHARE * self._spec.longest_timeout_s
+        return probe_s if has_failure else POLL_SHARE * self._spec.longest_timeout_s
 
     def _services_of(self, node: str) -> list[str]:
         """Return the services that may run on a node."""
@@ -167,9 +167,9 @@ class LivenessPhase:
         for node, host in self._nodes().items():
             if host.core is None or host.core.phase is not Phase.RUNNING:
                 return f"the daemon of {node} does not run"
-            known = {other.core.standby for other in self._nodes().values() if other.core is not None}
-            if len(known) > 1 or order_for(host.core.standby, node).is_entering:
-                return f"the standby orders are not agreed and complete: {known}"
+            standby_views = {other.core.standby for other in self._nodes().values() if other.core is not None}
+            if len(standby_views) > 1 or order_for(host.core.standby, node).is_entering:
+                return f"the standby orders are not agreed and complete: {standby_views}"
             for name in self._services_of(node):
                 instance = host.core.instances.get(name)
                 if instance is None:
@@ -189,29 +189,29 @@ class LivenessPhase:
 
     def _down_problem(self, name: str, after_operators: bool) -> Optional[str]:
         """Return a problem unless the service is up on one node, or is down for an accepted reason."""
-        where = self._world.nodes_running(name)
+        running_nodes = self._world.nodes_running(name)
         states = {node: instance.state for node, instance in self._instances(name).items()}
-        summary = f"{name} is { {node: state.name for node, state in states.items()} }, up on {where}"
+        summary = f"{name} is { {node: state.name for node, state in states.items()} }, up on {running_nodes}"
         if not self._spec.judged:
             # With only networks both nodes ran the service after a cut; a failure then needs an operator (O6,
             # O7).
-            where = [node for node in where if states.get(node) not in _FAILED]
-        if len(where) > 1:
+            running_nodes = [node for node in running_nodes if states.get(node) not in _FAILED]
+        if len(running_nodes) > 1:
             return f"{summary}: twice after the faults"
-        if where and where[0] not in states:
+        if running_nodes and running_nodes[0] not in states:
             # Without a daemon only maintenance keeps running: the guardian stops all else, which is then
             # taken over.
-            host = self._world.hosts[where[0]]  # a reset restarts its daemon, though
+            host = self._world.hosts[running_nodes[0]]  # a reset restarts its daemon, though
             is_guarded = host.core is None and name in dict(host.guardian.lease()[2])
             return f"{summary}: it has not ended there" if is_guarded else None
-        if where and states[where[0]] in UP:
+        if running_nodes and states[running_nodes[0]] in UP:
             return None
         if after_operators:
             return f"{summary}, after operators did what the rows ask for"
         for node in states:
-            problem = self._hold_problem(node, name)
-            if problem is not None:
-                return f"{summary}: {problem}"
+            problem_text = self._hold_problem(node, name)
+            if problem_text is not None:
+                return f"{summary}: {problem_text}"
         return None if self._operator_commands(name) else f"{summary}: each node waits for the other"
 
     def _hold_problem(self, node: str, name: str) -> Optional[str]:
@@ -220,23 +220,23 @@ class LivenessPhase:
         rule = current_rule(host, name, self._world.now)
         assert host.core is not None, "asked by `_problem`"
         assert rule is not None, "the same"
-        hold = self._holds(host).get(rule.id)
-        if hold is None:
+        allowed_hold = self._allowed_holds(host).get(rule.id)
+        if allowed_hold is None:
             return f"on {node} {rule.id} ({rule.sentence}) keeps it down, and may not"
-        if not hold.is_true(self._world, host, host.core.instances[name]):
+        if not allowed_hold.is_true(self._world, host, host.core.instances[name]):
             return f"on {node} {rule.id} ({rule.sentence}) keeps it down, and that is not so"
-        prefix = f"{name} [alarm {rule.id}]"
+        error_prefix = f"{name} [alarm {rule.id}]"
         own_lines = (line.text for line in self._world.log if line.node == node)
-        if rule.alarm and not any(text.startswith(prefix) for text in own_lines):
+        if rule.alarm and not any(text.startswith(error_prefix) for text in own_lines):
             return f"on {node} {rule.id} keeps it down, and the journal does not say so"
         return None
 
-    def _holds(self, host: Host) -> dict[str, Hold]:
+    def _allowed_holds(self, host: Host) -> dict[str, Hold]:
         assert host.core is not None, "its daemon runs"
-        is_alone = any(self._world.hosts[peer].core is None for peer in host.core.peers)
-        if is_alone and self._spec.nodes > 2:
+        has_dead_peer = any(self._world.hosts[peer].core is None for peer in host.core.peers)
+        if has_dead_peer and self._spec.nodes > 2:
             return {**HOLDS, **HOLDS_WITHOUT_PEER}  # for some services it is the only node left
-        return dict(HOLDS_WITHOUT_PEER if is_alone else HOLDS)
+        return dict(HOLDS_WITHOUT_PEER if has_dead_peer else HOLDS)
 
     # -- what waits for operators --------------------------------------------------------------
 
@@ -250,17 +250,17 @@ class LivenessPhase:
                     self._do(f"kill {self._absent_node}")  # operators confirm only a node that is off
                 self._do(line)
             if lines:
-                self._settle(after_operators=turn == OPERATOR_ROUNDS)
+                self._await_healthy(after_operators=turn == OPERATOR_ROUNDS)
 
     def _operator_commands(self, name: str) -> list[str]:
         """Return the commands that the rows ask for, beginning with the node that runs the service."""
         lines = []
-        nodes = self._nodes()
-        for node in sorted(nodes, key=lambda node: name not in nodes[node].running):
-            host = nodes[node]
+        live_hosts = self._nodes()
+        for node in sorted(live_hosts, key=lambda node: name not in live_hosts[node].running):
+            host = live_hosts[node]
             rule = current_rule(host, name, self._world.now)
             assert host.core is not None, "it has settled"
-            hold = None if rule is None else self._holds(host).get(rule.id)
+            hold = None if rule is None else self._allowed_holds(host).get(rule.id)
             if rule is not None and rule.id == "O9" and host.core.instances[name].health.force_started:
                 lines.append(f"stop {name} on {node}")  # force-started: stop, then start it
             elif hold is not None and hold.operator_command:
@@ -280,8 +280,8 @@ class LivenessPhase:
                 continue
             for node, instance in instances.items():
                 text = f"{name} is to be {target.text}, and is {instance.state.name} on {node}"
-                is_tried = not instance.next_start.retry_requested
-                self._checker.must(is_tried, f"{text}: not tried again", NOT_AT_TARGET)
+                was_retried = not instance.next_start.retry_requested
+                self._checker.must(was_retried, f"{text}: not tried again", NOT_AT_TARGET)
                 if target.state is TargetState.ON:
                     self._checker.must(not frozen_by_target(instance), text, NOT_AT_TARGET)
                 elif instance.state not in FROZEN | _FAILED:

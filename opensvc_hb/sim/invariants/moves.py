@@ -16,29 +16,29 @@ from opensvc_hb.sim.cluster.world import World
 class MoveChecker:
     """Keeps its own record of which peers each node has seen able to take a service."""
 
-    def __init__(self, world: World, must: Callable[[bool, str, str], None]) -> None:
-        self._world, self._must = world, must
+    def __init__(self, world: World, assert_that: Callable[[bool, str, str], None]) -> None:
+        self._world, self._must = world, assert_that
         self._able_since: dict[tuple[str, str, str], float] = {}  # by node, service and peer
         self._was_away: set[tuple[str, str, str]] = set()  # during the service's present run on the node
 
-    def check(self, node: str, core: NodeState, effects: Sequence[fx.Effect], calm_since: float) -> None:
-        now, services = self._world.now, core.config.services
-        for key in product([node], [name for name in services if services[name].failback_s], core.peers):
-            if could_take(core, *key[1:]):
+    def check(self, node: str, state: NodeState, effects: Sequence[fx.Effect], calm_since: float) -> None:
+        now, services = self._world.now, state.config.services
+        for key in product([node], [name for name in services if services[name].failback_s], state.peers):
+            if could_take(state, *key[1:]):
                 self._able_since.setdefault(key, now)
             else:
                 self._able_since.pop(key, None)
                 self._was_away.add(key)
-            if core.instances[key[1]].state in PERMISSIVE:
+            if state.instances[key[1]].state in PERMISSIVE:
                 self._was_away.discard(key)
         for entry in (e for e in effects if isinstance(e, fx.Journal) and e.text.endswith("-> STOPPING")):
-            name, to = entry.service, core.instances[entry.service].switchover.to
-            text = f"{node} moves {name} to {to} by {entry.rule}"
-            if entry.rule in ("A4", "A5") and (to, name) in self._world.faults.unfit:
+            name, to_node = entry.service, state.instances[entry.service].switchover.to
+            text = f"{node} moves {name} to {to_node} by {entry.rule}"
+            if entry.rule in ("A4", "A5") and (to_node, name) in self._world.faults.unfit:
                 # The peer has had the time to check, unless a fault has hindered it.
                 is_hindered = calm_since > self._world.faults.unfit.get((node, name), now)
                 self._must(is_hindered, text, "moved to an unfit node")
             elif entry.rule == "A6":
-                able_s = (now - self._able_since.get((node, name, to), now)) * RATE_RATIO_MAX
+                able_s = (now - self._able_since.get((node, name, to_node), now)) * RATE_RATIO_MAX
                 self._must(able_s >= services[name].failback_s, text, "failback too early")
-                self._must((node, name, to) in self._was_away, text, "failback against an operator")
+                self._must((node, name, to_node) in self._was_away, text, "failback against an operator")

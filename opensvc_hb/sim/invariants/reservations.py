@@ -22,10 +22,10 @@ GRACE_S = 0.5
 class ReservationChecker:
     """Checks the nodes whose disks were preempted."""
 
-    # `must`: see `Checker.must`.
-    def __init__(self, world: World, must: Callable[[bool, str, str], None]) -> None:
+    # `assert_that`: see `Checker.must`.
+    def __init__(self, world: World, assert_that: Callable[[bool, str, str], None]) -> None:
         self._world = world
-        self._must = must
+        self._must = assert_that
         # By node and service, until when the daemon was still probing the service.
         self._probing_until: dict[tuple[str, str], float] = {}
         # By node and service, since when it is frozen for its disks, which may be since another freeze was
@@ -37,8 +37,8 @@ class ReservationChecker:
         # `calm_since`: the true time of the last fault or command.
         world = self._world
         reservations, host = world.reservations, world.hosts[node]
-        unverified = [(node, name) for name, instance in core.instances.items() if not instance.verified]
-        self._probing_until.update(dict.fromkeys(unverified, world.now))
+        unverified_keys = [(node, name) for name, instance in core.instances.items() if not instance.verified]
+        self._probing_until.update(dict.fromkeys(unverified_keys, world.now))
         if core.phase not in (Phase.VERIFYING, Phase.RUNNING) or host.is_busy:
             return
         for (loser, service), (lost_at, epoch) in reservations.lost_at.items():
@@ -58,24 +58,24 @@ class ReservationChecker:
                 continue
             seen_since = self._frozen_since.setdefault((node, name), world.now)
             frozen_since = max(seen_since, host.clock.true_time(instance.since))
-            prefix = f"{name} stays away from {node}, which"
-            others = rivals(core, instance)
-            heard = bool(others) and all(peer.liveness is Liveness.ALIVE for peer in others)
+            error_prefix = f"{name} stays away from {node}, which"
+            rival_peers = rivals(core, instance)
+            heard = bool(rival_peers) and all(peer.liveness is Liveness.ALIVE for peer in rival_peers)
             is_sure = instance.disk_loss.unsure_until is None
-            self._must(not (heard and is_sure), f"{prefix} hears the other node", "stays away in vain")
+            self._must(not (heard and is_sure), f"{error_prefix} hears the other node", "stays away in vain")
             free_at = reservations.free_since.get(name, world.now)
             free_s = world.now - max(free_at, host.woke_at, frozen_since)
-            is_free = free_s > 2 * world.settings.watch_s + GRACE_S
-            self._must(not is_free, f"{prefix} nobody keeps from its disks", "stays away in vain")
+            is_long_free = free_s > 2 * world.settings.watch_s + GRACE_S
+            self._must(not is_long_free, f"{error_prefix} nobody keeps from its disks", "stays away in vain")
         handovers_max = len(core.config.nodes)  # one for each other node, and one for a node that boots
         for service, times_at in reservations.taken_at.items():
-            handovers = sum(at > calm_since for at in times_at)
-            text = f"the disks of {service} have changed hands {handovers} times by themselves"
-            self._must(handovers <= handovers_max, text, "taken in turns")
+            handover_count = sum(at > calm_since for at in times_at)
+            text = f"the disks of {service} have changed hands {handover_count} times by themselves"
+            self._must(handover_count <= handovers_max, text, "taken in turns")
         for (loser, service), times_at in reservations.stolen_at.items():
-            times = sum(at > max(calm_since, world.switched_at) for at in times_at)
-            text = f"{loser} takes the disks of {service} back from a stranger, {times} times"
-            self._must(times <= PREEMPT_MAX, text, "fought without end")
+            recent_count = sum(at > max(calm_since, world.switched_at) for at in times_at)
+            text = f"{loser} takes the disks of {service} back from a stranger, {recent_count} times"
+            self._must(recent_count <= PREEMPT_MAX, text, "fought without end")
         for service, lost_at in reservations.previous_loss_at.items():
             text = f"{service} was started by a node from which another one had taken its disks"
             self._must(lost_at <= max(calm_since, world.switched_at), text, "taken in turns")

@@ -32,11 +32,11 @@ STOP_WITHIN_S = READ_S + RATE_RATIO_MAX * POLL_MAX_S + 0.02
 class SuspendChecker:
     """Tolerates two instances only until a resumed node can know of the takeover."""
 
-    # `one_instance`, `must`: as in `Checker`.
-    def __init__(self, world: World, one_instance: bool, must: Callable[[bool, str, str], None]) -> None:
+    # `one_instance`, `require`: as in `Checker`.
+    def __init__(self, world: World, one_instance: bool, require: Callable[[bool, str, str], None]) -> None:
         self._world = world
         self._one_instance = one_instance
-        self._must = must
+        self._must = require
         # Resumed nodes that have not learned of the lost time from a peer yet, with the count of their
         # resumes.
         self._unaware: dict[str, int] = {}
@@ -48,13 +48,13 @@ class SuspendChecker:
         self._began_at: dict[tuple[str, str], float] = {}
         world.on_resumed = self._on_resumed
 
-    def excuses(self, service: str, where: list[str]) -> bool:
+    def excuses(self, service: str, nodes: list[str]) -> bool:
         """Tell whether a suspend excuses two instances for now; if so, schedule another check."""
         hosts = self._world.hosts
-        excused = any(hosts[node].frozen_clock_s is not None or node in self._unaware for node in where)
-        if excused:
+        is_excused = any(hosts[node].frozen_clock_s is not None or node in self._unaware for node in nodes)
+        if is_excused:
             self._schedule_check(service)
-        return excused
+        return is_excused
 
     def is_unaware(self, node: str) -> bool:
         """Tell whether a node has just resumed, and does not know yet how much time has passed."""
@@ -67,11 +67,11 @@ class SuspendChecker:
     def on_revert(self, node: str) -> None:
         """Record that a node is reverted to a snapshot, and whether peers know a newer incarnation."""
         self._reverted_at[node] = self._world.now
-        core = self._world.hosts[node].core
+        core_state = self._world.hosts[node].core
         others = [host.core for name, host in self._world.hosts.items() if name != node and host.core]
         incarnations = [other.peers[node].incarnation for other in others if node in other.peers]
         self._behind_peers.discard(node)
-        if core is not None and max(incarnations, default=0) > core.incarnation:
+        if core_state is not None and max(incarnations, default=0) > core_state.incarnation:
             self._behind_peers.add(node)
 
     def on_journal_entry(self, node: str, entry: fx.Journal) -> None:
@@ -80,13 +80,13 @@ class SuspendChecker:
         if entry.rule == "U10" and entry.text.endswith("is ours"):
             self._lease_lost_at[entry.text.split()[3]] = now
         elif entry.rule == "P1" and service and len(self._world.hosts) <= 2:  # else a third may send it
-            is_older = self._lease_lost_at.get(node, 0.0) <= self._began_at.get((node, service), 0.0)
-            others = [other for other in self._world.nodes_running(service) if other != node]
+            is_loss_older = self._lease_lost_at.get(node, 0.0) <= self._began_at.get((node, service), 0.0)
+            other_nodes = [other for other in self._world.nodes_running(service) if other != node]
             is_aware = node not in self._unaware
             text = f"{node} ends {service}, which it began after it was last taken over from"
-            self._must(not is_older or bool(others) or not is_aware, text, "old word obeyed")
-            since = max(self._lease_lost_at.get(node, 0.0), self._reverted_at.get(node, 0.0))
-            is_last = all(since >= at for other, at in self._lease_lost_at.items() if other != node)
+            self._must(not is_loss_older or bool(other_nodes) or not is_aware, text, "old word obeyed")
+            lost_at = max(self._lease_lost_at.get(node, 0.0), self._reverted_at.get(node, 0.0))
+            is_last = all(lost_at >= at for other, at in self._lease_lost_at.items() if other != node)
             text = f"{node} ends {service}, and was the last one to take over"
             self._must(is_last, text, "old word obeyed")
 
@@ -104,9 +104,9 @@ class SuspendChecker:
         beat_s = RATE_RATIO_MAX * FOLLOWER_SHARE * host.config.beat_interval_s
         self._world.timeline.after(beat_s + READ_S, self._end_grace, node, self._unaware[node], host.run_id)
 
-    def _end_grace(self, node: str, number: int, daemon_run: int) -> None:
+    def _end_grace(self, node: str, check_number: int, daemon_run: int) -> None:
         host = self._world.hosts[node]
-        if number != self._unaware.get(node):
+        if check_number != self._unaware.get(node):
             return  # the node was suspended again
         if host.is_on and _is_starting_up(host, daemon_run):
             self._schedule_grace_end(node)
@@ -115,25 +115,25 @@ class SuspendChecker:
 
     def _schedule_check(self, service: str) -> None:
         """Schedule a check for two instances at the end of the grace period."""
-        number = self._check_counts[service] = self._check_counts.get(service, 0) + 1
+        check_number = self._check_counts[service] = self._check_counts.get(service, 0) + 1
         daemon_runs = {node: host.run_id for node, host in self._world.hosts.items()}
         after_s = STOP_WITHIN_S + self._world.settings.kill_s
         if self._behind_peers & set(self._world.nodes_running(service)):
             # Its first beat is too old for the peer: it raises its incarnation, and waits for the answer.
             after_s += 2 * READ_S
-        self._world.timeline.after(after_s, self._check_overlap, service, number, daemon_runs)
+        self._world.timeline.after(after_s, self._check_overlap, service, check_number, daemon_runs)
 
-    def _check_overlap(self, service: str, number: int, daemon_runs: dict[str, int]) -> None:
-        where = self._world.nodes_running(service)
-        hosts = {node: self._world.hosts[node] for node in where}
-        if number != self._check_counts[service] or len(where) < 2 or not self._one_instance:
+    def _check_overlap(self, service: str, check_number: int, daemon_runs: dict[str, int]) -> None:
+        nodes = self._world.nodes_running(service)
+        hosts = {node: self._world.hosts[node] for node in nodes}
+        if check_number != self._check_counts[service] or len(nodes) < 2 or not self._one_instance:
             return
         if any(host.asleep for host in hosts.values()):
             return  # checked again when that machine resumes
         if any(_is_starting_up(host, daemon_runs[node]) for node, host in hosts.items()):
             self._schedule_check(service)  # a daemon that has just started has read nothing yet
             return
-        text = f"{service} is up on {' and '.join(where)}, which are both awake for {STOP_WITHIN_S:.2f} s"
+        text = f"{service} is up on {' and '.join(nodes)}, which are both awake for {STOP_WITHIN_S:.2f} s"
         self._must(False, text, "two instances after waking")
 
 

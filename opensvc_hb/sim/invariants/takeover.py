@@ -30,57 +30,57 @@ class TakeoverChecker:
         self._must = must
         self._probing_until: dict[str, float] = {}
 
-    def check(self, node: str, core: NodeState, calm_since: float, late_s: float) -> None:
+    def check(self, node: str, state: NodeState, calm_since: float, late_s: float) -> None:
         """Check that a node has taken over in time from peers that are off, unless something prevents it."""
         # `calm_since`: the true time of the last fault or command. `late_s`: the longest delay that a beat
         # may have had.
         hosts = self._world.hosts
-        if core.phase is not Phase.RUNNING:
+        if state.phase is not Phase.RUNNING:
             self._probing_until[node] = self._world.now  # the services are still being probed
             return
         off = {name: host for name, host in hosts.items() if not host.is_on}
-        if not off or core.in_standby() or len(hosts) != len(core.config.nodes):
+        if not off or state.in_standby() or len(hosts) != len(state.config.nodes):
             return
-        overdue = {name: self._overdue_s(node, core, calm_since, late_s, host) for name, host in off.items()}
-        for name, instance in core.instances.items():
-            service = core.config.services[name]
-            others = [other for other in service.nodes if other != node]
-            delays = [overdue.get(other) for other in others]
-            if not others or None in delays or obstacle(service, instance):
+        late_by = {name: self._overdue_s(node, state, calm_since, late_s, host) for name, host in off.items()}
+        for name, instance in state.instances.items():
+            service = state.config.services[name]
+            other_nodes = [other for other in service.nodes if other != node]
+            delays = [late_by.get(other) for other in other_nodes]
+            if not other_nodes or None in delays or obstacle(service, instance):
                 continue
             if service.relations or instance.switchover.until is not None:
                 continue  # services with relations are checked by `relations`, and by the liveness phase
-            waits = instance.state is State.STOPPED and instance.verified and instance.action is None
-            waits = waits and core.step_at > instance.since + 0.2 * core.config.longest_timeout_s
-            is_pinned = any(is_pinned_to_peer(core, core.peers[other], name) for other in others)
-            if waits and not is_pinned and name not in self._world.reservations.foreign_hosts:
+            is_waiting = instance.state is State.STOPPED and instance.verified and instance.action is None
+            is_waiting = is_waiting and state.step_at > instance.since + 0.2 * state.config.longest_timeout_s
+            is_pinned = any(is_pinned_to_peer(state, state.peers[other], name) for other in other_nodes)
+            if is_waiting and not is_pinned and name not in self._world.reservations.foreign_hosts:
                 msg = f"{node} has not taken {name} {min(s for s in delays if s is not None):.1f} s too late"
                 self._must(False, msg, "no takeover")
 
     def _overdue_s(
-        self, node: str, core: NodeState, calm_since: float, late_s: float, other: Host
+        self, node: str, state: NodeState, calm_since: float, late_s: float, other: Host
     ) -> Optional[float]:
         """Return by how many seconds a takeover is overdue; None if it is not overdue or is excused."""
-        host, peer, policies = self._world.hosts[node], core.peers[other.config.node], core.config.policies
+        host, peer, policies = self._world.hosts[node], state.peers[other.config.node], state.config.policies
         # The peer's newest T may not have been announced or heard: an earlier one that it announced counts
         # too.
-        read = (peer.longest_timeout_s, peer.slot.longest_timeout_s if peer.slot is not None else 0.0)
-        announced = [seconds for seconds in read if seconds in self._announced_s.get(peer.node, ())]
-        timeout_s = max(core.config.longest_timeout_s, other.config.longest_timeout_s, *announced)
+        timeouts_s = (peer.longest_timeout_s, peer.slot.longest_timeout_s if peer.slot is not None else 0.0)
+        timeouts = [seconds for seconds in timeouts_s if seconds in self._announced_s.get(peer.node, ())]
+        timeout_s = max(state.config.longest_timeout_s, other.config.longest_timeout_s, *timeouts)
         bound_s = RATE_RATIO_MAX * (timeout_s + max(policies.wait_for_peer_s, 0.0)) + 0.2 * timeout_s
-        if peer.node in core.config.fenced:
-            bound_s += RATE_RATIO_MAX * max(policies.fence_delay_s, fence_delay_s(core, peer))
+        if peer.node in state.config.fenced:
+            bound_s += RATE_RATIO_MAX * max(policies.fence_delay_s, fence_delay_s(state, peer))
             bound_s += self._world.settings.fence_s
         bound_s += late_s + host.reads_late_s + 0.5  # the last beat may have been delayed or unread
         since = max(calm_since, self._world.switched_at, host.woke_at, self._probing_until.get(node, 0.0))
         overdue_s = self._world.now - since - bound_s
         if overdue_s < 0 or policies.takeover is TakeoverPolicy.ASK or not _is_fault_free(host):
             return None
-        if peer.promise.until is not None and core.step_at < peer.promise.until + bound_s:
+        if peer.promise.until is not None and state.step_at < peer.promise.until + bound_s:
             return None
-        if len(core.config.nodes) > 2 and peer.config_digest not in (b"", core.config.digest):
+        if len(state.config.nodes) > 2 and peer.config_digest not in (b"", state.config.digest):
             return None  # row U20
-        if not core.config.lease_links and _may_be_sending(peer, core.step_at, timeout_s):
+        if not state.config.lease_links and _may_be_sending(peer, state.step_at, timeout_s):
             return None
         if peer.claim is not None and (peer.claim.refusals > 0 or peer.claim.refusal):
             return None
@@ -100,7 +100,7 @@ def _may_be_sending(peer: Peer, now: float, timeout_s: float) -> bool:
 def _is_fault_free(host: Host) -> bool:
     """Tell whether a machine is free of faults that would prevent a start."""
     path = host.path
-    broken = path.fails or path.is_read_only or path.hangs or path.loses or path.tears or path.slow_s > 0
-    broken = broken or path.other is not None
-    broken = broken or host.store.fails or host.store.takes_s > 0 or host.guardian.is_unreachable
-    return not broken and not host.is_busy and not host.is_deaf
+    is_faulty = path.fails or path.is_read_only or path.hangs or path.loses or path.tears or path.slow_s > 0
+    is_faulty = is_faulty or path.other is not None
+    is_faulty = is_faulty or host.store.fails or host.store.takes_s > 0 or host.guardian.is_unreachable
+    return not is_faulty and not host.is_busy and not host.is_deaf

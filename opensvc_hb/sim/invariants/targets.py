@@ -19,28 +19,28 @@ from opensvc_hb.core.storage.reservations import lost_disks
 CONTENDING = frozenset({State.STARTING, State.STARTED, State.FROZEN_START})
 
 
-def check_targets(node: str, core: NodeState, must: Callable[[bool, str, str], None]) -> None:
+def check_targets(node: str, core_state: NodeState, require: Callable[[bool, str, str], None]) -> None:
     """Check that a node knows and obeys the newest target in its peers' tables."""
-    for name, instance in core.instances.items():
-        target = known_target(core, name)
+    for name, instance in core_state.instances.items():
+        target = known_target(core_state, name)
         if target is None or instance.target is None:
-            must(target is None, f"{node} has not taken in: {name} {target}", "wish not known")
+            require(target is None, f"{node} has not taken in: {name} {target}", "wish not known")
             continue
-        is_same = target.sort_key == instance.target.sort_key
-        must(is_same, f"{node} has {instance.target} for {name}, not {target}", "wish not known")
-        if core.phase is Phase.RUNNING and instance.verified and instance.action is None:
+        is_same_target = target.sort_key == instance.target.sort_key
+        require(is_same_target, f"{node} has {instance.target} for {name}, not {target}", "wish not known")
+        if core_state.phase is Phase.RUNNING and instance.verified and instance.action is None:
             text = f"{name} is to be {target.text}, and is {instance.state.name} on {node}"
-            must(not _disobeys(core, instance, target.state), text, "wish not obeyed")
+            require(not _disobeys_target(core_state, instance, target.state), text, "wish not obeyed")
 
 
-def known_target(core: NodeState, name: str) -> Optional[TargetOrder]:
+def known_target(state: NodeState, name: str) -> Optional[TargetOrder]:
     """Return the newest target for a service that a node has stored or received."""
-    tables = [peer.table for peer in core.peers.values()]
-    targets = [core.instances[name].target, *(table[name].target for table in tables if name in table)]
+    peer_tables = [peer.table for peer in state.peers.values()]
+    targets = [state.instances[name].target, *(table[name].target for table in peer_tables if name in table)]
     return max(filter(None, targets), key=lambda target: target.sort_key, default=None)
 
 
-def _disobeys(core: NodeState, instance: Instance, target_state: TargetState) -> bool:
+def _disobeys_target(core: NodeState, instance: Instance, target_state: TargetState) -> bool:
     """Tell whether the state of an idle instance contradicts its service's target."""
     state = instance.state
     if refusal(core, instance.service) and state not in (State.STOPPED, State.START_READY):
@@ -48,23 +48,23 @@ def _disobeys(core: NodeState, instance: Instance, target_state: TargetState) ->
     if instance.next_start.retry_requested and state in (State.START_FAILED, State.STOP_FAILED):
         return True
     if target_state is not TargetState.ON and state in (State.STARTED, State.STOPPED, State.START_READY):
-        entries = [peer.table.get(instance.service) for peer in core.peers.values()]
-        runs_twice = any(entry is not None and entry.state in CONTENDING for entry in entries)
+        peer_entries = [peer.table.get(instance.service) for peer in core.peers.values()]
+        runs_twice = any(entry is not None and entry.state in CONTENDING for entry in peer_entries)
         return target_state is TargetState.OFF or not runs_twice  # one node yields before the other is held
     if not _by_target(instance) or target_state is TargetState.HELD:
         return False
-    runs = state is State.FROZEN_START
+    is_running = state is State.FROZEN_START
     # a lease that this step's own beat has renewed counts only from the next step on
     has_lease = renewal.is_valid(core, core.step_at) and core.lease.renewed_at != core.step_at
-    return runs if target_state is TargetState.OFF else not runs or has_lease
+    return is_running if target_state is TargetState.OFF else not is_running or has_lease
 
 
 def _by_target(instance: Instance) -> bool:
     return instance.state in FROZEN and instance.freeze is not None and instance.freeze.until_on
 
 
-def may_lift_freeze(before: Instance, instance: Instance) -> bool:
+def may_lift_freeze(old_instance: Instance, instance: Instance) -> bool:
     """Tell whether an instance's freeze may be lifted without an operator's `unfreeze`."""
     target = instance.target
     is_released = target is not None and target.state is not TargetState.HELD
-    return lost_disks(before) or (_by_target(before) and is_released)
+    return lost_disks(old_instance) or (_by_target(old_instance) and is_released)

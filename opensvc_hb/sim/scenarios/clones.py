@@ -22,5 +22,5 @@ class CloneScenarios(TargetScenarios):
     def copied_while_busy(self, node: str) -> list[str]:
         """A clone is powered on while its original is paused, restarting, booting or off."""
         scenario = self.random.choice([self.restart, self.daemon_killed, self.power_cut, self.daemon_paused])
-        at = self.random.choice([0.0, self._time(0.0, 0.9), self._time(0.0, 4.0)])
-        return [*scenario(node), *delay_lines(self.copied(node), at)]
+        delay_s = self.random.choice([0.0, self._time(0.0, 0.9), self._time(0.0, 4.0)])
+        return [*scenario(node), *delay_lines(self.copied(node), delay_s)]

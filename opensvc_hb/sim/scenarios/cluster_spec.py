@@ -72,7 +72,7 @@ class Spec:
     @property
     def timeout_s(self) -> float:
         """The timeout T in the monitor file of node deb1."""
-        return max(float(item.partition(":")[2]) for item in self.links.split(","))
+        return max(float(item_text.partition(":")[2]) for item_text in self.links.split(","))
 
     @property
     def longest_timeout_s(self) -> float:
@@ -82,7 +82,7 @@ class Spec:
     @property
     def node_names(self) -> tuple[str, ...]:
         """The names of all nodes, in their configured order."""
-        return tuple(f"deb{number + 1}" for number in range(self.nodes))
+        return tuple(f"deb{index + 1}" for index in range(self.nodes))
 
     @property
     def is_leased(self) -> bool:
@@ -92,19 +92,19 @@ class Spec:
     @property
     def service_names(self) -> tuple[str, ...]:
         """All services, those configured later included."""
-        return tuple(item.partition("@")[0] for item in self.services.split(","))
+        return tuple(item_text.partition("@")[0] for item_text in self.services.split(","))
 
     def all_services(self, node: str = "") -> Mapping[str, Service]:
         services: dict[str, Service] = {}
-        for item in self.services.split(","):
-            name, _, order = item.partition("@")
-            nodes = tuple(order.split("+")) if order else self.node_names
-            limits = (self.limit_s, self.limit_s)
+        for item_text in self.services.split(","):
+            name, _, node_list = item_text.partition("@")
+            nodes = tuple(node_list.split("+")) if node_list else self.node_names
+            time_limits = (self.limit_s, self.limit_s)
             services[name] = Service(
                 name,
                 name,
                 nodes,
-                *limits,
+                *time_limits,
                 self._monitoring(),
                 reserves=self.watch_s > 0,
                 replicates=("data",) if self.copies_s else (),
@@ -132,17 +132,17 @@ class Spec:
     def config(self, node: str) -> Config:
         links: list[Link] = []
         for index, sender in enumerate(self.node_names):
-            for number, item in enumerate(self.links.split(",")):
-                kind_text, _, timeout_text = item.partition(":")
+            for link_number, item_text in enumerate(self.links.split(",")):
+                kind_text, _, timeout_text = item_text.partition(":")
                 timeout_s = float(timeout_text) * (self.uneven if node == self.node_names[1] else 1.0)
-                kind = LinkType(kind_text)
-                disk = kind.is_slot
-                device = "/dev/shared" if disk else f"eth{number}"
-                address = str(10 * index + 100 * number) if disk else f"10.0.{number}.{index}"
+                link_type = LinkType(kind_text)
+                disk = link_type.is_slot
+                device = "/dev/shared" if disk else f"eth{link_number}"
+                address = str(10 * index + 100 * link_number) if disk else f"10.0.{link_number}.{index}"
                 port = 0 if disk else 1234
-                links.append(Link(sender, kind, device, address, port, timeout_s, len(links) + 1))
+                links.append(Link(sender, link_type, device, address, port, timeout_s, len(links) + 1))
         services = self.all_services(node)
-        names = list(services)[: len(services) - self.later]
+        service_names = list(services)[: len(services) - self.later]
         policies = Policies(
             self.wait_for_peer_s,
             model.TakeoverPolicy(self.takeover),
@@ -157,7 +157,7 @@ class Spec:
         )
         digest = b"same    " if self.uneven == 1.0 else node.ljust(8).encode()
         fenced = frozenset(self.node_names) - {node} if self.fence_s else frozenset()
-        own_services = {name: services[name] for name in names if node in services[name].nodes}
+        own_services = {name: services[name] for name in service_names if node in services[name].nodes}
         return Config(node, self.node_names, tuple(links), own_services, policies, digest, fenced=fenced)
 
     def world(self) -> tuple[World, Network]:
@@ -179,11 +179,11 @@ class Spec:
         return " ".join(["scene", *(f"{name}={getattr(self, name)}" for name in changed)])
 
 
-def parse_spec(items: list[str]) -> Spec:
-    defaults = Spec()
-    values: dict[str, object] = {}
-    for item in items:
-        name, _, text = item.partition("=")
-        kind = type(getattr(defaults, name))
-        values[name] = text == "True" if kind is bool else kind(text)
-    return Spec(**values)  # type: ignore[arg-type]  # each value has the type of its field's default
+def parse_spec(assignments: list[str]) -> Spec:
+    default_spec = Spec()
+    field_values: dict[str, object] = {}
+    for assignment in assignments:
+        name, _, text = assignment.partition("=")
+        field_type = type(getattr(default_spec, name))
+        field_values[name] = text == "True" if field_type is bool else field_type(text)
+    return Spec(**field_values)  # type: ignore[arg-type]  # each value has the type of its field's default

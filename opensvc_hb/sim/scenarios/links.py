@@ -22,47 +22,47 @@ class LinkScenarios(NodeScenarios):
 
     def mild_weather(self, node: str) -> list[str]:
         """Beats are lost or delayed, but no node is silent for the timeout."""
-        shortest_s = min(float(word.partition(":")[2]) for word in self.spec.links.split(","))
+        shortest_s = min(float(link_spec.partition(":")[2]) for link_spec in self.spec.links.split(","))
         delay_s = self.random.choice([0.001, 0.05, 0.15]) * shortest_s
         return [f"weather loss={self.random.choice([0.0, 0.3, 0.8])} doubles=0.3 delay={delay_s:.4f}"]
 
     def cut(self, node: str) -> list[str]:
         direction = self.random.choice([">", ">", "<>"])
-        kind = self.random.choice(self._link_kinds())
-        path = f"{kind} {node}{direction}{self.other(node)}"
+        link_kind = self.random.choice(self._link_kinds())
+        path = f"{link_kind} {node}{direction}{self.other(node)}"
         return [f"cut {path}", f"{self._back_after()} heal {path}"]
 
     def isolated(self, node: str) -> list[str]:
         """All networks are cut; sometimes the node's disk also fails, or its daemon restarts."""
         back_s = self._time(0.5, 5.0)
-        lines = self._networks_cut(node, back_s)
+        script_lines = self._networks_cut(node, back_s)
         if self.random.random() < 0.4:
-            lines += self._disk_fails(node, back_s)
+            script_lines += self._disk_fails(node, back_s)
         if self.random.random() < 0.4:
-            lines += self._daemon_dies(node, self._time(0.0, 0.8), self._time(0.0, 0.5))
-        return lines
+            script_lines += self._daemon_dies(node, self._time(0.0, 0.8), self._time(0.0, 0.5))
+        return script_lines
 
     def healed(self, node: str) -> list[str]:
         return ["heal"]
 
     def both_boot_apart(self, node: str) -> list[str]:
         """Both nodes boot without hearing each other; the disk may be read-only at first."""
-        other = self.other(node)
+        other_node = self.other(node)
         boots_s = self._time(0.1, 1.0)
         works_s = boots_s + self._time(1.0, 3.0)
         back_s = works_s + self._time(0.5, 3.0)
         disk = self.random.choice(["readonly", "readonly", "works"])
-        lines = [f"kill {node}", f"kill {other}", *self._networks_cut(node, back_s), f"disk all {disk}"]
+        script = [f"kill {node}", f"kill {other_node}", *self._networks_cut(node, back_s), f"disk all {disk}"]
         other_boots_s = boots_s + self.random.choice([0.0, 0.001, 0.3 * self.t])
-        boots = [f"+{boots_s:.4f} boot {node}", f"+{other_boots_s:.4f} boot {other}"]
-        return [*lines, *boots, f"+{works_s:.4f} disk all works"]
+        boots = [f"+{boots_s:.4f} boot {node}", f"+{other_boots_s:.4f} boot {other_node}"]
+        return [*script, *boots, f"+{works_s:.4f} disk all works"]
 
     def bare_return(self, node: str) -> list[str]:
         """A node is unreachable for a long time; then beats arrive again, mostly without their tables."""
         back_s = self._time(1.0, 3.0)
         later_s = back_s + self._time(0.2, 2.0)
-        lines = [*self._networks_cut(node, back_s), f"+{back_s:.4f} weather loss=0.0 bare=0.8"]
-        return [*lines, *self._disk_fails(node, later_s), f"+{later_s:.4f} weather loss=0.0"]
+        script_lines = [*self._networks_cut(node, back_s), f"+{back_s:.4f} weather loss=0.0 bare=0.8"]
+        return [*script_lines, *self._disk_fails(node, later_s), f"+{later_s:.4f} weather loss=0.0"]
 
     def slow_answers(self, node: str) -> list[str]:
         """Acknowledgements are very late while the disk fails; then all links are cut."""
@@ -86,28 +86,28 @@ class LinkScenarios(NodeScenarios):
 
     def deaf(self, node: str) -> list[str]:
         """Another program takes the ports of a node's networks; the daemon may restart meanwhile."""
-        lines = [f"listeners {node} deaf", f"{self._back_after(1.0, 6.0)} listeners {node} hear"]
+        script_lines = [f"listeners {node} deaf", f"{self._back_after(1.0, 6.0)} listeners {node} hear"]
         if self.random.random() < 0.6:
-            lines += [f"daemon-kill {node}", f"{self._back_after()} daemon-start {node}"]
-        return lines
+            script_lines += [f"daemon-kill {node}", f"{self._back_after()} daemon-start {node}"]
+        return script_lines
 
     def other_key(self, node: str) -> list[str]:
         """A node has a wrong or outdated cluster key, and gets the right key later."""
         if "dio" in self.spec.links:
             return []
         if self.random.random() < 0.5:
-            lines = [f"key {node} {self.random.choice(['other', 'old'])}"]
-            return [*lines, f"{self._back_after(1.0, 6.0)} key {node} same"]
+            script_lines = [f"key {node} {self.random.choice(['other', 'old'])}"]
+            return [*script_lines, f"{self._back_after(1.0, 6.0)} key {node} same"]
         boots_s, fixed_s = sorted(self.random.uniform(0.1, 8.0) for _ in range(2))
-        lines = [f"kill {node}", f"key {node} other", f"+{boots_s * self.t:.4f} boot {node}"]
-        return [*lines, f"+{fixed_s * self.t:.4f} key {node} same"]
+        script_lines = [f"kill {node}", f"key {node} other", f"+{boots_s * self.t:.4f} boot {node}"]
+        return [*script_lines, f"+{fixed_s * self.t:.4f} key {node} same"]
 
     def copy_heard(self, node: str) -> list[str]:
         """A clone of the cluster sends on the same addresses; later a node loses power."""
-        other = self.other(node)
+        other_node = self.other(node)
         dies_s = self.random.choice([0.5 * self.t, self._time(0.5, 4.0)])
-        lines = [f"copy {node} on {other} {20 * self.t:.4f}", f"+{dies_s:.4f} kill {node}"]
-        return [*lines, f"+{16 * self.t:.4f} boot {node}"]
+        script_lines = [f"copy {node} on {other_node} {20 * self.t:.4f}", f"+{dies_s:.4f} kill {node}"]
+        return [*script_lines, f"+{16 * self.t:.4f} boot {node}"]
 
     def both_networks_cut(self, node: str) -> list[str]:
         return self._networks_cut(node, self._time(0.5, 8.0))
@@ -122,19 +122,19 @@ class LinkScenarios(NodeScenarios):
     def copies_apart(self, node: str) -> list[str]:
         """Replication is cut for a while; sometimes the nodes are also isolated, or a node or daemon dies."""
         back_s = self._time(0.1, 6.0)
-        lines = ["copies apart", f"+{back_s:.4f} copies together"]
-        kind = self.random.choice(["alone", "nodes", "nodes", "killed", "daemon"])
-        if kind == "nodes":
-            lines += self.isolated(node)
-        elif kind == "killed":
-            lines.append(f"+{self._time(0.0, 2.5):.4f} kill {node}")
-        elif kind == "daemon":
-            lines += self._daemon_dies(node, self._time(0.0, 2.0), self._time(0.0, 3.0))
-        return lines
+        script_lines = ["copies apart", f"+{back_s:.4f} copies together"]
+        variant = self.random.choice(["alone", "nodes", "nodes", "killed", "daemon"])
+        if variant == "nodes":
+            script_lines += self.isolated(node)
+        elif variant == "killed":
+            script_lines.append(f"+{self._time(0.0, 2.5):.4f} kill {node}")
+        elif variant == "daemon":
+            script_lines += self._daemon_dies(node, self._time(0.0, 2.0), self._time(0.0, 3.0))
+        return script_lines
 
     def copy_left_behind(self, node: str) -> list[str]:
         """n1 is silent while n2 writes to its own replica; n2 dies just as n1 returns."""
-        other = self.other(node)
+        other_node = self.other(node)
         if self.now - self._paused_at < 6 * self.t:
             return []
         self._paused_at = self.now
@@ -142,33 +142,33 @@ class LinkScenarios(NodeScenarios):
         dies_s = self._time(1.5, 3.0)
         back_s, later_s = dies_s + self._time(-0.02, 0.1), dies_s + 4 * self.t
         absence = [f"{stop} {node}", f"+{back_s:.4f} {back} {node}"]
-        lines = ["copies apart", *absence, f"+{dies_s:.4f} kill {other}"]
-        return [*lines, f"+{later_s:.4f} boot {other}", f"+{later_s:.4f} copies together"]
+        script_lines = ["copies apart", *absence, f"+{dies_s:.4f} kill {other_node}"]
+        return [*script_lines, f"+{later_s:.4f} boot {other_node}", f"+{later_s:.4f} copies together"]
 
     def disks_stolen(self, node: str) -> list[str]:
         """A host outside of the cluster takes the disks of a service again and again."""
         name = self._service()
-        takes = f"stranger {name} takes {self.spec.start_s + self._time(0.0, 1.0):.4f}"
-        lines = [takes, f"stop {name} on {node}", f"stop {name} on {self.other(node)}"]
-        return [*lines, f"+{self._time(2.0, 40.0):.4f} stranger {name} goes"]
+        takeover_line = f"stranger {name} takes {self.spec.start_s + self._time(0.0, 1.0):.4f}"
+        script_lines = [takeover_line, f"stop {name} on {node}", f"stop {name} on {self.other(node)}"]
+        return [*script_lines, f"+{self._time(2.0, 40.0):.4f} stranger {name} goes"]
 
     def no_power_device(self, node: str) -> list[str]:
         """A fencing device fails for a while, and its node loses power or is isolated."""
         fault = self.random.choice(["fails", "hangs", "lies"])
-        lines = [f"power {node} {fault}", f"{self._back_after()} power {node} works"]
-        return [*lines, *self.random.choice([self.power_cut, self.both_networks_cut])(node)]
+        script_lines = [f"power {node} {fault}", f"{self._back_after()} power {node} works"]
+        return [*script_lines, *self.random.choice([self.power_cut, self.both_networks_cut])(node)]
 
     def recorded(self, node: str) -> list[str]:
         """A node is off, and its old beats are replayed to the other node's new daemon."""
-        other = self.other(node)
-        lines = [f"kill {node}", f"daemon-kill {other}", f"+{0.1 * self.t:.4f} daemon-start {other}"]
-        return [*lines, f"+{0.2 * self.t:.4f} echo {node} on {other}", f"+{16 * self.t:.4f} boot {node}"]
+        peer = self.other(node)
+        script = [f"kill {node}", f"daemon-kill {peer}", f"+{0.1 * self.t:.4f} daemon-start {peer}"]
+        return [*script, f"+{0.2 * self.t:.4f} echo {node} on {peer}", f"+{16 * self.t:.4f} boot {node}"]
 
     def disk(self, node: str) -> list[str]:
         slow_s = self.random.choice([0.02, 0.2, 0.8]) * self.t
         loses = f"loses {self.random.randrange(1, 30)}"
-        faults = ["hangs", "hangs", "fails", "readonly", f"slow {slow_s:.4f}", loses]
-        fault = self.random.choice([*faults, f"tears {self.random.randrange(1, 10)}"])
+        disk_faults = ["hangs", "hangs", "fails", "readonly", f"slow {slow_s:.4f}", loses]
+        fault = self.random.choice([*disk_faults, f"tears {self.random.randrange(1, 10)}"])
         return [f"disk {node} {fault}", f"{self._back_after()} disk {node} works"]
 
     def other_disk(self, node: str) -> list[str]:
@@ -176,11 +176,11 @@ class LinkScenarios(NodeScenarios):
         boots_s = self._time(0.0, 1.0)
         cut_s = boots_s + self._time(0.0, 4.0)
         back_s = cut_s + self._time(1.5, 5.0)
-        lines = [f"disk {node} other"]
+        script_lines = [f"disk {node} other"]
         if self.random.random() < 0.6:
-            lines = [f"kill {node}", *lines, f"+{boots_s:.4f} boot {node}"]
-        lines += self._networks_cut(node, back_s, cut_s)
-        return [*lines, f"+{back_s + self._time(0.0, 4.0):.4f} disk {node} same"]
+            script_lines = [f"kill {node}", *script_lines, f"+{boots_s:.4f} boot {node}"]
+        script_lines += self._networks_cut(node, back_s, cut_s)
+        return [*script_lines, f"+{back_s + self._time(0.0, 4.0):.4f} disk {node} same"]
 
     def disk_everywhere(self, node: str) -> list[str]:
         fault = self.random.choice(["hangs", "fails", "readonly"])
@@ -190,8 +190,8 @@ class LinkScenarios(NodeScenarios):
         """Networks are cut, and a disk confirms writes that it has lost."""
         back_s = self._time(1.0, 5.0)
         fault = self.random.choice(["loses 1000", "loses 1000", "tears 1000"])
-        cut = self._networks_cut(node, back_s)
-        return [*cut, f"disk {node} {fault}", f"+{back_s:.4f} disk {node} works"]
+        cut_lines = self._networks_cut(node, back_s)
+        return [*cut_lines, f"disk {node} {fault}", f"+{back_s:.4f} disk {node} works"]
 
     def slow_writes(self, node: str) -> list[str]:
         """Networks are cut, writes take long and then fail, and services are slow to stop."""

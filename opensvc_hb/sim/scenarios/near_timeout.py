@@ -12,27 +12,27 @@ class NearTimeoutScenarios(SuspendScenarios):
     def almost_silent(self, node: str) -> list[str]:
         """A node is silent for almost the timeout, again and again."""
         path = f"all {node}>{self.other(node)}"
-        lines, at = [], 0.0
+        script_lines, delay_s = [], 0.0
         for _ in range(self.random.choice([1, 3, 8])):
-            lines.append(f"+{at:.4f} cut {path}")
-            at += self._time(0.85, 0.98)
-            lines.append(f"+{at:.4f} heal {path}")
-            at += self._time(0.11, 0.2)
-        return lines
+            script_lines.append(f"+{delay_s:.4f} cut {path}")
+            delay_s += self._time(0.85, 0.98)
+            script_lines.append(f"+{delay_s:.4f} heal {path}")
+            delay_s += self._time(0.11, 0.2)
+        return script_lines
 
     def last_moment(self, node: str) -> list[str]:
         """n1 falls silent, and a fault or command hits n2 just before the takeover."""
-        other = self.other(node)
+        peer = self.other(node)
         name = self._service()
         silent_s = 1.5 * self.t + 2 * self.spec.start_s
         at = silent_s + self._time(0.8, 1.02)
         back_s = self.random.choice([at + self._time(0.0, 0.1), at + self._time(0.1, 4.0)])
-        path = f"all {node}<>{other}"
-        lines = [f"+{silent_s:.4f} kill {node}", f"+{back_s:.4f} boot {node}"]
+        path = f"all {node}<>{peer}"
+        script = [f"+{silent_s:.4f} kill {node}", f"+{back_s:.4f} boot {node}"]
         if self.random.random() < 0.5:
-            lines = [f"+{silent_s:.4f} cut {path}", f"+{back_s:.4f} heal {path}"]
-        first = [*(f"unfreeze {name} on {host}" for host in (node, other)), f"switch {name} on {other}"]
-        return [*first, *lines, *delay_lines(self._random_fault(other), at), *self._recovery_lines(other, at)]
+            script = [f"+{silent_s:.4f} cut {path}", f"+{back_s:.4f} heal {path}"]
+        first = [*(f"unfreeze {name} on {host}" for host in (node, peer)), f"switch {name} on {peer}"]
+        return [*first, *script, *delay_lines(self._random_fault(peer), at), *self._recovery_lines(peer, at)]
 
     def nothing(self, node: str) -> list[str]:
         return []
@@ -40,7 +40,7 @@ class NearTimeoutScenarios(SuspendScenarios):
     def _random_fault(self, node: str) -> list[str]:
         choose = self.random.choice
         name, takes_s = choose(self.spec.service_names), self._time(0.0, 1.0)
-        lines = [
+        script_lines = [
             f"{choose(['freeze-stop', 'force-start', 'start'])} {name} on {node}",
             f"daemon-kill {node}",
             f"daemon-stop {node}",
@@ -52,12 +52,12 @@ class NearTimeoutScenarios(SuspendScenarios):
             f"guardian {node} {choose(['dies', 'mute'])}",
             f"configure {node} services={self.spec.services}",
         ]
-        more = [self.operator(node), [f"freeze-stop {name} on {node}", f"unfreeze {name} on {node}"]]
-        return choose([*more, *([line] for line in lines)])
+        extra_choices = [self.operator(node), [f"freeze-stop {name} on {node}", f"unfreeze {name} on {node}"]]
+        return choose([*extra_choices, *([line] for line in script_lines)])
 
-    def _recovery_lines(self, node: str, at: float) -> list[str]:
-        """Return lines that end, some time after `at`, any fault that `_random_fault` may have caused."""
-        back_s = at + self.random.choice([0.1, 0.5, 2.0]) * self.t
-        lines = [f"daemon-start {node}", f"boot {node}", f"daemon-resume {node}", f"store {node} works"]
-        lines += [f"disk {node} works", f"guardian {node} answers"]
-        return [f"+{back_s:.4f} {line}" for line in lines]
+    def _recovery_lines(self, node: str, delay_s: float) -> list[str]:
+        """Return lines that end, after `delay_s`, any fault that `_random_fault` may have caused."""
+        back_s = delay_s + self.random.choice([0.1, 0.5, 2.0]) * self.t
+        script = [f"daemon-start {node}", f"boot {node}", f"daemon-resume {node}", f"store {node} works"]
+        script += [f"disk {node} works", f"guardian {node} answers"]
+        return [f"+{back_s:.4f} {line}" for line in script]

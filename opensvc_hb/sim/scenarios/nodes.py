@@ -48,15 +48,15 @@ class NodeScenarios:
 
     def other(self, node: str) -> str:
         """Return another node; the choice is the same throughout a scenario."""
-        names = self.spec.node_names
-        return names[(names.index(node) + self.offset) % len(names)]
+        node_names = self.spec.node_names
+        return node_names[(node_names.index(node) + self.offset) % len(node_names)]
 
     def _service(self) -> str:
         return self.random.choice(self.spec.service_names)
 
-    def _time(self, low: float, high: float) -> float:
-        """Return a random duration between `low` and `high` times T."""
-        return self.random.uniform(low, high) * self.t
+    def _time(self, min_timeouts: float, max_timeouts: float) -> float:
+        """Return a random duration between `min_timeouts` and `max_timeouts` times T."""
+        return self.random.uniform(min_timeouts, max_timeouts) * self.t
 
     def _disk_fails(self, node: str, back_s: float) -> list[str]:
         """Return lines that make a node's disk hang or fail until `back_s`; none if there is no disk."""
@@ -81,22 +81,22 @@ class NodeScenarios:
         return f"+{back_s:.4f}"
 
     def _link_kinds(self) -> Sequence[str]:
-        kinds = [command.partition(":")[0] for command in self.spec.links.split(",")]
-        return ["all", *kinds, *(["net1", "net2"] if kinds.count("net") > 1 else [])]
+        link_kinds = [command.partition(":")[0] for command in self.spec.links.split(",")]
+        return ["all", *link_kinds, *(["net1", "net2"] if link_kinds.count("net") > 1 else [])]
 
     def _networks_cut(self, node: str, back_s: float, cut_s: float = 0.0) -> list[str]:
         """Return lines that cut all networks both ways after `cut_s`, and restore them after `back_s`."""
-        kinds = [kind for kind in self._link_kinds()[1:] if kind != "dio"]
-        others = [name for name in self.spec.node_names if name != node]
-        others = others if self.cuts_all else [self.other(node)]
-        paths = [f"{kind} {node}<>{other}" for other in others for kind in kinds]
-        when = f"+{cut_s:.4f} " if cut_s else ""
-        return [*(f"{when}cut {path}" for path in paths), *(f"+{back_s:.4f} heal {path}" for path in paths)]
+        link_kinds = [kind for kind in self._link_kinds()[1:] if kind != "dio"]
+        other_nodes = [name for name in self.spec.node_names if name != node]
+        other_nodes = other_nodes if self.cuts_all else [self.other(node)]
+        paths = [f"{kind} {node}<>{other_node}" for other_node in other_nodes for kind in link_kinds]
+        prefix = f"+{cut_s:.4f} " if cut_s else ""
+        return [*(f"{prefix}cut {path}" for path in paths), *(f"+{back_s:.4f} heal {path}" for path in paths)]
 
     def one_path_cut(self, node: str) -> list[str]:
         """One of two networks is cut, always the same one in a run; the other delivers every beat."""
-        number = 1 + self.spec.seed % 2
-        path, back_s = f"net{number} {node}<>{self.other(node)}", self._time(2.0, 12.0)
+        path_number = 1 + self.spec.seed % 2
+        path, back_s = f"net{path_number} {node}<>{self.other(node)}", self._time(2.0, 12.0)
         return [f"cut {path}", f"+{back_s:.4f} heal {path}"]
 
     def restart(self, node: str) -> list[str]:
@@ -120,62 +120,62 @@ class NodeScenarios:
 
     def machine_paused(self, node: str) -> list[str]:
         """A whole node is paused; if double starts are checked, at most once in three timeouts."""
-        t = self.spec.timeout_s * min(1.0, self.spec.uneven)
-        share = self.random.uniform(0.0, MACHINE_PAUSE_SHARE if self.spec.judged else 4.0)
+        timeout_s = self.spec.timeout_s * min(1.0, self.spec.uneven)
+        timeout_share = self.random.uniform(0.0, MACHINE_PAUSE_SHARE if self.spec.judged else 4.0)
         longest_s = self.longest_share * self.t
         if self.spec.judged and self.now - self._paused_at < 3 * longest_s:
             return []
-        t = min(t, self.shortest_share * self.t)
+        timeout_s = min(timeout_s, self.shortest_share * self.t)
         self._paused_at = self.now
-        return [f"pause {node}", f"+{share * t:.4f} resume {node}"]
+        return [f"pause {node}", f"+{timeout_share * timeout_s:.4f} resume {node}"]
 
     def paused_while_cut_off(self, node: str) -> list[str]:
         """A node loses its lease, and is paused while it must stop its services."""
-        pause = self.machine_paused(node)
-        if not pause or not self.spec.is_leased:
-            return pause
+        pause_lines = self.machine_paused(node)
+        if not pause_lines or not self.spec.is_leased:
+            return pause_lines
         back_s, at_s = self._time(2.0, 4.0), self._time(0.5, 0.8)
         cut = [*self._networks_cut(node, back_s), f"disk {node} readonly", f"+{back_s:.4f} disk {node} works"]
         name = self._service()
         takes_s = self.random.choice([0.1, 0.5]) * self.t
-        slow = f"action {name} stop on {node} takes {takes_s:.3f}s"
-        asleep_s = float(pause[1].split()[0])
-        return [*cut, slow, f"+{at_s:.4f} {pause[0]}", f"+{at_s + asleep_s:.4f} resume {node}"]
+        slow_line = f"action {name} stop on {node} takes {takes_s:.3f}s"
+        asleep_s = float(pause_lines[1].split()[0])
+        return [*cut, slow_line, f"+{at_s:.4f} {pause_lines[0]}", f"+{at_s + asleep_s:.4f} resume {node}"]
 
     def crash(self, node: str) -> list[str]:
         """A machine or a daemon crashes in the middle of a step."""
         victim = self.random.choice(["daemon", "machine"])
-        back = self._back_after()
+        return_delay = self._back_after()
         restart_verb = "daemon-start" if victim == "daemon" else "boot"
         # A command, so that there is a step to crash in.
         verb = self.random.choice(["switch", "unfreeze", "stop", "freeze-stop", "start"])
         name = self._service()
         crash = f"crash {node} {victim} {self.random.randrange(12)}"
-        lines = [crash, f"{verb} {name} on {self.random.choice(self.spec.node_names)}"]
-        return [*lines, f"{back} {restart_verb} {node}", f"+{5 * self.t:.4f} {restart_verb} {node}"]
+        script = [crash, f"{verb} {name} on {self.random.choice(self.spec.node_names)}"]
+        return [*script, f"{return_delay} {restart_verb} {node}", f"+{5 * self.t:.4f} {restart_verb} {node}"]
 
     def reinstalled(self, node: str) -> list[str]:
         """A machine is reinstalled, which empties its store."""
-        back = self._time(0.1, 3.0)
-        return [f"kill {node}", f"+0.001 lose-store {node}", f"+{back:.4f} boot {node}"]
+        return_delay = self._time(0.1, 3.0)
+        return [f"kill {node}", f"+0.001 lose-store {node}", f"+{return_delay:.4f} boot {node}"]
 
     def restored(self, node: str) -> list[str]:
         """A machine is restored from a backup: its store is older."""
         old_s = self._time(1.0, 12.0)
         back_s = old_s + self._time(0.1, 3.0)
-        off = [f"+{old_s:.4f} kill {node}", f"+{old_s + 0.001:.4f} restore {node}"]
-        return [f"backup {node}", *off, f"+{back_s:.4f} boot {node}"]
+        off_lines = [f"+{old_s:.4f} kill {node}", f"+{old_s + 0.001:.4f} restore {node}"]
+        return [f"backup {node}", *off_lines, f"+{back_s:.4f} boot {node}"]
 
     def promise_forgotten(self, node: str) -> list[str]:
         """A daemon restarts cleanly; its peer is restored from a backup, and so forgets the promise."""
         if not self.spec.is_leased:
             return []  # without a slot, nothing else records the promise
-        other = self.other(node)
+        other_node = self.other(node)
         off_s = self._time(0.01, 0.5)
         on_s = off_s + self._time(0.1, 1.0)
         back_s = self.random.uniform(0.5, 1.1) * self.spec.restart_within_s
-        lost = [f"+{off_s:.4f} kill {other}", f"+{off_s + 0.001:.4f} restore {other}"]
-        lines = [f"backup {other}", f"daemon-stop {node}", *lost, f"+{on_s:.4f} boot {other}"]
+        loss_lines = [f"+{off_s:.4f} kill {other_node}", f"+{off_s + 0.001:.4f} restore {other_node}"]
+        lines = [f"backup {other_node}", f"daemon-stop {node}", *loss_lines, f"+{on_s:.4f} boot {other_node}"]
         return [*lines, f"+{back_s:.4f} daemon-start {node}"]
 
     def configured(self, node: str) -> list[str]:
@@ -190,10 +190,10 @@ class NodeScenarios:
     def slow_store(self, node: str) -> list[str]:
         """Storing a decision takes longer than the permission to act on it lasts."""
         name = self._service()
-        other = self.other(node)
+        other_node = self.other(node)
         return [
-            f"switch {name} on {other}",
-            f"stop {name} on {other}",
+            f"switch {name} on {other_node}",
+            f"stop {name} on {other_node}",
             f"+{self.spec.start_s * self.random.choice([0.0, 0.9, 1.0]):.4f} store {node} "
             f"takes {self._time(0.5, 3.0):.3f}",
             f"+{self._time(1.0, 4.0):.4f} store {node} works",
@@ -204,9 +204,9 @@ class NodeScenarios:
         name = self._service()
         takes_s = 3 * STORE_WAIT_S + self._time(0.0, 0.2)  # too slow for beats to wait for it
         works_s = takes_s + self._time(1.0, 4.0)
-        slow = [f"store {host} takes {takes_s:.4f}" for host in self.spec.node_names]
-        works = [f"+{works_s:.4f} store {host} works" for host in self.spec.node_names]
-        return [*slow, *(f"switch {name} on {host}" for host in self.spec.node_names), *works]
+        slow_lines = [f"store {host} takes {takes_s:.4f}" for host in self.spec.node_names]
+        recovery_lines = [f"+{works_s:.4f} store {host} works" for host in self.spec.node_names]
+        return [*slow_lines, *(f"switch {name} on {host}" for host in self.spec.node_names), *recovery_lines]
 
     def guardian(self, node: str) -> list[str]:
         if self.random.random() < 0.5:
@@ -216,55 +216,55 @@ class NodeScenarios:
     def asleep_while_offering(self, node: str) -> list[str]:
         """A node is paused just when it asks for permission to start, or has received it."""
         name = self._service()
-        other = self.other(node)
+        peer = self.other(node)
         thaw = [f"freeze-stop {name} on {node}", f"+{self.spec.start_s * 1.5:.4f} unfreeze {name} on {node}"]
-        switch = [f"switch {name} on {other}"]
-        stops = [f"stop {name} on {node}", f"stop {name} on {other}"]
-        requests = self.random.choice([thaw, switch, switch, stops])
+        switch = [f"switch {name} on {peer}"]
+        stops = [f"stop {name} on {node}", f"stop {name} on {peer}"]
+        request_lines = self.random.choice([thaw, switch, switch, stops])
         request_s = self.random.choice([0.0, self.spec.start_s, self.spec.start_s * 1.5])
         request_s += self.random.uniform(0.0, 0.01)
         wakes_s = request_s + self._time(0.5, 3.0)
-        lines = [*requests, f"+{request_s:.4f} daemon-pause {node}"]
+        script_lines = [*request_lines, f"+{request_s:.4f} daemon-pause {node}"]
         if self.random.random() < 0.6:
             begins_s = self.random.choice([0.0, max(0.0, self.spec.start_s - 0.01)])
             effects = self.random.choice([-1, self.random.randrange(8)])
-            lines = [*requests, f"+{begins_s:.4f} crash {node} pause {effects}"]
+            script_lines = [*request_lines, f"+{begins_s:.4f} crash {node} pause {effects}"]
         if self.spec.is_leased and self.random.random() < 0.6:
             # So that no newer beat is queued when the node resumes.
             cut_s = request_s + self._time(0.0, 0.5)
             heals_s = wakes_s + self._time(0.0, 0.5)
-            lines += [f"+{cut_s:.4f} cut all {other}>{node}", f"+{heals_s:.4f} heal all {other}>{node}"]
-        return [*lines, f"+{wakes_s:.4f} daemon-resume {node}"]
+            script_lines += [f"+{cut_s:.4f} cut all {peer}>{node}", f"+{heals_s:.4f} heal all {peer}>{node}"]
+        return [*script_lines, f"+{wakes_s:.4f} daemon-resume {node}"]
 
     def maintenance(self, node: str) -> list[str]:
         """A running service is frozen, and the daemon ends; the other daemon may restart meanwhile."""
         name = self._service()
         stop_line = self.random.choice([f"daemon-kill {node}", f"daemon-stop {node}"])
         back_s = self._time(1.0, 8.0)
-        lines = [f"freeze-start {name} on {node}", f"+{self._time(0.0, 0.5):.4f} {stop_line}"]
+        script_lines = [f"freeze-start {name} on {node}", f"+{self._time(0.0, 0.5):.4f} {stop_line}"]
         if self.random.random() < 0.5:
-            lines += self._daemon_dies(self.other(node), self._time(0.5, 2.0), 0.05 * self.t)
+            script_lines += self._daemon_dies(self.other(node), self._time(0.5, 2.0), 0.05 * self.t)
         unfreeze = f"+{back_s + self.t:.4f} unfreeze {name} on {node}"
-        return [*lines, f"+{back_s:.4f} daemon-start {node}", unfreeze]
+        return [*script_lines, f"+{back_s:.4f} daemon-start {node}", unfreeze]
 
     def both_restart(self, node: str) -> list[str]:
         """n1's daemon restarts cleanly; n2's daemon dies and is back before n1's promise has expired."""
-        other = self.other(node)
+        other_node = self.other(node)
         dies_s = self._time(0.05, 1.5)
         back_s = self.random.uniform(0.5, 1.1) * self.spec.restart_within_s
-        dies = self._daemon_dies(other, dies_s, self._time(0.0, 0.3))
+        dies = self._daemon_dies(other_node, dies_s, self._time(0.0, 0.3))
         return [f"daemon-stop {node}", *dies, f"+{back_s:.4f} daemon-start {node}"]
 
     def last_word_in_a_queue(self, node: str) -> list[str]:
         """n1 leaves while n2 is paused, and boots again before n2 has read n1's last beat."""
-        other = self.other(node)
+        other_node = self.other(node)
         sleeps_s = self.spec.start_s * self.random.choice([0.0, 0.9, 0.9, 1.1])
         off_s = 1.1 * self.spec.start_s + self._time(0.0, 0.3)
         wakes_s = off_s + self._time(1.1, 3.0)
         return [
             f"leave {node}",
-            f"+{sleeps_s:.4f} daemon-pause {other}",
+            f"+{sleeps_s:.4f} daemon-pause {other_node}",
             f"+{off_s:.4f} kill {node}",
             f"+{off_s + 0.01:.4f} boot {node}",
-            f"+{wakes_s:.4f} daemon-resume {other}",
+            f"+{wakes_s:.4f} daemon-resume {other_node}",
         ]

@@ -36,11 +36,11 @@ class PlacementScenarios(NearTimeoutScenarios):
         off_s, back_s, online_s = sorted(self._time(0.0, 6.0) for _ in range(3))
         off, other = f"+{off_s:.4f} {self.random.choice(['kill', 'leave'])} {node}", self.other(node)
         offers = [f"stop {self._service()} on {node}", f"daemon-pause {other}"]
-        lines = [
+        script = [
             line for line in (*offers, off, f"+{online_s:.4f} {order} online") if self.random.random() < 0.5
         ]
-        lines.append(f"+{2 * self.spec.start_s:.4f} {order} {self.random.choice(['entering', 'forced'])}")
-        return [*lines, f"+{3 * self.spec.start_s:.4f} daemon-resume {other}", f"+{back_s:.4f} boot {node}"]
+        script.append(f"+{2 * self.spec.start_s:.4f} {order} {self.random.choice(['entering', 'forced'])}")
+        return [*script, f"+{3 * self.spec.start_s:.4f} daemon-resume {other}", f"+{back_s:.4f} boot {node}"]
 
     def placement_pool(self) -> list[tuple[Callable[[str], list[str]], float]]:
         """Return the scenarios that only the profile `placement` has, with their weights."""
@@ -57,15 +57,15 @@ class PlacementScenarios(NearTimeoutScenarios):
         """A check fails on one node or on all; mostly it passes again, on each node at its own moment."""
         name, nodes = self._service(), self.random.choice([[node], self.spec.node_names])
         back_s = self._time(0.2, 8.0)
-        ends = [f"+{back_s + self._time(0.0, 1.0):.4f} check {name} on {host} passes" for host in nodes]
-        return [*(f"check {name} on {host} fails" for host in nodes), *ends[self.random.random() < 0.2 :]]
+        repairs = [f"+{back_s + self._time(0.0, 1.0):.4f} check {name} on {host} passes" for host in nodes]
+        return [*(f"check {name} on {host} fails" for host in nodes), *repairs[self.random.random() < 0.2 :]]
 
     def returns(self, node: str) -> list[str]:
         """A node is frozen for a while; later an operator moves the service or gives it back."""
         name, back_s = self._service(), self._time(0.5, 3.0)
-        order = f"{self.random.choice(['switch', 'giveback'])} {name} on {node}"
-        lines = [f"freeze-stop {name} on {node}", f"+{back_s:.4f} unfreeze {name} on {node}"]
-        return [*lines, f"+{back_s + self._time(0.0, 6.0):.4f} {order}"]
+        command_line = f"{self.random.choice(['switch', 'giveback'])} {name} on {node}"
+        script_lines = [f"freeze-stop {name} on {node}", f"+{back_s:.4f} unfreeze {name} on {node}"]
+        return [*script_lines, f"+{back_s + self._time(0.0, 6.0):.4f} {command_line}"]
 
     def common_command(self, node: str) -> list[str]:
         """An operator gives one command for all services, or forces starts against their relations."""

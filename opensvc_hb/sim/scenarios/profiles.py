@@ -100,31 +100,31 @@ def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
     if random.random() < unleased_share:
         kinds = random.choice([["net"], ["net", "net"], ["net", "unicast"], ["net", "dio"]])
         lease = "no"
-    equal = random.random() < 0.6
-    factors = [1.0 if equal else random.choice([0.5, 1.0, 1.0, 2.0]) for _ in kinds]
+    is_even = random.random() < 0.6
+    factors = [1.0 if is_even else random.choice([0.5, 1.0, 1.0, 2.0]) for _ in kinds]
     links = ",".join(f"{kind}:{timeout_s * factor!r}" for kind, factor in zip(kinds, factors))
-    counts = [1, 2, 10] if profile is Profile.SILENCES else [1, 1, 2, 3]
-    names = [f"svc{number + 1}" for number in range(random.choice(counts))]
-    services = ",".join(name + random.choice(["", "", "@deb2+deb1"]) for name in names)
+    service_counts = [1, 2, 10] if profile is Profile.SILENCES else [1, 1, 2, 3]
+    service_names = [f"svc{number + 1}" for number in range(random.choice(service_counts))]
+    services = ",".join(name + random.choice(["", "", "@deb2+deb1"]) for name in service_names)
     if nodes > 2:
         all_nodes = [f"deb{number + 1}" for number in range(nodes)]
-        picked = [random.sample(all_nodes, random.choice([2, 2, nodes])) for _ in names]
-        services = ",".join(f"{name}@{'+'.join(subset)}" for name, subset in zip(names, picked))
-    longest_s = max(float(item.partition(":")[2]) for item in links.split(","))
-    leased = lease == "auto"
-    fences = profile is Profile.FENCES
-    judged = leased or fences or profile in (Profile.QUIET, Profile.LOSSY, Profile.EARS, Profile.CLONES)
-    rates = [round(random.uniform(RATE_MIN, RATE_MAX), 4) for _ in range(nodes)]
+        node_subsets = [random.sample(all_nodes, random.choice([2, 2, nodes])) for _ in service_names]
+        services = ",".join(f"{name}@{'+'.join(subset)}" for name, subset in zip(service_names, node_subsets))
+    longest_s = max(float(link_spec.partition(":")[2]) for link_spec in links.split(","))
+    is_leased = lease == "auto"
+    is_fenced = profile is Profile.FENCES
+    judged = is_leased or is_fenced or profile in (Profile.QUIET, Profile.LOSSY, Profile.EARS, Profile.CLONES)
+    clock_rates = [round(random.uniform(RATE_MIN, RATE_MAX), 4) for _ in range(nodes)]
     spec = Spec(
         seed=(seed := random.getrandbits(32)),
         nodes=nodes,
         links=links,
-        uneven=random.choice([0.5, 1.5]) if leased and random.random() < 0.1 and nodes == 2 else 1.0,
+        uneven=random.choice([0.5, 1.5]) if is_leased and random.random() < 0.1 and nodes == 2 else 1.0,
         services=services,
-        later=1 if len(names) > 1 and random.random() < 0.15 else 0,
-        rates=",".join(str(rate) for rate in rates),
+        later=1 if len(service_names) > 1 and random.random() < 0.15 else 0,
+        rates=",".join(str(rate) for rate in clock_rates),
         judged=judged,
-        silence_max_s=0.2 * timeout_s / 2 if judged and not leased and not fences else 0.0,
+        silence_max_s=0.2 * timeout_s / 2 if judged and not is_leased and not is_fenced else 0.0,
         start_s=round(longest_s * random.choice([0.02, 0.1, 0.3, 0.6]), 3),
         limit_s=round(longest_s * random.choice([3.0, 10.0]), 3),
         wait_for_peer_s=longest_s * random.choice([0.0, 0.0, 2.0, 6.0]),
@@ -139,9 +139,9 @@ def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
         kill_s=round(longest_s * random.uniform(0.0, KILL_SHARE), 4),
         holds_more=random.random() < 0.5,
         has_others_begin=seed % 4 == 0,
-        fence_s=round(longest_s * random.choice([0.1, 0.5, 2.0]), 3) if fences else 0.0,
+        fence_s=round(longest_s * random.choice([0.1, 0.5, 2.0]), 3) if is_fenced else 0.0,
     )
-    if fences:
+    if is_fenced:
         # Fencing must be quicker than a boot: else each order would hit a node that has just come back.
         boot_s = spec.reboot_s + spec.fence_s + 1.2 * longest_s
         return replace(spec, reboot_s=round(boot_s, 3))
@@ -160,10 +160,10 @@ def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
 
 def _with_monitoring(spec: Spec, random: Random) -> Spec:
     longest_s = spec.longest_timeout_s
-    actions = ["freezestop", "switch", "reboot", "crash"]
+    monitor_actions = ["freezestop", "switch", "reboot", "crash"]
     return replace(
         spec,
-        monitor=random.choice(actions) if random.random() < 0.9 else "none",
+        monitor=random.choice(monitor_actions) if random.random() < 0.9 else "none",
         restarts=random.choice([0, 0, 1, 2]),
         max_moves=random.choice([1, 2, 3]),
         move_window_s=round(longest_s * random.choice([5.0, 20.0, 60.0]), 3),
@@ -181,18 +181,18 @@ def draw_script(profile: Profile, spec: Spec, random: Random, only: Sequence[str
     t = spec.longest_timeout_s
     schedule = _opening_lines(spec, random)
     now = schedule[-1].at + random.uniform(0.2, 2.0) * t
-    end = now + random.uniform(*HORIZON_SHARES) * t
-    cases = PlacementScenarios(random, spec)
-    choices = _weighted_scenarios(profile, cases)
+    end_at = now + random.uniform(*HORIZON_SHARES) * t
+    scenarios = PlacementScenarios(random, spec)
+    choices = _weighted_scenarios(profile, scenarios)
     if only:
-        choices = [(cases.operator, 1.0), *((getattr(cases, name), 4.0 / len(only)) for name in only)]
+        choices = [(scenarios.operator, 1.0), *((getattr(scenarios, name), 4.0 / len(only)) for name in only)]
     weights = [weight for _, weight in choices]
-    while now < end:
+    while now < end_at:
         for _ in range(random.choice([1, 1, 1, 2, 3])):
             scenario = random.choices(choices, weights)[0][0]
-            cases.now = now
+            scenarios.now = now
             if spec.nodes > 2:
-                cases.offset, cases.cuts_all = random.randrange(1, spec.nodes), random.random() < 0.5
+                scenarios.offset, scenarios.cuts_all = random.randrange(1, spec.nodes), random.random() < 0.5
             for delay_s, line in map(split_delay, scenario(random.choice(spec.node_names))):
                 schedule.append(ScriptLine(now + delay_s, line))
             now += random.choice([0.0, random.uniform(0.0, 0.02), random.uniform(0.0, 0.5) * t])
@@ -206,17 +206,17 @@ def draw_gone(spec: Spec, random: Random) -> str:
     # node may have the newest replica, and then no node can run the service.
     if spec.copies_s or random.random() >= GONE_SHARE:
         return ""
-    ways = ["kill", "kill", "leave", "daemon-stop", "daemon-kill"] if spec.is_leased else ["kill"]
-    return f"{random.choice(ways)}@{random.choice(spec.node_names)}"
+    stop_verbs = ["kill", "kill", "leave", "daemon-stop", "daemon-kill"] if spec.is_leased else ["kill"]
+    return f"{random.choice(stop_verbs)}@{random.choice(spec.node_names)}"
 
 
 def _opening_lines(spec: Spec, random: Random) -> list[ScriptLine]:
     timeout_s = spec.longest_timeout_s
-    both = random.random() < 0.85
-    first = random.choice(spec.node_names)
+    boots_together = random.random() < 0.85
+    first_node = random.choice(spec.node_names)
     schedule = []
     for node in spec.node_names:
-        at = 0.0 if both else 0.0 if node == first else random.uniform(0.5, 3.0) * timeout_s
+        at = 0.0 if boots_together else 0.0 if node == first_node else random.uniform(0.5, 3.0) * timeout_s
         schedule.append(ScriptLine(at, f"boot {node}"))
     at = max(step.at for step in schedule) + 0.5 * timeout_s
     for name, service in spec.all_services().items():
@@ -229,8 +229,8 @@ def _opening_lines(spec: Spec, random: Random) -> list[ScriptLine]:
 def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tuple[Scenario, float]]:
     """Return the scenarios that a run may use, with weights; most runs get only a subset."""
     spec, random = cases.spec, cases.random
-    leased, judged = spec.is_leased, spec.judged
-    may_cut = leased or not judged or bool(spec.fence_s)
+    is_leased, is_judged = spec.is_leased, spec.judged
+    may_cut = is_leased or not is_judged or bool(spec.fence_s)
     pool: list[tuple[Scenario, float]] = [(cases.operator, 3.0), (cases.restart, 1.0), (cases.halt, 0.7)]
     pool += [(cases.action, 2.0), (cases.power_cut, 1.5 if profile is not Profile.QUIET else 0.8)]
     pool.append((cases.service_dies, 0.3))
@@ -241,7 +241,7 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tup
     if profile is Profile.CLONES:
         pool += [(cases.copied, 3.0), (cases.both_copied, 1.0), (cases.copied_while_busy, 3.0)]
         pool += [(cases.daemon_killed, 1.0)]
-        if leased:
+        if is_leased:
             pool += [(cases.cut, 1.0), (cases.isolated, 1.5), (cases.crash, 1.0), (cases.disk, 1.0)]
         return pool
     if profile is Profile.SUSPENDED:
@@ -275,7 +275,7 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tup
         if may_cut:
             pool += [(cases.cut, 1.0), (cases.isolated, 1.0), (cases.daemon_killed, 0.7)]
             pool += [(cases.daemon_paused, 1.0), (cases.crash, 1.0)]
-        if leased:
+        if is_leased:
             pool += [(cases.keeps_something, 1.0), (cases.half_started, 0.5)]
         return pool
     if profile is Profile.PLACEMENT:
@@ -286,7 +286,7 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tup
         pool += [(cases.cut, 1.5), (cases.isolated, 1.5), (cases.crash, 1.5)] if may_cut else []
         pool = [choice for choice in pool if may_cut or choice[0] != cases.targets_apart]
         pool += [(cases.target_against_freeze, 1.0), (cases.target_while_unannounced, 1.0)]
-        pool += [(cases.given_back_without_a_lease, 1.0)] if leased else []
+        pool += [(cases.given_back_without_a_lease, 1.0)] if is_leased else []
         pool.append((cases.fails_everywhere, 1.0))
         return [(cases.set_target, 4.0), *pool]
     if may_cut:
@@ -295,12 +295,12 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tup
         # has only one of the two.
         if random.random() < 0.5:
             pool.append((cases.machine_paused, 1.5))
-            pool += [(cases.paused_while_cut_off, 1.0), (cases.restored, 0.4)] if leased else []
-        elif leased:
+            pool += [(cases.paused_while_cut_off, 1.0), (cases.restored, 0.4)] if is_leased else []
+        elif is_leased:
             pool += [(cases.stuck, 1.0), (cases.stop_hangs, 1.0), (cases.leaves_with_a_failed_stop, 0.7)]
         pool += [(cases.store, 0.7), (cases.slow_store, 1.0), (cases.guardian, 0.5)]
         pool += [(cases.slow_stores, 1.0)] if spec.nodes > 2 else []
-        pool += [(cases.promise_forgotten, 0.4)] if leased else []
+        pool += [(cases.promise_forgotten, 0.4)] if is_leased else []
     if profile in (Profile.LOSSY, Profile.CHAOS, Profile.RELOAD):
         pool.append((cases.weather if may_cut else cases.mild_weather, 4.0))
         pool += [(cases.bare_return, 1.5)] if may_cut else []
@@ -318,8 +318,8 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tup
         pool += [(cases.longer_while_unstored, 1.0), (cases.asleep_with_a_longer_timeout, 1.0)]
         pool.append((cases.other_nodes, 2.0))
     # A run with few kinds of fault tests each of them more deeply.
-    faults = pool[1:]
-    always: list[tuple[Scenario, float]] = [(cases.timeouts, 5.0)] if profile is Profile.RELOAD else []
+    fault_scenarios = pool[1:]
+    extras: list[tuple[Scenario, float]] = [(cases.timeouts, 5.0)] if profile is Profile.RELOAD else []
     if random.random() < FOCUSED_SHARE:
-        return [(cases.operator, 1.0), *always, *random.sample(faults, random.choice([1, 2]))]
-    return [pool[0], *always, *(choice for choice in faults if random.random() < 0.6)]
+        return [(cases.operator, 1.0), *extras, *random.sample(fault_scenarios, random.choice([1, 2]))]
+    return [pool[0], *extras, *(choice for choice in fault_scenarios if random.random() < 0.6)]

@@ -19,13 +19,13 @@ TIMEOUT_SHARES = (SHORTEST_SHARE, 0.7, 1.0, 1.5, LONGEST_SHARE)
 
 def split_delay(line: str) -> tuple[float, str]:
     """Split a line of a scenario, `+S line` or `line`, into its delay and the rest."""
-    word, _, rest = line.partition(" ")
-    return (float(word), rest) if line.startswith("+") else (0.0, line)
+    first_word, _, command_text = line.partition(" ")
+    return (float(first_word), command_text) if line.startswith("+") else (0.0, line)
 
 
-def delay_lines(lines: list[str], seconds: float) -> list[str]:
+def delay_lines(script_lines: list[str], seconds: float) -> list[str]:
     """Return the lines of a scenario, delayed by `seconds`."""
-    return [f"+{delay_s + seconds:.4f} {rest}" for delay_s, rest in map(split_delay, lines)]
+    return [f"+{delay_s + seconds:.4f} {command}" for delay_s, command in map(split_delay, script_lines)]
 
 
 class ReloadScenarios(ServiceScenarios, LinkScenarios):
@@ -33,22 +33,22 @@ class ReloadScenarios(ServiceScenarios, LinkScenarios):
 
     def timeouts(self, node: str) -> list[str]:
         """The timeouts of the monitor files change; something else goes wrong before or after."""
-        other = self.other(node)
+        other_node = self.other(node)
         seconds = self.random.choice(TIMEOUT_SHARES) * self.t
-        lines = [f"timeout {node} {seconds:.4f}"]
+        script = [f"timeout {node} {seconds:.4f}"]
         variant = self.random.choice(["one", "both", "both", "back"])
         next_s = self.random.choice([0.0, self._time(0.0, 0.1), self._time(0.1, 4.0)])
         if variant == "both":
-            lines.append(f"+{next_s:.4f} timeout {other} {seconds:.4f}")
+            script.append(f"+{next_s:.4f} timeout {other_node} {seconds:.4f}")
         elif variant == "back":
-            lines.append(f"+{next_s:.4f} timeout {node} {self.random.choice(TIMEOUT_SHARES) * self.t:.4f}")
+            script.append(f"+{next_s:.4f} timeout {node} {self.random.choice(TIMEOUT_SHARES) * self.t:.4f}")
         if self.random.random() < 0.2:
-            return lines
-        fault = self._extra_fault(self.random.choice([node, other]))
+            return script
+        fault = self._extra_fault(self.random.choice([node, other_node]))
         apart_s = self.random.choice([0.0, self._time(0.0, 0.05), self._time(0.0, 1.5)])
         if self.random.random() < 0.4:
-            return [*fault, *delay_lines(lines, apart_s)]
-        return [*lines, *delay_lines(fault, apart_s)]
+            return [*fault, *delay_lines(script, apart_s)]
+        return [*script, *delay_lines(fault, apart_s)]
 
     def _extra_fault(self, node: str) -> list[str]:
         choices: list[Callable[[str], list[str]]] = [self.power_cut, self.daemon_killed, self.daemon_paused]
@@ -60,26 +60,26 @@ class ReloadScenarios(ServiceScenarios, LinkScenarios):
         """A node reaches neither its peer nor the disk, and a service may be slow to stop there."""
         back_s = self._time(1.0, 2.0 + LONGEST_SHARE)
         name = self._service()
-        lines = [*self._networks_cut(node, back_s), *self._disk_fails(node, back_s)]
+        script_lines = [*self._networks_cut(node, back_s), *self._disk_fails(node, back_s)]
         if self.random.random() < 0.6:
-            lines.append(f"action {name} stop on {node} takes {self._time(0.1, 2.0):.3f}s")
-        return lines
+            script_lines.append(f"action {name} stop on {node} takes {self._time(0.1, 2.0):.3f}s")
+        return script_lines
 
     def unstored(self, node: str) -> list[str]:
         """A store fails; then the daemon ends, T changes, or links are cut."""
         name = self._service()
         verb = self.random.choice(["freeze-start", "freeze-start", "freeze-stop", "switch"])
         works_s = self._time(1.0, 6.0)
-        lines = [self._break_store(node), f"{verb} {name} on {node}", f"+{works_s:.4f} store {node} works"]
+        script = [self._break_store(node), f"{verb} {name} on {node}", f"+{works_s:.4f} store {node} works"]
         soon_s = self._time(0.05, 0.5)
-        kind = self.random.choice(["restart", "timeout", "cut off"])
-        if kind == "restart":
-            lines += delay_lines(self.restart(node), soon_s)
-        if kind == "timeout":
-            lines.append(f"+{soon_s:.4f} timeout {node} {self.random.choice(TIMEOUT_SHARES) * self.t:.4f}")
-        if kind != "restart":
-            lines += delay_lines(self.cut_off(node), soon_s + self._time(0.2, 1.0))
-        return [*lines, f"+{works_s + self.t:.4f} unfreeze {name} on {node}"]
+        variant = self.random.choice(["restart", "timeout", "cut off"])
+        if variant == "restart":
+            script += delay_lines(self.restart(node), soon_s)
+        if variant == "timeout":
+            script.append(f"+{soon_s:.4f} timeout {node} {self.random.choice(TIMEOUT_SHARES) * self.t:.4f}")
+        if variant != "restart":
+            script += delay_lines(self.cut_off(node), soon_s + self._time(0.2, 1.0))
+        return [*script, f"+{works_s + self.t:.4f} unfreeze {name} on {node}"]
 
     def _break_store(self, node: str) -> str:
         """Return a line that makes a node's store fail or be very slow."""
@@ -116,17 +116,17 @@ class ReloadScenarios(ServiceScenarios, LinkScenarios):
         """One node's file of a service lists other nodes for a while; another fault occurs in that time."""
         # The list may name only that node, or omit it, so that the service is new there when the file is
         # corrected.
-        items = self.spec.services.split(",")
-        index = self.random.randrange(len(items))
-        name = items[index].partition("@")[0]
-        count = self.random.choice([1, 2, self.spec.nodes])
-        listed = self.random.choice([[node], self.random.sample(self.spec.node_names, count)])
-        items[index] = f"{name}@{'+'.join(listed)}"
+        service_specs = self.spec.services.split(",")
+        index = self.random.randrange(len(service_specs))
+        name = service_specs[index].partition("@")[0]
+        node_count = self.random.choice([1, 2, self.spec.nodes])
+        listed_nodes = self.random.choice([[node], self.random.sample(self.spec.node_names, node_count)])
+        service_specs[index] = f"{name}@{'+'.join(listed_nodes)}"
         back_s = self.random.choice([self._time(0.1, 1.0), self._time(1.0, 8.0)])
-        victim = self.random.choice(self.spec.node_names)
-        fault = self.restart(node) if self.random.random() < 0.3 else self._extra_fault(victim)
+        faulty_node = self.random.choice(self.spec.node_names)
+        fault = self.restart(node) if self.random.random() < 0.3 else self._extra_fault(faulty_node)
         return [
-            f"configure {node} services={','.join(items)}",
+            f"configure {node} services={','.join(service_specs)}",
             *delay_lines(fault, self.random.uniform(0.0, 0.5) * back_s),
             f"+{back_s:.4f} configure {node} services={self.spec.services}",
             f"+{back_s + self._time(0.0, 2.0):.4f} unfreeze {name} on {node}",
@@ -134,23 +134,23 @@ class ReloadScenarios(ServiceScenarios, LinkScenarios):
 
     def moved_by_hand(self, node: str) -> list[str]:
         """A service runs on an isolated node only, and an operator configures it on another node."""
-        other = self.other(node)
-        first, *rest = self.spec.services.split(",")
-        name = first.partition("@")[0]
+        peer = self.other(node)
+        first_spec, *other_specs = self.spec.services.split(",")
+        name = first_spec.partition("@")[0]
         back_s = self._time(4.0, 8.0) + 2 * self.spec.start_s
         cut_s = 2 * self.spec.start_s + self._time(0.5, 1.0)
-        old_list, new_list = (",".join([f"{name}@{owner}", *rest]) for owner in (node, other))
-        restart = [f"daemon-kill {other}", f"+0.1 daemon-start {other}"] if self.random.random() < 0.5 else []
+        old_list, new_list = (",".join([f"{name}@{owner}", *other_specs]) for owner in (node, peer))
+        restart = [f"daemon-kill {peer}", f"+0.1 daemon-start {peer}"] if self.random.random() < 0.5 else []
         return [
-            f"freeze-stop {name} on {other}",
+            f"freeze-stop {name} on {peer}",
             f"unfreeze {name} on {node}",
-            *delay_lines([f"configure {n} services={old_list}" for n in (other, node)], cut_s),
+            *delay_lines([f"configure {n} services={old_list}" for n in (peer, node)], cut_s),
             *delay_lines([*self._networks_cut(node, back_s), f"disk {node} fails"], cut_s + 0.5 * self.t),
             *delay_lines(restart, cut_s + 0.8 * self.t),
-            f"+{cut_s + self.t:.4f} configure {other} services={new_list}",
-            f"+{cut_s + 1.5 * self.t:.4f} unfreeze {name} on {other}",
+            f"+{cut_s + self.t:.4f} configure {peer} services={new_list}",
+            f"+{cut_s + 1.5 * self.t:.4f} unfreeze {name} on {peer}",
             f"+{cut_s + back_s:.4f} disk {node} works",
-            *delay_lines([*self.configured(node), *self.configured(other)], cut_s + back_s + self.t),
+            *delay_lines([*self.configured(node), *self.configured(peer)], cut_s + back_s + self.t),
         ]
 
     def undeclared(self, node: str) -> list[str]:
@@ -158,47 +158,47 @@ class ReloadScenarios(ServiceScenarios, LinkScenarios):
         next_s = self.random.choice([0.0, self._time(0.0, 0.5), self._time(0.5, 1.0)])
         known_s = self.random.choice([self._time(0.0, 0.3), self._time(0.3, 4.0)])
         known_s += next_s
-        lines = [f"services {node} unknown", f"{self.random.choice(['daemon-kill', 'daemon-stop'])} {node}"]
-        lines += [f"+{next_s:.4f} daemon-start {node}", f"+{known_s:.4f} services {node} known"]
+        script = [f"services {node} unknown", f"{self.random.choice(['daemon-kill', 'daemon-stop'])} {node}"]
+        script += [f"+{next_s:.4f} daemon-start {node}", f"+{known_s:.4f} services {node} known"]
         if self.random.random() < 0.5 and (self.spec.is_leased or not self.spec.judged):
             fault = self.random.choice([self.cut_off, self.isolated])
-            lines += delay_lines(fault(node), self.random.uniform(0.0, 1.0) * known_s)
-        return lines
+            script += delay_lines(fault(node), self.random.uniform(0.0, 1.0) * known_s)
+        return script
 
     def files_gone(self, node: str) -> list[str]:
         """The service files disappear for a while; another fault may occur in that time."""
         back_s = self.random.choice([self._time(0.0, 0.5), self._time(0.5, 4.0)])
-        lines = [f"services {node} gone", f"+{back_s:.4f} services {node} known"]
-        lines += [f"+{back_s + self.t:.4f} unfreeze {name} on {node}" for name in self.spec.service_names]
+        script = [f"services {node} gone", f"+{back_s:.4f} services {node} known"]
+        script += [f"+{back_s + self.t:.4f} unfreeze {name} on {node}" for name in self.spec.service_names]
         if self.spec.is_leased or not self.spec.judged:
             fault = self.random.choice([self.cut_off, self.isolated])
-            lines += delay_lines(fault(node), self.random.uniform(0.0, 1.0) * back_s)
-        return lines
+            script += delay_lines(fault(node), self.random.uniform(0.0, 1.0) * back_s)
+        return script
 
     def file_wrong(self, node: str) -> list[str]:
         """A service's file is wrong for a while, and its service is moved, stopped or started meanwhile."""
         name = self._service()
         back_s = self._time(0.3, 4.0) + 2 * self.spec.start_s
         verb = self.random.choice(["stop", "stop", "switch", "start", "unfreeze"])
-        at = self.random.uniform(0.0, 0.5) * back_s
-        command = f"+{at:.4f} {verb} {name} on {self.other(node) if verb == 'switch' else node}"
+        delay_s = self.random.uniform(0.0, 0.5) * back_s
+        command = f"+{delay_s:.4f} {verb} {name} on {self.other(node) if verb == 'switch' else node}"
         return [f"file {name} on {node} wrong", command, f"+{back_s:.4f} file {name} on {node} right"]
 
     def file_wrong_while_offering(self, node: str) -> list[str]:
         """A node asks for permission to start and gets no answer; then the service's file turns invalid."""
-        other = self.other(node)
+        other_node = self.other(node)
         name = self._service()
         offer_s = 2 * self.spec.start_s + 0.1 * self.t
         wakes_s = offer_s + self._time(0.3, 1.5)
         wrong_s = offer_s + self._time(0.01, 0.3)
         right_s = wakes_s + self._time(0.1, 2.0)
         return [
-            f"freeze-stop {name} on {other}",
+            f"freeze-stop {name} on {other_node}",
             f"freeze-stop {name} on {node}",
-            f"+{offer_s:.4f} daemon-pause {other}",
+            f"+{offer_s:.4f} daemon-pause {other_node}",
             f"+{offer_s:.4f} unfreeze {name} on {node}",
             f"+{wrong_s:.4f} file {name} on {node} wrong",
-            f"+{wakes_s:.4f} daemon-resume {other}",
+            f"+{wakes_s:.4f} daemon-resume {other_node}",
             f"+{right_s:.4f} file {name} on {node} right",
-            f"+{right_s:.4f} unfreeze {name} on {other}",
+            f"+{right_s:.4f} unfreeze {name} on {other_node}",
         ]

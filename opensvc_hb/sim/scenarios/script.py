@@ -161,17 +161,17 @@ class ScriptRunner:
 
     def do(self, line: str) -> bool:
         """Carry out a line of the schedule; tell whether it applied."""
-        keyword, *rest = line.split()
+        keyword, *line_args = line.split()
         method: Optional[Callable[..., None]] = getattr(self, "_do_" + keyword.replace("-", "_"), None)
         try:
             if keyword in VERBS:
-                self._command(VERBS[keyword], rest)
+                self._command(VERBS[keyword], line_args)
             elif keyword in _NODE_COMMANDS:
                 is_possible, perform = _NODE_COMMANDS[keyword]
-                _require(is_possible(self._host(rest[0])))
-                perform(self.world, rest[0])
+                _require(is_possible(self._host(line_args[0])))
+                perform(self.world, line_args[0])
             elif method is not None:
-                method(*rest)
+                method(*line_args)
             else:
                 raise UnknownCommand(f"'{line}': no such deed")
         except _DoesNotApply:
@@ -184,18 +184,18 @@ class ScriptRunner:
     # -- nodes and daemons ---------------------------------------------------------------------
 
     def _do_copy_on(self, node: str) -> None:
-        copy = self.world.hosts.get(node + CLONE_SUFFIX)
-        _require(copy is None or not copy.is_on)
+        clone_host = self.world.hosts.get(node + CLONE_SUFFIX)
+        _require(clone_host is None or not clone_host.is_on)
         self.world.boot_clone(node)
 
     def _do_copy_off(self, node: str) -> None:
-        copy = self.world.hosts.get(node + CLONE_SUFFIX)
-        _require(copy is not None and copy.is_on)
+        clone_host = self.world.hosts.get(node + CLONE_SUFFIX)
+        _require(clone_host is not None and clone_host.is_on)
         self.world.kill(node + CLONE_SUFFIX)
 
-    def _do_crash(self, node: str, kind: str, effects: str) -> None:
+    def _do_crash(self, node: str, victim: str, effects: str) -> None:
         _require(self._host(node).core)
-        self._host(node).crash = Crash(int(effects), CrashKind(kind))
+        self._host(node).crash = Crash(int(effects), CrashKind(victim))
 
     def _do_snapshot(self, node: str) -> None:
         snapshot = take_snapshot(self._host(node), self.world.now)
@@ -227,27 +227,27 @@ class ScriptRunner:
 
     def _is_store_needed(self, host: Host) -> bool:
         """Tell whether a store must be kept: its machine is on, or only it holds a restart promise."""
-        promised = [node for node, record in host.stored.peers.items() if record.restarting_for_s > 0]
-        doubtful = [node for node in promised if node in self._had_disk_trouble]
+        restarting_nodes = [node for node, record in host.stored.peers.items() if record.restarting_for_s > 0]
+        doubtful = [node for node in restarting_nodes if node in self._had_disk_trouble]
         cores = [self._host(n).core for n in doubtful if not disk_threads.has_promise_in_slot(self.world, n)]
-        return host.is_on or any(core is None or is_stopping(core.phase) for core in cores)
+        return host.is_on or any(core_state is None or is_stopping(core_state.phase) for core_state in cores)
 
     # -- links and disks -----------------------------------------------------------------------
 
-    def paths(self, kind: str, direction: str) -> Iterator[tuple[str, str]]:
+    def paths(self, link_kind: str, direction: str) -> Iterator[tuple[str, str]]:
         """Yield (link id, listener) for each path that a `cut` or `heal` line names."""
-        first, second = re.split("<?>", direction)
-        pairs = [(first, second), (second, first)] if "<>" in direction else [(first, second)]
+        left_node, second = re.split("<?>", direction)
+        pairs = [(left_node, second), (second, left_node)] if "<>" in direction else [(left_node, second)]
         for sender, listener in pairs:
-            numbers: dict[str, int] = {}
+            link_numbers: dict[str, int] = {}
             for link in self._host(sender).config.links_from(sender):
                 name = link.type.value
-                numbers[name] = numbers.get(name, 0) + 1
-                if kind in ("all", name, f"{name}{numbers[name]}"):
+                link_numbers[name] = link_numbers.get(name, 0) + 1
+                if link_kind in ("all", name, f"{name}{link_numbers[name]}"):
                     yield link.id, listener
 
-    def _do_cut(self, kind: str, direction: str) -> None:
-        self.world.cuts.update(self.paths(kind, direction))
+    def _do_cut(self, link_kind: str, direction: str) -> None:
+        self.world.cuts.update(self.paths(link_kind, direction))
 
     def _do_heal(self, kind: str = "", direction: str = "") -> None:
         self.world.cuts -= set(self.paths(kind, direction) if kind else self.world.cuts)
@@ -260,118 +260,118 @@ class ScriptRunner:
         weather = Faults(args.get("loss", 0.0), args.get("doubles", 0.0), delay_s, args.get("bare", 0.0))
         self.network.faults = NO_FAULTS if weather == NO_FAULTS else weather
 
-    def _do_disk(self, node: str, how: str, number: str = "0") -> None:
+    def _do_disk(self, node: str, mode: str, number: str = "0") -> None:
         hosts = list(self.world.hosts.values()) if node == "all" else [self._host(node)]
         for host in hosts:
-            if how != "works":
+            if mode != "works":
                 self._had_disk_trouble.add(host.name)
             path = host.path
-            if how in ("hangs", "fails"):
-                setattr(path, how, True)
-            elif how == "readonly":
+            if mode in ("hangs", "fails"):
+                setattr(path, mode, True)
+            elif mode == "readonly":
                 path.is_read_only = True
-            elif how == "slow":
+            elif mode == "slow":
                 path.slow_s = float(number)
-            elif how in ("loses", "tears"):
-                setattr(path, how, int(number))
-            elif how == "other":
+            elif mode in ("loses", "tears"):
+                setattr(path, mode, int(number))
+            elif mode == "other":
                 path.other = Disk()
-            elif how == "same":
+            elif mode == "same":
                 path.other = path.booted_with = None
             else:
                 path.clear()
 
-    def _do_store(self, node: str, how: str, seconds: str = "0") -> None:
+    def _do_store(self, node: str, mode: str, seconds: str = "0") -> None:
         store = self._host(node).store
-        store.fails = how == "fails"
-        store.takes_s = float(seconds) if how == "takes" else 0.0
+        store.fails = mode == "fails"
+        store.takes_s = float(seconds) if mode == "takes" else 0.0
 
-    def _do_listeners(self, node: str, how: str, seconds: str = "0") -> None:
-        if how in ("deaf", "hear"):
-            self.world.block_ports(node, how == "deaf")
+    def _do_listeners(self, node: str, mode: str, seconds: str = "0") -> None:
+        if mode in ("deaf", "hear"):
+            self.world.block_ports(node, mode == "deaf")
         else:
-            self._host(node).reads_late_s = float(seconds) if how == "late" else 0.0
+            self._host(node).reads_late_s = float(seconds) if mode == "late" else 0.0
 
-    def _do_echo(self, node: str, _on: str, other: str) -> None:
-        _require(self._host(other).core)
-        transport.replay_beats(self.world, node, other)
+    def _do_echo(self, node: str, _on: str, other_node: str) -> None:
+        _require(self._host(other_node).core)
+        transport.replay_beats(self.world, node, other_node)
 
-    def _do_copy(self, node: str, _on: str, other: str, seconds: str) -> None:
-        _require(self._host(other).core)
-        transport.send_unreadable(self.world, node, other, float(seconds))
+    def _do_copy(self, node: str, _on: str, other_node: str, seconds: str) -> None:
+        _require(self._host(other_node).core)
+        transport.send_unreadable(self.world, node, other_node, float(seconds))
 
     def _do_key(self, node: str, key_kind: str) -> None:
         # only one node at a time has a different key: two such nodes would understand each other
         _require(key_kind == "same" or all(host.key == "same" for host in self.world.hosts.values()))
         self._host(node).key = key_kind
 
-    def _do_guardian(self, node: str, how: str) -> None:
+    def _do_guardian(self, node: str, mode: str) -> None:
         host = self._host(node)
-        if how == "dies":
+        if mode == "dies":
             # a running daemon is needed to start a new guardian, and give it the last order
             _require(host.core is not None and not host.paused and host.is_on)
             host.guardian.restart()
-        elif how == "mute":
+        elif mode == "mute":
             host.guardian.is_unreachable = True
         else:
             host.guardian.make_reachable()
 
-    def _do_power(self, node: str, how: str) -> None:
-        self.world.faults.power[node] = how
+    def _do_power(self, node: str, mode: str) -> None:
+        self.world.faults.power[node] = mode
 
     # -- operators and services ----------------------------------------------------------------
 
     def _command(self, verb: Verb, words: list[str]) -> None:
         name, _, node = words[:3]
-        force = words[-1] == "force"
+        is_forced = words[-1] == "force"
         openha = self._host(node).openha
         if openha is not None:
             _require(openha.command(verb, name))
         else:
             _require(self._host(node).core)
-            self.world.command(node, name, verb, force, "as told")
+            self.world.command(node, name, verb, is_forced, "as told")
 
     def _do_confirm_dead(self, dead: str, _on: str, node: str) -> None:
         _require(not (self.is_honest and self._host(dead).is_on))
         _require(self._host(node).core)
         self.world.post(node, PeerConfirmedDead(self.world.timeline.next_id(), dead, "operator", "seen dead"))
 
-    def _do_standby(self, subject: str, _on: str, node: str, stage: str) -> None:
+    def _do_standby(self, standby_node: str, _on: str, node: str, stage: str) -> None:
         _require(self._host(node).core)
-        order = StandbyOrder(subject, 0, Stage[stage.upper()], who="operator")
+        order = StandbyOrder(standby_node, 0, Stage[stage.upper()], who="operator")
         command = StandbyGiven(self.world.timeline.next_id(), order)
-        self.world.orders[command.command_id] = (node, self._host(node).run_id, f"standby {subject}")
+        self.world.orders[command.command_id] = (node, self._host(node).run_id, f"standby {standby_node}")
         self.world.post(node, command)
 
-    def _do_action(self, name: str, verb: str, _on: str, node: str, how: str, seconds: str = "") -> None:
+    def _do_action(self, name: str, verb: str, _on: str, node: str, mode: str, seconds: str = "") -> None:
         faults = self.world.faults
         key = (node, name, ActionVerb(verb))
-        kinds = {"fails": faults.failing, "hangs": faults.hanging, "dirty": faults.dirty}
-        if how in kinds:
-            kinds[how].add(key)
-        elif how == "takes":
+        fault_sets = {"fails": faults.failing, "hangs": faults.hanging, "dirty": faults.dirty}
+        if mode in fault_sets:
+            fault_sets[mode].add(key)
+        elif mode == "takes":
             faults.action_s[key] = float(seconds.rstrip("s"))
-        elif how == "late":
+        elif mode == "late":
             faults.ready_delay_s[node, name] = float(seconds.rstrip("s"))
-        elif how == "keeps":
+        elif mode == "keeps":
             faults.leaking.add((node, name))
         else:
             faults.ready_delay_s.pop((node, name), None)
             faults.leaking.discard((node, name))
-            for kind in kinds.values():
-                kind.discard(key)
+            for fault_set in fault_sets.values():
+                fault_set.discard(key)
 
-    def _do_agent(self, name: str, _on: str, node: str, how: str) -> None:
-        blind = self.world.faults.blind
-        (blind.add if how == "blind" else blind.discard)((node, name))
+    def _do_agent(self, name: str, _on: str, node: str, mode: str) -> None:
+        blind_probes = self.world.faults.blind
+        (blind_probes.add if mode == "blind" else blind_probes.discard)((node, name))
 
-    def _do_check(self, name: str, _on: str, node: str, how: str) -> None:
-        since = self.world.faults.unfit.pop((node, name), self.world.now)
-        self.world.faults.unfit.update({(node, name): since} if how == "fails" else {})
+    def _do_check(self, name: str, _on: str, node: str, mode: str) -> None:
+        unfit_since = self.world.faults.unfit.pop((node, name), self.world.now)
+        self.world.faults.unfit.update({(node, name): unfit_since} if mode == "fails" else {})
 
-    def _do_processes(self, name: str, _on: str, node: str, how: str) -> None:
-        stuck = self.world.faults.unkillable
-        (stuck.add if how == "stuck" else stuck.discard)((node, name))
+    def _do_processes(self, name: str, _on: str, node: str, mode: str) -> None:
+        unkillable = self.world.faults.unkillable
+        (unkillable.add if mode == "stuck" else unkillable.discard)((node, name))
 
     def _do_resources(self, name: str, avail: str, _on: str, node: str) -> None:
         _require(not self.is_honest or name in self._host(node).running)
@@ -383,9 +383,9 @@ class ScriptRunner:
     def _do_agent_thaw(self, name: str, _on: str, node: str) -> None:
         self.world.freeze_in_agent(node, name, False)
 
-    def _do_resource(self, name: str, how: str, _on: str, node: str) -> None:
+    def _do_resource(self, name: str, mode: str, _on: str, node: str) -> None:
         _require(name in self._host(node).running)
-        self._host(node).runner.set_resource(name, ProbeStatus(how))
+        self._host(node).runner.set_resource(name, ProbeStatus(mode))
 
     def _do_configure(self, node: str, services: str) -> None:
         config = self._host(node).config
@@ -410,27 +410,27 @@ class ScriptRunner:
     def _digest(self, node: str) -> bytes:
         """Return a digest of a node's changed configuration, equal for equal configurations."""
         timeout_s = self._timeouts.get(node)
-        shared = self._service_lists.get(node, "") if len(self._host(node).config.nodes) <= 2 else ""
-        text = shared + ("" if timeout_s is None else f" timeout={timeout_s!r}")
+        service_list = self._service_lists.get(node, "") if len(self._host(node).config.nodes) <= 2 else ""
+        text = service_list + ("" if timeout_s is None else f" timeout={timeout_s!r}")
         return hashlib.blake2b(text.encode(), digest_size=8).digest()
 
-    def _do_services(self, node: str, how: str) -> None:
-        if how == "known":
+    def _do_services(self, node: str, mode: str) -> None:
+        if mode == "known":
             reloads.restore_services(self.world, node)
-        elif how == "gone":
+        elif mode == "gone":
             reloads.remove_service_files(self.world, node)
         else:
             self._host(node).agent_is_mute = True
 
-    def _do_file(self, name: str, _on: str, node: str, how: str) -> None:
-        reloads.set_file_validity(self.world, node, name, how == "right")
+    def _do_file(self, name: str, _on: str, node: str, mode: str) -> None:
+        reloads.set_file_validity(self.world, node, name, mode == "right")
 
-    def _do_copies(self, how: str) -> None:
-        self.world.replicas.is_cut = how == "apart"
+    def _do_copies(self, mode: str) -> None:
+        self.world.replicas.is_cut = mode == "apart"
 
-    def _do_stranger(self, name: str, how: str, after_s: str = "0") -> None:
+    def _do_stranger(self, name: str, mode: str, after_s: str = "0") -> None:
         reservations = self.world.reservations
-        if how == "takes":
+        if mode == "takes":
             reservations.foreign_hosts[name] = float(after_s)
         else:
             reservations.remove_foreign_host(name)

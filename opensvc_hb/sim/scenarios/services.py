@@ -17,18 +17,18 @@ class ServiceScenarios(NodeScenarios):
         name = self._service()
         verb = self.random.choice(["start", "stop", "verify"])
         takes_s = self.random.choice([self._time(0.0, 0.1), self._time(0.0, 3.0)])
-        faults = [f"takes {takes_s:.3f}s"] * 4 + ["works"] * 2
+        fault_choices = [f"takes {takes_s:.3f}s"] * 4 + ["works"] * 2
         if verb != "stop" or not self.spec.is_leased:
-            faults.append("fails")
+            fault_choices.append("fails")
         if verb == "start":
-            faults += ["hangs", "dirty"]
-        fault = self.random.choice(faults)
-        lines = [f"action {name} {verb} on {node} {fault}"]
+            fault_choices += ["hangs", "dirty"]
+        fault = self.random.choice(fault_choices)
+        script = [f"action {name} {verb} on {node} {fault}"]
         if fault in ("fails", "hangs", "dirty"):
-            lines.append(f"{self._back_after()} action {name} {verb} on {node} works")
+            script.append(f"{self._back_after()} action {name} {verb} on {node} works")
         if verb == "verify" and self.random.random() < 0.3:
-            lines += [f"agent {name} on {node} blind", f"{self._back_after()} agent {name} on {node} sees"]
-        return lines
+            script += [f"agent {name} on {node} blind", f"{self._back_after()} agent {name} on {node} sees"]
+        return script
 
     def slow_to_verify(self, node: str) -> list[str]:
         """A daemon restarts quickly, but its probe of a service is slow."""
@@ -44,19 +44,19 @@ class ServiceScenarios(NodeScenarios):
     def takeover_during_probe(self, node: str) -> list[str]:
         """The disks of a service are taken while the agent is busy with a long check."""
         start_s = self.spec.start_s
-        name, probed = (self._service() for _ in range(2))
+        name, probed_name = (self._service() for _ in range(2))
         takes_s = start_s + self._time(0.5, 2.0)
-        at = start_s + takes_s - self._time(0.1, 0.4)
-        commands = [f"+{at:.4f} force-stop {probed} on {node}"]
+        at_s = start_s + takes_s - self._time(0.1, 0.4)
+        commands = [f"+{at_s:.4f} force-stop {probed_name} on {node}"]
         if self.random.random() < 0.5:
-            commands = self._daemon_dies(node, at, 0.05 * self.t)
-        end_delay = f"+{at + 6 * self.t:.4f}"
+            commands = self._daemon_dies(node, at_s, 0.05 * self.t)
+        end_delay = f"+{at_s + 6 * self.t:.4f}"
         return [
             f"stranger {name} takes {takes_s:.4f}",
             *(f"stop {name} on {host}" for host in self.spec.node_names),
-            f"action {probed} verify on {node} takes {self._time(1.0, 4.0):.3f}s",
+            f"action {probed_name} verify on {node} takes {self._time(1.0, 4.0):.3f}s",
             *commands,
-            f"{end_delay} action {probed} verify on {node} takes 0.01s",
+            f"{end_delay} action {probed_name} verify on {node} takes 0.01s",
             f"{end_delay} stranger {name} goes",
         ]
 
@@ -66,8 +66,8 @@ class ServiceScenarios(NodeScenarios):
     def stop_hangs(self, node: str) -> list[str]:
         name = self._service()
         fault = self.random.choice(["hangs", "fails"])
-        works = f"action {name} stop on {node} works"
-        return [f"action {name} stop on {node} {fault}", f"{self._back_after()} {works}"]
+        repair_line = f"action {name} stop on {node} works"
+        return [f"action {name} stop on {node} {fault}", f"{self._back_after()} {repair_line}"]
 
     def stuck(self, node: str) -> list[str]:
         """Some processes cannot be killed, and their stop hangs."""
@@ -86,28 +86,28 @@ class ServiceScenarios(NodeScenarios):
         """A start succeeds, but its resources get ready late or too late; an operator may stop it first."""
         name = self._service()
         late_s = self.random.uniform(0.1, 2.5) * self.spec.ready_s
-        lines = [f"action {name} start on {node} late {late_s:.3f}s", f"switch {name} on {self.other(node)}"]
+        script = [f"action {name} start on {node} late {late_s:.3f}s", f"switch {name} on {self.other(node)}"]
         if self.random.random() < 0.5:
             verb = self.random.choice(["stop", "freeze-stop"])
-            at = self.random.uniform(0.0, 2.0) * self.spec.ready_s
-            lines.append(f"+{at:.4f} {verb} {name} on {node}")
-        return [*lines, f"{self._back_after(1.0, 6.0)} action {name} start on {node} works"]
+            delay_s = self.random.uniform(0.0, 2.0) * self.spec.ready_s
+            script.append(f"+{delay_s:.4f} {verb} {name} on {node}")
+        return [*script, f"{self._back_after(1.0, 6.0)} action {name} start on {node} works"]
 
     def keeps_something(self, node: str) -> list[str]:
         """A stop leaves something active that no status shows, and then the node is silent."""
         name = self._service()
-        at = self._time(1.0, 6.0)
-        lines = [f"action {name} stop on {node} keeps", f"switch {name} on {node}"]
-        return [*lines, *self._isolate(node, at), f"+{2 * at:.4f} action {name} stop on {node} works"]
+        at_s = self._time(1.0, 6.0)
+        script = [f"action {name} stop on {node} keeps", f"switch {name} on {node}"]
+        return [*script, *self._isolate(node, at_s), f"+{2 * at_s:.4f} action {name} stop on {node} works"]
 
     def half_started(self, node: str) -> list[str]:
         """A start hangs until its limit and leaves something active; then the node is silent."""
         name = self._service()
-        at = self.spec.limit_s + self.spec.start_s + self._time(0.0, 2.0)
+        delay_s = self.spec.limit_s + self.spec.start_s + self._time(0.0, 2.0)
         start, stop = f"action {name} start on {node}", f"action {name} stop on {node}"
-        lines = [f"{stop} keeps", f"{start} hangs", f"{start} dirty", f"switch {name} on {self.other(node)}"]
-        end = f"+{at + 5 * self.t:.4f}"
-        return [*lines, *self._isolate(node, at), f"{end} {start} works", f"{end} {stop} works"]
+        script = [f"{stop} keeps", f"{start} hangs", f"{start} dirty", f"switch {name} on {self.other(node)}"]
+        end = f"+{delay_s + 5 * self.t:.4f}"
+        return [*script, *self._isolate(node, delay_s), f"{end} {start} works", f"{end} {stop} works"]
 
     def taken_over_in_vain(self, node: str) -> list[str]:
         """n1 is isolated and the takeover fails on n2; then n1 is heard again."""
@@ -115,62 +115,62 @@ class ServiceScenarios(NodeScenarios):
         start = f"action {name} start on {self.other(node)}"
         back_s = self._time(1.5, 5.0)
         works_s = self._time(1.0, 8.0)
-        lines = [f"{start} fails", *self._networks_cut(node, back_s), f"+{works_s:.4f} {start} works"]
+        script_lines = [f"{start} fails", *self._networks_cut(node, back_s), f"+{works_s:.4f} {start} works"]
         if self.spec.is_leased:
-            lines += [f"disk {node} readonly", f"+{back_s:.4f} disk {node} works"]
-        return lines
+            script_lines += [f"disk {node} readonly", f"+{back_s:.4f} disk {node} works"]
+        return script_lines
 
-    def _isolate(self, node: str, at: float) -> list[str]:
-        """Return lines that isolate a node and make its disk read-only for four timeouts from `at`."""
-        cut = [line for line in self._networks_cut(node, 0.0) if not line.startswith("+")]
-        back_s = at + 4 * self.t
-        lines = [f"+{at:.4f} {line}" for line in [*cut, f"disk {node} readonly"]]
-        return [*lines, f"+{back_s:.4f} heal", f"+{back_s:.4f} disk {node} works"]
+    def _isolate(self, node: str, delay_s: float) -> list[str]:
+        """Return lines that isolate a node and make its disk read-only for four timeouts from `delay_s`."""
+        cut_lines = [line for line in self._networks_cut(node, 0.0) if not line.startswith("+")]
+        back_s = delay_s + 4 * self.t
+        script_lines = [f"+{delay_s:.4f} {line}" for line in [*cut_lines, f"disk {node} readonly"]]
+        return [*script_lines, f"+{back_s:.4f} heal", f"+{back_s:.4f} disk {node} works"]
 
     def resource_dies(self, node: str) -> list[str]:
         """A monitored resource dies; sometimes an operator repairs it, or acts meanwhile."""
         name = self._service()
-        lines = [f"resource {name} down on {node}"]
+        script_lines = [f"resource {name} down on {node}"]
         if self.random.random() < 0.3:
-            lines.append(f"{self._back_after()} resource {name} up on {node}")
+            script_lines.append(f"{self._back_after()} resource {name} up on {node}")
         if self.random.random() < 0.3:
-            lines += [f"+{self._time(0.0, 0.3):.4f} {line}" for line in self.operator(node)]
-        return lines
+            script_lines += [f"+{self._time(0.0, 0.3):.4f} {line}" for line in self.operator(node)]
+        return script_lines
 
     def resource_dies_on_both(self, node: str) -> list[str]:
         """A resource is broken for a while on every node that runs the service."""
         name = self._service()
-        lines = [f"unfreeze {name} on {host}" for host in self.spec.node_names]
-        for number in range(self.random.choice([3, 6, 9])):
-            at = (number + self.random.random()) * 0.7 * self.t
-            lines += [f"+{at:.4f} resource {name} down on {host}" for host in self.spec.node_names]
-        return lines
+        script_lines = [f"unfreeze {name} on {host}" for host in self.spec.node_names]
+        for round_number in range(self.random.choice([3, 6, 9])):
+            at_s = (round_number + self.random.random()) * 0.7 * self.t
+            script_lines += [f"+{at_s:.4f} resource {name} down on {host}" for host in self.spec.node_names]
+        return script_lines
 
     def resource_dies_after_a_switch_in_vain(self, node: str) -> list[str]:
         """A service fails to start on n2 and returns to n1, where its monitored resource then dies."""
         name = self._service()
-        other = self.other(node)
+        other_node = self.other(node)
         back_s = 3 * self.spec.start_s + 0.2 * self.t
         works_s = back_s + self._time(1.0, 4.0)
         return [
-            f"action {name} start on {other} fails",
+            f"action {name} start on {other_node} fails",
             f"switch {name} on {node}",
             f"+{back_s:.4f} resource {name} down on {node}",
-            f"+{works_s:.4f} action {name} start on {other} works",
-            f"+{works_s:.4f} force-stop {name} on {other}",
+            f"+{works_s:.4f} action {name} start on {other_node} works",
+            f"+{works_s:.4f} force-stop {name} on {other_node}",
         ]
 
     def probe_hangs(self, node: str) -> list[str]:
         """A check hangs, and the resource may have died."""
         name = self._service()
-        lines = [f"agent {name} on {node} blind", f"{self._back_after()} agent {name} on {node} sees"]
+        script_lines = [f"agent {name} on {node} blind", f"{self._back_after()} agent {name} on {node} sees"]
         if self.random.random() < 0.5:
-            lines.insert(self.random.choice([0, 1]), f"resource {name} down on {node}")
-        return lines
+            script_lines.insert(self.random.choice([0, 1]), f"resource {name} down on {node}")
+        return script_lines
 
     def restart_does_not_help(self, node: str) -> list[str]:
         name = self._service()
         takes_s = self._time(0.0, 2.0)
         fault = self.random.choice(["fails", "fails", "hangs", f"takes {takes_s:.3f}s"])
-        lines = [f"action {name} restart on {node} {fault}", f"resource {name} down on {node}"]
-        return [*lines, f"{self._back_after()} action {name} restart on {node} works"]
+        script_lines = [f"action {name} restart on {node} {fault}", f"resource {name} down on {node}"]
+        return [*script_lines, f"{self._back_after()} action {name} restart on {node} works"]

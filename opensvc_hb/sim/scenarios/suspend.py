@@ -29,20 +29,20 @@ class SuspendScenarios(CloneScenarios):
     def suspended_while_offering(self, node: str) -> list[str]:
         """A node is suspended just when it asks for permission to start, or has received it."""
         name = self._service()
-        requests = self.random.choice(
+        request_lines = self.random.choice(
             [
                 [f"switch {name} on {self.other(node)}"],
                 [f"stop {name} on {host}" for host in self.spec.node_names],
             ]
         )
         request_s = self.spec.start_s * self.random.choice([0.0, 1.0, 1.5]) + self.random.uniform(0.0, 0.01)
-        return [*requests, *delay_lines(self.suspended(node), request_s)]
+        return [*request_lines, *delay_lines(self.suspended(node), request_s)]
 
     def reverted(self, node: str) -> list[str]:
         """A node is reverted to a memory snapshot, at once or after it was off or suspended."""
         old_s = self.random.choice([0.1 * self.t, self._time(0.5, 3.0), self._time(3.0, 12.0)])
         away_s = self.random.choice([0.0, self._time(0.0, 3.0)])
-        off = self.random.choice([f"kill {node}", f"suspend {node}"])
+        off_line = self.random.choice([f"kill {node}", f"suspend {node}"])
         back_s = old_s + away_s
-        back = [f"+{back_s:.4f} revert {node}", f"+{back_s + 0.01:.4f} resume {node}"]
-        return [f"snapshot {node}", f"+{old_s:.4f} {off}", *back]
+        return_lines = [f"+{back_s:.4f} revert {node}", f"+{back_s + 0.01:.4f} resume {node}"]
+        return [f"snapshot {node}", f"+{old_s:.4f} {off_line}", *return_lines]

@@ -20,11 +20,11 @@ class TargetScenarios(ReloadScenarios):
     def set_target(self, node: str) -> list[str]:
         """An operator gives a service a target; now and then another operator does so soon after."""
         name = self._service()
-        lines = [self._cmd(name, node)]
+        script_lines = [self._cmd(name, node)]
         if self.random.random() < 0.5:
             soon_s = self.random.choice([0.0, 0.001, self.random.uniform(0.0, 2.0) * self.spec.start_s])
-            lines.append(f"+{soon_s:.4f} {self._cmd(name, node, self.other(node))}")
-        return lines
+            script_lines.append(f"+{soon_s:.4f} {self._cmd(name, node, self.other(node))}")
+        return script_lines
 
     def targets_apart(self, node: str) -> list[str]:
         """Operators give targets while the nodes cannot hear each other; then the links recover."""
@@ -32,42 +32,42 @@ class TargetScenarios(ReloadScenarios):
         back_s = self._time(0.1, 4.0)
         path = f"all {node}<>{self.other(node)}"
         nodes = self.random.choice([[node], [node, self.other(node)], [node, self.other(node)], [node] * 2])
-        lines = [f"+{self.random.uniform(0.0, back_s):.4f} {self._cmd(name, host)}" for host in nodes]
-        return [f"cut {path}", *lines, f"+{back_s:.4f} heal {path}"]
+        script_lines = [f"+{self.random.uniform(0.0, back_s):.4f} {self._cmd(name, host)}" for host in nodes]
+        return [f"cut {path}", *script_lines, f"+{back_s:.4f} heal {path}"]
 
     def target_while_away(self, node: str) -> list[str]:
         """A node or its daemon is absent when a target is given, or dies right after it."""
-        other = self.other(node)
+        peer = self.other(node)
         name = self._service()
-        stop, start = self.random.choice([("kill", "boot"), ("daemon-kill", "daemon-start")])
+        stop_verb, start_verb = self.random.choice([("kill", "boot"), ("daemon-kill", "daemon-start")])
         back_s = self._time(0.1, 5.0)
-        lines = [self._cmd(name, other), f"+{self.random.uniform(0.0, back_s):.4f} {self._cmd(name, other)}"]
+        script = [self._cmd(name, peer), f"+{self.random.uniform(0.0, back_s):.4f} {self._cmd(name, peer)}"]
         if self.random.random() < 0.4:
-            dies = [self._cmd(name, other), f"{stop} {other}", f"+{self.t:.4f} {start} {other}"]
-            lines = delay_lines(dies, 0.5 * back_s)
-        return [f"{stop} {node}", *lines, f"+{back_s:.4f} {start} {node}"]
+            death_lines = [self._cmd(name, peer), f"{stop_verb} {peer}", f"+{self.t:.4f} {start_verb} {peer}"]
+            script = delay_lines(death_lines, 0.5 * back_s)
+        return [f"{stop_verb} {node}", *script, f"+{back_s:.4f} {start_verb} {node}"]
 
     def switched_in_vain(self, node: str) -> list[str]:
         """A service is switched to a node where its start fails, possibly leaving resources active."""
-        other = self.other(node)
+        other_node = self.other(node)
         name = self._service()
         back_s = self._time(0.5, 4.0) + 2 * self.spec.start_s
-        dirty_lines = [f"action {name} start on {other} dirty"] if self.random.random() < 0.4 else []
+        dirty_lines = [f"action {name} start on {other_node} dirty"] if self.random.random() < 0.4 else []
         return [
-            f"action {name} start on {other} fails",
+            f"action {name} start on {other_node} fails",
             *dirty_lines,
             f"switch {name} on {node}",
-            f"+{back_s:.4f} action {name} start on {other} works",
-            f"+{back_s:.4f} {self.random.choice(['retry', 'force-stop', 'on'])} {name} on {other}",
+            f"+{back_s:.4f} action {name} start on {other_node} works",
+            f"+{back_s:.4f} {self.random.choice(['retry', 'force-stop', 'on'])} {name} on {other_node}",
         ]
 
     def fails_everywhere(self, node: str) -> list[str]:
         """A service is stopped or switched while its start fails on both nodes; later one node recovers."""
-        other = self.other(node)
+        other_node = self.other(node)
         name = self._service()
         back_s = self._time(0.5, 8.0) + 2 * self.spec.start_s
         return [
-            *(f"action {name} start on {host} fails" for host in (node, other)),
+            *(f"action {name} start on {host} fails" for host in (node, other_node)),
             f"{self.random.choice(['switch', 'stop'])} {name} on {node}",
             f"+{back_s:.4f} action {name} start on {self.random.choice(self.spec.node_names)} works",
         ]

@@ -24,7 +24,7 @@ from opensvc_hb.cli.openha.console import CALLED_AS
 from opensvc_hb.cli.openha.hb import HbCommand
 from opensvc_hb.cli.openha.init import EZHA, OPENHA, InitCommand
 from opensvc_hb.cli.openha.monitor_file import Machine
-from opensvc_hb.cli.openha.ps import HEADER, DaemonFacts, full_lines, user_lines
+from opensvc_hb.cli.openha.ps import PS_HEADER, DaemonFacts, full_lines, user_lines
 from opensvc_hb.cli.openha.service import ServiceCommand
 from opensvc_hb.cli.openha.services_file import add_service
 from opensvc_hb.cli.openha.usage import hb_usage, service_usage
@@ -234,7 +234,7 @@ class Player:
 
     def _openha(self, words, console, entry):
         if words[:1] == ["ps"]:
-            console.show(HEADER)
+            console.show(PS_HEADER)
             self._processes(console, full_lines, "/usr/lib/openha/bin")
             return 0
         command = OpenhaCommand(
@@ -312,7 +312,7 @@ def mismatch(entry, parts):
 
 
 @pytest.mark.parametrize("path", sorted(TRANSCRIPTS.glob("*.txt")), ids=lambda path: path.stem)
-def test_every_transcript_command_prints_same_output_as_openha(path, tmp_path):
+def test_every_recorded_openha_command_prints_same_output_with_our_implementation(path, tmp_path):
     """Same words, columns and exit codes; the exceptions are listed above, and are exceptions."""
     players = {}
     wrong, unused = [], []

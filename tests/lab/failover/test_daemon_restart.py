@@ -33,7 +33,7 @@ def ready(lab, timeout_s=TIMEOUT_S):
     lab.hand_over("web")
 
 
-def test_clean_restart_leaves_service_running_and_adopted(lab):
+def test_service_keeps_running_through_clean_daemon_restart(lab):
     """SIGTERM, a wait of twice the timeout, a new start: no takeover, and the new daemon owns web."""
     ready(lab)
     n1, n2 = lab.nodes
@@ -48,7 +48,7 @@ def test_clean_restart_leaves_service_running_and_adopted(lab):
 
 
 @pytest.mark.parametrize("node_dies", [True, False])
-def test_peer_waits_only_for_promised_restart_time(lab, node_dies):
+def test_peer_takes_over_when_announced_daemon_restart_time_expires(lab, node_dies):
     """n1's daemon says that it restarts within 10 s, and never does: n2 waits these 10 s, not longer.
 
     So it is when n1 dies meanwhile, and when it lives: then its guardian ends web before the 10 s are over,

@@ -16,7 +16,7 @@ def alarms(node):
     return " / ".join(alarm["text"] for alarm in node.status()["alarms"])
 
 
-def test_a_clone_starts_nothing_and_the_original_goes_on(lab):
+def test_cloned_node_starts_no_service_and_original_node_keeps_running(lab):
     """The clone has the addresses, the key and the store of n1, and its beats would be newer."""
     lab.configure(TIMEOUT_S, [ProbeService("web"), ProbeService("mail")])
     lab.start_daemons()
@@ -34,7 +34,7 @@ def test_a_clone_starts_nothing_and_the_original_goes_on(lab):
     assert [span.node for span in lab.spans("mail")] == ["n2"]
 
 
-def test_clone_detects_original_without_help_of_peer(lab):
+def test_cloned_node_detects_original_node_without_help_of_peer(lab):
     """Networks alone, and the other node is dead: nothing but the clone's own lines tells of n1.
 
     Its cables come later than its daemon, too.

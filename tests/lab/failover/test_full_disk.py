@@ -30,7 +30,7 @@ def small_var(lab):
         node.run(argv).check()
 
 
-def test_a_script_that_writes_output_starts_on_a_full_disk(lab):
+def test_start_script_that_writes_output_succeeds_on_full_disk(lab):
     """n2's var, where the output of web's script is kept, is full: the script's writes still succeed."""
     small_var(lab)
     lab.configure(TIMEOUT_S, [ProbeService("web")])
@@ -43,7 +43,7 @@ def test_a_script_that_writes_output_starts_on_a_full_disk(lab):
     lab.wait(lambda: [span.node for span in lab.living("web")] == ["n2"], "web lives on n2")
 
 
-def test_a_full_disk_stops_no_takeover(lab):
+def test_takeover_succeeds_on_node_with_full_disk(lab):
     """n2's var is full to the last byte; n1 is killed; n2 takes web over as ever.
 
     Restarted by SIGKILL, its daemon knows what it had announced, whatever happened last.

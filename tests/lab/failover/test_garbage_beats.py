@@ -22,7 +22,7 @@ def listener(node, port):
     raise AssertionError(f"no listener on port {port} in {node.status()['links']}")
 
 
-def test_a_million_false_beats_change_nothing(lab):
+def test_million_forged_heartbeats_cause_no_failover(lab):
     """Garbage, truncated, flipped, replayed and foreign beats arrive where n2 listens to n1 on eth1.
 
     They come from n1's own network. Web stays where it is, no node counts as dead, and true

@@ -26,7 +26,7 @@ def ready(lab, more="", timeout_s=TIMEOUT_S):
     lab.hand_over("web")
 
 
-def test_leaving_hands_services_over_without_waiting_for_the_timeout(lab):
+def test_leaving_node_hands_services_over_without_waiting_for_timeout(lab):
     """`hbmgr leave` on n1 stops web there, in order, and n2 starts it at once."""
     ready(lab, timeout_s=KILLED_TIMEOUT_S)
     n1 = lab.node("n1")
@@ -58,7 +58,7 @@ def test_leave_is_called_off_if_service_fails_to_start_on_differing_node(lab):
     assert nodes_living(lab, "web") == ["n1"]
 
 
-def test_a_split_that_heals_ends_with_one_instance(lab):
+def test_healed_split_brain_ends_with_service_on_one_node(lab):
     """Without any guard, and with all links of n1 cut, both run web; mended, one of the two yields.
 
     That it can come to this is said beforehand, once, where an operator looks.
@@ -84,7 +84,7 @@ def test_a_split_that_heals_ends_with_one_instance(lab):
     lab.wait_state("n1", "web", "STOPPED")
 
 
-def test_a_start_that_fails_is_tried_again_until_it_works(lab):
+def test_failed_start_is_retried_automatically_until_it_succeeds(lab):
     """n2's script fails on takeover: START_FAILED with an alarm; once it is mended nobody types anything."""
     ready(lab)
     n1, n2 = lab.nodes
@@ -99,7 +99,7 @@ def test_a_start_that_fails_is_tried_again_until_it_works(lab):
     assert nodes_living(lab, "web") == ["n2"]
 
 
-def test_a_dead_action_runner_is_replaced(lab):
+def test_killed_action_runner_process_is_replaced_and_switch_still_works(lab):
     """The process that runs actions is killed on both nodes; a switch works all the same."""
     ready(lab)
     for node in lab.nodes:
@@ -111,7 +111,7 @@ def test_a_dead_action_runner_is_replaced(lab):
     assert not lab.overlaps()
 
 
-def test_daemon_killed_during_start_ends_with_one_instance(lab):
+def test_service_runs_exactly_once_after_daemon_is_killed_during_start(lab):
     """SIGKILL of n1's daemon while the start script is at work: one instance in the end, and never two."""
     lab.configure(KILLED_TIMEOUT_S, [ProbeService("web", start_waits=True)])
     lab.start_daemons()

@@ -13,7 +13,7 @@ TIMEOUT_S = 1.0
 KEY = "etc/opensvc/hb/key"
 
 
-def test_mismatched_key_blocks_starts_until_key_is_copied(lab):
+def test_mismatched_cluster_key_blocks_service_starts_until_key_is_copied(lab):
     """Beats arrive that nobody understands: both nodes name the key, and neither starts the service."""
     lab.configure(TIMEOUT_S, [ProbeService("web")], wait_for_peer_s=0)
     _n1, n2 = lab.nodes
@@ -36,7 +36,7 @@ def test_mismatched_key_blocks_starts_until_key_is_copied(lab):
     assert not lab.overlaps("web")
 
 
-def test_a_node_that_missed_a_round_of_the_rotation_takes_nothing_over(lab):
+def test_node_that_missed_a_key_rotation_step_does_not_take_over_services(lab):
     """The next round is refused, also by the reload; after --force the other node knows that we live."""
     lab.configure(TIMEOUT_S, [ProbeService("web")], wait_for_peer_s=0, more="lease = no\n")
     n1, n2 = lab.nodes

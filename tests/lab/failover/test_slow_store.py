@@ -33,7 +33,7 @@ def own_disk(lab, node):
         disk.detach()
 
 
-def test_a_node_whose_own_disk_hangs_is_not_taken_for_dead(lab):
+def test_node_whose_local_disk_hangs_is_not_declared_dead(lab):
     """An operator freezes web while the disk hangs: beats go on, and n2 starts nothing.
 
     The operator is answered, and n2 told, when it is stored.

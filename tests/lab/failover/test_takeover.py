@@ -60,7 +60,7 @@ def test_a_killed_node_loses_its_service_to_the_other(lab):
 
 
 @pytest.mark.parametrize("alive", ["eth1", pytest.param("eth2", marks=pytest.mark.nightly)])
-def test_no_takeover_while_one_network_lives(lab, alive):
+def test_no_takeover_happens_while_one_network_still_carries_heartbeats(lab, alive):
     """The other network and the disk are cut for three timeouts, this one beats: nothing moves.
 
     When it is cut too, n2 does take over, so the silence before was a decision. The disk alone is as good:
@@ -94,7 +94,7 @@ def mend_deafness(lab):
     lab.heal_link("n1", "disk")
 
 
-def test_a_deaf_owner_without_a_lease_keeps_its_service(lab):
+def test_without_lease_node_that_receives_no_heartbeats_keeps_its_service(lab):
     """n1, which runs web, hears n2 on no link, but n2 hears n1: nobody moves, and n2 raises an alarm."""
     lab.configure(TIMEOUT_S, [ProbeService("web")], more="lease = no\n")
     lab.start_daemons()
@@ -110,7 +110,7 @@ def test_a_deaf_owner_without_a_lease_keeps_its_service(lab):
     assert len(lab.spans("web")) == 1
 
 
-def test_a_deaf_owner_whose_disk_fails_cannot_renew_its_lease(lab):
+def test_node_that_receives_no_heartbeats_and_loses_its_disk_stops_its_service(lab):
     """The same with a lease: no acknowledgement and no slot of its own, so n1 ends web; never two.
 
     n2 hears that n1 lives, and says that it is not heard. When n1 hears again, web is up in one place.
@@ -149,7 +149,7 @@ def test_switch_moves_a_service_and_back(lab):
     assert lab.overlaps() == []
 
 
-def test_a_service_on_a_node_that_comes_back_stays_where_it_is(lab):
+def test_service_stays_on_takeover_node_when_failed_node_returns(lab):
     """n1 is killed, n2 takes web over, n1 boots again: web stays on n2 until somebody switches it."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()

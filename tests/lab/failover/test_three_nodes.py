@@ -38,7 +38,7 @@ def runs_on(lab, name):
     return sorted({span.node for span in lab.living(name)})
 
 
-def test_each_node_dies_in_turn_and_the_next_one_of_each_list_takes_over(trio):
+def test_services_of_each_failed_node_move_to_next_node_in_their_node_list(trio):
     """Then nobody is left who may run the service of the two dead ones, and all else runs."""
     trio.node("n1").kill()
     for name, node in (("s12", "n2"), ("s23", "n2"), ("s31", "n3"), ("all", "n2")):
@@ -114,7 +114,7 @@ def test_a_third_node_joins_a_running_cluster_and_takes_over(lab_of_three, was_u
     assert lab.overlaps() == [], lab.report()
 
 
-def test_setup_joins_a_third_node_and_a_service_switches_there(lab_of_three):
+def test_node_added_by_setup_command_can_receive_a_switched_service(lab_of_three):
     """As docs/more-nodes.md has it. The join neither stops nor moves the service."""
     lab = lab_of_three
     for node in lab.nodes:
@@ -153,7 +153,7 @@ def alarms(node):
     return " ".join(alarm["text"] for alarm in node.status()["alarms"])
 
 
-def test_nodes_with_different_files_run_service_once_and_report_difference(trio):
+def test_nodes_with_different_config_files_run_service_once_and_report_difference(trio):
     """One node is told that it alone runs a service, and has other timeouts: the status names both."""
     n1, _, n3 = trio.nodes
     alone = ProbeService("all", nodes=("n3",)).env_text(trio.script_of("all"))
@@ -167,7 +167,7 @@ def test_nodes_with_different_files_run_service_once_and_report_difference(trio)
     trio.hold(lambda: runs_on(trio, "all") == ["n1"], TIMEOUT_S + 2, "it runs once")
 
 
-def test_a_node_is_replaced_and_another_one_leaves_for_good(trio):
+def test_dead_node_can_be_replaced_and_another_node_removed_permanently(trio):
     """A new machine has a dead one's name and files, and nothing else; then the first node is taken out."""
     n1, n2, n3 = trio.nodes
     n2.kill()

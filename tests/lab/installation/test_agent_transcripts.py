@@ -153,7 +153,7 @@ def removed(name):
     return lambda lab: (lab / name).unlink()
 
 
-def test_failed_start_is_rolled_back_as_in_transcript(tmp_path, needs_root):
+def test_failed_start_is_rolled_back_as_in_recorded_opensvc_session(tmp_path, needs_root):
     """Loop, image and launcher services: failures, rollback, idempotence, stop."""
     between = {
         2: [attached("c.img")],
@@ -172,7 +172,9 @@ def test_failed_start_is_rolled_back_as_in_transcript(tmp_path, needs_root):
         ("scoping-drp", "deb3.opensvc.com"),
     ],
 )
-def test_scoped_and_standby_resources_match_transcript(tmp_path, needs_root, name, node):
+def test_per_node_and_standby_resources_behave_as_in_recorded_opensvc_session(
+    tmp_path, needs_root, name, node
+):
     """One service seen from three nodes: scopes, standby, flags, implicit syncs."""
     for folder in ("def", "onnodes"):
         (tmp_path / "srv" / folder).mkdir(parents=True)  # earlier captures had made them

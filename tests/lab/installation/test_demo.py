@@ -25,7 +25,7 @@ def run_demo(*options):
     return told
 
 
-def test_demo_runs_on_real_nodes(needs_root):
+def test_demo_shows_takeover_on_namespace_nodes_when_run_as_root(needs_root):
     """As root: real nodes, a service with address and file system, the rule that took it over."""
     told = run_demo()
     for words in ("n1 is killed", "[U12]", "fs#1           .... up", "ip#1           .... up", "Takeover "):
@@ -42,7 +42,7 @@ def test_demo_runs_on_real_nodes(needs_root):
 
 
 @pytest.mark.nightly
-def test_demo_runs_without_namespaces():
+def test_demo_runs_on_loopback_without_root():
     """Without root: plain processes on the loopback interface, and what differs is said."""
     told = run_demo("--loopback")
     for words in (
@@ -55,7 +55,7 @@ def test_demo_runs_without_namespaces():
         assert words in told, told
 
 
-def test_a_wide_table_is_folded_between_its_columns():
+def test_demo_wraps_wide_table_between_columns():
     """Columns stay whole and under their titles when a table is cut to the width of a page."""
     ruler = "  ".join(["-" * 10] * 12)
     rows = ["  ".join(f"title{column:<5}" for column in range(12)), ruler]

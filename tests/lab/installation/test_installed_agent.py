@@ -68,7 +68,7 @@ def _picture(node):
         return ""
 
 
-def test_heartbeat_drives_service_in_installed_agent(lab):
+def test_daemon_starts_and_moves_service_through_installed_opensvc_agent(lab):
     """Its output shows where the heartbeat has the service; a person's orders and a power cut move it."""
     n1, n2 = lab.nodes
     _wait_shown(lab, n1="up", n2="down")
@@ -121,7 +121,7 @@ def _edit(lab, old, new):
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("timeout_s", [10.0])
-def test_commands_work_on_either_node(lab):
+def test_service_commands_work_from_either_node_with_installed_agent(lab):
     """Each is judged by the address."""
     n1, n2 = lab.nodes
     steps = [
@@ -152,7 +152,7 @@ def test_commands_work_on_either_node(lab):
 @pytest.mark.nightly
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("timeout_s", [10.0])
-def test_the_daemon_is_the_only_resource_monitor(lab):
+def test_daemon_restarts_failed_resource_of_installed_agent_then_moves_service(lab):
     """It restarts a resource once, then moves the service; the agent's screen says that it is unprotected."""
     n1, n2 = lab.nodes
     _edit(lab, "[ip#1]\n", "[ip#1]\nmonitor = true\nrestart = 1\n")
@@ -171,7 +171,7 @@ def test_the_daemon_is_the_only_resource_monitor(lab):
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("timeout_s", [10.0])
 @pytest.mark.parametrize("lab", [REAL or "2.1"], indirect=True)
-def test_same_name_in_another_namespace_is_separate_service(lab):
+def test_service_of_same_name_in_another_namespace_is_managed_separately(lab):
     """It is made while the daemons run. Whatever is done to it leaves the original alone."""
     if lab.kind.family is not Family.V2:
         pytest.skip("only agent 2.1 has namespaces")
@@ -197,7 +197,7 @@ def test_same_name_in_another_namespace_is_separate_service(lab):
 
 @pytest.mark.nightly
 @pytest.mark.parametrize("timeout_s", [10.0])
-def test_address_removed_from_file_fails_the_stop(lab):
+def test_stop_fails_if_active_ip_address_was_removed_from_service_file(lab):
     """The agent no longer removes it. The operator does, and then the service moves."""
     n1, _ = lab.nodes
     _edit(lab, "10.99.99.1", "10.99.99.3")

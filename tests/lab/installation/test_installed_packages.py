@@ -140,7 +140,7 @@ def take_over(workdir, system, request):
     return CleanSystem(workdir / "n2")
 
 
-def test_make_deb_installs_or_names_missing_dependencies(system):
+def test_make_deb_builds_packages_or_reports_missing_dependencies(system):
     """On a clean system, with `make` alone: nobody is told what to install, root gets it and the packages."""
     subprocess.run([released.TOP / "packaging/copy-tree", system.root / "src"], check=True)
     system.run(f"apt-get update -qq && {INSTALL} make")
@@ -148,7 +148,7 @@ def test_make_deb_installs_or_names_missing_dependencies(system):
     assert "opensvc-hb-agent_" in system.run("make -C /src deb")
 
 
-def test_demo_needs_only_make(system):
+def test_make_demo_works_on_clean_system_with_only_make_installed(system):
     """It brings what the product itself needs, and nothing that runs from then on."""
     subprocess.run([released.TOP / "packaging/copy-tree", system.root / "src"], check=True)
     system.run(f"apt-get update -qq && {INSTALL} make")
@@ -158,7 +158,7 @@ def test_demo_needs_only_make(system):
     assert system.run(enabled) == before
 
 
-def test_debian_packages_install_take_over_and_purge(workdir, system, request):
+def test_debian_packages_install_perform_takeover_and_purge_cleanly(workdir, system, request):
     """apt brings what they depend on, two nodes take over, purge leaves people's files and names them."""
     subprocess.run([released.TOP / "packaging/build-deb", system.root / "src"], check=True)
     system.run(f"apt-get update -qq && cd /src && {INSTALL} ./opensvc-hb*.deb")
@@ -190,7 +190,7 @@ def test_rpm_packages_resolve_dependencies_and_run_their_scripts(workdir, red_ha
     assert [path for path in used.run(FIND_OURS).split() if not path.startswith(places)] == []
 
 
-def test_dpkg_keeps_our_driver_in_agent_and_restores_original_on_removal(workdir, system):
+def test_dpkg_keeps_our_driver_over_agent_upgrade_and_restores_original_on_removal(workdir, system):
     """Beside an agent's package ours is enough; that is upgraded, ours removed: the driver is its newest."""
     subprocess.run([released.TOP / "packaging/build-deb", system.root / "debs"], check=True)
     for release in (1, 2):
@@ -213,7 +213,7 @@ def test_dpkg_keeps_our_driver_in_agent_and_restores_original_on_removal(workdir
     )
 
 
-def test_rpm_keeps_our_driver_in_agent_and_restores_original_on_removal(workdir, red_hat):
+def test_rpm_keeps_our_driver_over_agent_upgrade_and_restores_original_on_removal(workdir, red_hat):
     """rpm knows no diversion: the triggers of ours put the driver back after each upgrade of the agent."""
     ours = red_hat.ours()["opensvc-hb"]
     first, second = (
@@ -233,7 +233,7 @@ def test_rpm_keeps_our_driver_in_agent_and_restores_original_on_removal(workdir,
 
 
 @pytest.mark.parametrize("source", ["wheel", "folder"])
-def test_pip_installation_performs_takeover(workdir, lab, source):
+def test_cluster_installed_with_pip_performs_takeover(workdir, lab, source):
     """From a wheel, and from a clone as docs/install.md has it: two nodes, a power cut, a takeover."""
     installed = workdir / "installed"
     pip = [sys.executable, "-m", "pip", "--disable-pip-version-check", "--quiet"]

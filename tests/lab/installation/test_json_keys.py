@@ -82,7 +82,7 @@ def keep_files(lab):
     (FILES / "slot.json").write_text(json.dumps(document, indent=1, sort_keys=True) + "\n")
 
 
-def test_json_keeps_every_key_of_last_release(lab, request):
+def test_json_output_keeps_every_key_of_last_release(lab, request):
     """Frozen, starting, watched, running here and there, beside a dead node.
 
     `pytest --rewrite` plays the same on two nodes of the release, and writes the list.

@@ -62,7 +62,7 @@ def probe(lab, service, node, verb):
     return lab.node(node).run([str(script), verb])
 
 
-def test_a_node_has_its_own_name_processes_and_network(lab):
+def test_lab_node_has_its_own_hostname_processes_and_network(lab):
     """A node sees its own host name, few processes, its own interfaces, and its own root directory.
 
     And it works nowhere near the tests' directory, from which its Python would import.
@@ -76,7 +76,7 @@ def test_a_node_has_its_own_name_processes_and_network(lab):
     assert node.run(["sh", "-c", "echo $OSVC_NODENAME $OSVC_ROOT"]).out == f"n2 {lab.workdir}/n2\n"
 
 
-def test_a_command_gives_its_output_status_and_signal(lab):
+def test_command_on_lab_node_returns_output_exit_status_and_signal(lab):
     """Output, errors, exit status, death by signal, input and a time limit all come back."""
     node = lab.node("n1")
     result = node.run(["sh", "-c", "cat; echo bad >&2; exit 7"], text="given")
@@ -120,7 +120,7 @@ def test_a_cut_cable_stays_cut_over_a_reboot(lab):
 
 
 @pytest.mark.parametrize("cable", ["eth1", "eth2"])
-def test_multicast_passes_between_nodes(lab, cable):
+def test_multicast_passes_between_lab_nodes_until_cable_is_cut(lab, cable):
     """A group joined on a cable hears what the other node sends on that cable, and a cut stops it."""
     log = lab.workdir / "heard"
     there, here = (lab.switch.address(number, cable) for number in (1, 2))
@@ -138,7 +138,7 @@ def test_multicast_passes_between_nodes(lab, cable):
     assert "heard carried" in log.read_text()
 
 
-def test_a_deaf_node_is_heard_and_hears_nothing(lab):
+def test_cable_cut_in_one_direction_passes_multicast_only_the_other_way(lab):
     """A cable cut in one direction carries multicast the other way only, until it is mended."""
     lab.deafen("n1", "eth1")
     logs = {number: lab.workdir / f"heard{number}" for number in (1, 2)}
@@ -176,7 +176,7 @@ def test_power_off_kills_every_process_at_once(lab):
     assert lab.node("n2").run(["true"]).status == 0
 
 
-def test_a_booted_node_has_its_files_but_not_its_mounts(lab):
+def test_rebooted_lab_node_keeps_files_but_loses_mounts_and_processes(lab):
     """Its root directory survives a power cut; mounts, /run and processes do not."""
     node = lab.node("n1")
     node.write("etc/kept", "kept")
@@ -230,7 +230,7 @@ def ping_of_paused(lab):
     return [state for state in lab.node("n1").machine.processes().values() if state not in "Tt"]
 
 
-def test_the_shared_disk_is_one_disk(lab):
+def test_write_to_shared_disk_is_visible_on_other_lab_node(lab):
     """What one node writes past its cache to the shared device, the other reads."""
     write = f"printf 'beat of n1' | dd of={lab.disk.path} bs=512 count=1 conv=sync oflag=direct status=none"
     lab.node("n1").run(["sh", "-c", write]).check()
@@ -263,7 +263,7 @@ else:
 """
 
 
-def test_hangable_disk_is_shared_between_nodes(hanging_lab):
+def test_disk_that_can_be_made_to_hang_is_shared_between_lab_nodes(hanging_lab):
     """What n1 writes through the passthrough n2 reads, and the other way round, whole and at once."""
     path = str(hanging_lab.disk.path)
     for number, letter in enumerate("abcdefghij"):
@@ -272,7 +272,7 @@ def test_hangable_disk_is_shared_between_nodes(hanging_lab):
         assert reader.run(python(WRITE_AND_READ, path, "read")).check().out == f"1 {letter}\n"
 
 
-def test_disk_hangs_on_one_node_and_resumes(hanging_lab):
+def test_shared_disk_can_hang_on_one_node_while_other_node_keeps_writing(hanging_lab):
     """n1's write waits in state D, where SIGKILL does not end it; n2 writes all the while; n1's goes on."""
     n1, n2 = hanging_lab.nodes
     path = str(hanging_lab.disk.path)
@@ -313,7 +313,7 @@ def test_self_reset_powers_node_off(lab):
     assert node.run(["true"]).status == 0
 
 
-def test_probe_service_logs_where_it_ran(lab):
+def test_dummy_service_logs_on_which_node_it_ran(lab):
     """Start, status and stop of a probe service; its log shows two instances at once, or none."""
     lab.add_service(ProbeService("web"))
     assert probe(lab, "web", "n1", "status").status == 1
@@ -332,7 +332,7 @@ def test_probe_service_logs_where_it_ran(lab):
     assert not lab.spans("web")[-1].stopped
 
 
-def test_a_pause_splits_a_span_and_hides_no_overlap(tmp_path):
+def test_service_run_log_splits_at_node_pause_and_still_shows_overlap(tmp_path):
     """Silence while paused is not life, but what runs on after it is."""
     log = tmp_path / "log"
     lines = [(1.0, "n1", "a", "started"), (1.2, "n1", "a", "alive"), (2.0, "n2", "b", "started")]
@@ -344,14 +344,14 @@ def test_a_pause_splits_a_span_and_hides_no_overlap(tmp_path):
     assert len(spans(log, pause_s=1.0)) == 3
 
 
-def test_failed_wait_shows_log_of_every_node(lab):
+def test_timed_out_wait_in_lab_shows_log_of_every_node(lab):
     """A wait that fails names what it waited for and shows what the nodes wrote."""
     lab.node("n2").spawn(["echo", "last words of n2"]).wait(5)
     with pytest.raises(LabError, match=r"the moon(.|\n)*last words of n2"):
         lab.wait(lambda: False, "the moon", limit_s=0.1)
 
 
-def test_closing_leaves_nothing_behind(workdir, needs_root):
+def test_closing_lab_leaves_no_process_mount_or_loop_device(workdir, needs_root):
     """No process, loop device, mount or interface remains after close()."""
     interfaces = set(os.listdir("/sys/class/net"))
     lab = Lab(workdir)
@@ -364,7 +364,7 @@ def test_closing_leaves_nothing_behind(workdir, needs_root):
     assert_nothing_left(workdir, interfaces, lab)
 
 
-def test_a_killed_test_leaves_nothing_behind(workdir, needs_root):
+def test_killed_test_process_leaves_no_lab_process_or_device(workdir, needs_root):
     """The same after SIGKILL of the process that made the lab, with a disk that hangs."""
     interfaces = set(os.listdir("/sys/class/net"))
     script = (
@@ -399,7 +399,7 @@ def assert_nothing_left(workdir, interfaces, _lab):
     assert set(os.listdir("/sys/class/net")) == interfaces
 
 
-def test_loopback_nodes_can_be_killed_and_paused_too(workdir):
+def test_lab_nodes_without_namespaces_can_be_killed_and_paused(workdir):
     """Without namespaces, kill() ends daemonised descendants as well, and the probe tells the nodes apart."""
     with LoopbackLab(workdir) as lab:
         lab.add_service(ProbeService("web"))

@@ -72,7 +72,9 @@ def frozen_idle(node):
         pytest.param("n1", "both", marks=pytest.mark.nightly),
     ],
 )
-def test_old_and_new_make_one_cluster_and_take_over_from_each_other(lab, released_source, old, protocol):
+def test_previous_and_current_release_form_one_cluster_and_take_over_from_each_other(
+    lab, released_source, old, protocol
+):
     """One node runs the release: links both ways, a planned switch each way, a power cut of each node."""
     n1, n2 = lab.nodes
     lab.node(old).runs_from(released.install(released_source, lab.workdir / "installed"))
@@ -99,7 +101,7 @@ def test_old_and_new_make_one_cluster_and_take_over_from_each_other(lab, release
     assert lab.overlaps() == []
 
 
-def test_guardian_of_old_release_stops_services_left_running_at_leave(lab, released_source):
+def test_guardian_of_previous_release_kills_services_that_fail_to_stop_when_node_leaves(lab, released_source):
     """The release's own guardian does so before the lease has run out: today's node then starts it."""
     n1 = lab.node("n1")
     n1.runs_from(released.install(released_source, lab.workdir / "installed"))
@@ -185,7 +187,7 @@ def test_services_are_stopped_if_daemon_dies_during_upgrade(lab, released_source
 
 
 @pytest.mark.nightly
-def test_start_in_flight_continues_through_upgrade(lab, released_source):
+def test_service_start_in_progress_continues_through_upgrade(lab, released_source):
     """web takes 6 s to start; meanwhile the files are replaced and the daemon is restarted: one process."""
     n1, n2 = lab.nodes
     installed = lab.workdir / "installed"

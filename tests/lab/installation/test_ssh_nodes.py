@@ -8,7 +8,7 @@ from ssh_node import SshNodes
 pytestmark = pytest.mark.lab
 
 
-def test_a_node_runs_a_command_on_the_other_by_its_name(lab):
+def test_lab_node_can_run_command_on_peer_over_ssh_by_hostname(lab):
     """As root, without a password, with the other node's environment, also after it was off."""
     ssh = SshNodes(lab)
     n1, n2 = lab.nodes

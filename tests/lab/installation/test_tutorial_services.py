@@ -78,7 +78,7 @@ def servers(workdir, needs_root, request):
         yield made
 
 
-def test_docker_tutorial_runs_from_services_to_failback(servers):
+def test_docker_tutorial_steps_work_from_service_creation_to_failback(servers):
     """Two docker services get a cluster; deb1 loses its power, deb2 has every container; deb1 comes back."""
     replay = LabServices(servers)
     deb1, deb2 = servers.nodes

@@ -163,7 +163,7 @@ def read(lab: ReadersLab, todo: Sequence[Step]) -> None:
                 follow(lab, node, step.command)
 
 
-def test_setup_leads_to_a_healthy_service(readers):
+def test_documented_setup_steps_give_a_running_service_that_fails_over(readers):
     """Every command succeeds; the service is up on n1, its copies are there, and n2 takes it over."""
     n1, n2 = readers.nodes
     todo = parts()[0]
@@ -180,7 +180,7 @@ def test_setup_leads_to_a_healthy_service(readers):
 
 
 @pytest.mark.nightly
-def test_manual_configuration_equals_setup_and_data_move_with_service(readers):
+def test_manual_configuration_equals_result_of_setup_and_data_move_with_service(readers):
     """So `hbmgr setup` finds nothing to do; a file system on a disk that both see goes with the service."""
     first, by_hand, on_disk = parts()
     added = next(at for at, step in enumerate(first) if step.command.startswith("hbmgr add"))

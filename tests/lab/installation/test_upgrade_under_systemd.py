@@ -77,7 +77,7 @@ def must_live_apart(n1, n2):
         assert node.run(show).strip() == group
 
 
-def test_an_upgrade_touches_no_service_and_a_removal_hands_it_over(pair):
+def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_over(pair):
     """The service stays the process that it is, on n1, until its packages are removed: then n2 has it."""
     n1, n2 = pair
     n2.wait(STATES, "FROZEN_STOP   FROZEN_STOP")
@@ -106,7 +106,7 @@ def test_an_upgrade_touches_no_service_and_a_removal_hands_it_over(pair):
     assert n1.status("test -e /run/web.pid && echo runs") == ""
 
 
-def test_boot_starts_both_our_unit_and_agent_2_1(workdir, needs_root):
+def test_boot_starts_units_of_both_daemon_and_opensvc_agent_2_1(workdir, needs_root):
     """Their units are ordered for a halt; systemd leaves out neither at the boot."""
     system = CleanSystem(workdir / "n1")
     system.run(f"apt-get update -qq && {INSTALL} {NEEDS}")

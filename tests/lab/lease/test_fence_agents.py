@@ -68,7 +68,7 @@ def shown(node):
     return " ".join(node.hbmgr("status", "--all").out.split())
 
 
-def test_only_working_bmc_proves_node_is_powered_off(lab):
+def test_takeover_waits_until_bmc_confirms_silent_node_is_powered_off(lab):
     """Networks alone. n1 falls silent; n2 has what ran there once the card of n1 says that it is off."""
     with PowerStrip(lab) as strip:
         more = f"lease = no\nfence_delay = 1\n{lab.serve(strip)}"

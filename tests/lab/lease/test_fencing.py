@@ -39,7 +39,7 @@ def heal_all(lab):
     lab.disk.mend("n1")
 
 
-def test_in_split_brain_the_node_running_the_service_survives(lab, strip):
+def test_network_split_fences_idle_node_and_keeps_node_running_the_service(lab, strip):
     """All links are cut while n1's action runner hangs: n2 is off before it starts anything."""
     begin(lab, strip, ProbeService("web"))
     lab.hand_over("web")
@@ -61,7 +61,7 @@ def test_in_split_brain_the_node_running_the_service_survives(lab, strip):
     lab.wait(lambda: lab.node("n2").states("web")["n1"] == "STARTED", "they hear each other again")
 
 
-def test_takeover_waits_until_power_strip_proves_owner_off(lab, strip):
+def test_takeover_waits_until_power_strip_confirms_failed_node_is_off(lab, strip):
     """n1 loses its power. While nobody can tell that, web stays where it was; then n2 has it."""
     begin(lab, strip, ProbeService("web"))
     lab.hand_over("web")
@@ -79,7 +79,7 @@ def test_takeover_waits_until_power_strip_proves_owner_off(lab, strip):
     assert lab.overlaps() == []
 
 
-def test_fence_order_is_cancelled_when_node_is_heard_again(lab, strip):
+def test_fence_request_is_cancelled_when_node_is_heard_again(lab, strip):
     """The networks are back before the strip has the order: both nodes live, also when it is quick again."""
     begin(lab, strip, ProbeService("web"))
     lab.hand_over("web")
@@ -134,7 +134,7 @@ def test_hbmgr_reports_whether_fence_device_would_work(lab, strip):
     assert "never tried" not in n1.hbmgr("check", "--all").out
 
 
-def test_invalid_fence_section_is_refused_at_load(lab, strip):
+def test_invalid_fence_device_config_is_refused_at_load(lab, strip):
     """And not in the night in which it is needed; what is right is shown with its age."""
     lab.configure(TIMEOUT_S, more=f"lease = no\n{strip.sections()}")
     lab.start_daemons()
@@ -153,7 +153,7 @@ def test_invalid_fence_section_is_refused_at_load(lab, strip):
 
 @pytest.mark.nightly
 @pytest.mark.timeout(1800)
-def test_a_hundred_cuts_leave_one_node_each(lab, strip):
+def test_hundred_network_splits_each_leave_exactly_one_node_running(lab, strip):
     """With random phases: one of the two survives, never none, and the service never ran twice."""
     phases = random.Random(20)
     begin(lab, strip, ProbeService("web"))

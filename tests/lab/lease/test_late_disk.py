@@ -31,7 +31,7 @@ def alarms_of(node):
     return [alarm["text"] for alarm in node.status()["alarms"]]
 
 
-def test_late_disk_blocks_no_start_and_proves_nothing_until_present(lab):
+def test_missing_lease_disk_allows_start_only_while_peer_is_reachable(lab):
     """Two nodes that hear each other start the service; one alone first reads the other's slot."""
     n1, n2 = lab.nodes
     lab.configure(TIMEOUT_S, [ProbeService("web")])

@@ -40,7 +40,7 @@ def answers(node):
     return True
 
 
-def test_a_hung_disk_moves_nothing_while_the_networks_live(hanging_lab):
+def test_hung_lease_disk_causes_no_failover_while_networks_work(hanging_lab):
     """The disk of n1 hangs for three timeouts: acknowledged beats renew the lease, web stays, n1 answers.
 
     Its daemon can be stopped meanwhile, and another one begins.
@@ -65,7 +65,7 @@ def test_a_hung_disk_moves_nothing_while_the_networks_live(hanging_lab):
     assert len(lab.spans("web")) == 1
 
 
-def test_owner_with_hung_disk_and_cut_networks_self_fences_in_time(hanging_lab):
+def test_node_with_hung_disk_and_cut_networks_stops_service_before_peer_starts_it(hanging_lab):
     """The disk of n1 hangs and its networks are cut: web ends there by 0.9 T and begins on n2 after T.
 
     When all is mended, n1 is in order again: what waited for the disk went on, and renewed nothing.
@@ -92,7 +92,7 @@ def test_owner_with_hung_disk_and_cut_networks_self_fences_in_time(hanging_lab):
     assert len(lab.spans("web")) == 2
 
 
-def test_a_contender_whose_disk_hangs_takes_nothing_over(hanging_lab):
+def test_node_whose_lease_disk_hangs_does_not_take_over(hanging_lab):
     """n2, which runs web, dies while the disk of n1 hangs: n1 cannot claim, says so, and claims later."""
     lab = hanging_lab
     ready(lab, SHORT_TIMEOUT_S, first="n2")

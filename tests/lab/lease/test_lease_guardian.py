@@ -75,7 +75,7 @@ def test_guardian_stops_services_when_daemon_stays_dead(lab, number, lease):
     assert len(lab.spans("web")) == 2
 
 
-def test_a_killed_guardian_is_replaced_and_nothing_moves(lab):
+def test_killed_guardian_process_is_replaced_without_moving_services(lab):
     """The guardian of n1 is killed: the daemon starts another, says so, and web runs on.
 
     The new one holds the deadline: with the daemon killed for good after it, never two instances.
@@ -97,7 +97,7 @@ def test_a_killed_guardian_is_replaced_and_nothing_moves(lab):
     assert_handed_over(lab, TIMEOUT_S, gone_at, gone_at)
 
 
-def test_service_that_ignores_stop_is_killed_in_time(lab):
+def test_service_that_ignores_stop_is_killed_before_lease_expires(lab):
     """web ignores SIGTERM and its stop script hangs; n1 is cut off: killed by 0.9 T, then n2 starts it."""
     ready(lab, TIMEOUT_S, ProbeService("web", stubborn=True))
     n1 = lab.node("n1")
@@ -111,7 +111,7 @@ def test_service_that_ignores_stop_is_killed_in_time(lab):
     lab.wait(lambda: alarms(n1, "web"), "n1 says that its stop failed")
 
 
-def test_service_that_fails_to_stop_at_leave_is_killed_and_starts_on_peer(lab):
+def test_service_that_fails_to_stop_when_node_leaves_is_killed_and_starts_on_peer(lab):
     """web does not stop when n1 leaves: the guardian kills it there, and n2 starts it behind the lease."""
     ready(lab, TIMEOUT_S, ProbeService("web", stubborn=True), more="leave_within = 1\n")
     n1 = lab.node("n1")
@@ -140,7 +140,7 @@ esac
 """What can be in one place alone, as an address; its stop takes its time."""
 
 
-def test_service_that_stopped_too_late_for_takeover_runs_again(lab):
+def test_service_stopped_late_after_brief_isolation_runs_again_without_overlap(lab):
     """n1 is cut off for a moment, and lets go after T: n2 cannot start web before that."""
     script = lab.workdir / "one-place"
     script.write_text(ONE_PLACE.format(held=lab.workdir / "held", stop_s=0.6 * LONG_TIMEOUT_S))
@@ -178,7 +178,7 @@ def make_it_busy(lab, node):
     lab.wait(is_held.exists, "the program holds the file system")
 
 
-def test_node_that_cannot_unmount_resets_itself_in_time(lab):
+def test_isolated_node_that_cannot_unmount_resets_itself_before_lease_expires(lab):
     """web's file system cannot be unmounted; n1 is cut off: reset by 0.9 T, it tells of that later."""
     ready(lab, LONG_TIMEOUT_S, busy_file_system(lab), more="reset = process1\n")
     n1 = lab.node("n1")

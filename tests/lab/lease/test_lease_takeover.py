@@ -27,7 +27,7 @@ TIMEOUT_S = 4.0
 SHORT_TIMEOUT_S = 2.0
 
 
-def test_disk_link_alone_prevents_takeover(lab):
+def test_disk_heartbeat_prevents_takeover_when_all_networks_are_cut(lab):
     """Both networks are cut for three timeouts, the disk lives: nothing moves, no service has an alarm."""
     ready(lab, SHORT_TIMEOUT_S)
     n1, n2 = lab.nodes
@@ -49,7 +49,7 @@ def test_disk_link_alone_prevents_takeover(lab):
     assert len(lab.spans("web")) == 1
 
 
-def test_isolated_owner_stops_service_before_peer_starts_it(lab):
+def test_isolated_node_stops_service_before_peer_starts_it(lab):
     """n1's networks and its disk are cut: web ends there by 0.9 T, and begins on n2 after T.
 
     Both journals say why, with evidence. When the links are back, web stays on n2.
@@ -74,7 +74,7 @@ def test_isolated_owner_stops_service_before_peer_starts_it(lab):
     assert len(lab.spans("web")) == 2
 
 
-def test_survivor_whose_disk_fails_stops_its_instance(lab):
+def test_last_node_stops_its_service_when_lease_disk_fails(lab):
     """n2 is dead and n1's disk fails: nobody can tell n1 that its lease holds, so web ends there.
 
     Status says why. When the disk is mended, n1 claims the dead node's lease and starts web again.
@@ -97,7 +97,7 @@ def test_survivor_whose_disk_fails_stops_its_instance(lab):
     assert "-> STARTING" in the_decision(n1, "U12")["text"]
 
 
-def test_a_node_that_boots_alone_needs_no_long_wait(lab):
+def test_node_booting_alone_starts_service_as_soon_as_peer_lease_expires(lab):
     """Only n2 gets its power back. The lease of n1, unchanged for T, settles it: no waiting for 90 s."""
     ready(lab, SHORT_TIMEOUT_S, wait_for_peer_s=90.0)
     n2 = lab.node("n2")
@@ -114,7 +114,7 @@ def test_a_node_that_boots_alone_needs_no_long_wait(lab):
     assert not lab.overlaps()
 
 
-def test_takeover_ask_waits_for_operator(lab):
+def test_takeover_waits_for_operator_when_configured_as_ask(lab):
     """takeover = ask: n1 dies and n2 waits, with an alarm. `hbmgr start` claims the lease and starts."""
     ready(lab, SHORT_TIMEOUT_S, more="takeover = ask\n")
     n1, n2 = lab.nodes
@@ -126,7 +126,7 @@ def test_takeover_ask_waits_for_operator(lab):
     assert not lab.overlaps()
 
 
-def test_operator_can_bypass_lease_that_cannot_be_acquired(lab):
+def test_confirm_dead_allows_takeover_when_lease_cannot_be_acquired(lab):
     """n1 dies and n2's disk fails: n2 cannot claim n1's lease, says so, and waits.
 
     `hbmgr confirm-dead` is the way around: web starts on n2, and goes on there without a disk.
@@ -146,7 +146,7 @@ def test_operator_can_bypass_lease_that_cannot_be_acquired(lab):
 
 
 @pytest.mark.nightly
-def test_maintenance_outlives_its_daemon(lab):
+def test_service_in_maintenance_keeps_running_while_daemon_is_stopped(lab):
     """Freeze-start, daemon stopped for ten timeouts, daemon started, unfreeze: web never noticed."""
     ready(lab, SHORT_TIMEOUT_S)
     n1, n2 = lab.nodes

@@ -10,7 +10,7 @@ pytestmark = pytest.mark.lab
 TIMEOUT_S = 2.0
 
 
-def test_nodes_with_different_sector_sizes_hear_each_other(lab):
+def test_nodes_with_different_sector_sizes_exchange_disk_heartbeats(lab):
     """With the disk as their only path they go on hearing each other: none touches the other's slot."""
     n1, n2 = lab.nodes
     lab.disk.lengthen_sectors("n2", 4096)
@@ -24,7 +24,7 @@ def test_nodes_with_different_sector_sizes_hear_each_other(lab):
     assert decisions(n1, "L1") == decisions(n2, "U12") == []
 
 
-def test_slots_that_share_a_long_sector_are_refused_with_the_next_offset(lab):
+def test_disk_slots_sharing_a_4k_sector_are_refused_and_valid_offset_is_suggested(lab):
     """What holds for short sectors does not for long ones: the daemon's check says what does."""
     lab.configure()
     n1, n2 = lab.nodes

@@ -16,7 +16,7 @@ GAP_S = 1.0
 
 
 @pytest.mark.parametrize("lease", ["auto", "no"])
-def test_paused_node_stops_its_instance_on_resume(lab, lease):
+def test_paused_node_stops_taken_over_service_on_resume(lab, lease):
     """n1, guardian included, is paused for three timeouts; n2 takes web over; n1 wakes and ends it.
 
     Exactly one instance remains, n2's, and n1 has an alarm. How long both ran after the waking is
@@ -47,7 +47,7 @@ def test_paused_node_stops_its_instance_on_resume(lab, lease):
     assert has_it == [False, bool(address)]
 
 
-def test_a_short_pause_moves_nothing(lab):
+def test_node_pause_shorter_than_timeout_causes_no_failover(lab):
     """A node that stands still for a third of a timeout keeps its service, and takes none over on waking.
 
     Its lease is what bounds it: at 0.6 T without a renewal an instance ends, however young the pause. The
@@ -67,7 +67,7 @@ def test_a_short_pause_moves_nothing(lab):
     lab.wait_states(n1, "two", {"n1": "STOPPED", "n2": "STARTED"})
 
 
-def test_a_paused_observer_takes_nothing_over_on_waking(lab):
+def test_paused_passive_node_does_not_take_over_on_resume(lab):
     """n2 stands still for three timeouts and wakes to a queue of old beats: it lets web where it is."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()

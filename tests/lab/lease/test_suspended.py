@@ -27,7 +27,7 @@ def with_a_clock_of_its_own(lab, node):
 
 
 @pytest.mark.parametrize("resets", [False, True], ids=["ends its services", "is reset"])
-def test_a_suspended_node_learns_that_it_was_taken_over_from(lab, resets):
+def test_suspended_node_stops_service_on_learning_that_peer_took_over(lab, resets):
     """Its lease is young by its own clock: the other node's word has it end web, or reset itself, at once."""
     n1 = lab.node("n1")
     stood_still = with_a_clock_of_its_own(lab, n1)

@@ -39,7 +39,7 @@ def hears_all(node):
     return all(link["status"] == "UP" for link in node.status()["links"])
 
 
-def test_the_node_that_reaches_etcd_wins(lab):
+def test_service_runs_on_the_node_that_still_reaches_etcd_after_split(lab):
     """Without cables between them nothing moves, as beats go by etcd; then n1 loses its way there."""
     ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
@@ -58,7 +58,7 @@ def test_the_node_that_reaches_etcd_wins(lab):
     assert len(lab.spans("web")) == 2
 
 
-def test_etcd_failure_matters_only_when_peer_is_dead(lab):
+def test_etcd_failure_stops_service_only_when_peer_is_also_dead(lab):
     """It hangs, and every beat goes on; n1 dies, and n2 has web; etcd dies as well, and n2 ends web."""
     ready(lab, TIMEOUT_S)
     n1, n2 = lab.nodes
@@ -106,7 +106,7 @@ def test_node_that_reaches_different_etcd_has_no_lease(lab):
 
 @pytest.mark.nightly
 @pytest.mark.timeout(1800)
-def test_forty_cuts_leave_one_node_each(lab):
+def test_forty_network_splits_each_leave_service_on_exactly_one_node(lab):
     """With random phases, and a random node that loses its way to etcd: web runs on the other, and once."""
     chance = random.Random(23)
     ready(lab, TIMEOUT_S)

@@ -89,7 +89,7 @@ def change_protocol(pair, before, after):
         by_the_guide(lab.nodes[0], "hbmgr on SVC", service.name).check()
 
 
-def test_a_running_cluster_moves_node_by_node(lab):
+def test_running_openha_cluster_migrates_node_by_node_without_service_restart(lab):
     """registry runs on n1, busybox on n2; first n1, then n2 changes over, as the guide says it.
 
     What each side shows of the other is what the guide says. At the end n2 takes registry over.
@@ -168,7 +168,7 @@ def test_a_running_cluster_moves_node_by_node(lab):
 
 
 @pytest.mark.nightly
-def test_migration_back_leaves_services_running(lab):
+def test_migration_back_to_openha_leaves_services_running(lab):
     """n1, on which registry runs, goes back to the C program by hand; n2, with busybox, stays with us.
 
     Both spoke natively: first they learn to understand the C program.
@@ -207,7 +207,7 @@ def test_migration_back_leaves_services_running(lab):
     assert not lab.overlaps()
 
 
-def test_one_command_moves_a_node_there_and_back_beside_openha(lab):
+def test_migrate_command_converts_node_and_reverts_it_while_peer_runs_openha(lab):
     """n2 runs the C program all the while: hbmgr migrate refuses what is too early, and names the step.
 
     n1 comes, goes back and comes again, and no service's process notices.

@@ -108,7 +108,7 @@ def seen_by_us(pair, c, ours, times):
 
 
 @pytest.mark.parametrize("protocol", ["openha", pytest.param("both", marks=pytest.mark.nightly)])
-def test_state_change_is_seen_by_peer(lab, protocol):
+def test_state_changes_propagate_between_openha_node_and_our_node(lab, protocol):
     """On all links, and on the disk alone; either way. How long it took is printed.
 
     web runs under the C program on n1; n2 is frozen and unfrozen, n1 is frozen while started.
@@ -130,7 +130,7 @@ def test_state_change_is_seen_by_peer(lab, protocol):
 
 
 @pytest.mark.parametrize("openha", ["n1", "n2"])
-def test_a_takeover_and_a_freeze_move_the_service(lab, openha):
+def test_takeover_and_freeze_move_service_between_openha_node_and_our_node(lab, openha):
     """n1 runs web and loses its power; n2 takes it over; n1 is back, and a freeze on n2 moves web home.
 
     Once n1 has the C program and n2 our daemon, once the other way round.

@@ -105,7 +105,7 @@ def debs(workdir, needs_root, request):
         yield made
 
 
-def test_tutorial_runs_from_configuration_to_failback(debs):
+def test_openha_tutorial_steps_work_from_configuration_to_failback(debs):
     """Two services are made, started, unfrozen; deb1 is halted, deb2 takes both; deb1 comes back."""
     entries = [entry for entry in read_transcript(SESSION) if " docker " not in entry.command]
     cluster = Cluster(debs)

@@ -55,7 +55,7 @@ def test_new_services_stay_frozen_until_unfrozen_on_each_node(lab):
     assert len(lab.spans()) == 2
 
 
-def test_a_frozen_instance_is_moved_by_operators_only(lab):
+def test_frozen_node_does_not_take_over_service_until_unfrozen(lab):
     """freeze-stop on the idle side forbids a takeover there; unfreeze allows it again."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
@@ -86,7 +86,7 @@ def test_freeze_stop_of_a_running_service_lets_the_other_node_start_it(lab):
     assert not lab.overlaps()
 
 
-def test_freeze_start_holds_a_takeover_until_the_node_is_confirmed_dead(lab):
+def test_service_in_maintenance_is_not_taken_over_until_its_node_is_confirmed_dead(lab):
     """A service frozen where it runs is under maintenance: its node may go, and nobody takes over.
 
     An operator who confirms the node dead ends that.

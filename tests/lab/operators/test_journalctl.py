@@ -37,7 +37,7 @@ for service in ("web", "db"):
 """
 
 
-def test_journalctl_finds_decisions_by_their_service(needs_root):
+def test_journalctl_can_filter_daemon_decisions_by_service(needs_root):
     """Those of another service are not shown."""
     apart = [
         "unshare",

@@ -18,7 +18,7 @@ def places(lab):
 
 
 @pytest.mark.timeout(300)
-def test_a_patch_day_raises_no_alarm_and_ends_with_each_service_on_its_first_node(lab_of_three):
+def test_rolling_maintenance_raises_no_alarm_and_returns_services_to_preferred_nodes(lab_of_three):
     """Each standby is typed on another node; the services have `failback`."""
     lab, home = lab_of_three, {name: [nodes[0]] for name, nodes in RING.items()}
     more = "failback = 3\n"
@@ -54,7 +54,7 @@ def test_a_patch_day_raises_no_alarm_and_ends_with_each_service_on_its_first_nod
     assert lab.overlaps() == [], lab.report()
 
 
-def test_a_node_of_the_last_release_takes_the_services_and_refuses_a_standby(lab):
+def test_node_of_previous_release_takes_over_services_but_refuses_standby_mode(lab):
     """The older node reads why it cannot hand a service back."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     n1, n2 = lab.nodes

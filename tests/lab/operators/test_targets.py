@@ -23,7 +23,7 @@ def wish(node, service="web"):
     return said and (said["word"], said["who"], said["why"], said["node"])
 
 
-def test_target_set_on_either_node_applies_to_both_and_survives_power_cut(lab):
+def test_on_or_off_command_on_either_node_applies_to_both_and_survives_power_cut(lab):
     """on starts a new service; off on the standby ends it, its node dies and boots; on gives it back."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
@@ -52,7 +52,7 @@ def test_target_set_on_either_node_applies_to_both_and_survives_power_cut(lab):
     assert len(lab.living("web")) == 1
 
 
-def test_off_does_not_wait_for_hung_probe_and_requester_gets_reply(lab):
+def test_off_command_does_not_wait_for_hung_status_check(lab):
     """A force-stop on n1 looks at web, whose check hangs there."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
@@ -69,7 +69,7 @@ def test_off_does_not_wait_for_hung_probe_and_requester_gets_reply(lab):
     assert not lab.living("web")
 
 
-def test_node_of_old_release_does_not_start_service_with_target_off(lab, released_source):
+def test_node_of_previous_release_does_not_start_service_that_was_turned_off(lab, released_source):
     """It reads our beats as ever, starts nothing that is off here, and takes over what is on."""
     n1, n2 = lab.nodes
     n2.runs_from(released.install(released_source, lab.workdir / "installed"))
@@ -90,7 +90,7 @@ def test_node_of_old_release_does_not_start_service_with_target_off(lab, release
     assert lab.overlaps() == []
 
 
-def test_a_service_comes_back_from_a_node_where_it_cannot_start(lab):
+def test_service_returns_to_original_node_when_start_fails_on_switch_target(lab):
     """The switch fails, says so, and web runs where it ran; one word mends the other node."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()
@@ -126,7 +126,7 @@ def test_returning_node_starts_service_that_peer_cannot_start(lab):
     assert n2.status()["alarms"], "n2 would fail again"
 
 
-def test_on_restarts_service_that_died_unnoticed(lab):
+def test_on_command_restarts_service_that_died_unnoticed(lab):
     """By its state it runs, on the other node: it is looked at there before the answer."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
     lab.start_daemons()

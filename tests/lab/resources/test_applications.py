@@ -353,7 +353,7 @@ def site(workdir, needs_root, request):
 @pytest.mark.timeout(3000)
 @pytest.mark.parametrize("site", [DELEGATED], indirect=True, ids=["delegated"])
 @pytest.mark.parametrize("started_by", ["today", "66a4db5f"])
-def test_work_delegated_to_other_managers_runs_on_one_node(site, started_by, tmp_path):
+def test_process_started_through_another_manager_moves_with_its_service(site, started_by, tmp_path):
     """It is no process of the unit or the script that has asked for it, and moves with the service."""
     n1, n2 = site.nodes
     site.boot(n1, n2)

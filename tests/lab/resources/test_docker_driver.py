@@ -137,7 +137,7 @@ def texts(result) -> list:
     return found
 
 
-def test_a_service_with_its_own_daemon_starts_stops_and_leaves_nothing(site):
+def test_service_with_private_docker_daemon_starts_and_stops_without_leftovers(site):
     """Daemon first, then sets in order; again, nothing happens; behind the last container all is gone."""
     node = site.lab.node("n1")
     refused = site.docker_on(node, "ps")
@@ -174,7 +174,7 @@ def test_a_service_with_its_own_daemon_starts_stops_and_leaves_nothing(site):
     assert not any(" create " in line for line in texts(second))
 
 
-def test_containers_outlive_a_killed_daemon_and_are_found(site):
+def test_containers_are_still_managed_after_docker_daemon_is_killed(site):
     """Their daemon killed, they are no "down": a status warns, a start begins anew, a stop ends them."""
     node = site.lab.node("n1")
     site.bring_image(node)
@@ -207,7 +207,7 @@ def test_containers_outlive_a_killed_daemon_and_are_found(site):
     site.expect_nothing(node)
 
 
-def test_peer_takes_over_data_with_containers_recorded_as_running(site):
+def test_peer_starts_containers_that_docker_data_still_marks_as_running_after_crash(site):
     """After a power cut they are marked running in the data; a pid file of before names a stranger."""
     first, second = site.lab.nodes
     site.bring_image(first)
@@ -224,7 +224,7 @@ def test_peer_takes_over_data_with_containers_recorded_as_running(site):
     site.expect_nothing(second)
 
 
-def test_a_container_that_would_start_by_itself_is_reported(site):
+def test_container_with_docker_restart_policy_causes_warning(site):
     """A restart policy, of our container or a stranger's, is a warning; strangers end with the daemon."""
     node = site.lab.node("n1")
     site.bring_image(node)
@@ -242,7 +242,7 @@ def test_a_container_that_would_start_by_itself_is_reported(site):
     site.expect_nothing(node)
 
 
-def test_a_start_that_fails_leaves_no_daemon_on_the_data(site):
+def test_failed_start_stops_private_docker_daemon_before_unmounting_its_data(site):
     """The rollback can unmount: a daemon that only the failed start needed has ended before."""
     node = site.lab.node("n1")
     site.bring_image(node)

@@ -69,7 +69,7 @@ def settle(lab: Lab) -> Node:
     return lab.wait(lambda: next((node for node in on if node.state("web") == "STARTED"), None), "web runs")
 
 
-def test_each_documented_command_works_as_documented(lab: Lab):
+def test_each_documented_command_succeeds_on_running_cluster(lab: Lab):
     """All end by 0, but those of another case, and the service has never run twice."""
     with_commands(lab)
     ssh = SshNodes(lab)

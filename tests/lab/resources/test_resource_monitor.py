@@ -42,7 +42,7 @@ def test_an_application_that_dies_is_restarted_where_it_ran(lab):
     assert set(texts(lab, "n1", "M4")) == {"app#1 is down: restart 1/2"}
 
 
-def test_unrestartable_application_moves_and_is_frozen_on_old_node(lab):
+def test_application_with_no_restarts_allowed_moves_and_is_frozen_on_old_node(lab):
     """No restart is allowed: freeze-stop here, takeover there; the frozen side says why."""
     lab.configure(TIMEOUT_S, [watched(restarts=0)], more=PACE)
     lab.start_daemons()
@@ -57,7 +57,7 @@ def test_unrestartable_application_moves_and_is_frozen_on_old_node(lab):
     assert "app#1 was down here" in " ".join(page.split())
 
 
-def test_nothing_moves_to_a_node_that_cannot_take_it(lab):
+def test_failed_service_stays_with_alarm_while_other_node_is_frozen(lab):
     """The service is frozen on the other node: it stays here, with an alarm; unfrozen there, it moves."""
     lab.configure(TIMEOUT_S, [watched(restarts=0)], more=PACE)
     lab.start_daemons()
@@ -75,7 +75,7 @@ def test_nothing_moves_to_a_node_that_cannot_take_it(lab):
     lab.wait_state("n2", "web", "STARTED")
 
 
-def test_resource_monitor_command_restarts_like_opensvc_agent(lab):
+def test_resource_monitor_command_restarts_resource_like_opensvc_agent(lab):
     """`svcmgr resource monitor` says nothing while all is up; else it restarts, in the agents' words."""
     lab.configure(TIMEOUT_S, [watched(restarts=1)], more="monitor_interval = 3600\n")
     lab.start_daemons()

@@ -45,7 +45,7 @@ def said(result):
     return [" ".join(line[LOG_TIME:].split()) for line in result.err.splitlines()]
 
 
-def test_a_service_is_copied_to_the_other_node_over_ssh(lab: Lab):
+def test_sync_copies_service_files_from_active_node_to_peer_over_ssh(lab: Lab):
     """Only from the node that runs it; a node that does not answer is an error."""
     with_commands(lab)
     ssh = SshNodes(lab)

@@ -98,7 +98,7 @@ def runs_of(node):
     return runs
 
 
-def test_a_unit_runs_on_one_node(pair):
+def test_systemd_unit_of_service_runs_on_only_one_node_even_if_started_by_hand(pair):
     """Started by hand on the other one, started while it is handed over, left to the daemon at a halt."""
     n1, n2 = pair
     n1.run("hbmgr on job && hbmgr on web && systemctl is-active shop")

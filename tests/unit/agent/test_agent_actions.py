@@ -11,7 +11,7 @@ from agent_site import BASE, Site
 
 from opensvc_hb.agent.actions import safety_net
 from opensvc_hb.agent.actions.run import run_action
-from opensvc_hb.agent.actions.sequences import SEQUENCES, Options
+from opensvc_hb.agent.actions.sequences import ACTION_SEQUENCES, Options
 from opensvc_hb.agent.adapters.embedded import EmbeddedAgent
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.support import frozen
@@ -38,7 +38,7 @@ def do(site, name, action, **options):
     return run_action(loader, loader.service(name, options.get("cluster", False)), action, Options(**options))
 
 
-def test_start_goes_from_ip_to_container_and_stop_back(site):
+def test_start_order_is_ip_disk_fs_container_and_stop_reverses_it(site):
     """ip, disk, fs, container; inside a family by name; stop is the reverse."""
     site.service("svc", FAMILIES)
     assert do(site, "svc", "start") == 0
@@ -58,14 +58,14 @@ def test_start_goes_from_ip_to_container_and_stop_back(site):
         ("startapp", []),
     ],
 )
-def test_an_action_on_a_family_acts_on_that_family(site, action, expected):
+def test_actions_like_startfs_touch_only_their_resource_groups(site, action, expected):
     """startfs is disk then fs, stopfs fs then disk, the others their own group only."""
     site.service("svc", FAMILIES)
     assert do(site, "svc", action) == 0
     assert site.journal == expected
 
 
-def test_restart_is_stop_then_start(site):
+def test_restart_action_stops_then_starts_all_resources(site):
     """restart stops everything, then starts it."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:a\n")
     assert do(site, "svc", "restart") == 0
@@ -87,7 +87,7 @@ def test_failed_start_rolls_back_only_resources_it_activated(site):
     assert (site.top / "disk1").exists()
 
 
-def test_driver_that_reports_activation_is_not_probed_for_rollback(site):
+def test_rollback_trusts_driver_activation_result_without_status_check(site):
     """Its own word decides on the rollback; a status that would break is never called."""
     driver = site.root.etc / "drivers/resource/fs/fake.py"
     text = driver.read_text().replace('sections = ("fs",)', 'sections = ("fs",)\n    tells_activation = True')
@@ -138,14 +138,14 @@ def test_independent_file_systems_are_mounted_concurrently(site):
     assert site.journal == [*begun, "start fs#2", "start fs#3"]
 
 
-def test_a_failed_start_that_did_nothing_has_nothing_to_roll_back(site):
+def test_start_that_fails_on_first_resource_skips_rollback(site):
     """The first resource fails: said so, exit 1."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:a\nfails = start\n")
     assert do(site, "svc", "start") == 1
     assert site.log[-1] == "INFO SVC skip rollback start: no resource activated"
 
 
-def test_disable_rollback_leaves_started_resources_up(site):
+def test_disable_rollback_option_leaves_started_resources_up(site):
     """--disable-rollback is obeyed, and said."""
     site.service("svc", FAMILIES.replace("fs2", "fs2\nfails = start"))
     assert do(site, "svc", "start", disable_rollback=True) == 1
@@ -161,7 +161,7 @@ def test_failed_optional_resource_does_not_fail_action(site):
     assert "start container#1" in site.journal
 
 
-def test_a_stop_that_fails_stops_the_action(site):
+def test_failed_resource_stop_leaves_remaining_resources_running(site):
     """A resource that does not stop leaves those below it alone; exit 1."""
     site.service("svc", FAMILIES.replace("fs1", "fs1\nfails = stop"))
     assert do(site, "svc", "stop") == 1
@@ -201,14 +201,14 @@ def test_disabled_resources_are_skipped(site):
     assert site.journal == []
 
 
-def test_rid_limits_an_action_to_resources_and_families(site):
+def test_rid_option_limits_action_to_given_resources_and_groups(site):
     """--rid takes names and families."""
     site.service("svc", FAMILIES)
     assert do(site, "svc", "start", rids=("fs", "ip#1")) == 0
     assert site.journal == ["start ip#1", "start fs#1", "start fs#2"]
 
 
-def test_a_rid_that_names_nothing_is_refused(site):
+def test_rid_option_matching_no_resource_is_refused(site):
     """A typing error does not silently select nothing."""
     site.service("svc", FAMILIES)
     assert do(site, "svc", "start", rids=("fs#1", "fs#9")) == 1
@@ -256,7 +256,7 @@ def test_standby_resources_stay_up_at_stop_unless_forced(site):
     assert "stop fs#1" in site.journal
 
 
-def test_a_parallel_set_runs_in_children_and_fails_when_all_have_ended(site):
+def test_parallel_subset_starts_in_child_processes_and_fails_if_one_member_fails(site):
     """Each member has its process; one failure fails the set, the others having been started."""
     text = BASE + "[subset#fs:a]\nparallel = true\n"
     for number, fails in ((1, ""), (2, "start"), (3, "")):
@@ -300,7 +300,7 @@ def test_fork_failure_fails_parallel_set_after_other_members_finish(site, monkey
     assert not started_flag.is_started(site.root, "svc")
 
 
-def test_failure_after_resources_stopped_is_not_reported_as_not_begun(site):
+def test_error_after_completed_stop_is_reported_as_not_completed(site):
     """The resources were stopped; it is the mark of the start that could not be taken away."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:a\n")
     (site.root.run / "svc.started").mkdir(parents=True)
@@ -309,7 +309,7 @@ def test_failure_after_resources_stopped_is_not_reported_as_not_begun(site):
     assert site.log == [f"ERROR SVC 'stop' not completed: {site.root.run}/svc.started: Is a directory"]
 
 
-def test_sets_follow_each_other_by_name(site):
+def test_resource_subsets_start_in_name_order_and_stop_in_reverse(site):
     """Without a subset first, then the subsets in alphanumeric order; reversed for stop."""
     text = BASE
     for number, subset in ((1, "01b"), (2, "00a"), (3, "")):
@@ -347,7 +347,7 @@ def test_a_frozen_service_refuses_actions_whatever_the_options(site):
     assert do(site, "svc", "start") == 0
 
 
-@pytest.mark.parametrize("action", [action for action in SEQUENCES if action != "startstandby"])
+@pytest.mark.parametrize("action", [action for action in ACTION_SEQUENCES if action != "startstandby"])
 def test_heartbeat_service_refuses_manual_actions_without_cluster_option(site, action):
     """Without --cluster each moving action is refused, exit 1; with it, allowed."""
     site.service("svc", FAMILIES + HEARTBEAT)
@@ -356,14 +356,14 @@ def test_heartbeat_service_refuses_manual_actions_without_cluster_option(site, a
     assert do(site, "svc", action, cluster=True) == 0
 
 
-def test_refusal_names_command_to_use_instead():
+def test_refused_manual_action_suggests_the_cluster_command_to_use():
     """The agents' sentence names --cluster alone, which goes past the heartbeat."""
     assert safety_net.refusal_text("web", "start").endswith("the heartbeat does it by: hbmgr on web")
     assert safety_net.refusal_text("web", "stop").endswith("the heartbeat does it by: hbmgr off web")
-    assert safety_net.refusal_text("web", "startfs") == safety_net.REFUSAL
+    assert safety_net.refusal_text("web", "startfs") == safety_net.REFUSAL_TEXT
 
 
-def test_a_disabled_heartbeat_means_maintenance(site):
+def test_disabled_heartbeat_section_allows_manual_actions_and_refuses_daemon_actions(site):
     """By hand it may be moved, by the heartbeat not."""
     site.service("svc", FAMILIES + HEARTBEAT + "disable = true\n")
     assert do(site, "svc", "start") == 0
@@ -372,7 +372,7 @@ def test_a_disabled_heartbeat_means_maintenance(site):
     assert site.log == [f"ERROR SVC {safety_net.MAINTENANCE_REFUSAL}"]
 
 
-def test_second_action_waits_then_names_lock_holder(site):
+def test_action_timing_out_on_service_lock_reports_pid_of_holder(site):
     """A time out is an error line with the holder's pid, exit 1."""
     site.service("svc", FAMILIES)
     do(site, "svc", "startip")
@@ -386,7 +386,7 @@ def test_second_action_waits_then_names_lock_holder(site):
     assert do(site, "svc", "startip", wait_lock_s=0) == 0
 
 
-def test_the_log_file_has_date_name_and_level(site):
+def test_log_lines_contain_date_name_and_level(site):
     """`YYYY-MM-DD HH:MM:SS,mmm - NAME - LEVEL - message`, and the terminal's line padded."""
     site.service("svc", FAMILIES.replace("ip1", "ip1\nfails = start"))
     do(site, "svc", "startip")
@@ -435,7 +435,7 @@ def test_stop_covers_all_started_resources_even_if_file_is_now_broken(site, now)
     assert adapter.start("svc") == (0 if now == BASE else 1)
 
 
-def test_only_builtin_drivers_are_trusted_not_to_alter_worker_process(site):
+def test_custom_drivers_prevent_reuse_of_worker_process(site):
     """A site's may be a copy of ours, with code that changes the directory."""
     launcher = "[app#1]\nscript = /bin/true\nstart = 1\n"
     site.service("ours", BASE + HEARTBEAT + launcher)
@@ -451,7 +451,7 @@ def test_only_builtin_drivers_are_trusted_not_to_alter_worker_process(site):
 @pytest.mark.parametrize(
     ("more", "status", "said"), [("", 0, "is not called"), ("start = 5\n", 1, "app#1 does not exist")]
 )
-def test_a_start_command_for_another_node_only_leaves_nothing_to_run_here(tmp_path, more, status, said):
+def test_start_command_defined_only_for_another_node_is_reported(tmp_path, more, status, said):
     """The section has no script either: that is said in plain words."""
     site = Site(tmp_path)
     site.service("svc", f"{BASE}[app#1]\nstart@n2 = /bin/true\n{more}")

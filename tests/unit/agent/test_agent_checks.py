@@ -41,7 +41,7 @@ def write(site, text, defaults=""):
         ("check = /no/such/program || /no/such/program", "unknown", "exit 127"),
     ],
 )
-def test_only_the_exit_status_decides(site, lines, status, detail):
+def test_health_check_result_depends_only_on_exit_status(site, lines, status, detail):
     """A missing program is no failure, but an error of hbmgr check."""
     write(site, f"[check#a]\n{lines}\n")
     ((rid, found, text),) = run_checks(site.loader.service("svc"))
@@ -51,13 +51,13 @@ def test_only_the_exit_status_decides(site, lines, status, detail):
     assert finding.prevents is (status == "unknown")
 
 
-def test_one_failure_is_not_enough(site, tmp_path):
+def test_health_check_that_fails_once_passes_on_immediate_retry(site, tmp_path):
     """The second call follows at once."""
     write(site, f"[check#a]\ncheck = test -e {tmp_path}/x || ! touch {tmp_path}/x\n")
     assert run_checks(site.loader.service("svc"))[0][1] == "up"
 
 
-def test_a_check_is_no_part_of_the_service_and_does_not_run_while_it_is_off(site):
+def test_health_check_is_not_a_resource_and_is_skipped_while_service_is_off(site):
     """A check that passes on the standby is nothing active."""
     write(site, "[check#a]\ncheck = /bin/true\n")
     document = background_status(site.loader, "svc")
@@ -67,7 +67,7 @@ def test_a_check_is_no_part_of_the_service_and_does_not_run_while_it_is_off(site
     assert service_report("svc", background_status(site.loader, "svc")).checks == ()
 
 
-def test_checks_and_failback_are_declared_and_defaults_do_not_apply(site):
+def test_required_checks_and_failback_settings_are_passed_to_daemon(site):
     """Optional and disabled checks make no node unfit."""
     sections = "[check#a]\ncheck = a\n[check#b]\ncheck = b\noptional = true\ntimeout = 7\n"
     write(site, f"failback = 30\n{sections}[check#c]\ncheck = c\ndisable = true\n", "optional = true\n")
@@ -86,14 +86,14 @@ def test_checks_and_failback_are_declared_and_defaults_do_not_apply(site):
         ("failback = no\n", ""),
     ],
 )
-def test_wrong_lines_are_named(site, text, error):
+def test_each_invalid_health_check_setting_gives_one_error(site, text, error):
     """Each gets one line."""
     write(site, text)
     assert [error in line for line in declare(site.loader).errors] == ([True] if error else [])
 
 
 @pytest.mark.parametrize("name", EXAMPLES)
-def test_the_examples_for_newcomers_are_valid(site, name):
+def test_health_check_examples_in_documentation_are_valid(site, name):
     """Each file of docs/coming-from.md is a service of the heartbeat, with the checks that it shows."""
     for svcname, example in EXAMPLES.items():
         site.service(svcname, textwrap.dedent(example))

@@ -54,7 +54,7 @@ def svcmon(site, *arguments):
     return call(site, [sys.executable, "-m", "opensvc_hb.cli.svcmon", *arguments])
 
 
-def test_copy_does_not_block_start_of_original_at_boot(site):
+def test_copied_service_file_does_not_block_start_of_original_at_boot(site):
     """Also where no heartbeat drives it: the one that has run is started, the copy is not."""
     launcher = site.top / "launcher"
     launcher.write_text("#!/bin/sh\nexit 0\n")
@@ -84,7 +84,7 @@ def test_manual_action_kills_processes_that_exceed_time_limit(site, action, verb
     assert f"{launcher} {verb} timed out after 1 s" in done.stderr
 
 
-def test_status_is_an_exit_code_and_codes_add_up(site):
+def test_status_exit_code_is_sum_of_codes_of_selected_services(site):
     """`status` prints nothing: 1 down, 2 warn; of several services the sum."""
     site.service("down", BASE.replace("n1 n2", "n1") + FS)
     site.service("warn", BASE + FS)
@@ -106,7 +106,7 @@ def test_status_is_an_exit_code_and_codes_add_up(site):
         ["print", "status"],
     ],
 )
-def test_option_position_and_joined_action_names_are_equivalent(site, arguments):
+def test_option_order_and_action_spelling_do_not_change_output(site, arguments):
     """All shapes of the command print the same tree."""
     site.service("svc", BASE.replace("n1 n2", "n1") + FS)
     done = svcmgr(site, *arguments)
@@ -128,7 +128,7 @@ def test_option_position_and_joined_action_names_are_equivalent(site, arguments)
         (["-s"], "-s option requires an argument"),
     ],
 )
-def test_an_error_of_usage_is_exit_2(site, arguments, error):
+def test_usage_error_exits_with_code_2(site, arguments, error):
     """Usage and the error on stderr; nothing is done."""
     site.service("svc", BASE + FS)
     done = svcmgr(site, *arguments)
@@ -144,7 +144,7 @@ def test_an_unknown_service_fails_and_the_others_are_acted_on(site):
     assert done.stdout.startswith("svc\n")
 
 
-def test_a_bad_file_refuses_the_service_with_its_lines(site):
+def test_invalid_service_file_fails_every_action_with_file_and_line(site):
     """Every action and status says FILE:LINE: SECTION.KEYWORD: what, exit 1."""
     site.service("svc", BASE + FS + "subset = a\n b\n")
     what = "'a' goes on in the next line with 'b': is that line indented by mistake?"
@@ -156,7 +156,7 @@ def test_a_bad_file_refuses_the_service_with_its_lines(site):
     assert (done.returncode, done.stderr) == (1, line)
 
 
-def test_a_service_of_other_nodes_is_an_error_line_under_its_name(site):
+def test_action_on_service_of_other_nodes_prints_error_and_exits_1(site):
     """As the agents print it, exit 1."""
     site.service("svc", BASE.replace("n1 n2", "n3 n4"))
     done = svcmgr(site, "-s", "svc", "start")
@@ -164,7 +164,7 @@ def test_a_service_of_other_nodes_is_an_error_line_under_its_name(site):
     assert done.stderr[8:] == " ERROR   SVC         service svc not managed here\n"
 
 
-def test_link_named_after_service_acts_on_that_service(site, tmp_path):
+def test_command_run_through_service_symlink_acts_on_that_service(site, tmp_path):
     """SVC ACTION acts on SVC, SVC.cluster ACTION passes the safety net."""
     site.service("web.example.com", BASE + HEARTBEAT + FS)
     program = tmp_path / "svcmgr"
@@ -182,7 +182,7 @@ def test_link_named_after_service_acts_on_that_service(site, tmp_path):
     assert usage.stderr.endswith("web.example.com: error: unsupported action\n")
 
 
-def test_freeze_thaw_and_frozen_print_nothing(site):
+def test_freeze_thaw_and_frozen_commands_report_through_exit_code(site):
     """frozen exits 1 while frozen; svcmon shows it."""
     site.service("svc", BASE + FS)
     codes = [
@@ -192,7 +192,7 @@ def test_freeze_thaw_and_frozen_print_nothing(site):
     assert codes == [0, 1, 1, 0, 0]
 
 
-def test_a_directory_that_cannot_be_written_is_a_line_and_exit_1(site):
+def test_unwritable_directory_gives_one_line_error_and_exit_code_1(site):
     """No traceback: which file, and why."""
     site.service("svc", BASE + FS)
     (site.top / "var").write_text("")
@@ -202,7 +202,7 @@ def test_a_directory_that_cannot_be_written_is_a_line_and_exit_1(site):
     assert "'start' not begun" in svcmgr(site, "-s", "svc", "start").stderr
 
 
-def test_a_mistake_in_node_conf_is_one_line(site):
+def test_invalid_node_conf_gives_one_line_error(site):
     """Also where no service is asked for; no traceback."""
     site.root.etc.mkdir(parents=True, exist_ok=True)
     (site.root.etc / "node.conf").write_text("[node]\nhost_mode = NOWHERE\n")
@@ -212,7 +212,7 @@ def test_a_mistake_in_node_conf_is_one_line(site):
 
 
 @pytest.mark.parametrize("unbuffered", ["1", ""], ids=["at once", "at the end"])
-def test_output_that_cannot_be_written_names_no_file(site, unbuffered):
+def test_write_error_on_stdout_gives_one_line_error(site, unbuffered):
     """A full disk under a redirection is one line, whichever command, and whenever it is written."""
     for module in ("svcmgr", "svcmon"):
         argv = f"{sys.executable} -m opensvc_hb.cli.{module} --help > /dev/full"
@@ -241,7 +241,7 @@ def test_print_config_shows_file_and_get_shows_one_keyword(site):
     assert (done.returncode, done.stderr) == (1, "option 'nosuch' not found in section 'fs#1'\n")
 
 
-def test_json_is_one_line_or_indented(site):
+def test_json_status_prints_one_line_and_format_json_prints_indented(site):
     """`json status` is June 2014's line, `--format json` the later agents' object."""
     site.service("svc", BASE + FS)
     line = svcmgr(site, "-s", "svc", "json", "status")
@@ -256,7 +256,7 @@ def test_json_is_one_line_or_indented(site):
     assert document.stderr == ""
 
 
-def test_every_keyword_has_a_text(site):
+def test_keyword_listing_has_description_for_every_keyword(site):
     """print config keywords lists the drivers' keywords with their texts."""
     done = svcmgr(site, "print", "config", "keywords")
     assert done.returncode == 0
@@ -264,7 +264,7 @@ def test_every_keyword_has_a_text(site):
     assert "    nodes                Nodes that may run the service, the primary first; " in done.stdout
 
 
-def test_status_style_1_8_is_chosen_in_node_conf(site):
+def test_node_conf_setting_selects_status_style_of_opensvc_1_8(site):
     """status_look = 1.8 gives the later tree and table."""
     site.service("svc", BASE + FS)
     (site.root.etc / "node.conf").write_text("[node]\nstatus_look = 1.8\n")
@@ -301,7 +301,7 @@ def table_row(name, fs, hb, sync, avail, overall, frozen=False):
     )
 
 
-def test_svcmon_without_a_daemon_evaluates_by_itself(site):
+def test_svcmon_checks_services_itself_when_daemon_is_not_running(site):
     """Sorted by name, or in the order asked for; an unknown name is said and exit 1."""
     site.service("b", BASE + FS)
     site.service("a", BASE.replace("n1 n2", "n1") + FS.replace("FILE:up", "FILE:a"))
@@ -346,7 +346,7 @@ def kept(site, name, age_s, **changes):
     return {"age_s": age_s, "status": document}
 
 
-def test_svcmon_shows_cached_status_with_current_hb_state(site, daemon):
+def test_svcmon_combines_cached_status_with_current_heartbeat_state(site, daemon):
     """A fresh result is not evaluated again; hb and overall are the daemon's word of now."""
     answers, requests = daemon
     site.service("svc", BASE + HEARTBEAT + FS)
@@ -375,7 +375,7 @@ def test_service_is_found_by_own_name_and_by_heartbeat_name(site, daemon):
     assert (document["hb"], set(requests)) == ("up", {"instances"})
 
 
-def test_hb_resource_of_site_driver_is_shown_from_cache(site, daemon):
+def test_status_of_custom_heartbeat_driver_is_shown_from_cache(site, daemon):
     """Ours is asked now; what another one says of this moment is not known here, and counts as kept."""
     answers, _ = daemon
     site.service("svc", BASE + HEARTBEAT + FS)
@@ -457,7 +457,7 @@ def test_svcmon_imports_no_heavy_module_for_cached_status(site, daemon):
 @pytest.mark.parametrize(
     "words", [["--rid", ""], ["--rid", "fs#1,"], ["--tags", " "], ["-s", ""], ["-s", "svc,,svc"]]
 )
-def test_an_empty_name_never_means_all(site, words):
+def test_empty_service_name_is_refused_instead_of_selecting_all(site, words):
     """It is a variable of a shell that is not set, most often."""
     site.service("svc", BASE + FS)
     done = svcmgr(site, "-s", "svc", *words, "stop")
@@ -465,7 +465,7 @@ def test_an_empty_name_never_means_all(site, words):
     assert "empty" in done.stderr
 
 
-def test_nothing_is_done_when_one_of_the_names_is_wrong(site):
+def test_no_service_is_touched_when_one_given_name_is_unknown(site):
     """The wrong one is named; blanks around a name are no part of it."""
     site.service("svc", BASE + FS)
     done = svcmgr(site, "-s", "svc, nosuch", "start")

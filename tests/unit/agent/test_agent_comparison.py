@@ -78,7 +78,7 @@ def nodes(tmp_path, monkeypatch):
     return Nodes(tmp_path, monkeypatch)
 
 
-def test_settings_that_differ_are_a_warning_with_the_line_that_accepts_them(nodes):
+def test_config_files_differing_between_nodes_give_warning_with_config_hint(nodes):
     """A changed, a missing and a further file count; backup copies and generated keys do not."""
     changed, gone, key = (nodes.write(f"conf/{it}", "1") for it in ("a.conf", "d/b.conf", "ssl-snakeoil.key"))
     nodes.configure(f"config_paths = {nodes.top}/conf/")
@@ -96,14 +96,14 @@ def test_settings_that_differ_are_a_warning_with_the_line_that_accepts_them(node
         assert nodes.compare() == {}
 
 
-def test_a_description_reveals_nothing_of_a_password_file(nodes):
+def test_node_comparison_data_does_not_reveal_password_file_content(nodes):
     """Without the key, a guess cannot be tested against the digest."""
     nodes.configure(f"config_paths = {nodes.write('password', 'sesame')}")
     assert "sesame" not in str(nodes.describe())
     assert nodes.describe("01") != nodes.describe("02")
 
 
-def test_a_tree_that_is_too_large_is_not_called_equal(nodes, monkeypatch):
+def test_directory_too_large_to_compare_gives_warning(nodes, monkeypatch):
     """The description stays small."""
     monkeypatch.setattr(comparison, "FILES_MAX", 2)
     nodes.write("conf/a"), nodes.write("conf/b"), nodes.write("conf/c")
@@ -113,7 +113,7 @@ def test_a_tree_that_is_too_large_is_not_called_equal(nodes, monkeypatch):
 
 
 @pytest.mark.parametrize(("mode", "kind"), [(0o700, "errors"), (0o755, "warnings")])
-def test_an_owner_of_the_data_must_have_the_same_number(nodes, monkeypatch, mode, kind):
+def test_data_owner_with_different_uid_on_peer_is_reported(nodes, monkeypatch, mode, kind):
     """It is an error if only that user can enter the data; no keyword accepts an error."""
     data, numbers = nodes.write("disk/data/rows").parent, {"shop": os.getuid() or 801}
     os.chown(data, numbers["shop"], -1), data.chmod(mode), data.parent.chmod(0o755)
@@ -129,7 +129,7 @@ def test_an_owner_of_the_data_must_have_the_same_number(nodes, monkeypatch, mode
     assert ("uid of shop is missing" in nodes.compare().get("errors", "")) is (kind == "errors")
 
 
-def test_a_unit_needs_its_program_and_user_and_equal_files(nodes, monkeypatch):
+def test_systemd_unit_is_compared_between_nodes_by_program_user_and_files(nodes, monkeypatch):
     """Optional commands, files on the service's disk and our own drop-ins are left out."""
     program, shared, optional = map(nodes.write, ("bin/shop", "disk/prepare", "bin/optional"))
     lines = f"User=root\nExecStartPre={shared}\nExecStartPre=-{optional}\nExecStart={program} --password=x"
@@ -150,7 +150,7 @@ def test_a_unit_needs_its_program_and_user_and_equal_files(nodes, monkeypatch):
     assert nodes.compare() == {}, "n2 has its own unit, by unit@n2"
 
 
-def test_check_reports_what_a_unit_lacks_although_it_has_never_run(nodes, monkeypatch):
+def test_check_reports_missing_program_and_user_of_unit_that_never_ran(nodes, monkeypatch):
     """No description is needed for that."""
     nodes.write("units/shop.service", f"[Service]\nUser=no-such-user\nExecStart={nodes.top}/shop\n")
     nodes.configure("[app#1]\nunit = shop")
@@ -161,7 +161,7 @@ def test_check_reports_what_a_unit_lacks_although_it_has_never_run(nodes, monkey
 
 
 @pytest.mark.skipif(not Path("/var/lib/dpkg/status").exists(), reason="needs dpkg")
-def test_the_version_and_the_settings_of_a_unit_s_package_are_compared(nodes, monkeypatch):
+def test_package_version_and_config_of_unit_are_compared_between_nodes(nodes, monkeypatch):
     """The package manager names the configuration files."""
     settings, version = nodes.write("shop.conf", "1"), ["1.0"]
 
@@ -193,7 +193,9 @@ def test_the_version_and_the_settings_of_a_unit_s_package_are_compared(nodes, mo
         (1, "", "errors", "docker image shop:3: docker does not answer: start it"),
     ],
 )
-def test_the_images_of_a_project_are_known_without_its_file(nodes, monkeypatch, status, image, kind, text):
+def test_compose_project_images_are_compared_between_nodes_without_compose_file(
+    nodes, monkeypatch, status, image, kind, text
+):
     """The containers on the running node name them. An engine that does not answer is no equal node."""
     running = Container("1", "shop-web-1", "abc", "running", image="shop:3")
     monkeypatch.setattr(comparison.Containers, "existing", lambda _self: [running])
@@ -203,7 +205,7 @@ def test_the_images_of_a_project_are_known_without_its_file(nodes, monkeypatch, 
     assert text in nodes.compare()[kind]
 
 
-def test_a_site_s_driver_adds_a_fact(nodes):
+def test_custom_driver_can_add_values_to_node_comparison(nodes):
     """If the driver fails on the running node, the other node reports that."""
     nodes.write("node/etc/opensvc/drivers/resource/disk/licence.py", DRIVER)
     licence = nodes.write("licence", "sesame")
@@ -227,7 +229,9 @@ def test_a_site_s_driver_adds_a_fact(nodes):
     ],
 )
 @pytest.mark.parametrize("below", ["", "disk.scsireserv", "disk.vg"])
-def test_a_device_must_be_the_same_and_writable(nodes, monkeypatch, name, value, kind, text, below):
+def test_device_that_differs_between_nodes_or_is_read_only_is_reported(
+    nodes, monkeypatch, name, value, kind, text, below
+):
     """Each node looks at its own `dev`; a logical volume is not there before the start, but its disks are."""
     files = {
         it: nodes.write(f"sys/dev/block/8:0/{it}", first)
@@ -254,7 +258,7 @@ def test_a_device_must_be_the_same_and_writable(nodes, monkeypatch, name, value,
     assert text in nodes.compare()[kind]
 
 
-def test_settings_are_found_by_a_unit_s_name_and_by_command_lines(monkeypatch):
+def test_config_paths_are_guessed_from_unit_name_and_command_lines(monkeypatch):
     """`hbmgr add` proposes these paths."""
     argv = ["postgres", "-c", "config_file=/etc/postgresql/17/main/postgresql.conf", "-f", "/etc/shop.conf"]
     monkeypatch.setattr(comparison, "command_line", lambda _pid: argv)

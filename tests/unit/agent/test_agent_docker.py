@@ -143,12 +143,12 @@ def container(number, digits, state="running"):
 # -- the tree ----------------------------------------------------------------------------
 
 
-def test_tree_shows_reason_when_docker_daemon_is_down(site):
+def test_status_tree_shows_reason_when_docker_daemon_is_down(site):
     """Bare image ids, and under each container the reason."""
     assert site.svcmgr("-s", SVC, "print", "status").stdout == DOWN
 
 
-def test_tree_shows_container_ids_when_docker_daemon_runs(site):
+def test_status_tree_shows_container_ids_when_docker_daemon_runs(site):
     """Ids of containers, the image's tag; a container that is down says nothing."""
     engine = FakeEngine(
         site.socket,
@@ -169,7 +169,7 @@ def test_tree_shows_container_ids_when_docker_daemon_runs(site):
 
 
 @pytest.mark.slow
-def test_tree_warns_when_docker_daemon_hangs(site):
+def test_status_tree_warns_when_docker_daemon_hangs(site):
     """A warning after one time out for all, and no "down"."""
     silent = SilentEngine(site.socket)
     try:
@@ -225,7 +225,7 @@ def test_docker_library_is_not_imported_without_running_daemon(site):
         ("--ip 37.59.71.24", "--label 'x", "cannot be split into words: no closing quotation"),
     ],
 )
-def test_file_error_is_one_line_with_its_location(site, old, new, expected):
+def test_invalid_docker_config_gives_one_line_error_with_location(site, old, new, expected):
     """File, line, section and keyword, and what is wrong."""
     path = site.root.etc / f"{SVC}.env"
     path.write_text(path.read_text().replace(old, new, 1))
@@ -239,7 +239,7 @@ def test_file_error_is_one_line_with_its_location(site, old, new, expected):
 # -- SVC docker ----------------------------------------------------------------------------
 
 
-def test_docker_action_passes_through_to_client(site):
+def test_docker_action_passes_arguments_and_exit_code_through_to_docker_client(site):
     """Input, output and exit code are the client's, every word is passed on; it belongs to no service."""
     engine = site.listening()
     try:
@@ -266,7 +266,7 @@ def test_docker_on_several_services_runs_the_client_for_each(site):
     assert done.returncode == 14
 
 
-def test_a_frozen_service_refuses_docker(site):
+def test_docker_action_is_refused_on_frozen_service(site):
     """In the agents' words, before docker is started."""
     frozen.freeze(site.root, SVC)
     assert site.passed_on("-s", SVC, "docker", "ps") == 1
@@ -274,7 +274,7 @@ def test_a_frozen_service_refuses_docker(site):
     assert site.became == []
 
 
-def test_docker_needs_a_docker_resource(site):
+def test_docker_action_is_refused_on_service_without_docker_resource(site):
     """Said in the agents' words; a disabled container is none."""
     path = site.root.etc / f"{SVC}.env"
     path.write_text(path.read_text().replace("[DEFAULT]", "[DEFAULT]\ndisable = true"))
@@ -282,7 +282,7 @@ def test_docker_needs_a_docker_resource(site):
     assert site.log == [f"ERROR {SVC.upper()} this service has no docker resource"]
 
 
-def test_docker_needs_no_cluster_option(site):
+def test_docker_action_is_allowed_on_heartbeat_service_without_cluster_option(site):
     """A heartbeat drives the service: its containers may be looked at all the same."""
     path = site.root.etc / f"{SVC}.env"
     path.write_text(path.read_text() + "\n[hb#0]\ntype = OpenHA\n")

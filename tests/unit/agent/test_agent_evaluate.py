@@ -47,7 +47,7 @@ def asked(site):
     return (site.top / "asked").exists()
 
 
-def test_launchers_are_not_probed_unless_other_resources_are_up(site):
+def test_app_status_script_is_not_run_unless_other_resources_are_up(site):
     """On the passive node the app is n/a without a message and its script is not run."""
     site.service("svc", BASE + FS + launcher(site))
     status = look(site)
@@ -58,7 +58,7 @@ def test_launchers_are_not_probed_unless_other_resources_are_up(site):
     assert asked(site)
 
 
-def test_launchers_of_single_node_service_are_always_probed(site):
+def test_app_status_script_of_single_node_service_is_always_run(site):
     """One node: there is no passive node."""
     site.service("svc", BASE.replace("n1 n2", "n1") + FS + launcher(site))
     assert look(site).resources[0].status is Status.DOWN
@@ -76,7 +76,7 @@ def test_launchers_of_single_node_service_are_always_probed(site):
         ({"ok": True, "state": "UNKNOWN"}, False),
     ],
 )
-def test_hb_state_decides_whether_launcher_only_service_is_probed(site, answer, is_asked, beside):
+def test_heartbeat_state_decides_whether_app_only_service_is_probed(site, answer, is_asked, beside):
     """Asked unless STOPPED, FROZEN_STOP or UNKNOWN here; after a start by hand always.
 
     A directory beside them may be on both nodes, and says nothing.
@@ -110,7 +110,7 @@ def test_hb_state_decides_whether_launcher_only_service_is_probed(site, answer, 
                       "FORCE_STOP")
     ],
 )  # fmt: skip
-def test_hb_resource_shows_state_from_daemon(site, answer, status, message):
+def test_heartbeat_resource_status_reflects_state_reported_by_daemon(site, answer, status, message):
     """Started is up, stopped down, every other state a warning that names it."""
     site.service("svc", BASE + HEARTBEAT + "name = other\n")
     requests = []
@@ -181,7 +181,7 @@ def test_resources_that_share_cache_are_probed_in_one_process(site):
     ("more", "apart"),
     [("", []), ("timeout = 30\n", []), ("timeout = 31\n", [1]), ("[app#2]\nscript = /none\n", [2])],
 )
-def test_single_launcher_with_own_timeout_is_probed_in_process(site, more, apart):
+def test_single_app_script_with_own_timeout_is_probed_without_fork(site, more, apart):
     """Nobody has to watch it, and it keeps no other waiting; its limit is that of its check."""
     site.service("svc", BASE.replace("n1 n2", "n1") + launcher(site) + more)
     (site.top / "app").touch()
@@ -218,7 +218,7 @@ def test_sync_on_passive_node_reports_age_of_local_copy(site):
     assert sync(site) == [(Status.WARN, ("passive node needs update",))]
 
 
-def test_a_sync_on_the_active_node_names_the_nodes_that_are_late(site):
+def test_sync_status_on_active_node_lists_nodes_that_need_update(site):
     """Down with their names; sync_max_delay counts in minutes."""
     site.service("svc", BASE.replace("nodes =", "sync_max_delay = 10\ndrpnodes = n3\nnodes =") + FS)
     (site.top / "up").touch()
@@ -238,7 +238,7 @@ def test_a_sync_on_the_active_node_names_the_nodes_that_are_late(site):
         ("same", "svc.d", (Status.DOWN, ("n2 need update",))),
     ],
 )
-def test_identical_file_on_peer_is_not_late_regardless_of_sync_time(site, word, more, expected):
+def test_sync_is_up_to_date_when_peer_has_identical_file(site, word, more, expected):
     """The heartbeat knows; launchers beside the file it does not."""
     site.service("svc", BASE + FS + HEARTBEAT)
     (site.top / "up").touch()
@@ -264,7 +264,7 @@ def test_scheduled_sync_does_not_overwrite_newer_file(site):
         ("n3", True, (Status.NA, ("no destination nodes",))),
     ],
 )
-def test_drp_sync_targets_only_drp_nodes(tmp_path, node, up, expected):
+def test_disaster_recovery_sync_targets_only_disaster_recovery_nodes(tmp_path, node, up, expected):
     """sync#i1 has the disaster recovery nodes as its only targets."""
     site = Site(tmp_path, node)
     site.service("svc", BASE + "drpnodes = n3\n" + FS)
@@ -273,7 +273,7 @@ def test_drp_sync_targets_only_drp_nodes(tmp_path, node, up, expected):
     assert sync(site)[1] == expected
 
 
-def test_a_service_up_on_a_drp_node_is_not_copied_back(tmp_path):
+def test_sync_is_disabled_while_service_runs_on_disaster_recovery_node(tmp_path):
     """sync#i0 is n/a there."""
     site = Site(tmp_path, "n3")
     site.service("svc", BASE + "drpnodes = n3\n" + FS)
@@ -281,7 +281,7 @@ def test_a_service_up_on_a_drp_node_is_not_copied_back(tmp_path):
     assert sync(site)[0] == (Status.NA, ("service up on drp node, sync disabled",))
 
 
-def test_standby_is_shown_in_the_status(site):
+def test_always_on_resource_is_shown_as_standby_up_or_standby_down(site):
     """Up is stdby up, down stdby down, on a node of always_on."""
     site.service("svc", BASE + FS + "always_on = nodes\n")
     assert look(site).resources[0].status is Status.STDBY_DOWN
@@ -346,7 +346,7 @@ def test_always_on_resource_does_not_count_as_running_instance(site, always_on):
     assert adapter(site).verify("svc").avail.value == ("down" if always_on else "mixed")
 
 
-def test_service_without_status_follows_its_last_action(site):
+def test_service_without_status_check_is_up_after_start_and_down_after_stop(site):
     """n/a counts as up after a start and as down after a stop, also for a process that comes later."""
     site.service("svc", BASE + HEARTBEAT + launcher(site, check=False))
     (site.top / "app").touch()
@@ -361,7 +361,7 @@ def test_service_without_status_follows_its_last_action(site):
     assert adapter(site).verify("svc").avail.value == "up"
 
 
-def test_the_daemon_starts_stops_and_announces_through_the_adapter(site):
+def test_daemon_can_start_stop_and_announce_service_through_agent_adapter(site):
     """With --cluster in effect; a refused file is an error line and exit 1."""
     site.service("svc", BASE + HEARTBEAT + FS)
     assert (adapter(site).start("svc"), (site.top / "up").exists()) == (0, True)
@@ -374,7 +374,7 @@ def test_the_daemon_starts_stops_and_announces_through_the_adapter(site):
     assert all("fs#1.monitor: '5' is not a boolean" in line for line in site.said)
 
 
-def test_services_declare_themselves_to_the_daemon(site):
+def test_services_with_enabled_heartbeat_section_are_listed_for_daemon(site):
     """Those with an enabled hb of our type whose nodes name this one; limits in seconds."""
     site.service("a", BASE + "start_timeout = 5\nstop_timeout@n1 = 2.5\n" + HEARTBEAT + "name = alpha\n")
     site.service("b", BASE.replace("n1 n2", "N2 n1") + HEARTBEAT)
@@ -401,14 +401,14 @@ def test_services_declare_themselves_to_the_daemon(site):
     assert [bool(d.obstacle) for d in declared.services] == [True, False, True]
 
 
-def test_only_service_with_slow_checks_is_checked_ahead(site):
+def test_only_service_with_slow_precondition_checks_is_checked_before_start(site):
     """An address must be probed; a start script has nothing to check in advance."""
     site.service("a", BASE + HEARTBEAT + "[ip#1]\nipname = 192.0.2.10\nipdev = lo\n")
     site.service("b", BASE + HEARTBEAT + "[app#1]\nscript = /bin/true\nstart = 1\n")
     assert [each.asks_ahead for each in adapter(site).declare().services] == [True, False]
 
 
-def test_node_conf_error_keeps_services_declared_and_is_reported_once(site):
+def test_node_conf_error_is_reported_once_and_services_stay_configured(site):
     """A daemon that starts then still knows what may run here, and what else is wrong is said too."""
     site.service("a", BASE + HEARTBEAT + FS)
     site.service("b", BASE + HEARTBEAT + "name = a\n")
@@ -441,7 +441,7 @@ def test_non_ascii_text_in_node_conf_does_not_block_start(site, town):
     assert site.loader.node_configuration.environment == "PRD"
 
 
-def test_the_document_for_the_daemon_is_complete(site):
+def test_status_document_sent_to_daemon_has_all_fields(site):
     """`status` gives what `print status --format json` prints of one service."""
     site.service("svc", BASE + HEARTBEAT + FS)
     document = adapter(site).status("svc")

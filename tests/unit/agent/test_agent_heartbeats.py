@@ -38,7 +38,7 @@ def daemon():
     return Daemon()
 
 
-def test_one_query_resolves_both_names_of_service(daemon):
+def test_one_daemon_query_finds_service_by_own_name_and_heartbeat_name(daemon):
     """A service is found by its name in the heartbeat and by its own; one that is not there is refused."""
     told = InstanceCache(daemon.answer, ["web", "db"])
     assert (

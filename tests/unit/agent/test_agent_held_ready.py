@@ -39,7 +39,7 @@ def hold(site, *things):
     (site.top / "up.held").write_text("".join(f"{thing}\n" for thing in things))
 
 
-def test_service_with_nothing_held_counts_as_stopped(site):
+def test_service_with_no_active_resource_counts_as_stopped(site):
     """Standby, disabled and untouched resources are none of the instance's, nor is a status asked."""
     others = "".join(
         f"[fs#{number}]\ntype = fake\nfile = FILE:up\nfails = crash\n{word}\n"
@@ -50,7 +50,7 @@ def test_service_with_nothing_held_counts_as_stopped(site):
     assert adapter(site).held("svc").avail is Avail.DOWN
 
 
-def test_held_resource_is_named(site):
+def test_resource_still_in_use_after_stop_is_given_as_reason_for_mixed_status(site):
     """Its status says down, and it is bound elsewhere: the stop is not done. An optional one counts, too."""
     hold(site, "/srv/www", "/backup")
     site.service("svc", BASE + HEARTBEAT + FS + "optional = true\n")
@@ -59,7 +59,7 @@ def test_held_resource_is_named(site):
 
 
 @pytest.mark.parametrize("was_started", [False, True])
-def test_what_is_still_up_is_named_and_not_what_is_down(site, was_started):
+def test_mixed_status_after_failed_stop_lists_only_resources_still_up(site, was_started):
     """After a failed stop, and on a node that never started the service."""
     site.service("svc", BASE + HEARTBEAT + FS + "[fs#2]\ntype = fake\nfile = FILE:other\n")
     (site.top / "up").touch()
@@ -69,7 +69,7 @@ def test_what_is_still_up_is_named_and_not_what_is_down(site, was_started):
     assert (look.avail, look.because) == (Avail.MIXED, "still up: fs#1")
 
 
-def test_resource_of_unknown_hold_state_is_named_with_reason(site):
+def test_resource_whose_release_cannot_be_verified_makes_status_unknown(site):
     """That is no permission for the other node."""
     hold(site, "?")
     site.service("svc", BASE + HEARTBEAT + FS)
@@ -77,7 +77,7 @@ def test_resource_of_unknown_hold_state_is_named_with_reason(site):
     assert (look.avail, look.because) == (Avail.UNKNOWN, "fs#1 cannot tell (exportfs: no answer)")
 
 
-def test_driver_without_held_check_falls_back_to_status(tmp_path):
+def test_driver_without_release_check_falls_back_to_its_status(tmp_path):
     """Drivers of a site go on as they are: up is held, down is not, a broken one cannot tell."""
     site = Site(tmp_path)
     site.service("svc", BASE + HEARTBEAT + FS)
@@ -88,7 +88,7 @@ def test_driver_without_held_check_falls_back_to_status(tmp_path):
     assert adapter(site).held("svc").because == "fs#1 cannot tell (RuntimeError: broken driver)"
 
 
-def test_new_daemon_finds_held_resources_although_none_is_up(site):
+def test_restarted_daemon_detects_resources_still_in_use_although_none_is_up(site):
     """A file system that was only bound elsewhere lets no other node start the service."""
     site.service("svc", BASE + HEARTBEAT + FS)
     assert adapter(site).verify("svc").avail is Avail.DOWN
@@ -108,7 +108,7 @@ def test_started_service_with_unknown_status_is_not_reported_stopped(site):
     assert (look.avail, look.because) == (Avail.UNKNOWN, words)
 
 
-def test_start_names_pending_resources_and_their_ready_timeout(site):
+def test_start_reports_resources_not_yet_ready_with_their_timeout(site):
     """The section's own ready_timeout, else that of [DEFAULT]; nobody waits for an optional one."""
     second = "[fs#2]\ntype = fake\nfile = FILE:never\nready_timeout = 5\n"
     third = "[fs#3]\ntype = fake\nfile = FILE:never\n"
@@ -121,7 +121,7 @@ def test_start_names_pending_resources_and_their_ready_timeout(site):
     assert adapter(site).examine("svc", was_started=False).awaits == ()
 
 
-def test_an_optional_resource_fails_no_start(site):
+def test_failed_optional_resource_does_not_fail_start(site):
     """Its file system does not come up: the application beside it is asked, and decides."""
     script = site.top / "app.sh"
     script.write_text(f"#!/bin/sh\ncase $1 in start) touch {script}.up;; *) test -e {script}.up;; esac\n")

@@ -73,7 +73,7 @@ def test_runner_restarts_resource_and_runs_pre_monitor_command(site, runner, inb
     assert (site.top / "prepared").exists()
 
 
-def test_monitored_resources_are_declared_to_daemon(site, runner):
+def test_list_of_monitored_resources_is_passed_to_daemon(site, runner):
     """The daemon learns which resources to watch with the rest of a service's declaration."""
     site.service("svc", TEXT + "monitor = true\nrestart = 2\n")
     answers = queue.Queue()
@@ -82,7 +82,7 @@ def test_monitored_resources_are_declared_to_daemon(site, runner):
     assert service.monitoring.resources == (Monitored("fs#1", 2),)
 
 
-def test_a_service_is_started_verified_announced_and_stopped(site, runner, inbox):
+def test_runner_reports_service_status_after_start_verify_announce_and_stop(site, runner, inbox):
     """Each verb ends with what the agent finds of the service afterwards."""
     site.service("svc", TEXT)
     results = []
@@ -103,7 +103,7 @@ def test_a_service_is_started_verified_announced_and_stopped(site, runner, inbox
     assert site.journal == ["start fs#1", "announce fs#1", "stop fs#1"]
 
 
-def test_a_refused_file_is_a_failed_start(site, runner, inbox, caplog):
+def test_start_with_invalid_service_file_is_reported_as_failed(site, runner, inbox, caplog):
     """The daemon learns that nothing was started, and the log says why."""
     site.service("svc", TEXT + "monitor = 5\n")
     with caplog.at_level(logging.INFO):

@@ -15,7 +15,7 @@ from opensvc_hb.agent.support.parallel import run_forked
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 
 
-def test_answers_come_in_the_order_of_the_tasks_from_few_processes():
+def test_results_come_in_task_order_from_limited_number_of_processes():
     """Each child answers many; none of them is left behind."""
     answers = run_forked([lambda n=n: [n, os.getpid()] for n in range(200)], LIMIT_S, 3)
     assert [answer.value[0] for answer in answers] == list(range(200))
@@ -35,7 +35,7 @@ def test_large_results_arrive_complete():
     assert [answer.value for answer in answers] == [str(n) * 300_000 for n in range(4)]
 
 
-def test_task_that_raises_or_dies_fails_alone():
+def test_task_that_raises_or_dies_does_not_affect_other_tasks():
     """One line each, the traceback beside it; the others answer, also those behind it."""
 
     def broken():

@@ -8,7 +8,7 @@ from opensvc_hb.agent.support.parallel import TaskResult
 from opensvc_hb.agent.support.probe_threads import run_in_threads
 
 
-def test_answers_come_in_the_order_of_the_tasks():
+def test_threaded_probe_results_come_in_task_order():
     """Whoever is quickest, each answer stands in the place of its task."""
     first_may_end = threading.Event()
 
@@ -23,7 +23,7 @@ def test_answers_come_in_the_order_of_the_tasks():
     assert run_in_threads([slow, quick], LIMIT_S) == [TaskResult(value="slow"), TaskResult(value="quick")]
 
 
-def test_concurrent_probes_are_limited():
+def test_number_of_concurrent_probes_is_limited():
     """The third of three tasks begins when one of two has ended."""
     running = threading.Semaphore(2)
 

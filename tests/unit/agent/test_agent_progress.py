@@ -83,7 +83,7 @@ def test_nested_step_is_shown_and_timed_separately():
         assert screen.shown.endswith("fs stop 7 s")
 
 
-def test_a_narrow_terminal_gets_as_much_as_fits():
+def test_progress_line_is_cut_to_terminal_width():
     """A line that wraps could not be erased."""
     screen = Screen(columns=8)
     with screen.progress.step("container.docker:apps start"):
@@ -92,7 +92,7 @@ def test_a_narrow_terminal_gets_as_much_as_fits():
         assert screen.shown == f"{ERASE}contain"
 
 
-def test_signal_timer_is_restored_afterwards():
+def test_previous_interval_timer_is_restored_after_progress_display():
     """Whoever used the signal before has it again."""
     before = signal.getsignal(signal.SIGALRM)
     screen = Screen()
@@ -102,7 +102,7 @@ def test_signal_timer_is_restored_afterwards():
     assert signal.getsignal(signal.SIGALRM) is before
 
 
-def test_without_a_terminal_nothing_is_shown():
+def test_no_progress_line_is_shown_without_terminal():
     """Nor on one that cannot rewrite a line."""
     before = signal.getsignal(signal.SIGALRM)
     with Progress().display(), Progress().step("fs#1 start"):
@@ -118,7 +118,7 @@ def test_without_a_terminal_nothing_is_shown():
         assert width_getter(theirs)() == 80
 
 
-def test_a_terminal_that_went_away_stops_nothing():
+def test_closed_terminal_does_not_interrupt_action():
     """The hand that draws may find the window closed."""
     read, write = os.pipe()
     os.close(read)

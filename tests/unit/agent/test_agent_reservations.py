@@ -47,7 +47,7 @@ def complaints(site, text):
         ("scsireserv = true\n[fs#1]\ntype = tmpfs\ndev = none\nmnt = /m\n", ["fs#1"]),
     ],
 )
-def test_keywords_decide_which_resources_get_reservation(site, text, expected):
+def test_config_keywords_decide_which_disks_get_scsi_reservation(site, text, expected):
     """Both spellings, in the section or for all; the section's own word holds, and scopes do."""
     assert rids(site, text) == expected
 
@@ -170,7 +170,7 @@ def test_one_failed_reservation_aborts_start(site, monkeypatch):
     assert not [name for name in ("ip", "trigger", "container") if (site.top / name).exists()]
 
 
-def test_an_optional_group_is_not_activated_without_its_reservation(site, monkeypatch):
+def test_optional_volume_group_is_not_activated_when_its_reservation_fails(site, monkeypatch):
     """It holds nothing up, and is left alone all the same."""
     site.service("svc", BASE + "[vg#1]\nvgname = a\nscsireserv = true\noptional = true\n")
     loader = site.loader
@@ -180,7 +180,7 @@ def test_an_optional_group_is_not_activated_without_its_reservation(site, monkey
     assert site.commands == []
 
 
-def test_key_and_force_reach_the_resources(site):
+def test_reservation_key_and_force_option_are_passed_to_drivers(site):
     """`prkey` of node.conf, --force and --cluster are what the drivers are told."""
     site.service("svc", BASE + VG)
     (site.root.etc / "node.conf").write_text("[node]\nprkey = 0xabc\n")

@@ -59,7 +59,7 @@ class Asked:
 # -- what is declared -----------------------------------------------------------------------------
 
 
-def test_monitored_resources_are_declared_in_the_order_in_which_they_start(site):
+def test_monitored_resources_are_passed_to_daemon_in_start_order(site):
     """With their restarts, and the service's own words; hb, disabled and unwatched ones are not."""
     site.service(
         "svc",
@@ -78,7 +78,7 @@ def test_monitored_resources_are_declared_in_the_order_in_which_they_start(site)
     assert declared.monitoring.resources == (Monitored("fs#2", 2), Monitored("container#1", 0))
 
 
-def test_monitor_in_default_watches_every_resource(site):
+def test_monitor_keyword_in_default_section_applies_to_every_resource(site):
     """And freezestop is what happens without a word."""
     site.service(
         "svc", BASE + "monitor = true\nrestart = 1\n" + HEARTBEAT + RESOURCE.replace("monitor = true\n", "")
@@ -102,7 +102,7 @@ def test_invalid_monitor_value_is_refused_with_its_line(site, line):
 # -- what the daemon has done -----------------------------------------------------------------------
 
 
-def test_restart_starts_one_resource_and_probes_it(site):
+def test_resource_restart_succeeds_only_if_resource_is_up_afterwards(site):
     """The exit status is 0 only when it is up then."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE + "[fs#2]\ntype = fake\nfile = FILE:other\n")
     adapter = EmbeddedAgent(site.root, "n1", site.loader)
@@ -116,7 +116,7 @@ def test_restart_starts_one_resource_and_probes_it(site):
     assert adapter.restart("svc", "fs#1", "2/2") == 1
 
 
-def test_restart_checks_permit_after_waiting_for_lock(site):
+def test_restart_rechecks_permission_to_run_after_waiting_for_lock(site):
     """The lease may have ended meanwhile, and another node have the service."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE)
     asked = []
@@ -129,14 +129,14 @@ def test_restart_checks_permit_after_waiting_for_lock(site):
     assert (asked, site.journal) == ([True], [])
 
 
-def test_a_restart_of_a_service_whose_file_is_bad_fails_with_its_line(site):
+def test_resource_restart_with_invalid_service_file_fails_with_error(site):
     """Nothing is started."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE + "optional = perhaps\n")
     assert EmbeddedAgent(site.root, "n1", site.loader).restart("svc", "fs#1", "1/1") == 1
     assert any("fs#1.optional: 'perhaps' is not a boolean" in line for line in site.log)
 
 
-def test_the_command_before_the_monitor_action_is_run(site):
+def test_pre_monitor_action_is_run_and_its_failure_logged(site):
     """Its output is logged, and its failure."""
     site.service("svc", BASE + "pre_monitor_action = /bin/dump it\n" + HEARTBEAT + RESOURCE)
     adapter = EmbeddedAgent(site.root, "n1", site.loader)
@@ -146,7 +146,7 @@ def test_the_command_before_the_monitor_action_is_run(site):
     assert site.log[-1] == "ERROR SVC pre_monitor_action failed with status 3"
 
 
-def test_evaluation_during_action_is_flagged(site):
+def test_status_taken_during_running_action_is_marked_busy(site):
     """An evaluation in the middle of an action is marked; a copy to other nodes touches nothing."""
     assert not is_busy(site.root, "svc")
     with service_lock(site.root, "svc", 0.0, "stop"):
@@ -167,7 +167,7 @@ def test_monitor_command_is_silent_while_all_is_up(site):
     assert (asked.run(), site.log, asked.told) == (0, [], [])
 
 
-def test_monitor_command_is_silent_where_hb_is_not_up(site):
+def test_monitor_command_ignores_service_that_is_stopped_on_this_node(site):
     """A service that is stopped here by rights is not watched."""
     site.answers["instance"] = {**STARTED, "state": "FROZEN_STOP"}
     site.service("svc", BASE + HEARTBEAT + RESOURCE)
@@ -175,7 +175,7 @@ def test_monitor_command_is_silent_where_hb_is_not_up(site):
     assert (asked.run(), site.log, asked.told) == (0, [], [])
 
 
-def test_monitor_command_tries_restart_first(site):
+def test_monitor_command_restarts_failed_resource_before_involving_daemon(site):
     """The agents' words."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE + "restart = 1\n")
     asked = Asked(site)
@@ -220,7 +220,7 @@ def test_monitor_command_fails_if_daemon_is_unreachable(site):
 
 
 @pytest.mark.parametrize(("ready_after", "status"), [(3, 0), (9, 1)])
-def test_a_restarted_resource_has_time_to_become_ready(site, ready_after, status):
+def test_restart_waits_up_to_ready_timeout_for_resource(site, ready_after, status):
     """Its `ready_timeout`: a launcher whose program answers later was not restarted in vain."""
     script = site.top / "app.sh"
     script.write_text(f'#!/bin/sh\n[ "$1" = start ] || test -e {site.top}/up\n')
@@ -262,7 +262,7 @@ def test_restart_kills_program_whose_pid_file_is_lost(site):
         adapter.stop("svc")
 
 
-def test_containers_whose_restart_policy_is_removed_are_restarted_without_monitor(site):
+def test_container_with_removed_restart_policy_is_restarted_but_never_moves_service(site):
     """But their service does not move, because nobody has asked for that. Other resources are not watched."""
     app = "[app#{}]\nscript = /srv/launcher\nstart = 1\n"
     site.service("svc", BASE + HEARTBEAT + app.format(1) + "containers = podman:web\n" + app.format(2))
@@ -271,7 +271,7 @@ def test_containers_whose_restart_policy_is_removed_are_restarted_without_monito
 
 
 @pytest.mark.parametrize(("away_s", "waited_s"), [(0, 0), (12, 12), (1000, 60)])
-def test_the_restart_of_an_address_waits_for_its_link(site, away_s, waited_s):
+def test_ip_address_restart_waits_for_network_link(site, away_s, waited_s):
     """Else a switch that restarts would use up all restarts within seconds."""
     site.service("svc", BASE + HEARTBEAT + RESOURCE.replace("fs#1", "ip#1"))
     service, slept = site.loader.service("svc", cluster=True), []
@@ -281,7 +281,9 @@ def test_the_restart_of_an_address_waits_for_its_link(site, away_s, waited_s):
 
 
 @pytest.mark.parametrize(("more", "hints"), [(HEARTBEAT, 1), ("monitor = true\n" + HEARTBEAT, 0), ("", 0)])
-def test_advice_to_monitor_a_resource_is_given_only_where_it_helps(site, monkeypatch, more, hints):
+def test_hint_to_enable_monitoring_appears_only_for_unmonitored_cluster_service(
+    site, monkeypatch, more, hints
+):
     """Not if it is monitored, nor if no heartbeat drives its service."""
     site.service("svc", BASE + "[ip#1]\ntype = fake\nfile = FILE:up\n" + more)
     monkeypatch.setattr(

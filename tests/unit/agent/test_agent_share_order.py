@@ -39,7 +39,7 @@ def test_address_starts_after_shares_and_stops_before_them(site, action, expecte
     assert site.journal == expected
 
 
-def test_a_boot_brings_up_the_address_last_too(site):
+def test_boot_starts_address_after_shares(site):
     """On an autostart node the whole service, else what is standby."""
     site.service("svc", SHARING.replace("nodes", "autostart_node = n1\nnodes", 1))
     assert do(site, "boot") == 0
@@ -59,7 +59,7 @@ def test_a_boot_brings_up_the_address_last_too(site):
         ("share2", [*STARTS[:3], *STOPS[4:]]),
     ],
 )
-def test_a_failed_start_takes_the_address_away_first(site, fails, expected):
+def test_rollback_removes_address_before_shares(site, fails, expected):
     """No client sees a directory go."""
     site.service("svc", SHARING.replace(f"FILE:{fails}\n", f"FILE:{fails}\nfails = start\n"))
     assert do(site, "start") == 1
@@ -74,7 +74,7 @@ def test_address_in_use_prevents_start_before_any_change(site):
     assert site.log[-1] == "ERROR SVC start aborted due to resource ip#1 conflict"
 
 
-def test_selected_resources_keep_share_order(site):
+def test_rid_selection_keeps_order_of_shares_and_addresses(site):
     """--rid leaves some out, and changes nothing else."""
     site.service("svc", SHARING)
     chosen = ("ip#1", "share#1", "container")
@@ -86,7 +86,7 @@ def test_selected_resources_keep_share_order(site):
 
 
 @pytest.mark.parametrize("family", ["ip", "share"])
-def test_family_action_touches_only_that_family(site, family):
+def test_actions_like_startip_touch_only_their_resource_group(site, family):
     """Startip, stopshare and the like."""
     site.service("svc", SHARING)
     assert do(site, f"start{family}") == 0
@@ -95,7 +95,7 @@ def test_family_action_touches_only_that_family(site, family):
     assert site.journal == [verb.format(family) for verb in verbs]
 
 
-def test_without_a_share_the_address_comes_first_and_goes_last(site):
+def test_without_nfs_share_address_starts_first_and_stops_last(site):
     """As with the agents."""
     sections = SHARING.split("[")
     site.service("svc", "[".join(section for section in sections if not section.startswith("share")))

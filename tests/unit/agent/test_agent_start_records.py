@@ -42,7 +42,7 @@ def file_of(site):
     return path
 
 
-def test_start_writes_records_before_first_change(site, adapter):
+def test_start_saves_started_flag_and_config_copy_before_touching_resources(site, adapter):
     """A worker that is killed as the script runs leaves the mark, and what the file said."""
     before = file_of(site).read_text()
     assert adapter.start("svc") == 0
@@ -71,7 +71,7 @@ def test_incomplete_started_flag_is_ignored(site, adapter):
     assert started_flag.is_started(site.root, "svc")
 
 
-def test_start_proceeds_when_disk_is_too_full_for_records(site, adapter):
+def test_start_proceeds_when_disk_is_too_full_for_started_flag(site, adapter):
     """They cannot be written, then or later: the service is worth more."""
     for name in ("svc.started", "svc.as-started.env", "svc.as-started.conf"):
         (site.root.run / name).mkdir(parents=True)

@@ -48,13 +48,13 @@ def cells():
 
 
 @pytest.mark.parametrize(("one", "other", "expected"), cells())
-def test_two_statuses_merge_as_the_table_says(one, other, expected):
+def test_merging_two_statuses_follows_merge_table(one, other, expected):
     """Each cell of the merge table holds."""
     assert merge(NAMES[one], NAMES[other]) is NAMES[expected]
 
 
 @pytest.mark.parametrize(("one", "other"), list(itertools.product(Merged, Merged)))
-def test_merging_is_commutative_and_has_its_neutral_elements(one, other):
+def test_status_merge_is_commutative_and_ignores_undefined_status(one, other):
     """Order does not matter to two statuses; undef and n/a are neutral, warn wins."""
     assert merge(one, other) is merge(other, one)
     assert merge(one, Merged.UNDEF) is one
@@ -64,7 +64,7 @@ def test_merging_is_commutative_and_has_its_neutral_elements(one, other):
         assert merge(one, Merged.WARN) is Merged.WARN
 
 
-def test_not_applicable_merged_with_todo_is_warning():
+def test_merging_statuses_not_applicable_and_todo_gives_warning():
     """n/a merged with todo is the one exception to n/a being neutral."""
     assert merge(Merged.NA, Merged.TODO) is Merged.WARN
 
@@ -74,26 +74,26 @@ def resource(rid, status, disable=False, set_name=""):
     return ResourceStatus(rid, group, group, set_name or group, status, rid, disable=disable)
 
 
-def test_a_service_without_resources_is_not_applicable():
+def test_service_without_resources_has_status_not_applicable():
     """avail and overall of nothing are n/a, as are all groups."""
     totals = aggregate([])
     assert (totals.avail, totals.overall) == (Status.NA, Status.NA)
     assert set(totals.groups.values()) == {Status.NA}
 
 
-def test_standby_resources_that_are_up_beside_an_up_service_count_as_up():
+def test_standby_resources_count_as_up_while_service_is_up():
     """Standby up mixed with up shows up, in avail and in the group that is all standby."""
     totals = aggregate([resource("fs#1", Status.STDBY_UP), resource("ip#1", Status.UP)])
     assert (totals.avail, totals.groups["fs"]) == (Status.UP, Status.UP)
 
 
-def test_standby_resources_that_are_up_beside_a_down_service_show_as_standby_up():
+def test_stopped_service_with_standby_resources_up_shows_standby_up():
     """Standby up mixed with down shows stdby up."""
     totals = aggregate([resource("fs#1", Status.STDBY_UP), resource("ip#1", Status.DOWN)])
     assert totals.avail is Status.STDBY_UP
 
 
-def test_a_disabled_resource_counts_for_nothing():
+def test_disabled_resource_does_not_affect_service_status():
     """A disabled resource is left out of its set, its group stays n/a."""
     totals = aggregate([resource("fs#1", Status.NA, disable=True), resource("ip#1", Status.UP)])
     assert (totals.avail, totals.groups["fs"]) == (Status.UP, Status.NA)
@@ -111,12 +111,12 @@ def test_a_disabled_resource_counts_for_nothing():
         (Status.NA, Status.NA, [Status.WARN], Status.WARN),
     ],
 )
-def test_overall_combines_avail_hb_and_failed_syncs(avail, hb, syncs, expected):
+def test_overall_status_combines_availability_heartbeat_and_failed_syncs(avail, hb, syncs, expected):
     """A sync that is up counts for nothing, one that is not makes overall a warning."""
     assert overall_of(avail, hb, syncs) is expected
 
 
-def test_base_status_excludes_app_sync_and_hb():
+def test_base_status_excludes_app_sync_and_heartbeat_resources():
     """app, sync and hb are judged by the rest, so they are no part of it."""
     others = [resource("app#1", Status.DOWN), resource("sync#1", Status.DOWN), resource("hb#0", Status.WARN)]
     assert base_status([resource("fs#1", Status.UP), *others]) is Status.UP

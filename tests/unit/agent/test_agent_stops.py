@@ -44,7 +44,7 @@ def manager(site, stop="rm up", start="touch up", status="test -e up", more=""):
 
 
 @pytest.mark.parametrize("more", ["", FS + IP, FS + "[app#2]\nscript = /bin/true\n"])
-def test_resource_with_status_up_is_not_stopped(site, adapter, more):
+def test_resource_still_up_after_stop_is_not_counted_as_stopped(site, adapter, more):
     """Whatever became of the rest: then a launcher is asked otherwise only where all of that is up."""
     manager(site, stop="exit 1")
     site.service("svc", APP + more + HEARTBEAT)
@@ -58,7 +58,7 @@ def test_resource_with_status_up_is_not_stopped(site, adapter, more):
     assert not started_flag.is_started(site.root, "svc")
 
 
-def test_optional_resource_must_stop_too(site, adapter):
+def test_stop_fails_if_optional_resource_does_not_stop(site, adapter):
     """A start goes on without it, and another node may not."""
     manager(site, stop="exit 1")
     site.service("svc", APP + "optional = true\n" + HEARTBEAT + IP)
@@ -93,7 +93,7 @@ def test_stop_waits_for_signalled_program_to_exit(site, adapter):
     assert not (site.top / "up").exists()
 
 
-def test_huge_stop_timeout_still_waits(site, adapter):
+def test_stop_with_huge_timeout_still_waits_for_program_to_exit(site, adapter):
     """The kernel waits for 24 days at most; the stop was not waited for at all."""
     manager(site)
     assert adapter.start("svc") == 0
@@ -114,7 +114,7 @@ def test_huge_stop_timeout_still_waits(site, adapter):
     ],
     ids=["disabled", "always on", "noaction", "renamed", "edited", "removed"],
 )
-def test_stop_uses_file_from_start_time_before_current_file(site, adapter, now):
+def test_stop_uses_service_file_saved_at_start_then_current_file(site, adapter, now):
     """Then by today's: what was brought up by hand since is stopped, too."""
     site.service("svc", BASE + HEARTBEAT + FS)
     assert adapter.start("svc") == 0
@@ -132,7 +132,7 @@ def test_stop_uses_file_from_start_time_before_current_file(site, adapter, now):
     assert site.journal == [] or "disable" not in now
 
 
-def test_resource_removed_from_file_is_held_until_stopped(site, adapter):
+def test_resource_removed_from_file_counts_as_active_until_stopped(site, adapter):
     """The stop of a resource fails that was disabled since."""
     failing = FS + "fails = stop\n"
     site.service("svc", BASE + HEARTBEAT + failing)
@@ -142,7 +142,7 @@ def test_resource_removed_from_file_is_held_until_stopped(site, adapter):
     assert adapter.held("svc").avail is Avail.UP
 
 
-def test_failed_start_stops_its_leftovers(site, adapter):
+def test_failed_start_stops_processes_that_script_left_running(site, adapter):
     """The launcher has started its program before it failed."""
     manager(site, start="touch up; exit 1", more=FS)
     assert adapter.start("svc") == 1
@@ -150,7 +150,7 @@ def test_failed_start_stops_its_leftovers(site, adapter):
     assert adapter.examine("svc", was_started=False).avail is Avail.DOWN
 
 
-def test_failed_start_with_failed_rollback_counts_as_held(site, adapter):
+def test_failed_start_with_failed_rollback_counts_as_still_active(site, adapter):
     """No other node may start the service."""
     manager(site, start="touch up; exit 1", stop="exit 1", more=FS)
     assert adapter.start("svc") == 1
@@ -173,7 +173,7 @@ def test_program_running_before_its_mount_is_killed_and_restarted(site, adapter)
     assert not [line for line in site.log if "started again" in line]
 
 
-def test_start_fails_holding_nothing_if_early_program_cannot_be_killed(site, adapter):
+def test_start_fails_cleanly_if_program_running_before_mount_cannot_be_killed(site, adapter):
     """Its data were not touched: another node may have the service."""
     manager(site, stop="exit 1", more=FS)
     (site.top / "up").touch()
@@ -190,7 +190,7 @@ def test_stale_pid_file_of_other_node_does_not_count_as_up(site, adapter):
     assert not (site.top / "mounted").exists()
 
 
-def test_launcher_is_started_when_its_up_status_was_false(site, adapter):
+def test_start_script_runs_even_if_its_status_wrongly_reported_up(site, adapter):
     """What the launcher has begun is seen."""
     begin = "setsid sleep 300 >/dev/null 2>&1 &"
     manager(site, start=begin, stop="exit 0", status="test -e mounted", more=FS)
@@ -200,7 +200,7 @@ def test_launcher_is_started_when_its_up_status_was_false(site, adapter):
     assert adapter.stop("svc", at_once=True) == 0
 
 
-def test_reply_from_other_node_does_not_count_as_up_locally(site, adapter):
+def test_status_check_answered_by_other_node_does_not_count_as_up_locally(site, adapter):
     """A check may ask the service's address. It has no network here: one of root's, that is."""
     network = os.readlink("/proc/self/ns/net")
     is_connected = f"test $(readlink /proc/self/ns/net) = {network}"
@@ -209,7 +209,7 @@ def test_reply_from_other_node_does_not_count_as_up_locally(site, adapter):
     assert (site.top / "asked").exists() == (os.geteuid() != 0)
 
 
-def test_passive_node_detects_launcher_running_locally(site, adapter):
+def test_passive_node_detects_application_running_locally(site, adapter):
     """Launchers are asked there now and then; one that is up each time."""
     manager(site, status="echo >> asked; test -e up", more=FS)
     (site.top / "up").touch()
@@ -220,7 +220,7 @@ def test_passive_node_detects_launcher_running_locally(site, adapter):
     assert len((site.top / "asked").read_text()) == 3
 
 
-def test_heartbeat_stop_ignores_agent_freeze(site, adapter):
+def test_stop_ordered_by_daemon_works_on_frozen_service(site, adapter):
     """The freeze keeps a person's hands off it; the end of a lease, or of the node, is nobody's hand."""
     manager(site)
     assert adapter.start("svc") == 0

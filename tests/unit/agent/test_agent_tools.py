@@ -15,14 +15,14 @@ from opensvc_hb.cli.svcmgr_options import UsageError, read_command_line
 from opensvc_hb.linux.process.bounded_io import OUTPUT_BYTES_MAX
 
 
-def test_a_command_gives_its_outputs_and_its_status():
+def test_running_a_command_returns_stdout_stderr_and_exit_status():
     """stdout and stderr apart, in the C locale; a signal is a negative status."""
     result = run(["sh", "-c", "echo out; echo $LC_ALL $WORD >&2; exit 3"], 10, {"WORD": "added"})
     assert (result.status, result.stdout, result.stderr) == (3, "out\n", "C added\n")
     assert run(["sh", "-c", "kill -TERM $$"], 10).status == -signal.SIGTERM
 
 
-def test_a_command_that_does_not_exist_is_an_error_of_the_action():
+def test_missing_command_raises_action_error_with_program_name():
     """The message names the program."""
     with pytest.raises(ActionError, match=r"^/nosuch: command not found$"):
         run(["/nosuch"], 10)
@@ -30,13 +30,13 @@ def test_a_command_that_does_not_exist_is_an_error_of_the_action():
         run(["/"], 10)
 
 
-def test_a_command_is_killed_at_its_limit():
+def test_command_is_killed_at_timeout_and_error_omits_its_arguments():
     """The error names the program and the limit, and no argument: that may be a password."""
     with pytest.raises(TimedOutError, match=r"^sleep did not end within 0.1 s, killed$"):
         run(["sleep", "600"], 0.1)
 
 
-def test_the_limit_holds_also_when_a_grandchild_keeps_the_pipe(tmp_path):
+def test_command_timeout_applies_even_if_grandchild_keeps_pipe_open(tmp_path):
     """What a killed command left behind is not waited for."""
     pid_file = tmp_path / "pid"
     for limit_s in growing_limits(0.2):
@@ -47,7 +47,7 @@ def test_the_limit_holds_also_when_a_grandchild_keeps_the_pipe(tmp_path):
     os.kill(int(pid_file.read_text()), signal.SIGKILL)  # it lives: nobody waited for its end
 
 
-def test_a_daemon_that_keeps_the_pipe_is_not_waited_for():
+def test_command_returns_although_its_background_daemon_keeps_pipe_open():
     """A trigger may start one."""
     result = run(["sh", "-c", "echo begun; sleep 600 & echo $! >&2"], 300)
     os.kill(int(result.stderr), signal.SIGKILL)
@@ -65,7 +65,7 @@ def test_long_output_is_truncated_in_the_middle(tmp_path):
         assert ("first\n" in text, text.rstrip()[-5:], text.count("left out here")) == (True, "\nlast", 1)
 
 
-def test_the_systems_folders_are_always_in_the_path():
+def test_system_directories_are_always_added_to_path_variable():
     """A bare environment finds the system's tools; the user's own order is kept."""
     assert tool_environment({})["PATH"].split(":")[0] == "/usr/local/sbin"
     assert tool_environment({"PATH": "/opt/x:/usr/sbin"})["PATH"].startswith(
@@ -87,7 +87,7 @@ def test_the_log_file_is_rotated_and_five_are_kept(tmp_path):
     assert len(said) == KEPT_FILES + 2
 
 
-def test_a_log_that_cannot_be_written_stops_nothing(tmp_path):
+def test_unwritable_log_file_does_not_prevent_terminal_output(tmp_path):
     """The line for people is still said."""
     said = []
     (tmp_path / "file").write_text("")
@@ -105,7 +105,7 @@ def test_options_may_precede_or_follow_action():
 
 
 @pytest.mark.parametrize("arguments", [["--cluster=yes"], ["-x"], ["--waitlock"]])
-def test_options_that_make_no_sense_are_refused(arguments):
+def test_unknown_option_or_wrong_option_value_is_refused(arguments):
     """A switch with a value, an unknown option, a value that is missing."""
     with pytest.raises(UsageError):
         read_command_line(arguments)

@@ -42,7 +42,7 @@ def services(site, check_script, script="web.example.com.cluster"):
 
 
 @pytest.mark.parametrize("script", ["web.example.com.cluster", "another"])
-def test_check_script_runs_before_each_start_only(site, adapter, script):
+def test_check_script_runs_before_each_start_and_not_for_other_actions(site, adapter, script):
     """The line is the service's by its link, or by the name that the heartbeat has for it."""
     services(site, check(site, 0), script)
     adapter.prefetch("web.example.com")
@@ -62,14 +62,14 @@ def test_failed_check_script_prevents_start(site, adapter):
     assert f"ERROR WEB.EXAMPLE.COM check script failed: {site.top}/check.sh exited with 3" in site.log
 
 
-def test_check_script_is_not_run_without_start_permit(site, adapter):
+def test_check_script_is_not_run_once_permission_to_start_has_expired(site, adapter):
     """It may be what switches the other node off."""
     services(site, check(site, 0))
     assert adapter.start("web.example.com", may_begin=lambda: False) == 1
     assert site.journal == []
 
 
-def test_permit_expiring_during_check_script_prevents_start(site, adapter):
+def test_start_is_aborted_if_permission_expires_during_check_script(site, adapter):
     """It may take two minutes, and another node starts the service meanwhile."""
     services(site, check(site, 0))
     leave = iter([True, False])
@@ -78,7 +78,7 @@ def test_permit_expiring_during_check_script_prevents_start(site, adapter):
 
 
 @pytest.mark.parametrize("script", ["/bin/true", "web.example.com.stonith"])
-def test_redundant_check_script_is_not_run(site, adapter, script):
+def test_check_script_that_is_no_op_or_duplicates_daemon_fencing_is_skipped(site, adapter, script):
     """The daemon runs a service's [stonith#N] itself, before the start: its link would do it again."""
     services(site, script if script.startswith("/") else f"{site.top}/{script}")
     assert adapter.start("web.example.com") == 0
@@ -86,7 +86,7 @@ def test_redundant_check_script_is_not_run(site, adapter, script):
     assert site.journal == ["start fs#1"]
 
 
-def test_with_an_installed_agent_its_stonith_link_is_called(site):
+def test_stonith_link_is_run_as_check_script_with_installed_agent(site):
     """That agent reads its own [stonith#N], and the daemon does not."""
     services(site, f"{site.top}/web.example.com.stonith")
     asked = [check_of_agent_service(site.root, "n1", "web.example.com", fences) for fences in (False, True)]
@@ -130,7 +130,7 @@ def test_unrunnable_scripts_are_reported_before_takeover(site):
     ]
 
 
-def test_a_missing_link_of_a_service_of_the_agent_is_no_error(site):
+def test_missing_cluster_symlink_of_agent_service_is_not_an_error(site):
     """The upgrade to agent 2.1 removes SVC.cluster; the service is still known by its hb name."""
     services(site, "/bin/true", "gone.cluster")
     lines = read_services(services_path(site.root))

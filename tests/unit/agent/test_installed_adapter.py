@@ -92,7 +92,7 @@ class Site:
 
 
 @pytest.mark.parametrize(("version", "wrong", "right"), [("1.5", "conf", "env"), ("2.1", "env", "conf")])
-def test_file_with_suffix_that_agent_ignores_is_error(tmp_path, version, wrong, right):
+def test_service_file_suffix_that_installed_agent_ignores_is_an_error(tmp_path, version, wrong, right):
     """Ours reads both endings: after a change of agents the service could never be taken over here."""
     site = Site(tmp_path, version)
     text = WEB.format(more="").replace("[vg#1]", "[disk#1]\ntype = vg")
@@ -111,7 +111,7 @@ def test_file_with_suffix_that_agent_ignores_is_error(tmp_path, version, wrong, 
     assert not site.adapter.declare().errors
 
 
-def test_service_id_added_by_agent_is_no_file_difference(tmp_path):
+def test_service_id_added_by_agent_does_not_count_as_file_difference(tmp_path):
     """Agent 2.1 writes it by itself: an alarm would tell of another version for ever."""
 
     def mark(more):
@@ -131,7 +131,7 @@ def test_agent_status_cached_before_reboot_is_not_trusted(tmp_path):
     assert installed_commands.status_argv(agent, "web")[-1] == "--refresh"
 
 
-def test_a_service_is_declared_by_its_file_alone(tmp_path):
+def test_service_of_installed_agent_is_loaded_from_its_file_alone(tmp_path):
     """With the time in which the agent looks for its address, and what it holds as far as the file says."""
     site = Site(tmp_path, "1.8")
     site.write()
@@ -147,7 +147,7 @@ def test_a_service_is_declared_by_its_file_alone(tmp_path):
     assert declared.monitoring.resources == (), "the agent watches them itself"
 
 
-def test_agent_2_1_must_not_orchestrate_the_service_too(tmp_path):
+def test_orchestrate_ha_in_agent_2_1_service_is_an_error(tmp_path):
     """Said with file, line and keyword; the service is not cared for."""
     site = Site(tmp_path, "2.1")
     site.write("orchestrate = ha")
@@ -157,7 +157,7 @@ def test_agent_2_1_must_not_orchestrate_the_service_too(tmp_path):
     assert error.startswith(f"{site.root.etc}/web.conf:3: DEFAULT.orchestrate: ha has the agent's own daemon")
 
 
-def test_agent_1_5_must_not_start_the_service_at_boot(tmp_path):
+def test_autostart_node_in_agent_1_5_service_is_an_error(tmp_path):
     """It does so whatever the heartbeat says; those behind it leave a service with an hb resource alone."""
     site = Site(tmp_path, "1.5")
     site.write("autostart_node = n1")
@@ -169,7 +169,7 @@ def test_agent_1_5_must_not_start_the_service_at_boot(tmp_path):
     assert site.adapter.declare().errors == ()
 
 
-def test_services_in_agent_own_directory_are_not_overlooked(tmp_path):
+def test_services_in_unlinked_agent_directory_under_opt_are_reported(tmp_path):
     """Agents 1.5 to 1.7 in /opt have a directory that must be linked."""
     site = Site(tmp_path, "1.5")
     assert site.adapter.declare().errors == ()
@@ -179,7 +179,7 @@ def test_services_in_agent_own_directory_are_not_overlooked(tmp_path):
     assert f"has its services in {site.agent.etc}, where this daemon does not look" in error
 
 
-def test_an_agent_that_is_removed_declares_nothing_and_is_not_believed(tmp_path):
+def test_service_list_of_removed_agent_is_treated_as_unavailable(tmp_path):
     """The daemon keeps the services that it knows: they may run."""
     site = Site(tmp_path, "1.8")
     site.agent.command.unlink()
@@ -195,7 +195,7 @@ def test_a_section_that_agent_2_1_ignores_is_an_error(tmp_path):
     assert error.endswith("vg#1: OpenSVC agent 2.1-0 ignores it: write [disk#1] and type = vg")
 
 
-def test_an_agent_that_another_one_replaces_is_not_taken_for_an_earlier_one(tmp_path):
+def test_agent_being_upgraded_is_not_mistaken_for_older_version(tmp_path):
     """During an upgrade the daemon keeps what it knows, and has nobody rename a service's file."""
     site = Site(tmp_path / "node", "1.8")
     site.write()
@@ -213,7 +213,7 @@ def test_an_agent_that_another_one_replaces_is_not_taken_for_an_earlier_one(tmp_
         ("2.1", ["web", "start", "--local"], ["web", "stop", "--local"]),
     ],
 )
-def test_adapter_starts_and_stops_as_heartbeat_does(tmp_path, version, start, stop):
+def test_adapter_starts_service_and_stops_it_even_if_agent_has_it_frozen(tmp_path, version, start, stop):
     """What must end here ends although the agent has it frozen; its flag is there again afterwards."""
     site = Site(tmp_path, version)
     assert site.adapter.start("web") == 0
@@ -226,7 +226,7 @@ def test_adapter_starts_and_stops_as_heartbeat_does(tmp_path, version, start, st
     assert site.agent.service_flag("web").exists()
 
 
-def test_start_permit_is_checked_after_other_agent_actions_finish(tmp_path):
+def test_permission_to_start_is_checked_after_other_agent_actions_finish(tmp_path):
     """The agent would wait for them itself, and begin when another node has started the service."""
     site = Site(tmp_path, "1.8")
     lock = site.agent.action_lock("web")
@@ -264,7 +264,7 @@ def test_status_decides_start_result_instead_of_exit_code(tmp_path, capsys):
 
 
 @pytest.mark.parametrize(("says", "avail"), [(0, Avail.MIXED), (3, Avail.DOWN), (5, Avail.MIXED)])
-def test_launcher_is_probed_after_failed_stop(tmp_path, says, avail):
+def test_app_script_is_probed_directly_after_failed_stop(tmp_path, says, avail):
     """The agent goes on, ends with 0, and asks it no more: its address is down, so it calls the rest n/a."""
     site = Site(tmp_path, "1.8")
     script = tmp_path / "db"
@@ -278,7 +278,7 @@ def test_launcher_is_probed_after_failed_stop(tmp_path, says, avail):
 
 
 @pytest.mark.parametrize(("more", "is_left"), [("", True), ("always_on = n1", False)], ids=["own", "standby"])
-def test_a_mount_that_the_agent_calls_down_keeps_the_other_node_off(tmp_path, monkeypatch, more, is_left):
+def test_mount_that_agent_wrongly_reports_down_blocks_start_on_peer(tmp_path, monkeypatch, more, is_left):
     """Agents 1.5 and 1.6 do not recognise a device by its link: they neither report nor end its mount."""
     site = Site(tmp_path, "1.5")
     site.write(more)
@@ -304,7 +304,7 @@ def test_failback_works_beside_an_agent_and_a_check_is_reported(tmp_path):
     assert "web.conf:6: check#a: only the embedded agent runs checks" in found.errors[0]
 
 
-def test_agent_resolves_holdings_of_service(tmp_path):
+def test_mounts_addresses_and_containers_of_service_are_resolved_through_agent(tmp_path):
     """References, a volume's own file, a host name and containers; and only a stop proves their end."""
     site = Site(tmp_path, "2.1")
     (site.root.etc / "vol").mkdir()
@@ -342,7 +342,7 @@ def test_killed_or_failed_stop_at_lease_expiry_does_not_count_as_stopped(tmp_pat
     assert site.adapter.held("web").avail is Avail.DOWN
 
 
-def test_an_agent_that_answers_late_is_called_slow(tmp_path):
+def test_late_agent_reply_is_reported_as_slow_and_not_as_failure(tmp_path):
     """Its services run, and it may start others: only one that tells of none can start nothing."""
     site = Site(tmp_path, "1.8")
     site.write()
@@ -365,7 +365,7 @@ def test_an_agent_that_answers_late_is_called_slow(tmp_path):
 @pytest.mark.parametrize(
     ("version", "written", "is_named"), [("1.8", "OpenHA", True), ("1.8", "openha", False)]
 )
-def test_a_line_for_which_agent_1_8_refuses_every_change_is_named(tmp_path, version, written, is_named):
+def test_config_line_that_makes_agent_1_8_refuse_edits_is_reported(tmp_path, version, written, is_named):
     """The service itself runs with it."""
     site = Site(tmp_path, version)
     site.write()
@@ -377,7 +377,7 @@ def test_a_line_for_which_agent_1_8_refuses_every_change_is_named(tmp_path, vers
     )
 
 
-def test_the_status_of_every_agent_is_read():
+def test_status_output_of_every_agent_version_is_parsed():
     """1.5 marks a message with #, 1.8 names the service around it, 2.1 has a list of messages."""
     early = 'send web.env OK\n{"avail": "up", "resources": {"app": {"status": "up", "log": "# old\\n"}}}'
     later = '{"web": {"frozen": true, "resources": {"app#1": {"status": "down", "log": "warn: a: b\\n"}}}}'

@@ -78,7 +78,7 @@ def registry(site, body="exit 0", check="/bin/true"):
     services(site, f"registry {make_script(site, 'registry.sh', body)} n1 n2 {check}")
 
 
-def test_start_runs_check_script_and_script_and_stop_runs_script(site, adapter):
+def test_check_script_runs_before_start_script_but_not_before_stop(site, adapter):
     """Each is called with one word; what the last of them made of it is what the service is."""
     registry(site, check=make_script(site, "check.sh", "exit 0"))
     assert adapter.verify("registry").avail.value == "down"
@@ -103,7 +103,7 @@ def test_a_check_that_fails_keeps_the_script_from_being_started(site, adapter):
 
 
 @pytest.mark.parametrize(("leave", "called"), [([False], []), ([True, False], ["check.sh start"])])
-def test_start_permit_is_checked_after_lock_and_check_script(site, adapter, leave, called):
+def test_permission_to_start_is_checked_after_lock_and_check_script(site, adapter, leave, called):
     """It is asked under the service's lock: another action may have had that for a minute."""
     registry(site, check=make_script(site, "check.sh", "exit 0"))
     answers = iter(leave)
@@ -126,7 +126,7 @@ def test_script_error_includes_its_last_output(site, adapter):
     assert site.log[-1].endswith("check.sh exited with 1, and said last: the quorum server says no")
 
 
-def test_failed_start_is_down_and_failed_stop_stays_up(site, adapter):
+def test_script_service_counts_as_down_after_failed_start_and_up_after_failed_stop(site, adapter):
     """Nobody looks: the last whole start or stop tells."""
     registry(site, "test -e $(dirname $0)/sick && exit 7 || exit 0")
     sick = site.top / "sick"
@@ -166,7 +166,7 @@ def test_unexecutable_script_gives_status_255(site):
         )
 
 
-def test_output_is_logged_and_a_daemon_left_behind_is_not_waited_for(site):
+def test_script_output_is_logged_and_its_background_daemon_is_not_waited_for(site):
     """Lines of both streams come into the log; the one left behind may write without harm."""
     body = "echo one; echo two >&2; (sleep 300; echo late) & echo $! > $(dirname $0)/pid; printf three"
     lines = []
@@ -205,7 +205,7 @@ def ordinary_signals():
 
 
 @pytest.mark.usefixtures("ordinary_signals")
-def test_script_has_default_signals_and_service_tags(site, adapter):
+def test_script_runs_with_default_signal_handlers_and_service_marker_variables(site, adapter):
     """Nothing is ignored in it, unlike in OpenHA; the guardian's marks are there."""
     out = site.top / "seen"
     registry(
@@ -224,7 +224,7 @@ def test_script_has_default_signals_and_service_tags(site, adapter):
     ]
 
 
-def test_output_that_cannot_be_kept_costs_no_start(site):
+def test_script_starts_even_if_its_output_file_cannot_be_written(site):
     """Where its folder should be is a file: the output is lost, and that is said."""
     (site.top / "file").touch()
     said = []
@@ -233,7 +233,7 @@ def test_output_that_cannot_be_kept_costs_no_start(site):
     assert said == [f"its output is lost: {site.top}/file/out: File exists"]
 
 
-def test_services_are_declared_in_the_order_of_the_file(site, adapter):
+def test_services_are_listed_in_order_of_services_file(site, adapter):
     """The agent's own that the file does not name come behind it; other nodes' services do not."""
     site.service("alpha", BASE + HEARTBEAT)
     site.service("web", BASE + HEARTBEAT)
@@ -253,7 +253,7 @@ def test_services_are_declared_in_the_order_of_the_file(site, adapter):
     assert declared.errors == ()
 
 
-def test_a_cluster_link_goes_through_the_agent_without_a_heartbeat_section(site, adapter):
+def test_cluster_symlink_in_services_file_routes_actions_through_agent(site, adapter):
     """The line gives it to the heartbeat, under the line's name; its own file gives the limits."""
     site.service("svc", BASE + "start_timeout = 44\n[fs#1]\ntype = fake\nfile = FILE:up\n")
     link = site.top / "svc.cluster"
@@ -277,7 +277,7 @@ def test_cluster_link_without_service_file_is_reported(site, adapter):
     assert (declared.services, declared.errors) == ((), ("svc: service does not exist",))
 
 
-def test_service_file_wins_over_conflicting_line_and_conflict_is_reported(site, adapter):
+def test_service_file_wins_over_conflicting_services_table_line_with_error(site, adapter):
     """The nodes in another order, and the agent's name in place of the heartbeat's."""
     site.service("svc", BASE + HEARTBEAT + "name = web\n")
     services(site, "web /x.sh n2 n1 /bin/true", "svc /y.sh n1 n2 /bin/true")
@@ -290,7 +290,7 @@ def test_service_file_wins_over_conflicting_line_and_conflict_is_reported(site, 
     ]
 
 
-def test_a_wrong_services_file_leaves_the_agents_services(site, adapter):
+def test_invalid_services_file_does_not_affect_agent_services(site, adapter):
     """Every mistake is told; what can be declared is."""
     site.service("web", BASE + HEARTBEAT)
     services(site, "registry /r.sh n1")
@@ -326,7 +326,7 @@ def in_force(files, *names, **more):
     return Loaded(Config("n1", ("n1", "n2"), (), services), files, (), **more)
 
 
-def test_a_service_that_the_agent_lost_for_a_moment_stays(site):
+def test_service_briefly_missing_from_agent_list_stays_configured(site):
     """The daemon saw it in the file, the agent, a moment later, did not."""
     services(site, "registry /r.sh n1 n2 /bin/true", "moved /m.sh n3 n2 /bin/true")
     files = cluster_files(site)
@@ -337,7 +337,7 @@ def test_a_service_that_the_agent_lost_for_a_moment_stays(site):
     assert list(loaded.config.services) == ["registry", "moved", "gone"], "something of them runs here"
 
 
-def test_a_service_whose_file_is_bad_or_not_ours_any_more_stays_and_is_not_started(site):
+def test_service_with_broken_file_or_removed_heartbeat_stays_known_but_is_not_started(site):
     """`db2.env` cannot be read, and `db`, whose name begins alike, has just lost its heartbeat section."""
     files = ClusterFiles(("n1", "n2"), (), None, Settings())
     for name in ("db", "db2"):
@@ -351,7 +351,7 @@ def test_a_service_whose_file_is_bad_or_not_ours_any_more_stays_and_is_not_start
     assert not loaded.complete
 
 
-def test_unknown_nodes_in_line_are_reported_with_file(site, adapter):
+def test_unknown_node_in_services_file_is_reported_with_file_name(site, adapter):
     """The line is at fault, no file of the agent's."""
     services(site, "registry /r.sh n1 n3 /bin/true")
     files = cluster_files(site)
@@ -363,7 +363,7 @@ def test_unknown_nodes_in_line_are_reported_with_file(site, adapter):
     )
 
 
-def test_force_start_and_force_stop_are_recorded(site, adapter):
+def test_force_start_and_force_stop_set_recorded_state_of_script_service(site, adapter):
     """They run nothing; the mark follows the daemon's word, and only for foreign services."""
     registry(site)
     site.service("web", BASE + HEARTBEAT)
@@ -376,7 +376,7 @@ def test_force_start_and_force_stop_are_recorded(site, adapter):
     assert adapter.verify("registry").avail.value == "down"
 
 
-def test_by_hand_a_foreign_service_needs_cluster(site, capsys, monkeypatch):
+def test_manual_action_on_script_service_requires_cluster_option(site, capsys, monkeypatch):
     """The guardian's stop is `svcmgr -s SVC --cluster stop`; without the option it is refused."""
     registry(site)
     monkeypatch.setenv("OSVC_ROOT", str(site.top))
@@ -437,7 +437,7 @@ def finished(runner, inbox, verb, action_id, limit_s=LIMIT_S):
             return event
 
 
-def test_the_daemons_runner_drives_a_foreign_service(site, runner, inbox, caplog):
+def test_action_runner_starts_verifies_and_stops_script_service(site, runner, inbox, caplog):
     """Start, verify, stop; its output is logged under the service's name."""
     registry(site, "echo hello from $1")
     with caplog.at_level(logging.INFO):
@@ -452,7 +452,7 @@ def test_the_daemons_runner_drives_a_foreign_service(site, runner, inbox, caplog
     assert (event.outcome, event.avail) == (ActionResult.DONE, Avail.DOWN)
 
 
-def test_a_script_that_ignores_time_is_ended_at_the_limit(site, runner, inbox):
+def test_hung_script_is_killed_with_its_children_at_timeout(site, runner, inbox):
     """The script and what it started are gone; the start has failed, and nothing is up."""
     body = f"echo $$ > {site.top}/pid; exec {sys.executable} -c 'import time; time.sleep(600)'"
     registry(site, body)

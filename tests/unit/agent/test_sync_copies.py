@@ -113,7 +113,7 @@ def pair(tmp_path):
     return made
 
 
-def test_the_services_files_reach_the_other_node_and_both_sides_know(pair):
+def test_sync_copies_service_files_to_peer_and_updates_status_on_both_nodes(pair):
     """Its file, its launchers and links, with their permissions; the stamps turn both statuses up."""
     etc = pair.n1.root.etc
     (etc / "svc.env").chmod(0o640)
@@ -145,7 +145,7 @@ def test_the_services_files_reach_the_other_node_and_both_sides_know(pair):
     assert (pair.n1.root.var / "last_sync_svc_sync#i0").exists()
 
 
-def test_only_the_node_that_runs_the_service_sends(pair):
+def test_sync_sends_only_from_node_that_runs_the_service(pair):
     """Not from the passive side, nor in warn; nothing is asked of the other node, --force or not."""
     (pair.n1.top / "up").unlink()
     assert pair.sync() == (1, ["INFO SVC.SYNC#I0 won't sync this resource for a service not up"])
@@ -168,7 +168,7 @@ def start(pair, text):
     assert pair.call("-s", "svc", "start").returncode == 0
 
 
-def test_changed_file_is_applied_to_running_service_and_then_sent(pair):
+def test_changed_service_file_is_applied_to_running_service_and_then_synced(pair):
     """What is new is started, what is gone or disabled is stopped; a launcher's time limit runs nothing."""
     start(pair, BASE + FS + "[fs#2]\ntype = fake\nfile = FILE:b\n[fs#3]\ntype = fake\nfile = FILE:c\n")
     pair.n1.service("svc", BASE + FS + "[fs#3]\ndisable = true\ntype = fake\nfile = FILE:c\n" + NEW)
@@ -203,7 +203,7 @@ def test_change_that_needs_restart_asks_for_confirmation(pair):
     assert (pair.n2.root.etc / "svc.env").exists()
 
 
-def test_a_new_part_that_cannot_start_is_not_sent(pair):
+def test_changed_file_is_not_synced_if_its_new_resource_fails_to_start(pair):
     """Another node would fail with it, too; nothing is started of a service that does not run here."""
     start(pair, BASE + FS)
     pair.n1.service("svc", BASE + FS + NEW + "fails = start\n")
@@ -216,7 +216,7 @@ def test_a_new_part_that_cannot_start_is_not_sent(pair):
     assert not (pair.n1.top / "d").exists()
 
 
-def test_without_force_the_schedule_holds_back(pair):
+def test_sync_outside_schedule_is_skipped_without_force(pair):
     """Said once by hand, not at all under --cron."""
     pair.n1.service(
         "svc", BASE.replace("nodes =", 'sync_days = ["monday"]\nsync_schedule = @121\nnodes =') + FS
@@ -241,7 +241,7 @@ def test_manual_sync_refused_by_schedule_fails(pair):
     assert pair.sync("syncnodes", "--cron") == (0, [])
 
 
-def test_frozen_or_single_node_service_sends_nothing(pair):
+def test_frozen_or_single_node_service_is_not_synced(pair):
     """Refused; and there is nobody to send to."""
     (pair.n1.root.var).mkdir(parents=True)
     (pair.n1.root.var / "FROZEN.svc").touch()
@@ -250,7 +250,7 @@ def test_frozen_or_single_node_service_sends_nothing(pair):
     assert pair.sync("syncdrp", "--force") == (0, [])
 
 
-def test_a_node_that_cannot_be_reached_is_an_error_and_holds_no_other_one_back(pair):
+def test_unreachable_node_fails_sync_without_blocking_other_nodes(pair):
     """Exit 1; the others have their copy, and the next one is not put off."""
     pair.n1.service("svc", BASE.replace("n1 n2", "n1 n2 n3") + FS)
     assert pair.sync() == (
@@ -277,7 +277,7 @@ def test_a_node_that_cannot_be_reached_is_an_error_and_holds_no_other_one_back(p
         ("", "n9", "node n2 synchronization failed: it says that it is 'n9': compare its name with `nodes`"),
     ],
 )
-def test_remote_node_identity_is_verified_first(pair, node_conf, name, expected):
+def test_sync_verifies_identity_of_remote_node_before_sending(pair, node_conf, name, expected):
     """One of another kind, or another one than was meant, gets nothing."""
     (pair.n2.root.etc / "node.conf").write_text(node_conf)
     (pair.n2.top / "name").write_text(name)
@@ -312,7 +312,7 @@ def data(pair, more=""):
     (pair.n2.top / "copy/data/old").write_text("")
 
 
-def test_data_is_copied_with_its_triggers_around_it(pair):
+def test_data_sync_runs_triggers_before_and_after_copying(pair):
     """Patterns, exclusions, deletions; a line with the numbers."""
     data(pair)
     code, lines = pair.sync()
@@ -357,7 +357,7 @@ def test_deleted_or_replaced_files_are_backed_up_within_limit(pair):
     assert ((new / "data/one").read_text(), os.listdir(there)) == ("xx", ["one"])
 
 
-def test_a_copy_deletes_nothing_that_cannot_be_kept(pair):
+def test_sync_deletes_nothing_on_peer_if_backup_is_impossible(pair):
     """Unless keep_replaced is 0."""
     data(pair)
     (pair.n2.top / KEPT).parent.mkdir(parents=True)
@@ -369,13 +369,13 @@ def test_a_copy_deletes_nothing_that_cannot_be_kept(pair):
     assert (pair.sync()[0], (pair.n2.top / "copy/data/old").exists()) == (0, False)
 
 
-def test_a_tag_that_no_resource_has_is_refused(pair):
+def test_sync_refuses_tag_that_no_resource_has(pair):
     """As for a start: a typing error does not silently select nothing."""
     refused = ["ERROR SVC no resource has the tag typo in this service"]
     assert pair.sync("syncall", "--tags", "typo") == (1, refused)
 
 
-def test_rid_selects_resources_to_send(pair):
+def test_rid_option_selects_resources_to_sync(pair):
     """Only that resource; a node that does not know the service yet says so."""
     data(pair)
     code, lines = pair.sync("syncnodes", "--force", "--rid", "sync#1")
@@ -395,7 +395,7 @@ def test_rid_selects_resources_to_send(pair):
         ("options = --no-such-option\n", "rsync: "),
     ],
 )
-def test_a_transfer_that_fails_is_an_error_with_its_reason(pair, more, reason):
+def test_failed_rsync_transfer_is_reported_with_its_reason(pair, more, reason):
     """Exit 1, no stamp, no trigger behind it; the next resource is sent."""
     data(pair, more)
     code, lines = pair.sync()
@@ -424,7 +424,7 @@ def test_invalid_sync_sections_are_refused(pair):
     ]
 
 
-def test_a_lock_that_is_held_is_no_failure(pair):
+def test_sync_is_skipped_without_error_while_service_lock_is_held(pair):
     """Another copy runs already: the exact words; another action: it is said which."""
     lock = pair.n1.root.locks / "svc"
     lock.parent.mkdir(parents=True)
@@ -442,7 +442,7 @@ def test_a_lock_that_is_held_is_no_failure(pair):
         assert pair.sync() == (0, [running, held])
 
 
-def test_a_stop_does_not_wait_for_a_copy(pair):
+def test_stop_aborts_running_sync_instead_of_waiting(pair):
     """The copy is ended, with all that it runs, and says so; the stop goes on at once."""
     (pair.top / "slow").touch()
     with subprocess.Popen(
@@ -495,7 +495,7 @@ def test_stale_pid_in_lock_kills_no_process(pair):
             innocent.send_signal(signal.SIGKILL)
 
 
-def test_a_service_of_launchers_alone_is_copied_where_it_was_started(pair):
+def test_app_only_service_is_synced_only_from_node_where_it_was_started(pair):
     """Nothing but its launchers, which tell nothing: what its last start made of it counts."""
     pair.n1.service("svc", BASE + "[app#1]\nscript = /bin/true\nstart = 1\nstop = 1\n")
     assert pair.sync()[1] == ["INFO SVC.SYNC#I0 won't sync this resource for a service not up"]
@@ -537,12 +537,12 @@ def mass(many, *arguments):
         ("allsecondaryservices", ["b"]),
     ],
 )
-def test_a_mass_command_acts_on_those_it_names_by_name(many, command, expected):
+def test_mass_commands_select_services_by_up_or_down_status(many, command, expected):
     """Up and down by avail: a heartbeat that warns hides no service."""
     assert mass(many, command, "print", "status") == (0, expected, "")
 
 
-def test_exit_codes_add_up_and_services_may_be_acted_on_at_once(many):
+def test_mass_command_sums_exit_codes_and_can_run_in_parallel(many):
     """a is up (0), b down (1), c warns (2)."""
     assert mass(many, "allservices", "status")[0] == 3
     code, names, stderr = mass(many, "allservices", "-p", "print", "status")
@@ -551,14 +551,14 @@ def test_exit_codes_add_up_and_services_may_be_acted_on_at_once(many):
     assert (code, stderr[8:]) == (1, " ERROR   B         no resource and no family nosuch in this service\n")
 
 
-def test_a_mass_command_without_a_service_says_so(tmp_path):
+def test_mass_command_reports_when_no_service_matches(tmp_path):
     """Nothing to do is no failure, and not silent."""
     pair = Pair(tmp_path)
     assert mass(pair, "allupservices", "syncnodes") == (0, [], "allupservices: no service is up here\n")
     assert mass(pair, "allupservices", "syncall", "--cron") == (0, [], ""), "a timer asks every ten minutes"
 
 
-def test_timer_run_is_silent_when_another_agent_drives(tmp_path):
+def test_cron_run_is_silent_when_another_agent_manages_services(tmp_path):
     """A person is told who does."""
     pair = Pair(tmp_path)
     pair.n1.root.hb.mkdir(parents=True, exist_ok=True)
@@ -587,7 +587,7 @@ def test_unreadable_service_is_reported_and_others_are_processed(many):
         (["foo"], "mass_command.py: error: called as 'mass_command.py', which is none of"),
     ],
 )
-def test_wrong_usage_of_a_mass_command_is_exit_2(many, arguments, error):
+def test_mass_command_usage_error_exits_with_code_2(many, arguments, error):
     """The line says which command, and why."""
     done = many.call(*arguments, module="mass_command")
     assert done.returncode == 2

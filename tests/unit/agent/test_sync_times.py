@@ -49,13 +49,13 @@ MONDAY = "2026-11-23"
         ((*NIGHT, Window((("12:00", "13:00"),), (), 10.0)), "12:30", "12:10", ""),
     ],
 )
-def test_a_copy_is_sent_in_its_hours_on_its_days_and_not_too_often(schedule, now, last, expected):
+def test_sync_schedule_honours_hours_days_and_minimum_interval(schedule, now, last, expected):
     """Hours may go over midnight; a last copy in the future (a clock set back) holds nothing back."""
     last_s = None if last is None else at(f"{MONDAY} {last}")
     assert held_back(schedule, at(f"{MONDAY} {now}"), last_s) == expected
 
 
-def test_a_copy_is_late_after_its_delay_or_when_it_was_never_sent():
+def test_sync_is_overdue_after_max_delay_or_if_never_run():
     """Minutes; exactly at the limit it is not yet late."""
     now_s = at(f"{MONDAY} 12:00")
     assert sync_schedule.is_late(None, now_s, 10)
@@ -65,7 +65,7 @@ def test_a_copy_is_late_after_its_delay_or_when_it_was_never_sent():
     assert sync_schedule.is_late(now_s + 601, now_s, 10), "a clock was wrong: nobody knows when"
 
 
-def test_a_stamp_is_a_date_with_microseconds():
+def test_sync_timestamp_is_a_date_with_microseconds():
     """As the agents write it, and its zone; what is no date is no stamp."""
     sent_s = at(f"{MONDAY} 11:48") + 0.595249
     text = sync_schedule.stamp_text(sent_s)
@@ -75,7 +75,7 @@ def test_a_stamp_is_a_date_with_microseconds():
     assert sync_schedule.stamp_time("yesterday") is None
 
 
-def test_a_stamp_means_the_same_in_each_time_zone():
+def test_sync_timestamp_is_independent_of_time_zone():
     """The nodes may have different zones, and one hour occurs twice when summer time ends."""
     assert sync_schedule.stamp_time("1970-01-02 01:00:00.000000 +0100\n") == 86400
     assert sync_schedule.stamp_time("1970-01-01 19:00:00.000000 -0500\n") == 86400
@@ -103,7 +103,7 @@ def test_a_stamp_means_the_same_in_each_time_zone():
         ),
     ],
 )
-def test_a_schedule_is_read(convert, text, expected):
+def test_sync_schedule_is_parsed_in_old_and_new_syntax(convert, text, expected):
     """The lists of the tutorial's agent, the texts of the later ones."""
     assert convert(text) == expected
 
@@ -146,7 +146,7 @@ def test_remote_command_arguments_are_shell_quoted():
     assert "BatchMode=yes" in argv
 
 
-def test_remote_command_failure_is_one_line():
+def test_remote_command_failure_is_summarized_in_one_line():
     """The end of what it wrote, or its exit status."""
     assert remote.reason_of("one\ntwo\n\nthree\nfour\n") == "two / three / four"
     assert remote.reason_of("", "said\n") == "said"

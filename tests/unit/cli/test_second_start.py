@@ -45,7 +45,7 @@ def test_service_with_unknown_state_on_peer_counts_as_possibly_running():
     )
 
 
-def test_harmless_manual_start_is_allowed():
+def test_manual_start_is_allowed_when_it_cannot_cause_double_start():
     """A part of what runs here, a service that is stopped everywhere, standby resources, no daemon."""
     assert SecondStartCheck(daemon("STARTED", "UNKNOWN", "STARTED"), "web", "startip").refusal() == ""
     assert SecondStartCheck(daemon("FROZEN_STOP", "FROZEN_STOP"), "web", "startfs").refusal() == ""
@@ -64,7 +64,7 @@ def test_service_stopped_while_restart_waited_for_lock_stays_stopped(here):
     assert restart.refusal() == f"it is {here} here now, and may start elsewhere; look: hbmgr status web"
 
 
-def test_start_does_not_follow_stop_in_progress():
+def test_manual_start_is_refused_while_service_is_stopping():
     """The stop may be that of a switch."""
     assert (
         SecondStartCheck(daemon("STOPPING", "STOPPED"), "web", "restart")

@@ -46,7 +46,7 @@ def text_of(site, name="svc.env"):
     return (site.root.etc / name).read_text().replace(f"{site.top}/", "FILE:")
 
 
-def test_set_changes_one_line_and_says_nothing(site, svcmgr):
+def test_set_changes_one_line_and_prints_nothing(site, svcmgr):
     """Mode, comments and order stay; a scope names the node."""
     site.service("svc", f"# mine\n{BASE}{FS}# end\n")
     (site.root.etc / "svc.env").chmod(0o640)
@@ -68,7 +68,7 @@ def test_several_keywords_are_set_together_or_not_at_all(site, svcmgr):
     assert text_of(site) == f"{BASE}{FS}\n[fs#2]\ntype = fake\nfile = /x\n"
 
 
-def test_a_file_that_would_be_wrong_is_left_as_it_is(site, svcmgr):
+def test_change_that_would_make_file_invalid_is_not_written(site, svcmgr):
     """Each reason stands on its line, exit 1."""
     site.service("svc", BASE + FS)
     code, said = svcmgr("set", "--param", "fs#1.optional", "--value", "perhaps")
@@ -100,7 +100,7 @@ def test_a_file_that_would_be_wrong_is_left_as_it_is(site, svcmgr):
         (["disable", "--rid", "ip"], "no section and no family ip in this file"),
     ],
 )
-def test_impossible_change_gives_one_line_and_exit_1(site, svcmgr, words, said):
+def test_impossible_config_change_gives_one_line_error_and_exit_1(site, svcmgr, words, said):
     """The texts are the agents'; nothing is changed."""
     site.service("svc", BASE + FS)
     assert svcmgr(*words) == (1, f"{said}\n")
@@ -131,7 +131,7 @@ def test_disable_and_enable_write_one_keyword_and_log_it(site, svcmgr):
     assert text_of(site) == f"{BASE}disable = False\n{FS}disable = False\n"
 
 
-def test_delete_removes_the_sections_that_are_named(site, svcmgr):
+def test_delete_removes_only_sections_given_by_rid_option(site, svcmgr):
     """Without --rid it removes nothing, says so, and exits 0."""
     site.service("svc", f"{BASE}\n{FS}\n[fs#2]\ntype = fake\nfile = /b\n")
     assert svcmgr("delete") == (0, "no resource flagged for deletion\n")
@@ -171,7 +171,7 @@ def test_create_builds_valid_file_from_template_and_parameters(site, svcmgr, tmp
     assert site.loader.service("other").name == "other"
 
 
-def test_a_file_with_a_password_is_closed_to_everybody(site, svcmgr):
+def test_service_file_with_password_is_not_world_readable(site, svcmgr):
     """A new one, and one that gets one; a group that was let in stays."""
     path = site.root.etc / "svc.env"
     words = ("--param", "env.password", "--value", "secret-1")
@@ -186,7 +186,7 @@ def test_a_file_with_a_password_is_closed_to_everybody(site, svcmgr):
     assert modes == [0o600, 0o640, 0o600]
 
 
-def test_a_file_that_cannot_be_read_is_named_with_its_line(site, svcmgr, tmp_path):
+def test_unparsable_file_is_reported_with_line_number(site, svcmgr, tmp_path):
     """The service's own, and the one that a new service is made of."""
     site.service("svc", BASE + "garbage\n")
     said = "svc.env:4: 'garbage' is neither a [section] nor keyword = value"
@@ -202,7 +202,7 @@ def test_a_file_that_cannot_be_read_is_named_with_its_line(site, svcmgr, tmp_pat
     assert (code, said) == (1, f"{model}:1: 'garbage' is neither a [section] nor keyword = value\n")
 
 
-def test_create_refuses_a_service_that_exists_and_a_name_that_cannot_be(site, svcmgr):
+def test_create_refuses_existing_service_and_invalid_name(site, svcmgr):
     """Whatever its suffix is; nothing is overwritten."""
     site.service("svc", BASE, ".conf")
     code, said = svcmgr("create")
@@ -213,7 +213,7 @@ def test_create_refuses_a_service_that_exists_and_a_name_that_cannot_be(site, sv
         assert said.startswith(f"'{name}' cannot name a service: ")
 
 
-def test_a_link_to_the_file_is_followed_not_replaced(site, svcmgr, tmp_path):
+def test_symlinked_service_file_is_edited_at_its_target(site, svcmgr, tmp_path):
     """A file that is kept elsewhere stays there."""
     elsewhere = tmp_path / "kept.env"
     elsewhere.write_text(BASE)
@@ -223,7 +223,7 @@ def test_a_link_to_the_file_is_followed_not_replaced(site, svcmgr, tmp_path):
     assert elsewhere.read_text() == f"{BASE}comment = x\n"
 
 
-def test_two_changes_at_once_lose_neither(site):
+def test_concurrent_changes_are_both_applied(site):
     """The second waits for the first, and begins with what it wrote."""
     site.service("svc", BASE)
     waiting = {}

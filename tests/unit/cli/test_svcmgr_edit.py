@@ -74,20 +74,20 @@ def kept(site):
     return [path for path in folder.iterdir() if path.is_file()] if folder.is_dir() else []
 
 
-def test_a_text_that_is_right_replaces_the_file(site, editor):
+def test_valid_edit_replaces_service_file(site, editor):
     """Mode kept, no copy left, nothing said."""
     assert edit(site, editor('echo "app = web" >> "$1"')) == (0, "")
     path = site.root.etc / "svc.env"
     assert (path.read_text(), path.stat().st_mode & 0o777, kept(site)) == (f"{BASE}app = web\n", 0o640, [])
 
 
-def test_an_editor_that_changes_nothing_changes_nothing(site, editor):
+def test_edit_without_changes_leaves_file_untouched(site, editor):
     """It is said; exit 0."""
     assert edit(site, editor("true")) == (0, "svc.env: not changed\n")
     assert kept(site) == []
 
 
-def test_without_a_terminal_a_wrong_text_is_kept_and_the_file_too(site, editor):
+def test_without_terminal_invalid_edit_is_saved_aside_and_file_is_unchanged(site, editor):
     """The errors, and where the text is; exit 1."""
     code, said = edit(site, editor('echo "foo = bar" >> "$1"'))
     [copy] = kept(site)
@@ -150,7 +150,7 @@ def on_terminal(site, editor, *answers):
         os.close(ours)
 
 
-def test_at_a_terminal_a_wrong_text_is_edited_again(site, editor):
+def test_on_terminal_invalid_edit_can_be_corrected_in_editor(site, editor):
     """Until it is right; an answer that is none is asked again."""
     once_wrong = editor('grep -q foo "$1" && sed -i s/foo/app/ "$1" || echo "foo = web" >> "$1"')
     code, screen = on_terminal(site, once_wrong, "what?", "e")
@@ -159,7 +159,7 @@ def test_at_a_terminal_a_wrong_text_is_edited_again(site, editor):
     assert (site.root.etc / "svc.env").read_text() == f"{BASE}app = web\n"
 
 
-def test_at_a_terminal_a_wrong_text_can_be_thrown_away(site, editor):
+def test_on_terminal_invalid_edit_can_be_discarded(site, editor):
     """Exit 1, for nothing was done; no copy is left."""
     code, _ = on_terminal(site, editor('echo "foo = web" >> "$1"'), "d")
     assert (code, kept(site)) == (1, [])
@@ -173,7 +173,7 @@ def test_editor_is_chosen_from_environment():
     assert editor_of({}) == ["vi"]
 
 
-def test_an_editor_with_an_unbalanced_quote_is_one_line_that_names_the_variable(site):
+def test_unbalanced_quote_in_editor_variable_gives_one_line_error(site):
     """Nothing is edited, and no copy is left."""
     code, said = edit(site, "vim -c 'set nu")
     reason = "EDITOR: 'vim -c 'set nu' cannot be split into words: no closing quotation\n"

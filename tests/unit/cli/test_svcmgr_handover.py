@@ -28,7 +28,7 @@ def command(site, to=None, **options):
     return Handover(site.loader, Options(**options), to)
 
 
-def test_a_service_without_a_heartbeat_is_stopped_here_and_started_there(site):
+def test_switch_of_non_cluster_service_stops_it_locally_and_starts_it_over_ssh(site):
     """In this order; what the other node's svcmgr says is passed on."""
     site.service("svc", BASE + FS)
     (site.top / "up").touch()
@@ -38,7 +38,7 @@ def test_a_service_without_a_heartbeat_is_stopped_here_and_started_there(site):
     assert site.log == ["INFO SVC exec 'svcmgr -s svc start' on node n2"]
 
 
-def test_a_stop_that_fails_ends_a_switch(site):
+def test_failed_stop_aborts_switch(site):
     """Nothing is started elsewhere while it may run here."""
     site.service("svc", BASE + FS + "fails = stop\n")
     (site.top / "up").touch()
@@ -58,7 +58,7 @@ def test_a_service_whose_stop_fails_is_started_again(site):
     assert site.log[-1] == "ERROR SVC the stop failed, so it was started here again"
 
 
-def test_an_obstacle_refuses_the_switch_before_anything_is_stopped(site, monkeypatch):
+def test_failed_precondition_refuses_switch_before_anything_is_stopped(site, monkeypatch):
     """Without a daemon, the command itself looks."""
     site.service("svc", BASE + FS)
     monkeypatch.setattr(busy, "stop_obstacles", lambda *_: ["a swap file"])
@@ -91,7 +91,7 @@ def test_failed_remote_start_is_reported_locally(site, capfd, status, stderr, sa
         ("n1", "destination node n1 is this node"),
     ],
 )
-def test_a_switch_needs_another_node_of_the_service(site, to, said):
+def test_switch_target_must_be_another_node_of_service(site, to, said):
     """Nothing is stopped before that is known."""
     site.service("svc", BASE + FS)
     (site.top / "up").touch()
@@ -124,7 +124,7 @@ def test_switch_of_heartbeat_service_goes_through_daemon(site, cluster):
     assert (site.journal, site.commands) == ([], [])
 
 
-def test_daemon_refusal_is_error(site):
+def test_daemon_refusal_of_switch_is_reported_as_error(site):
     """In its own words; also that it does not run."""
     site.service("svc", BASE + FS + HEARTBEAT)
     site.answers["command"] = {"ok": False, "code": 5, "error": "refused: the peer is frozen"}
@@ -140,14 +140,14 @@ def test_missing_daemon_error_explains_how_to_start_it(site):
     assert "systemctl start opensvc-hb" in site.log[0]
 
 
-def test_freezestop_requires_heartbeat(site):
+def test_freezestop_is_refused_for_service_without_heartbeat(site):
     """Without one the operator's own words are stop and freeze."""
     site.service("svc", BASE + FS)
     assert command(site).order("svc", "freeze-stop") == 1
     assert site.log == ["ERROR SVC no heartbeat drives this service: use stop, then freeze"]
 
 
-def test_a_frozen_service_and_one_under_maintenance_are_not_moved(site):
+def test_switch_is_refused_for_frozen_service_and_service_in_maintenance(site):
     """Frozen: by nobody; all hb disabled: not with --cluster."""
     site.service("svc", BASE + FS + HEARTBEAT + "disable = true\n")
     assert command(site, "n2", cluster=True).switch("svc") == 1

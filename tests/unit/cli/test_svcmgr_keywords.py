@@ -34,7 +34,7 @@ SOME = Table(
 )
 
 
-def test_every_driver_has_a_table_and_every_table_a_text():
+def test_every_driver_has_keyword_table_with_descriptions():
     """No keyword of ours is left out; drivers that differ in type alone share a table."""
     finder = DriverFinder()
     tables, problems = all_tables(finder)
@@ -48,7 +48,7 @@ def test_every_driver_has_a_table_and_every_table_a_text():
     assert len({table.head for table in tables}) == len(tables)
 
 
-def test_filter_argument_selects_tables():
+def test_filter_argument_selects_keyword_tables():
     """A family, a type, a section of a file as it stands there; case does not matter."""
     tables, _ = all_tables(DriverFinder())
     assert [table.head for table in select_tables(tables, "default")] == ["[DEFAULT]"]
@@ -58,7 +58,7 @@ def test_filter_argument_selects_tables():
     assert select_tables(tables, "") == tables
 
 
-def test_without_a_terminal_a_keyword_is_one_line():
+def test_each_keyword_is_printed_on_one_line_without_terminal():
     """So that grep finds all of it."""
     assert keywords_text([SOME]) == (
         "[x#N]\n"
@@ -76,7 +76,7 @@ def test_no_line_exceeds_terminal_width(columns):
     assert " ".join(" ".join(lines).split()) == " ".join(keywords_text([SOME]).split())
 
 
-def test_json_output_matches_tables():
+def test_json_output_matches_keyword_tables():
     """For programs: absent is null."""
     document = json.loads(json.dumps(keywords_document([SOME])))
     assert document["[x#N]"]["keywords"][1] == {
@@ -92,7 +92,7 @@ def test_json_output_matches_tables():
     }
 
 
-def test_a_default_is_shown_as_one_would_write_it():
+def test_default_value_is_shown_in_config_file_syntax():
     """A number without a trailing zero, a list as words; nothing where nothing is said."""
     values = [(600.0, "600"), (("a", "b"), "a b"), (True, "true"), (3, "3"), (0, "0"), ("", ""), (False, "")]
     assert [default_text(Keyword("k", "t", default=value)) for value, _ in values] == [t for _, t in values]
@@ -101,7 +101,7 @@ def test_a_default_is_shown_as_one_would_write_it():
 @pytest.mark.parametrize(
     ("page", "options"), [("docs/man/svc.env.5", []), ("docs/service-file.md", ["--markdown"])]
 )
-def test_service_file_manual_pages_match_declarations(page, options):
+def test_service_file_manual_pages_match_keyword_definitions(page, options):
     """They follow the drivers; `make docs` writes them anew."""
     argv = [sys.executable, str(TOP / "packaging/write-keywords-page"), *options]
     written = subprocess.run(argv, capture_output=True, text=True, check=True, timeout=60).stdout

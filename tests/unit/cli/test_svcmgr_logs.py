@@ -33,7 +33,7 @@ def logs(site, *words):
     return service_log.handlers(site.loader, line)["logs"]("svc")
 
 
-def test_the_files_of_a_log_are_read_from_the_oldest_to_the_newest(site):
+def test_rotated_log_files_are_read_from_oldest_to_newest(site):
     """Those that are missing are left out."""
     for name in ("svc.log", "svc.log.1", "svc.log.3", "svc.log.old", "svc2.log"):
         (site.root.log / name).touch()
@@ -41,7 +41,7 @@ def test_the_files_of_a_log_are_read_from_the_oldest_to_the_newest(site):
     assert names == ["svc.log.3", "svc.log.1", "svc.log"]
 
 
-def test_the_last_lines_may_stand_in_several_files():
+def test_last_lines_of_log_can_span_rotated_files():
     """None is all of them."""
     files = [io.BytesIO(b"1\n2\n"), io.BytesIO(b"3\n")]
     assert list(last_lines(files, 2)) == [b"2\n", b"3\n"]
@@ -49,7 +49,7 @@ def test_the_last_lines_may_stand_in_several_files():
     assert list(last_lines(files, None)) == [b"1\n", b"2\n", b"3\n"]
 
 
-def test_the_log_is_printed_as_it_stands(site, capfdbinary):
+def test_log_is_printed_byte_for_byte(site, capfdbinary):
     """Bytes that are no text too."""
     site.service("svc", BASE)
     (site.root.log / "svc.log.1").write_bytes(b"old \xff\n")
@@ -60,7 +60,7 @@ def test_the_log_is_printed_as_it_stands(site, capfdbinary):
     assert capfdbinary.readouterr().out == b"new\n"
 
 
-def test_empty_log_is_fine_and_unknown_service_is_error(site, capfd):
+def test_empty_log_prints_nothing_and_unknown_service_is_error(site, capfd):
     """A log without a service is printed: the file may be gone, what happened is not."""
     site.service("svc", BASE)
     assert logs(site) == 0
@@ -78,7 +78,7 @@ def test_non_numeric_line_count_is_usage_error(site):
         logs(site, "--lines", "x")
 
 
-def test_a_followed_log_goes_on_over_a_rotation(site):
+def test_following_log_continues_across_rotation(site):
     """No line is lost, none is printed twice; an interrupt ends it."""
     site.service("svc", BASE)
     log = site.root.log / "svc.log"

@@ -49,7 +49,7 @@ def test_incomplete_or_unsupported_stonith_section_is_refused(site):
             site.loader.service("svc")
 
 
-def test_a_fence_agent_has_its_options_in_the_section(site):
+def test_fence_agent_options_are_read_from_stonith_section(site):
     """With their scopes; what another service of the agents would mean by `ilo` is refused."""
     options = "ip@n1 = card2\nip@n2 = card1\npassword = a=b # c\n"
     site.service("svc", f"{BASE}{HB}[stonith#1]\ntype = fence_ipmilan\n{options}")
@@ -85,7 +85,7 @@ def command(site):
     return path
 
 
-def test_only_a_silent_node_is_switched_off(site, command):
+def test_stonith_powers_off_only_a_silent_node(site, command):
     """Neither one that is heard, nor one of which a daemon that is not there could tell."""
     asked = site.top / "asked"
     assert run(site, "--cluster")[0] == 0
@@ -98,7 +98,7 @@ def test_only_a_silent_node_is_switched_off(site, command):
     assert f"({command}) says that it is off" in said[-1]
 
 
-def test_a_command_that_fails_is_a_failure(site, command):
+def test_failed_stonith_command_exits_1(site, command):
     """Scripts read the exit status: nothing says that the node is off."""
     silent(site)
     (site.top / "status").write_text("4")

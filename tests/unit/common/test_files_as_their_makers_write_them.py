@@ -42,20 +42,20 @@ def test_disk_uuid_is_case_insensitive(tmp_path, written, read):
         ("[fs#1]\ntype = ext4\ndev = /dev/sdb\nmnt = /m\nmnt_opt = -o ro, noatime", "mnt_opt", "ro,noatime"),
     ],
 )
-def test_values_copied_from_other_tools_are_understood(tmp_path, section, keyword, read):
+def test_config_values_in_url_shell_or_fstab_syntax_are_accepted(tmp_path, section, keyword, read):
     """From a URL, a shell, a file of a later agent, and fstab."""
     (resource,) = (one for rid, one in made(tmp_path, f"{section}\n").items() if rid.endswith("#1"))
     assert str(resource.options[keyword]) == read
 
 
-def test_sharing_with_missing_container_is_refused(tmp_path):
+def test_reference_to_missing_container_is_refused(tmp_path):
     """Podman would say so at the first start."""
     made(tmp_path, "[container#1]\ntype = podman\nimage = nginx\nnetns = container#0\n")
     errors, _ = Loader(Root(tmp_path), "n1").validate("web")
     assert ["there is no enabled container#0 in this service" in str(error) for error in errors] == [True]
 
 
-def test_two_subvolumes_need_no_type(tmp_path):
+def test_two_subvolumes_of_one_disk_imply_btrfs(tmp_path):
     """Only btrfs has any, and one disk has many of them."""
     section = "[fs#{0}]\ndev = /dev/sdb\nmnt = /srv/{0}\nmnt_opt = defaults,subvol=s{0}\n"
     found = made(tmp_path, section.format(1) + section.format(2))
@@ -69,7 +69,7 @@ def test_docker_accepts_podman_keywords_for_image_and_command(tmp_path):
     assert (options["run_image"], options["run_command"]) == ("nginx:1.25", "nginx -g daemon")
 
 
-def test_a_comma_between_options_is_no_part_of_a_mount_point(tmp_path):
+def test_commas_between_docker_options_are_stripped_from_mount_points(tmp_path):
     """The application would begin with an empty folder. One in quotes, or inside a value, is meant."""
     written = """run_args = -v /a:/a, -v /b:/b:ro,z -e "LIST=1, 2", -e MORE=3,4,\n"""
     docker = f"[container#1]\ntype = docker\nrun_image = nginx\n{written}"
@@ -88,14 +88,14 @@ def test_a_comma_between_options_is_no_part_of_a_mount_point(tmp_path):
         ("environment", 'LIST=1,2,/x "TEXT=one, two"', ("LIST=1,2,/x", "TEXT=one, two")),
     ],
 )
-def test_podmans_lists_may_have_commas(tmp_path, keyword, written, read):
+def test_podman_option_lists_may_be_comma_separated(tmp_path, keyword, written, read):
     """Else the data are mounted on `/a,`, and the application begins with an empty folder."""
     section = f"[container#1]\ntype = podman\nimage = nginx\n{keyword} = {written}\n"
     assert made(tmp_path, section)["container#1"].options[keyword] == read
 
 
 @pytest.mark.parametrize("word", ["production", "Prod", "PRD"])
-def test_production_node_runs_no_test_service(tmp_path, word):
+def test_production_node_mode_is_recognised_in_every_spelling(tmp_path, word):
     """Whatever it is called."""
     (tmp_path / "etc/opensvc").mkdir(parents=True)
     (tmp_path / "etc/opensvc/node.conf").write_text(f"[node]\nhost_mode = {word}\n")

@@ -66,7 +66,7 @@ def test_file_with_invalid_service_name_fails_validation(tmp_path):
 
 
 @pytest.mark.parametrize("written", ['/usr/local/bin/tell -v "Web Team"', "/bin/tell root@example.com"])
-def test_notify_takes_no_arguments(tmp_path, written):
+def test_notify_setting_is_a_path_without_arguments(tmp_path, written):
     """A path with a blank in its name stands in quotes."""
     (tmp_path / "hb.conf").write_text(f"[hb]\nnotify = {written}\n")
     with pytest.raises(ConfigurationErrors, match="gets no arguments here: name a script"):

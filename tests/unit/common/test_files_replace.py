@@ -14,7 +14,7 @@ from opensvc_hb.node.atomic_file import WriteError, replace_file
 REPOSITORY = Path(__file__).resolve().parents[3]
 
 
-def test_a_file_gets_its_content_and_its_mode(tmp_path):
+def test_written_file_has_requested_content_and_mode(tmp_path):
     """A new file and a replaced one have the content and the mode asked for, whatever the umask."""
     path = tmp_path / "file"
     before = os.umask(0o077)
@@ -38,7 +38,7 @@ def test_a_symbolic_link_is_replaced_not_followed(tmp_path):
     assert (target.read_bytes(), link.read_bytes(), link.is_symlink()) == (b"old", b"new", False)
 
 
-def test_a_failure_leaves_the_old_file_and_nothing_else(tmp_path):
+def test_failed_write_keeps_old_file_and_leaves_no_temporary_file(tmp_path):
     """A name that is a directory cannot be replaced: one error, and no temporary file stays."""
     path = tmp_path / "file"
     path.mkdir()
@@ -49,7 +49,7 @@ def test_a_failure_leaves_the_old_file_and_nothing_else(tmp_path):
     assert os.listdir(tmp_path) == ["file"]
 
 
-def test_a_full_disk_leaves_the_old_file_and_nothing_else(tmp_path):
+def test_full_disk_keeps_old_file_and_leaves_no_temporary_file(tmp_path):
     """When the new content cannot be written whole, the old one stays, and no temporary file."""
     script = """
         import resource, signal, sys

@@ -21,7 +21,7 @@ from opensvc_hb.node.paths import Root
         ("2.1", Family.V2, "usr/share/opensvc/bin/om", "var/lib/opensvc/svc/web/frozen"),
     ],
 )
-def test_an_agent_is_known_by_its_tree(tmp_path, version, family, command, flag):
+def test_opensvc_agent_version_is_detected_from_its_installed_files(tmp_path, version, family, command, flag):
     """With its version, its command, and where it keeps what is frozen."""
     agent = find_agent(make_tree(tmp_path, version))
     assert (agent.family, agent.name) == (family, f"OpenSVC agent {version}-0")
@@ -37,7 +37,7 @@ def test_an_agent_is_known_by_its_tree(tmp_path, version, family, command, flag)
         (["usr/bin/om", "usr/bin/ox"], "OpenSVC agent 3"),
     ],
 )
-def test_an_unknown_agent_is_left_alone_and_so_are_its_services(tmp_path, files, name):
+def test_services_of_unknown_agent_version_are_not_managed(tmp_path, files, name):
     """Neither it nor the embedded one is called for them: there are services of scripts alone."""
     for file in files:
         (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
@@ -47,7 +47,7 @@ def test_an_unknown_agent_is_left_alone_and_so_are_its_services(tmp_path, files,
 
 
 @pytest.mark.parametrize("word", ["embedded", "none"])
-def test_hb_conf_selects_driving_agent(tmp_path, word):
+def test_config_setting_selects_which_agent_runs_services(tmp_path, word):
     """The last file that speaks of it counts, as with every keyword."""
     root = Root(make_tree(tmp_path, "1.8"))
     (root.hb / "conf.d").mkdir(parents=True)
@@ -57,7 +57,7 @@ def test_hb_conf_selects_driving_agent(tmp_path, word):
     assert choose_agent(root).active is None
 
 
-def test_an_agent_that_is_gone_is_not_replaced_by_another(tmp_path):
+def test_removed_agent_is_not_silently_replaced_by_builtin_agent(tmp_path):
     """What it left running is nobody else's, until somebody says so."""
     root = Root(tmp_path)
     assert choose_agent(root).driver is Driver.EMBEDDED

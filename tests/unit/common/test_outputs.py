@@ -31,7 +31,7 @@ def test_current_and_older_logs_are_unreadable_to_others(tmp_path):
     assert (mode(log), mode(older)) == (0o640, 0o640)
 
 
-def test_stricter_permissions_are_kept(tmp_path):
+def test_log_file_with_stricter_permissions_keeps_them(tmp_path):
     """0600 is not opened again."""
     path = tmp_path / "web.log"
     path.touch(0o600)
@@ -39,7 +39,7 @@ def test_stricter_permissions_are_kept(tmp_path):
     assert mode(path) == 0o600
 
 
-def test_daemon_start_restricts_all_old_outputs(tmp_path):
+def test_daemon_start_restricts_permissions_of_old_output_files(tmp_path):
     """Those of services that nobody starts today, too; no other file is touched, nor what a link leads to."""
     root = Root(tmp_path)
     root.log.mkdir(parents=True)
@@ -59,7 +59,7 @@ def test_daemon_start_restricts_all_old_outputs(tmp_path):
     assert {mode(path) for path in others} == {0o644}
 
 
-def test_a_folder_is_made_once_and_then_kept(tmp_path):
+def test_output_folder_is_created_once_and_existing_one_is_kept(tmp_path):
     """Also where the folder above it is missing, and where root has put a link to a larger disk."""
     folder = tmp_path / "var/tmp/opensvc"
     assert own_folder(folder) == ""
@@ -97,7 +97,7 @@ def test_folder_created_by_other_user_is_moved_aside(tmp_path, made):
 
 
 @as_root
-def test_foreign_file_in_our_folder_is_replaced(tmp_path):
+def test_file_of_another_user_in_output_folder_is_replaced(tmp_path):
     """The system makes the folder root's at boot, with all that was in it."""
     path = tmp_path / "svc_web_launcher.log"
     for make in (os.mkfifo, lambda place: os.symlink(tmp_path / "target", place)):
@@ -110,7 +110,7 @@ def test_foreign_file_in_our_folder_is_replaced(tmp_path):
 
 
 @as_root
-def test_repeatedly_recreated_foreign_folder_gets_no_output(tmp_path, monkeypatch):
+def test_output_is_dropped_if_another_user_keeps_recreating_folder(tmp_path, monkeypatch):
     """It ends, with an error that is no more than a lost output."""
     path = tmp_path / "opensvc"
 

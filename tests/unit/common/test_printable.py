@@ -12,7 +12,7 @@ def test_control_characters_are_escaped():
     assert sanitize("Größe\t1\n写真") == "Größe\t1\n写真"
 
 
-def test_a_reason_is_one_short_line():
+def test_reason_text_is_flattened_and_truncated_to_one_line():
     """It may have been a whole file."""
     assert printable("first\nsecond\tthird") == "first second third"
     assert len(printable("x" * 10_000)) == 300
@@ -33,7 +33,7 @@ def test_web_page_saved_as_service_file_gives_one_error():
     ]
 
 
-def test_first_errors_of_each_file_are_shown():
+def test_error_list_is_limited_per_file():
     """`hbmgr check` shows some of each file."""
     lines = [f"/etc/opensvc/shop.env:{number}: x" for number in range(1, 6)]
     assert limit_per_file([*lines, "/etc/opensvc/web.env:3: x"], 3) == [
@@ -43,7 +43,7 @@ def test_first_errors_of_each_file_are_shown():
     ]
 
 
-def test_a_file_with_many_errors_is_counted():
+def test_excess_errors_of_one_file_are_summarized_as_count():
     """A web page that was saved in its place hides no error of a second file."""
     errors = [ConfigurationError("/a", line, "", "x") for line in range(1, 400)]
     found = ConfigurationErrors([*errors, ConfigurationError("/b", 1, "", "y")])

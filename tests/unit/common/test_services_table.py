@@ -48,7 +48,7 @@ def add(root, script, name="registry", primary="n1", secondary="n2", check="/bin
     edit.add_service(root, name, script, primary, secondary, check, resolves=lambda node: node != "nohost")
 
 
-def test_no_file_names_no_service(root):
+def test_missing_services_file_gives_empty_service_list(root):
     """The file is optional."""
     assert read_services(services_path(root)) == ()
 
@@ -62,7 +62,7 @@ def test_columns_comments_and_blanks_are_parsed(root):
     )
 
 
-def test_every_mistake_is_found_in_one_reading(root):
+def test_all_errors_in_services_file_are_reported_at_once(root):
     """File, line, column, what is wrong and what is allowed."""
     text = (
         "short /s.sh n1\n"
@@ -85,7 +85,7 @@ def test_every_mistake_is_found_in_one_reading(root):
     ]
 
 
-def test_a_name_has_63_bytes(root):
+def test_service_name_is_limited_to_63_bytes(root):
     """The limit of the wire, in bytes and not in characters."""
     assert name_problem("x" * 63) == ""
     assert "has 64 bytes: at most 63" in name_problem("x" * 64)
@@ -93,7 +93,7 @@ def test_a_name_has_63_bytes(root):
     assert name_problem("a\x07") != ""
 
 
-def test_one_line_is_found_among_wrong_ones(root):
+def test_valid_service_line_is_found_despite_invalid_neighbours(root):
     """What runs can be stopped while an editor's work is half-done."""
     path = write(root, "broken\nweb /w.sh n1 n2 /bin/true\n\xff\n")
     assert find_service(path, "web").script == "/w.sh"
@@ -123,7 +123,7 @@ def test_table_is_cached_while_file_is_unchanged(root, monkeypatch):
     assert find_service(path, "web") is None
 
 
-def test_the_line_of_an_agents_service_is_found_among_many(tmp_path):
+def test_line_of_agent_service_is_found_by_symlink_or_either_name(tmp_path):
     """By its link, by its name, or by the heartbeat's name for it, which is asked for once at most."""
     (tmp_path / "web.cluster").symlink_to("/usr/bin/svcmgr")
     lines = [f"other{number} /o.sh n1 n2 /bin/true" for number in range(20)]
@@ -144,7 +144,7 @@ def test_the_line_of_an_agents_service_is_found_among_many(tmp_path):
     assert asked == ["app", "none"]
 
 
-def test_a_cluster_link_to_svcmgr_is_the_agents_service(tmp_path):
+def test_cluster_symlink_to_svcmgr_identifies_agent_service(tmp_path):
     """Through other links too; a script of that name, or a link to something else, is not."""
     (tmp_path / "web").symlink_to("/usr/bin/svcmgr")
     (tmp_path / "web.cluster").symlink_to("web")
@@ -162,7 +162,7 @@ def test_a_cluster_link_to_svcmgr_is_the_agents_service(tmp_path):
     }
 
 
-def test_a_service_is_added_behind_the_others(root, script):
+def test_added_service_is_appended_to_file(root, script):
     """Tab separated, as OpenHA writes it; comments, and a last line without its end, stay."""
     path = write(root, "# ours\nbusybox /b.sh n2 n1 /bin/true")
     add(root, script)
@@ -172,7 +172,7 @@ def test_a_service_is_added_behind_the_others(root, script):
     assert [line.name for line in read_services(path)] == ["busybox", "registry"]
 
 
-def test_the_file_is_made_when_missing_and_keeps_its_mode(root, script):
+def test_services_file_is_created_if_missing_and_keeps_its_mode(root, script):
     """0644 at first, what the site made of it later; a link to it is followed."""
     add(root, script)
     path = services_path(root)
@@ -186,7 +186,7 @@ def test_the_file_is_made_when_missing_and_keeps_its_mode(root, script):
     assert [line.name for line in read_services(path)] == ["registry", "busybox"]
 
 
-def test_a_service_is_removed_and_the_rest_stays(root):
+def test_removing_service_keeps_other_lines_and_comments(root):
     """Comments and order stay; an unknown one is refused in OpenHA's words."""
     path = write(root, "# ours\nregistry /r.sh n1 n2 /bin/true\nbusybox /b.sh n2 n1 /bin/true\n")
     edit.remove_service(root, "registry")
@@ -213,7 +213,7 @@ def test_a_service_is_removed_and_the_rest_stays(root):
         ({"script": "{noexec}"}, "Startup script {noexec} mode not valid", "stdout", False),
     ],
 )
-def test_refusals_use_openha_wording(root, script, tmp_path, change, said, stream, alone):
+def test_services_file_edit_errors_use_openha_wording(root, script, tmp_path, change, said, stream, alone):
     """The file stays as it was."""
     text = "busybox /b.sh n2 n1 /bin/true\n"
     path = write(root, text)
@@ -229,7 +229,7 @@ def test_refusals_use_openha_wording(root, script, tmp_path, change, said, strea
     assert path.read_text() == text
 
 
-def test_first_failing_check_in_openha_order_is_reported(root, script):
+def test_add_service_reports_first_error_in_same_order_as_openha(root, script):
     """Full, length, there already, script, check script, hosts, same node."""
     write(root, "".join(f"svc{number} /s.sh n1 n2 /bin/true\n" for number in range(128)))
     with pytest.raises(edit.ServiceEditRefused, match="max services count"):
@@ -245,7 +245,7 @@ def test_first_failing_check_in_openha_order_is_reported(root, script):
         add(root, script, primary="nohost", secondary="nohost")
 
 
-def test_a_name_that_would_be_a_path_is_refused(root, script):
+def test_service_name_that_is_a_path_is_refused(root, script):
     """OpenHA accepts it, and writes files outside of its tree afterwards."""
     for name in ("../web", "a/b", "#", "two words", "-A", ""):
         with pytest.raises(edit.ServiceEditRefused, match="is not a service name"):

@@ -24,7 +24,7 @@ def document():
     return json.loads(json.dumps(status_document(pair(State.STARTED), {}, ERRORS, NOW)))
 
 
-def test_the_daemon_sends_each_declared_key():
+def test_daemon_status_contains_every_key_of_its_declared_type():
     """Mypy does not check this for records with optional keys, or for records copied from another."""
     status = document()
     service = status["services"]["svc1"]
@@ -35,13 +35,13 @@ def test_the_daemon_sends_each_declared_key():
     assert {"command", *vars(NotificationStats())} == set(st.NotifyStatus.__annotations__)
 
 
-def test_the_page_of_a_service_has_the_errors_of_its_own_file_only():
+def test_service_status_shows_only_errors_of_its_own_file():
     """The subject decides, not a name somewhere in the text."""
     texts = [alarm["text"] for alarm in _filter_services(document(), ["svc1"])["alarms"]]
     assert [text for text in texts if ".env:" in text] == [ERRORS.services[0]]
 
 
-def test_commands_read_alarms_without_id_subject_and_severity():
+def test_commands_accept_alarms_in_format_of_older_daemon():
     """After an upgrade, the commands are newer than the running daemon."""
     status = document()
     status["alarms"] = [{key: it[key] for key in ("service", "text", "command")} for it in status["alarms"]]

@@ -36,7 +36,7 @@ TEXT = "n1 # für uns\nn2\n"
         TEXT.replace("\n", "\r\n", 1).encode() + b"\x1a",
     ],
 )
-def test_columns_are_the_same_however_a_file_is_saved(saved):
+def test_columns_parse_the_same_in_any_encoding_and_line_ending(saved):
     """A mark, another encoding, the line ends of another system, another code page in a comment."""
     assert split_columns(decode(saved, "f").text) == [(1, ("n1",)), (2, ("n2",))]
 
@@ -62,7 +62,7 @@ def test_changed_text_keeps_encoding_and_line_ends(encoding, end):
         ("f\udcfcr", r"is not UTF-8 text: save the file as UTF-8, or convert it: iconv"),
     ],
 )
-def test_invisible_characters_are_named(text, says):
+def test_invisible_characters_are_reported_in_an_error(text, says):
     """A character that is shown as nothing, and bytes of another code page."""
     with pytest.raises(AssertionError, match=says):
         assert not character_error(text), character_error(text)
@@ -74,14 +74,14 @@ def test_letters_of_any_language_are_accepted():
     assert character_error("\U0001f469\u200d\U0001f4bb", ("Cf",)) == ""
 
 
-def test_a_column_has_no_quotes_and_no_comma():
+def test_quotes_and_commas_are_stripped_from_columns():
     """As lists are typed; a lone quote is somebody's mistake, and stays to be refused."""
     assert split_columns('n1, \'net\', "eth0" /srv/a,b " ,') == [
         (1, ("n1", "net", "eth0", "/srv/a,b", '"', ","))
     ]
 
 
-def test_a_letter_of_another_alphabet_is_named():
+def test_lookalike_letter_from_another_alphabet_is_identified_in_error():
     """A refusal that shows the very letters that are allowed helps nobody."""
     assert non_ascii_hint("\u0430sk") == ": U+0430 (cyrillic small letter a) is in it"
     assert non_ascii_hint("ask") == ""
@@ -89,7 +89,7 @@ def test_a_letter_of_another_alphabet_is_named():
     assert lookalike("/srv/gr\u00fcn/\u0441\u0430\u0439\u0442") == ""
 
 
-def test_a_damaged_file_is_no_text():
+def test_file_with_nul_bytes_is_refused():
     """A power cut leaves zeros where a file was written."""
     with pytest.raises(ConfigurationError, match=r"^f:2: holds zero bytes: .* copy it again$"):
         decode(b"n1\n" + bytes(300), "f")

@@ -61,7 +61,7 @@ def test_quotes_commas_and_comments_are_stripped_by_value_kind(written, kind, te
         ("/srv/\u0432\u0435\u0431", Kind.PATH, ""),
     ],
 )
-def test_ambiguous_value_gives_notice(written, kind, notice):
+def test_value_with_ambiguous_comment_sign_gives_notice(written, kind, notice):
     """A path that has such a sign; a command that the agent of 2014 would cut."""
     found = parse_value(written, kind).notice
     assert notice in found
@@ -89,7 +89,7 @@ def test_invalid_path_is_refused(text, says):
     assert says in value_error(text, Kind.PATH)
 
 
-def test_quotes_make_a_path_of_any_name():
+def test_quoted_path_may_contain_special_characters_but_no_variables():
     """All but what stands for something else: that is a mistake in quotes, too."""
     for text in ("/srv/a /srv/b", "/srv/web;", "/srv/*"):
         assert not value_error(text, Kind.PATH, is_quoted=True)
@@ -97,13 +97,13 @@ def test_quotes_make_a_path_of_any_name():
     assert not value_error("//server/data$", Kind.DEVICE)
 
 
-def test_name_with_blank_is_refused_in_list():
+def test_path_with_space_is_refused_in_path_list():
     """Half of it would be copied, or asked for."""
     text = parse_value('"/etc/my shop" /etc/b', Kind.PATHS).text
     assert "a blank stands between quotes" in value_error(text, Kind.PATHS)
 
 
-def test_ambiguous_number_is_refused():
+def test_number_with_possible_thousands_separator_is_refused():
     """Some write a thousand with a point."""
     assert parse_number("1.5", "seconds") == 1.5
     with pytest.raises(ValueError, match=r"'1\.000' is 1 to some and 1000 to others"):

@@ -32,7 +32,7 @@ from opensvc_hb.links.threads.base import LinkCounters
         ({"services": []}, set()),
     ],
 )
-def test_instances_are_found_by_either_name_and_unknown_names_skipped(asked, told):
+def test_query_finds_services_by_either_name_and_skips_unknown_names(asked, told):
     """`services` takes names in the heartbeat and the agent's own."""
     config = make_config(services=("svc1", "svc2"))
     services = {**config.services, "svc1": replace(config.services["svc1"], svcname="agent1")}
@@ -47,7 +47,7 @@ def test_instances_are_found_by_either_name_and_unknown_names_skipped(asked, tol
     assert said[0]["instances"].keys() == told
 
 
-def test_reply_includes_until_when_peer_ran_service(tmp_path):
+def test_reply_includes_time_until_which_peer_ran_service(tmp_path):
     """A timer that is started here makes up for what was due since then, and for nothing else."""
     changes = [("n1", "STARTED", "01"), ("n1", "STOPPING", "04"), ("n1", "STOPPED", "06")]
     with (tmp_path / "hb.journal").open("wb") as file:
@@ -73,7 +73,7 @@ def test_reply_includes_until_when_peer_ran_service(tmp_path):
 @pytest.mark.parametrize(
     ("age_s", "force", "is_refused"), [(0.5, False, True), (0.5, True, False), (60.0, False, False)]
 )
-def test_unfreeze_is_refused_while_openha_peer_is_not_understood(age_s, force, is_refused):
+def test_unfreeze_is_refused_while_peer_speaks_only_openha_protocol(age_s, force, is_refused):
     """Each would take the other for dead, and start what runs there."""
     config = make_config()
     state = make_node(config, [make_instance(State.FROZEN_STOP)])
@@ -91,7 +91,7 @@ def test_unfreeze_is_refused_while_openha_peer_is_not_understood(age_s, force, i
 
 
 @pytest.mark.parametrize("is_behind", [True, False])
-def test_new_service_file_is_loaded_before_name_is_rejected(is_behind):
+def test_new_service_file_is_loaded_before_rejecting_unknown_service_name(is_behind):
     """A script copies the file and gives the order; a mistyped name has nothing read again."""
     before, after = make_config(services=("svc1",)), make_config(services=("svc1", "new"))
     state = make_node(before, [make_instance(State.STOPPED)])

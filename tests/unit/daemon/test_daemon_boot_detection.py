@@ -70,7 +70,7 @@ def test_the_lock_of_a_killed_daemon_is_free(path):
     take_lock(path).release()
 
 
-def test_a_command_sees_the_lock_without_disturbing_it(path):
+def test_command_detects_daemon_lock_without_taking_it(path):
     """A command tells whether a daemon holds the lock, and leaves it as it is."""
     assert not client.is_locked(str(path))
     lock = take_lock(path)
@@ -104,7 +104,7 @@ def test_lock_check_by_command_does_not_block_daemon_start(path):
             assert child.stdout.readline() == b"held\n", child.stderr.read()
 
 
-def test_a_lock_that_cannot_be_made_is_an_error_that_names_it(tmp_path):
+def test_uncreatable_lock_file_gives_error_with_its_path(tmp_path):
     """A place where no lock can be is one error with the path."""
     (tmp_path / "run").write_text("no directory")
     with pytest.raises(LockError, match=r"run/hb\.lock: cannot be locked: "):
@@ -120,7 +120,7 @@ def make_proc(directory, boot_id="6ef0", program="(init)", start=42):
     return directory
 
 
-def test_a_boot_is_known_by_the_kernel_and_by_process_1(tmp_path):
+def test_boot_identity_combines_kernel_boot_id_and_start_time_of_pid_1(tmp_path):
     """The identity changes with the kernel's boot id and with the start of process 1."""
     same = boot_identity(make_proc(tmp_path / "a"))
     assert same == "6ef0 42"
@@ -139,7 +139,7 @@ def test_boot_detection_fails_without_proc(tmp_path):
         boot_identity(tmp_path)
 
 
-def test_restart_is_distinguished_from_boot(tmp_path):
+def test_daemon_restart_is_distinguished_from_node_boot(tmp_path):
     """Until a daemon noted this boot the node counts as booted, and again behind the next one."""
     noted = tmp_path / "boot"
     assert was_booted(noted, "6ef0 42")
@@ -150,7 +150,7 @@ def test_restart_is_distinguished_from_boot(tmp_path):
     assert was_booted(noted, "6ef0 42")
 
 
-def test_a_pid_namespace_is_a_node_that_boots(tmp_path):
+def test_each_pid_namespace_has_its_own_boot_identity(tmp_path):
     """A node made of a PID namespace has an identity of its own, new with each of its lives."""
     wrapper = ["unshare", "--pid", "--fork", "--mount-proc"]
     if os.geteuid() != 0:
@@ -175,7 +175,7 @@ def test_a_pid_namespace_is_a_node_that_boots(tmp_path):
     ("output", "shutting_down"),
     [("stopping\n", True), ("running\n", False), ("degraded\n", False), ("offline\n", False), ("", False)],
 )
-def test_shutdown_is_systemd_state_stopping(output, shutting_down):
+def test_shutdown_is_detected_from_systemd_state_stopping(output, shutting_down):
     """Only the state `stopping` is a shutdown; no answer is none."""
     asked = []
 
@@ -187,7 +187,7 @@ def test_shutdown_is_systemd_state_stopping(output, shutting_down):
     assert [argv for argv, _ in asked] == [("systemctl", "is-system-running")]
 
 
-def test_a_machine_that_runs_is_not_shutting_down():
+def test_no_shutdown_is_detected_on_running_machine():
     """On this machine, with systemd or without, no shutdown is seen."""
     assert shutdown_in_progress() is False
 
@@ -278,7 +278,7 @@ ROOT_EVERYWHERE = os.geteuid() == 0 and Path("/proc/self/uid_map").read_text().s
 
 
 @pytest.mark.skipif(not ROOT_EVERYWHERE, reason="the limit on locked memory counts for all but root")
-def test_root_locks_its_memory_also_where_it_may_not_raise_the_limit():
+def test_root_can_lock_memory_without_capability_to_raise_limit():
     """As in a container without CAP_SYS_RESOURCE: the limit does not count for it."""
     script = """
 import resource
@@ -321,7 +321,7 @@ print(resident_kib(sys.argv[1]), int(everything.split()[1]) >> 10)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become somebody else")
-def test_a_user_without_rights_is_refused_with_reasons_and_works_on():
+def test_unprivileged_process_continues_after_priority_requests_are_refused():
     """Without any right every request is refused with a reason, and the process goes on."""
     script = """
 import ctypes, os, resource

@@ -38,7 +38,7 @@ class Node:
         reply({"running": dict.fromkeys(tasks["running"], rows), "described": found, "cpu_s": self.cpu_s})
 
     def turn(self, other):
-        self.comparisons._turn(self.state)
+        self.comparisons._compare_once(self.state)
         for piece in self.comparisons.documents.pieces(1, make_beat(sender=self.name), 1000):
             other.comparisons.documents.add_piece(make_beat(sender=self.name), piece)
 
@@ -62,7 +62,7 @@ def pair(tmp_path):
 
 
 @pytest.mark.parametrize("asking", [0, 1])
-def test_a_request_on_either_node_is_answered_by_a_new_comparison(pair, asking):
+def test_request_on_either_node_triggers_new_node_comparison(pair, asking):
     """Both nodes then know the difference; without a request no round is due."""
     n1, n2 = pair
     rounds, replies, n1.uid = (n1.rounds, n2.rounds), [], "802"
@@ -78,7 +78,7 @@ def test_a_request_on_either_node_is_answered_by_a_new_comparison(pair, asking):
     assert n1.path.stat().st_mode & 0o077 == 0
 
 
-def test_the_interval_grows_with_the_cost_of_a_round(pair, monkeypatch):
+def test_comparison_interval_grows_with_duration_of_last_round(pair, monkeypatch):
     """So the share of a processor is bounded, however many services there are."""
     n1, n2 = pair
     n1.cpu_s, now, rounds = 1.0, comparison.boottime(), n1.rounds
@@ -88,7 +88,7 @@ def test_the_interval_grows_with_the_cost_of_a_round(pair, monkeypatch):
         assert n1.rounds == rounds + more
 
 
-def test_a_peer_without_a_document_is_not_called_equal(pair):
+def test_peer_that_sends_no_comparison_data_is_reported_as_unknown(pair):
     """After a downgrade, the document of the former daemon does not count. Nobody waits for that peer."""
     n1, n2 = pair
     n1.peer.incarnation, replies = 8, []
@@ -98,7 +98,7 @@ def test_a_peer_without_a_document_is_not_called_equal(pair):
     assert replies[0]["unknown"] == [("db", "n2", text)]
 
 
-def test_a_round_that_fails_leaves_the_result_unknown(pair):
+def test_failed_comparison_round_gives_unknown_result(pair):
     """The former result is not kept."""
     n1, n2 = pair
     n2.comparisons._run_round = lambda reply: reply(None)
@@ -107,7 +107,7 @@ def test_a_round_that_fails_leaves_the_result_unknown(pair):
     assert list(n1.findings) == list(n2.findings) == ["unknown"]
 
 
-def test_a_service_with_one_node_is_not_described(tmp_path):
+def test_single_node_service_is_not_compared(tmp_path):
     """It has no other node, and no data that should move."""
     node = Node("n1", "n2", tmp_path, nodes=("n1",))
     node.turn(node)

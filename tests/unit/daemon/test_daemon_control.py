@@ -104,7 +104,7 @@ def is_closed(connection):
     return True
 
 
-def test_a_request_is_answered(path):
+def test_control_socket_answers_request_with_protocol_version(path):
     """A request gets its answer, with a version, and the server knows who asked."""
     with serving(path) as server:
         assert ask(path, "echo", text="caf\u00e9") == {"version": 1, "ok": True, "text": "caf\u00e9"}
@@ -159,7 +159,7 @@ def test_clients_are_answered_in_turn_when_no_thread_can_be_made(path, monkeypat
             assert ask(path, "echo", text="second")["text"] == "second"
 
 
-def test_only_the_first_answer_counts(path):
+def test_second_reply_to_same_request_is_ignored(path):
     """A second answer to one request is ignored, also while the next request waits."""
     with serving(path) as server, connected(path) as (connection, answers):
         connection.sendall(line_of("twice") + line_of("later") + line_of("echo", text="last"))
@@ -183,7 +183,7 @@ def test_only_the_first_answer_counts(path):
         (b'{"version": 1, "request": 7}\n', "no text 'request'"),
     ],
 )
-def test_a_line_that_is_no_request_is_refused_with_a_reason(path, line, why):
+def test_malformed_request_is_refused_with_reason(path, line, why):
     """A line that is no request is refused with a reason, and the connection goes on."""
     with serving(path) as server, connected(path) as (connection, answers):
         connection.sendall(line + line_of("echo", text="after"))
@@ -207,7 +207,7 @@ def test_a_line_too_long_is_refused_and_its_connection_closed(path, end):
         assert len(server.seen) == 1
 
 
-def test_a_line_of_the_full_length_is_taken(path):
+def test_request_of_maximum_length_is_accepted(path):
     """A request of one mebibyte is taken."""
     padding = 1024 * 1024 - len(line_of("echo", text="")) + 1
     with serving(path):
@@ -233,7 +233,7 @@ def test_handler_exception_fails_only_one_request(path, caplog):
     assert all(record.exc_info for record in caplog.records)
 
 
-def test_a_client_that_goes_away_before_its_answer_does_no_harm(path):
+def test_client_disconnecting_before_reply_does_not_affect_server(path):
     """An answer to a client that is gone is dropped, and its connection does not stay."""
     with serving(path, limits=Limits(connections=1)) as server:
         for _ in range(3):
@@ -246,7 +246,7 @@ def test_a_client_that_goes_away_before_its_answer_does_no_harm(path):
         assert ask(path, "echo", text="after")["ok"]
 
 
-def test_a_client_that_only_ends_its_writing_gets_its_answers(path):
+def test_client_that_half_closes_connection_still_gets_replies(path):
     """A client that has no more to say still gets the answers it waits for, then the end."""
     with serving(path) as server, connected(path) as (connection, answers):
         connection.sendall(line_of("later") + line_of("echo", text="second") + b'{"version": 1')
@@ -325,7 +325,7 @@ def test_three_hundred_silent_clients_do_not_block_new_client(path):
         assert ask(path, "echo", text="served")["ok"]
 
 
-def test_the_socket_is_for_root_unless_a_group_is_named(path):
+def test_control_socket_is_root_only_unless_group_is_configured(path):
     """The file's mode lets in its owner; with a group, that group too."""
     with serving(path):
         assert path.stat().st_mode & 0o777 == 0o600
@@ -335,7 +335,7 @@ def test_the_socket_is_for_root_unless_a_group_is_named(path):
         assert path.stat().st_gid == group.gr_gid
 
 
-def test_a_socket_that_cannot_be_made_is_an_error_that_names_it(path):
+def test_uncreatable_socket_gives_error_with_its_path(path):
     """A place where no socket can be is one error with the path."""
     path.mkdir()
     with pytest.raises(ControlError, match=r"hb\.sock: cannot be made: "):
@@ -352,7 +352,7 @@ def test_a_socket_left_by_a_dead_daemon_is_replaced(path):
     assert os.listdir(path.parent) == []
 
 
-def test_a_server_never_started_leaves_nothing(path):
+def test_server_that_never_started_leaves_no_socket_file(path):
     """A server that was made and stopped without a start leaves no file and no descriptor."""
     with nothing_left_open():
         ControlServer(path, lambda *_: None).stop()
@@ -378,7 +378,7 @@ def test_client_waits_until_server_opens(path):
     assert os.listdir(path.parent) == []
 
 
-def test_an_answer_given_before_the_stop_is_delivered(path):
+def test_reply_queued_before_server_stop_is_delivered(path):
     """An answer given just before the stop reaches its client, also a large one read late."""
     server = Server(path)
     with connected(path) as (connection, answers):
@@ -393,7 +393,7 @@ def test_an_answer_given_before_the_stop_is_delivered(path):
     assert not server.server.is_alive
 
 
-def test_a_stop_is_bounded_by_its_limit(path):
+def test_server_stop_is_not_delayed_by_client_that_never_reads(path):
     """A client that does not read cannot hold up the daemon's end."""
     server = Server(path, limits=Limits(slow_s=LIMIT_S))
     with connected(path) as (connection, _):
@@ -440,7 +440,7 @@ def test_child_that_outlives_daemon_holds_neither_socket_nor_lock(path):
             os.kill(child, signal.SIGKILL)
 
 
-def test_any_json_gives_request_or_error():
+def test_any_json_input_parses_to_request_or_error():
     """A request is read back as it was; what is none gives one sentence."""
     assert read_request(b'{"version":1,"request":"status"}') == {"version": 1, "request": "status"}
     assert isinstance(read_request(b""), str)
@@ -511,7 +511,7 @@ def test_the_client_gives_up_on_a_daemon_that_does_not_answer(path):
 
 
 @pytest.mark.parametrize("answer", [b"", b'{"version": 1, "ok"', b"hello\n", b"[1]\n"])
-def test_invalid_reply_leaves_outcome_unknown(path, answer):
+def test_invalid_daemon_reply_gives_exit_code_for_unknown_outcome(path, answer):
     """A daemon that ends in mid-answer, or talks nonsense, leaves the outcome unknown."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as odd:
         odd.bind(str(path))
@@ -531,7 +531,7 @@ def test_invalid_reply_leaves_outcome_unknown(path, answer):
     assert caught.value.exit_code is ExitCode.UNKNOWN
 
 
-def test_a_root_directory_may_be_deep(path):
+def test_socket_path_longer_than_unix_address_limit_works(path):
     """A path longer than a socket's address can hold works, for the server and for the client."""
     deep = path.parent / ("d" * 100) / ("e" * 100) / "hb.sock"
     with serving(deep):
@@ -568,7 +568,7 @@ def test_unauthorised_user_gets_permission_error(path):
     assert finished.stdout == f"no right to talk to the hb daemon ({path}): try as root\n", finished.stderr
 
 
-def test_the_client_imports_little():
+def test_client_library_imports_no_heavy_modules():
     """The client needs the standard library's json and socket, and of ours the errors alone."""
     script = "import sys; import opensvc_hb.client; print(*sorted(sys.modules))"
     loaded = subprocess.run(
@@ -579,7 +579,7 @@ def test_the_client_imports_little():
     assert not {"logging", "dataclasses", "pathlib", "threading", "subprocess"} & set(loaded)
 
 
-def test_a_status_is_shown_without_the_daemons_modules():
+def test_status_command_imports_no_daemon_modules():
     """They would take longer to import than all else that `hbmgr status` does."""
     script = "import sys; from opensvc_hb.cli.hbmgr import command, text; print(*sorted(sys.modules))"
     loaded = subprocess.run(

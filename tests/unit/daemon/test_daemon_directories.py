@@ -19,7 +19,7 @@ def _filled(root):
     return root
 
 
-def test_without_an_agent_everything_stays(tmp_path):
+def test_directories_are_not_moved_when_no_agent_is_installed(tmp_path):
     """The places that every release has had."""
     root = _filled(Root(tmp_path))
     assert separate_from_agent(root).hb == root.hb
@@ -49,7 +49,7 @@ def test_interrupted_directory_move_resumes(tmp_path):
     assert (moved.hb / "key").exists()
 
 
-def test_the_documented_name_leads_to_the_files_in_force(tmp_path):
+def test_documented_config_path_leads_to_moved_files(tmp_path):
     """Also where our package was installed again, and has made a directory; what people put there is told."""
     moved = separate_from_agent(_filled(Root(make_tree(tmp_path, "1.8"))))
     documented = tmp_path / "etc/opensvc/hb"

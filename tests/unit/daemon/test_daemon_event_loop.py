@@ -62,7 +62,7 @@ class Hands:
 
 
 @pytest.mark.parametrize("hangs", [False, True], ids=["all answer", "one does not"])
-def test_listener_replies_to_one_drain_request_form_one_turn(hangs):
+def test_link_replies_to_one_queue_flush_are_handled_in_one_step(hangs):
     """Listeners answer one after another, and nothing follows from a part of them, but when time is up."""
     config = make_config(links=("net", "unicast"))
     peer = make_peer(config, [make_entry(State.STARTED, 3)])
@@ -136,7 +136,7 @@ def test_finished_starts_are_batched_while_many_services_start(acts_on):
 
 
 @pytest.mark.parametrize("processors", [1, 2])
-def test_beat_arriving_just_before_timeout_counts(processors):
+def test_heartbeat_arriving_just_before_timeout_prevents_takeover(processors):
     """It lies in a socket when the silence ends, and its thread may not have had a processor yet."""
     config = make_config(links=("unicast",))
     port = free_port(socket.SOCK_DGRAM)

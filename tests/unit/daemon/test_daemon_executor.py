@@ -82,7 +82,7 @@ def test_a_state_is_stored_before_it_is_announced():
     assert rest.calls == [("send", BEAT, True)]
 
 
-def test_a_state_that_cannot_be_stored_is_not_announced_until_it_is():
+def test_state_is_announced_only_once_storing_it_succeeds():
     """Each beat tries the disk again."""
     store, rest, performer = make()
     store.broken = True
@@ -95,7 +95,7 @@ def test_a_state_that_cannot_be_stored_is_not_announced_until_it_is():
     assert rest.calls == [("send", BEAT, False)]
 
 
-def test_while_states_cannot_be_stored_those_announced_last_are_repeated():
+def test_last_announced_states_are_repeated_while_storing_fails():
     """Silence would have the peer start what runs here; what permits it must be true still."""
 
     def beat(sequence, *states, acked=0):
@@ -113,7 +113,7 @@ def test_while_states_cannot_be_stored_those_announced_last_are_repeated():
     assert rest.calls[2:] == []
 
 
-def test_no_start_begins_whose_state_cannot_be_stored():
+def test_start_does_not_begin_if_its_state_cannot_be_stored():
     """After a power cut nobody would know that it ran here."""
     store, rest, performer = make()
     store.broken = True
@@ -124,7 +124,7 @@ def test_no_start_begins_whose_state_cannot_be_stored():
     assert "cannot be stored" in finished.detail
 
 
-def test_a_start_waits_for_a_store_that_takes_long_and_beats_do_not():
+def test_slow_state_write_delays_starts_but_not_heartbeats():
     """What runs elsewhere must not start because a disk here is busy; what is decided here is not lost."""
     store, rest, performer = make()
     performer.perform([fx.Persist(Stored(incarnation=1)), fx.SendNow(BEAT, with_table=False)])
@@ -137,7 +137,7 @@ def test_a_start_waits_for_a_store_that_takes_long_and_beats_do_not():
     assert [call[0] for call in rest.calls[2:]] == ["run", "action_began", "send"]
 
 
-def test_a_start_that_waits_for_the_store_can_be_cancelled():
+def test_start_waiting_for_state_write_can_be_cancelled():
     """It is reported as not begun, and begins no more when the store answers."""
     store, rest, performer = make()
     store.late = True
@@ -149,7 +149,7 @@ def test_a_start_that_waits_for_the_store_can_be_cancelled():
     assert (name, finished.outcome) == ("put", ActionResult.NOT_RUN)
 
 
-def test_a_start_whose_record_is_refused_at_last_is_not_begun():
+def test_waiting_start_is_abandoned_when_state_write_finally_fails():
     """With the disk's own words; nothing was started."""
     store, rest, performer = make()
     store.late = store.broken = True
@@ -171,7 +171,7 @@ def test_a_stop_runs_even_when_its_state_cannot_be_stored():
     assert ("run", stop) in rest.calls
 
 
-def test_statuses_are_notified_of_action_start_and_finish():
+def test_status_poller_is_notified_of_action_start_and_finish():
     """Once each: between the two a status would show something half done."""
     _, rest, performer = make()
     performer.perform([start()])
@@ -193,7 +193,7 @@ def test_reply_reaches_its_requester_once():
     assert got == [reply]
 
 
-def test_the_timer_and_the_exit_are_kept_for_the_loop():
+def test_timer_and_exit_effects_are_recorded_for_event_loop():
     """They are the loop's own business: nobody else is told."""
     _, _, performer = make()
     performer.perform([fx.ArmTimer(12.5), fx.Exit("done with it")])
@@ -214,7 +214,7 @@ def test_actions_do_not_wait_for_journal_or_log():
 
 
 @pytest.mark.parametrize(("service", "waits"), [("svc1", True), ("", False)])
-def test_only_the_monitors_reset_waits_for_a_slow_store(service, waits):
+def test_only_node_reset_by_resource_monitor_waits_for_slow_state_write(service, waits):
     """The store counts the move. A node that was taken over must be reset at once."""
     store, _, performer = make()
     store.late, seen = True, []
@@ -246,7 +246,7 @@ def test_journal_and_log_effects_are_deferred_only_briefly():
     assert [call[0] for call in rest.calls].count("put") == 4
 
 
-def test_urgent_effects_run_first():
+def test_heartbeats_and_starts_run_before_journal_writes():
     """The beat goes out and services start before a thousand lines of the journal are written."""
     store, rest, performer = make()
     told = [fx.Journal("", "state", "", f"line {n}", "") for n in range(2 * SLICE)]

@@ -47,7 +47,7 @@ def test_link_events_are_not_delivered_before_daemon_start_event():
     assert inbox.take(60.0) == [items[0], items[2], items[1]]
 
 
-def test_put_wakes_waiting_consumer():
+def test_queued_event_wakes_waiting_consumer():
     """Whoever puts it, and whatever it is."""
     inbox = Inbox()
     taken = []
@@ -86,7 +86,7 @@ def test_urgent_item_ends_idle_wait():
     assert gathered == [*copies, Ticked()]
 
 
-def test_inbox_loses_no_item_after_empty_gather():
+def test_inbox_loses_no_item_after_wait_times_out_empty():
     """Nothing is lost between two waits, and none of them is longer than it was to be."""
     inbox = Inbox()
     assert inbox.gather(0.001, lambda _item: True) == []

@@ -49,7 +49,7 @@ def writer_of(path, **options):
     )
 
 
-def test_an_entry_is_one_line_with_its_rule_reason_and_inputs(path):
+def test_journal_entry_is_one_json_line_with_rule_reason_and_inputs(path):
     """An entry is one line of JSON with all that a reader needs to know why."""
     writer_of(path).write(entry(1))
     assert [json.loads(line) for line in path.read_text().splitlines()] == [
@@ -79,12 +79,12 @@ def test_written_entries_are_read_back_in_order(path):
     assert numbers(read_entries(path)) == [0, 1, 2, 3, 4, 5]
 
 
-def test_a_journal_that_is_not_there_is_empty(path):
+def test_missing_journal_file_reads_as_empty(path):
     """A journal without a file has no entries."""
     assert read_entries(path) == []
 
 
-def test_a_journal_that_cannot_be_read_is_an_error_that_names_it(path):
+def test_unreadable_journal_gives_error_with_its_path(path):
     """A journal that cannot be read is an operator's error with its path."""
     path.mkdir(parents=True)
     with pytest.raises(JournalUnreadable, match=r"hb\.journal: cannot be read: Is a directory"):
@@ -97,7 +97,7 @@ def test_endless_file_is_refused_as_journal():
         read_entries(Path("/dev/zero"))
 
 
-def test_text_of_any_kind_stays_on_one_line(path):
+def test_special_characters_do_not_break_journal_line(path):
     """Line ends and odd characters in an operator's words do not break the line."""
     odd = Journal(
         "svc", "freeze", "", "two\nlines", "caf\u00e9 \U0001f600 \udcff \u2028 \x00", (("a\nb", "c"),)
@@ -108,7 +108,7 @@ def test_text_of_any_kind_stays_on_one_line(path):
     assert read_entries(path) == [writer.stamp(odd)]
 
 
-def test_files_rotate_by_size_and_the_oldest_goes(path):
+def test_journal_rotates_by_size_and_drops_oldest_file(path):
     """No file grows beyond its size, so many are kept, and the newest entries survive in order."""
     writer = writer_of(path, rotate_bytes=2000, rotated_files=4)
     for number in range(200):
@@ -121,7 +121,7 @@ def test_files_rotate_by_size_and_the_oldest_goes(path):
     assert len(kept) > 20
 
 
-def test_a_line_longer_than_a_file_may_be_is_written_all_the_same(path):
+def test_entry_larger_than_file_size_limit_is_still_written(path):
     """One entry larger than the size of a file has a file of its own."""
     writer = writer_of(path, rotate_bytes=100)
     for number in range(3):
@@ -129,7 +129,7 @@ def test_a_line_longer_than_a_file_may_be_is_written_all_the_same(path):
     assert numbers(read_entries(path)) == [0, 1, 2]
 
 
-def test_a_reader_beside_a_rotating_writer_sees_no_gap_and_no_entry_twice(path):
+def test_reader_sees_no_gap_or_duplicate_during_rotation(path):
     """A reader while files rotate sees consecutive entries, each once, up to the newest."""
     writer = writer_of(path, rotate_bytes=1500, rotated_files=8)
     done = threading.Event()
@@ -155,7 +155,7 @@ def test_a_reader_beside_a_rotating_writer_sees_no_gap_and_no_entry_twice(path):
 
 
 @pytest.mark.parametrize("cut", [1, 30, 200])
-def test_a_torn_line_is_skipped_and_costs_only_itself(path, cut):
+def test_partly_written_line_is_skipped_without_losing_other_entries(path, cut):
     """A last line torn by a power cut is skipped; the next entry begins on a line of its own."""
     writer = writer_of(path)
     for number in range(3):
@@ -167,7 +167,7 @@ def test_a_torn_line_is_skipped_and_costs_only_itself(path, cut):
     assert numbers(read_entries(path)) == [*torn, 3]
 
 
-def test_lines_that_are_no_entries_are_skipped(path):
+def test_invalid_journal_lines_are_skipped(path):
     """Garbage of any kind between entries is skipped."""
     writer = writer_of(path)
     writer.write(entry(1))
@@ -181,7 +181,7 @@ def test_lines_that_are_no_entries_are_skipped(path):
         assert decode_record(line.replace(b'"facts":{}', odd)) is None
 
 
-def test_a_file_moved_away_is_made_again(path):
+def test_journal_file_is_recreated_after_being_moved_away(path):
     """Entries go to the file that has the name, whoever moved the one before."""
     writer = writer_of(path)
     writer.write(entry(1))
@@ -281,7 +281,7 @@ def test_flush_callback_runs_when_all_entries_are_written(path):
     thread.stop()
 
 
-def test_slow_disk_never_blocks_put(path):
+def test_slow_disk_never_blocks_queueing_of_entries(path):
     """While the disk hangs, put returns at once; beyond a bound the oldest entries are dropped, counted."""
     hanging, release = threading.Event(), threading.Event()
 
@@ -304,7 +304,7 @@ def test_slow_disk_never_blocks_put(path):
     assert numbers(read_entries(path)) == [0, *range(21, 31)]
 
 
-def test_an_entry_is_stamped_when_it_is_put(path):
+def test_entry_is_timestamped_when_queued(path):
     """The time of an entry is that of the decision, not of the writing."""
     now = [10.0]
     thread = JournalThread(JournalWriter(path, "deb1", clock=lambda: now[0]))
@@ -343,7 +343,7 @@ def test_briefly_pending_entry_is_not_reported_as_problem(path):
     assert thread.statistics().is_in_trouble
 
 
-def test_the_trouble_ends_when_the_journal_is_written_again():
+def test_journal_problem_clears_when_writing_works_again():
     """Entries that were lost earlier stay counted, but keep no alarm alive."""
     assert JournalStatistics(3, 7, float("inf")).is_in_trouble
     assert not JournalStatistics(0, 7).is_in_trouble
@@ -364,7 +364,7 @@ def test_statistics_show_entries_waiting_for_space(path):
     assert numbers(read_entries(path)) == [0]
 
 
-def test_idle_node_keeps_one_liveness_line_in_journal(path):
+def test_idle_node_keeps_only_latest_keepalive_line_in_journal(path):
     """Which is written over, until another entry stands behind it."""
     moments = iter(range(10, 20))
     writer = JournalWriter(path, "n1", clock=lambda: float(next(moments)), wall_clock=lambda: "now")

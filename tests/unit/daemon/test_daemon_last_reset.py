@@ -25,7 +25,7 @@ def entry(at_s, text):
     [((), True), ((0.1, (1 - NOTICE_SHARE) * T), True), ((0.1, T), False)],
     ids=["the last word", "some more until it came", "life went on"],
 )
-def test_journal_ending_after_reset_notice_indicates_reset(tmp_path, later_s, was_reset):
+def test_journal_ending_with_reset_notice_shows_node_was_reset(tmp_path, later_s, was_reset):
     """What was held at the notice and ended in time leaves a journal that goes on."""
     journal = tmp_path / "hb.journal"
     entries = [entry(50.0, f"{RESET_NOTICE}: {WHY}"), *(entry(50.0 + late_s, "later") for late_s in later_s)]
@@ -37,7 +37,7 @@ def test_journal_ending_after_reset_notice_indicates_reset(tmp_path, later_s, wa
         assert (found.services, found.alarm) == ((), True), "nothing is ended for it"
 
 
-def test_missing_or_empty_journal_indicates_no_reset(tmp_path):
+def test_missing_or_empty_journal_is_not_taken_for_node_reset(tmp_path):
     """A new node, or one whose log was removed."""
     journal, log = tmp_path / "hb.journal", tmp_path / "guardian.log"
     assert last_reset(journal, log, T) is None
@@ -46,7 +46,7 @@ def test_missing_or_empty_journal_indicates_no_reset(tmp_path):
     assert last_reset(journal, log, T) is None
 
 
-def test_reset_names_service_whose_holdings_could_not_be_checked():
+def test_reset_reason_names_service_whose_resources_could_not_be_checked():
     """A node that stood still is reset as soon as it goes on."""
     order = GuardOrder(106.0, T, (("web", "web"),))
     assert reset_reason(order, {"web": ()}, order.at(1.0)).endswith("here: web, whose end nobody has seen")

@@ -78,7 +78,7 @@ def test_mac_addresses_are_reported_when_they_change():
         ({"liveness": Liveness.ALIVE, "acquired": AcquiredLease(3, (1, 1), resumed=True)}, False),
     ],
 )
-def test_node_counts_as_gone_only_with_proof(known, is_gone):
+def test_peer_mac_address_is_marked_as_gone_only_with_proof_of_death(known, is_gone):
     """Then what its hardware address answers is no objection to taking an address; silence proves nothing."""
     config = make_config()
     peer = replace(make_peer(config), mac_addresses=bytes.fromhex("020000000001020000000002"), **known)
@@ -105,7 +105,7 @@ def test_degraded_peer_raises_alarm_while_heard(liveness, count):
     assert len([text for text in texts if "services may fail to start on" in text]) == count * len(peers)
 
 
-def test_links_that_fail_are_one_alarm_for_each_cause():
+def test_failed_links_give_one_alarm_per_cause():
     """A disk that is not there has a line of each node."""
     state = make_node(make_config())
     first, second, *others = state.config.links
@@ -117,7 +117,7 @@ def test_links_that_fail_are_one_alarm_for_each_cause():
     assert f"{first.id}, {second.id}: DOWN here, and tried again: gone; look: hbmgr links" in texts
 
 
-def test_each_cause_is_an_alarm_of_its_own():
+def test_each_node_health_problem_gives_separate_alarm():
     """With the file system that is meant."""
     notices = DaemonProblems(folders=WHY, memory_only="hb.store: cannot be written")
     texts = [alarm.line for alarm in alarms(AlarmInput(make_node(make_config()), NOW, notices))]
@@ -140,7 +140,7 @@ def test_check_reports_degraded_node_with_and_without_daemon(tmp_path):
     ("place", "value", "words"),
     [(4, 0, "is full"), (8, os.ST_RDONLY, "is read-only"), (6, 0, "no inode left")],
 )
-def test_a_full_or_read_only_file_system_is_named(tmp_path, place, value, words):
+def test_full_or_read_only_file_system_is_reported(tmp_path, place, value, words):
     """A folder that is not there yet is on the file system of the nearest above it."""
     assert writable.write_problem([tmp_path / "not/there/yet"]) == ""
     facts = list(os.statvfs(tmp_path))

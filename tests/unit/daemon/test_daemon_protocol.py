@@ -62,7 +62,7 @@ def services(count):
 
 
 @pytest.mark.parametrize("protocol", Protocol)
-def test_protocol_from_hb_conf_takes_effect(site, protocol):
+def test_configured_heartbeat_protocol_takes_effect(site, protocol):
     """With either of C's formats there is no lease, and what both nodes must agree on is something else."""
     files = read(site(f"protocol = {protocol.value}"))
     config = compose("n1", files, services(1))
@@ -72,7 +72,7 @@ def test_protocol_from_hb_conf_takes_effect(site, protocol):
     assert (config.digest == native.digest) == (protocol is Protocol.NATIVE)
 
 
-def test_all_settings_unsupported_by_c_program_are_refused_together(site):
+def test_all_settings_unsupported_by_openha_are_refused_together(site):
     """Every line that the C program cannot live with, at once, in the order of the file."""
     monitor = "n1 net lo 239.131.50.10 5010 0.5\nn2 net lo ff15::1 5012 10\nn1 dio /dev/none 0 10\n"
     root = site("protocol = both\nlease = yes", monitor + "n2 dio /dev/none 15 10\n")
@@ -93,7 +93,7 @@ def test_unknown_protocol_is_refused(site):
         read(site("protocol = serial"))
 
 
-def test_disk_without_room_for_both_formats_gives_note(site):
+def test_disk_slot_too_small_for_both_heartbeat_formats_gives_note(site):
     """It is accepted: the structure alone is written there."""
     close = MONITOR.replace("/dev/none 40", "/dev/none 19")
     [note] = read(site("protocol = both", close)).notes
@@ -119,14 +119,14 @@ def test_a_node_that_leaves_waits_for_the_longest_stop_timeout(site, hb_conf, wi
     assert compose("n1", read(site(hb_conf)), slow).policies.leave_within_s == within_s
 
 
-def test_missing_guard_with_openha_protocol_is_reported_with_remedy(site):
+def test_missing_lease_under_openha_protocol_is_reported_with_remedy(site):
     """A disk link would not help as long as the protocol knows no lease."""
     [note] = guard_notes(compose("n1", read(site("protocol = both")), services(1)))
     assert "leave protocol = both, which knows no lease" in note
     assert "lease on /dev/none" in guard_notes(compose("n1", read(site()), services(1)))[0]
 
 
-def test_links_to_openha_peer_are_never_one_way():
+def test_links_to_openha_peer_are_never_reported_as_one_way():
     """Our sending ends are UP while they send: that it does not acknowledge makes none of them one-way."""
     config = replace(make_config("deb1"), protocol=Protocol.BOTH)
     [link] = config.links_from("deb1")
@@ -225,7 +225,7 @@ def test_protocol_change_restarts_links(running):
     assert log == [("order", ("svc000", "svc001", "svc002"))]
 
 
-def test_reload_that_removes_protection_needs_confirmation(running):
+def test_reload_that_removes_split_brain_protection_needs_confirmation(running):
     """Nothing changes before that; the line says what would be lost."""
     reload, _, inbox = running
     reload("takeover = ask")
@@ -257,7 +257,7 @@ def spoil_target_of_link(hb):
         (spoil_target_of_link, "notfy"),
     ],
 )
-def test_spoilt_cluster_files_are_reported_without_a_reload(running, spoil, expected):
+def test_broken_cluster_config_is_reported_without_reload(running, spoil, expected):
     """The second check reports them, because a file may be half written at the first one."""
     reload, _, _ = running
     loaded = reload("takeover = ask")
@@ -271,7 +271,7 @@ def test_spoilt_cluster_files_are_reported_without_a_reload(running, spoil, expe
     assert reload.configuration.loaded is loaded
 
 
-def test_the_check_reads_missed_services_but_puts_no_cluster_file_in_force(running):
+def test_periodic_check_loads_missed_services_but_does_not_apply_cluster_config(running):
     """The watch is blind once /etc/opensvc was replaced."""
     reload, _, inbox = running
     root = reload.configuration.root
@@ -283,7 +283,7 @@ def test_the_check_reads_missed_services_but_puts_no_cluster_file_in_force(runni
     assert (len(config.services), config.policies.takeover) == (3, TakeoverPolicy.AUTOMATIC)
 
 
-def test_a_refusal_ends_when_the_files_are_as_they_were(running):
+def test_reload_refusal_clears_when_config_files_are_restored(running):
     """Configuration management has rewritten hb.conf while the daemon read it."""
     reload, _, _ = running
     reload("")
@@ -295,7 +295,7 @@ def test_a_refusal_ends_when_the_files_are_as_they_were(running):
     wait_for(lambda: not reload.configuration.loaded.problems, "the alarm to end")
 
 
-def test_a_service_that_was_removed_is_not_waited_for(running):
+def test_deliberately_removed_service_is_dropped_without_waiting_for_its_file(running):
     """As by `service -r`; any other file that is gone may be on its way back."""
     reload, _, _ = running
     assert list(reload("", count=1).config.services) == ["svc000", "svc001"]
@@ -316,7 +316,7 @@ def test_reload_beyond_openha_limits_changes_nothing(running):
     assert inbox.empty()
 
 
-def test_changed_holdings_reload_only_services(running, site):
+def test_changed_service_resources_reload_services_but_not_cluster_config(running, site):
     """An operator may be preparing the cluster's files, to reload them on both nodes at once."""
     reload, log, inbox = running
     site("[hb]\nprotocol = both\n", "".join(MONITOR.splitlines(keepends=True)[:2]))

@@ -35,7 +35,7 @@ def ends(links):
     return {(link.node, link.address[-1]) for link in links}
 
 
-def test_links_of_a_removed_node_are_kept_until_it_is_back(tmp_path):
+def test_links_of_removed_node_are_remembered_until_it_is_added_again(tmp_path):
     """They survive a restart of the daemon, but not the change to another cluster."""
     path = tmp_path / "hb.links"
     assert former_links(path, cluster(1, 2, 3), "a") == ()
@@ -45,7 +45,7 @@ def test_links_of_a_removed_node_are_kept_until_it_is_back(tmp_path):
     assert former_links(path, cluster(1, 2), "b") == ()
 
 
-def test_a_new_node_gets_the_ports_and_the_address_of_a_removed_one(tmp_path):
+def test_new_node_may_reuse_ports_and_address_of_removed_node(tmp_path):
     """Two listeners cannot share a port."""
     path, old = tmp_path / "hb.links", cluster(1, 2, 3)
     former_links(path, old, "a")
@@ -54,7 +54,7 @@ def test_a_new_node_gets_the_ports_and_the_address_of_a_removed_one(tmp_path):
 
 
 @pytest.mark.parametrize("text", ["", "[]", '{"a": [["n3", "cable"]]}', '{"a": [1]}'])
-def test_a_damaged_record_does_not_keep_the_daemon_from_starting(tmp_path, text):
+def test_damaged_record_of_removed_links_does_not_block_daemon_start(tmp_path, text):
     """It is written again."""
     path = tmp_path / "hb.links"
     path.write_text(text)
@@ -62,7 +62,7 @@ def test_a_damaged_record_does_not_keep_the_daemon_from_starting(tmp_path, text)
     assert former_links(path, cluster(1, 2), "a")
 
 
-def test_a_removed_node_hears_us_and_is_reported_but_the_core_ignores_it(tmp_path):
+def test_removed_node_still_receives_heartbeats_and_is_reported_but_has_no_effect(tmp_path):
     """Real links on loopback."""
     with socket.socket(type=socket.SOCK_DGRAM) as probe:
         probe.bind(("127.0.0.1", 0))

@@ -41,7 +41,7 @@ def node(*states, reserves=True):
     return make_node(replace(config, services=services), instances)
 
 
-def test_check_names_protection_of_each_service():
+def test_check_reports_split_brain_protection_of_each_service():
     """The one with reserved disks has a line of its own."""
     config = node(State.STARTED, State.STOPPED).config
     services = dict(config.services, svc0=replace(config.services["svc0"], reserves=False))
@@ -83,7 +83,7 @@ def test_only_services_with_local_reservations_are_watched():
     assert disks_to_watch(node(State.STOPPED), ["svc0"]) == WatchedDisks()
 
 
-def test_foreign_reservation_key_is_reported_to_core(keys):
+def test_foreign_reservation_key_is_reported_to_decision_logic(keys):
     """With the service's name in the heartbeat, and the epoch that had the disks."""
     watch, told = keys(SAYS % (True, "deb2 has it"))
     watch.follow(node(State.STARTED))
@@ -91,7 +91,7 @@ def test_foreign_reservation_key_is_reported_to_core(keys):
     assert watch.problems == {}
 
 
-def test_released_disks_are_reported_for_blocked_service(keys):
+def test_released_reservation_is_reported_for_blocked_service(keys):
     """Of a service that stays away from here for that, and of no other that is frozen."""
     state = node(State.FROZEN_STOP)
     assert disks_to_watch(state, ["svc0"]) == WatchedDisks()
@@ -110,14 +110,14 @@ def replicating(state, replica=None):
     return replace(made, config=replace(made.config, services={"svc0": service}), instances=instances)
 
 
-def test_replicated_disks_are_watched_wherever_the_service_runs():
+def test_replicated_disks_are_watched_even_when_service_is_stopped_locally():
     """With whether this node's copy is given up."""
     given_up = Replica(ReplicaReported("svc0", is_cut=True), must_outdate=True)
     assert disks_to_watch(replicating(State.STOPPED), ["svc0"]).services == (("svc0", "svc0", 7, "copy"),)
     assert disks_to_watch(replicating(State.STARTED, given_up), ["svc0"]).services[0][3] == "old"
 
 
-def test_replica_state_is_reported_to_core(keys):
+def test_replica_state_is_reported_to_decision_logic(keys):
     """A disk that does not answer for a while tells nothing: its copy stays as it was seen last."""
     seen = json.dumps({"lacks": "it is old", "is_cut": False})
     again = f'        said["what"] = {seen!r}\n        print(json.dumps(said), flush=True)\n'
@@ -138,7 +138,7 @@ def test_unknown_reservation_state_raises_alarm_while_service_runs(keys):
     assert told.empty()
 
 
-def test_exited_watch_process_is_restarted(keys, tmp_path):
+def test_exited_disk_watch_process_is_restarted(keys, tmp_path):
     """It is an alarm meanwhile."""
     ends_once = (
         f"""
@@ -155,7 +155,7 @@ if not place.exists():
     assert told.get(timeout=LIMIT_S).detail == "deb2 has it"
 
 
-def test_without_reserved_disks_there_is_no_process(keys):
+def test_no_disk_watch_process_runs_without_reserved_disks(keys):
     """A service without reservations costs nothing."""
     watch, told = keys(SAYS % (True, "never said"))
     watch.follow(node(State.STARTED, reserves=False))
@@ -167,7 +167,7 @@ def orders(every_s=0.01, **services):
     return {"every_s": every_s, "services": [[name, epoch, "started"] for name, epoch in services.items()]}
 
 
-def test_a_disk_that_hangs_holds_up_no_other():
+def test_hung_disk_does_not_delay_watching_other_disks():
     """Each service has a thread; one that cannot be read is told in one line."""
     hangs = threading.Event()
     said = queue.Queue()
@@ -200,7 +200,7 @@ def test_a_disk_that_hangs_holds_up_no_other():
     hangs.set()
 
 
-def test_refused_write_in_kernel_log_triggers_check(tmp_path):
+def test_refused_write_in_kernel_log_triggers_reservation_check(tmp_path):
     """Whatever came before is old; a log that nobody may read is no matter."""
     refused = threading.Event()
     log = tmp_path / "kmsg"

@@ -20,7 +20,7 @@ def files(error="", exists=True, disabled=()):
     return FileFacts(lambda _svcname: error, lambda _svcname: exists, frozenset(disabled))
 
 
-def test_declared_changes_take_effect():
+def test_new_and_changed_service_definitions_take_effect():
     """New services, other time limits, another order of the nodes."""
     other = replace(WEB, nodes=("n2", "n1", "n3"), start_limit_s=5.0)
     found = merge_services(BEFORE, [other, replace(WEB, name="db", svcname="db")], files(), 0.0)
@@ -37,7 +37,7 @@ def test_declared_changes_take_effect():
         (files(exists=False), "web: its file is gone: put it back"),
     ],
 )
-def test_service_keeps_its_declaration_while_file_is_unusable(known, why):
+def test_service_keeps_its_previous_definition_while_file_is_unusable(known, why):
     """Nothing new is started meanwhile, and one line tells why."""
     found = merge_services(BEFORE, [], known, 5.0, forget_s=lambda _name: FORGET_S)
     assert found.services == (replace(WEB, obstacle=why),)
@@ -69,7 +69,7 @@ def test_a_service_is_forgotten_when_it_is_stopped_and_its_file_gone_for_a_while
     ).services
 
 
-def test_truncated_file_removes_no_node_and_no_name():
+def test_truncated_service_file_does_not_remove_nodes_or_rename_service():
     """Where one node is missing in the list, it would start beside the other."""
     cut = replace(WEB, name="w", nodes=("n1",), stop_limit_s=7.0)
     found = merge_services(BEFORE, [cut], files(), 0.0)
@@ -86,7 +86,7 @@ def test_unknown_node_in_file_does_not_remove_service():
     assert found.problems == ("web: DEFAULT.nodes: m2 not in /etc/opensvc/hb/nodes: it stays on n1, n2",)
 
 
-def test_older_file_wins_when_two_declare_same_name():
+def test_older_service_file_wins_when_two_use_same_heartbeat_name():
     """Whichever comes first in the alphabet."""
     copy = replace(WEB, svcname="backup-web", obstacle="both")
     (found,) = merge_services(BEFORE, [copy], files(), 0.0).services
@@ -96,7 +96,7 @@ def test_older_file_wins_when_two_declare_same_name():
 KEYS = generate()
 
 
-def test_protection_that_would_be_lost_is_named():
+def test_reload_lists_each_protection_that_new_config_would_lose():
     """The lease, a path, a node, a question to the operator, the key."""
     before = make_config(links=("net", "dio"), policies=Policies(takeover=TakeoverPolicy.ASK))
     assert lost_protections(before, before, KEYS, KEYS) == ()
@@ -110,7 +110,7 @@ def test_protection_that_would_be_lost_is_named():
     ]
 
 
-def test_node_that_would_lose_its_fence_device_is_named():
+def test_reload_reports_node_that_would_lose_its_fence_device():
     """A copy of hb.conf without its last sections reads well."""
     after = make_config()
     before = replace(after, fenced=frozenset({"deb2"}))
@@ -119,7 +119,7 @@ def test_node_that_would_lose_its_fence_device_is_named():
     assert lost_protections(after, before, KEYS, KEYS) == ()
 
 
-def test_more_protection_and_each_step_of_a_new_key_are_taken_at_once():
+def test_added_protection_and_key_rotation_steps_need_no_confirmation():
     """Only what is taken away needs a word."""
     before = make_config(links=("net",))
     after = make_config(links=("net", "dio"), policies=Policies(takeover=TakeoverPolicy.ASK))

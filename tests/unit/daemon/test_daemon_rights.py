@@ -17,7 +17,7 @@ from opensvc_hb.core.model.effects import Journal
 from opensvc_hb.core.model.events import CommandGiven, OrderGiven
 from opensvc_hb.core.model.states import State
 from opensvc_hb.daemon.access.connection import PeerCredentials
-from opensvc_hb.daemon.access.rights import READ, ROOT_ONLY, Rights, restrict_access
+from opensvc_hb.daemon.access.rights import READ_BIT, ROOT_ONLY, Rights, restrict_access
 from opensvc_hb.daemon.control.answers import NAMES_MAX, RequestHandler, Sources
 from opensvc_hb.daemon.control.server import ControlServer
 from opensvc_hb.daemon.journal.writer import JournalWriter
@@ -79,7 +79,7 @@ def told(request, peer=ROOT, rights=ROOT_ONLY):
         (ROOT_ONLY, LOOKS, ["kept out"] * 2),
     ],
 )
-def test_group_members_get_rights_of_their_group(folder, rights, group, met):
+def test_read_and_admin_groups_get_their_respective_rights(folder, rights, group, met):
     """5 is a refusal; an order that is taken reaches the monitor, for which 8 stands here."""
     path = folder / "hb.sock"
 
@@ -113,7 +113,7 @@ def test_connected_user_loses_revoked_rights_at_next_request():
         assert (said[0]["code"], "may not ask any more" in said[0]["error"]) == (ExitCode.REFUSED, True)
 
 
-def test_refusal_for_read_only_user_names_control_group():
+def test_command_refused_to_read_only_user_mentions_admin_group_setting():
     """One line, with the keyword; nothing reaches the monitor."""
     peer = PeerCredentials(1, 65534, LOOKS)
     for request in ("command", "confirm-dead", "leave", "reload", "monitor"):
@@ -134,13 +134,13 @@ def test_refusal_for_read_only_user_names_control_group():
         ({"request": "monitor", "service": "svc1", "avail": "down"}, "resources of svc1 reported"),
     ],
 )
-def test_command_without_own_event_is_journaled_with_its_user(request_, what):
+def test_leave_reload_and_monitor_requests_are_journaled_with_their_user(request_, what):
     """The journal is told before the order is carried out."""
     _, events = told(request_, PeerCredentials(1, 65534, ACTS), Rights(LOOKS, ACTS))
     assert events[0] == OrderGiven(what, "nobody")
 
 
-def test_a_command_carries_the_user_behind_the_socket_and_a_reason_of_one_short_line():
+def test_command_records_calling_user_and_sanitized_reason():
     """Whatever was typed: no line of its own, no colour, no length."""
     reason = "disk\nfull \x1b[31m" + "x" * 5000
     request = {"request": "command", "verb": "off", "services": ["svc1"], "reason": reason, "who": "root"}
@@ -154,7 +154,7 @@ def test_a_command_carries_the_user_behind_the_socket_and_a_reason_of_one_short_
 
 @pytest.mark.parametrize("count", [NAMES_MAX + 1, 100_000])
 @pytest.mark.parametrize("word", ["command", "instances"])
-def test_a_request_with_too_many_names_is_refused_in_one_line(count, word):
+def test_request_with_too_many_service_names_is_refused(count, word):
     """The monitor never hears of it."""
     said, events = told({"request": word, "verb": "off", "services": ["x"] * count})
     assert not events
@@ -167,7 +167,7 @@ def test_a_request_with_too_many_names_is_refused_in_one_line(count, word):
     ]
 
 
-def test_a_name_that_is_given_twice_counts_once():
+def test_service_named_twice_in_request_is_handled_once():
     """Under one order, one answer."""
     _, events = told({"request": "command", "verb": "off", "services": ["svc1", "svc2", "svc1"]})
     assert [event.service for event in events] == ["svc1", "svc2"]
@@ -199,7 +199,7 @@ def test_journal_permissions_follow_current_groups(folder):
     old = path.with_name("hb.journal.1")
     for file in (path, old):
         file.write_text("")
-        restrict_access(file, (OTHER,), READ)
+        restrict_access(file, (OTHER,), READ_BIT)
     writer = JournalWriter(path, "n1", readers=Rights(LOOKS, ACTS).groups)
     writer.write(Journal("svc1", "operator", "", "off by root", ""))
     for file in (path, old):

@@ -11,7 +11,7 @@ from waiting import LIMIT_S
 
 from opensvc_hb.core.model.node_state import Phase
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.daemon.process.logging_setup import LEVELS, change_level, is_journald, set_up_logging
+from opensvc_hb.daemon.process.logging_setup import LOG_LEVELS, change_level, is_journald, set_up_logging
 from opensvc_hb.daemon.process.sd_notify import Notifier, SystemdStatus
 
 
@@ -62,7 +62,7 @@ def test_systemd_does_not_kill_a_daemon_whose_services_still_stop(manager):
     assert said(receiver) == ["EXTEND_TIMEOUT_USEC=60000000"]
 
 
-def test_the_variables_are_not_inherited_by_children():
+def test_systemd_notify_variables_are_not_inherited_by_children():
     """The manager's variables are taken out of the environment; the rest stays."""
     environment = {
         "NOTIFY_SOCKET": "/run/systemd/notify",
@@ -80,12 +80,12 @@ def test_the_variables_are_not_inherited_by_children():
     "environment",
     [{}, {"WATCHDOG_USEC": "x"}, {"WATCHDOG_USEC": "0"}, {"WATCHDOG_USEC": "1000", "WATCHDOG_PID": "1"}],
 )
-def test_a_watchdog_that_is_not_ours_is_not_fed(environment):
+def test_systemd_watchdog_of_another_process_is_not_fed(environment):
     """No watchdog, a nonsense one, or one for another process: nothing is fed."""
     assert Notifier.from_environment(environment).feed_interval_s is None
 
 
-def test_without_a_manager_nothing_happens(tmp_path):
+def test_notifications_are_no_ops_without_systemd(tmp_path):
     """Without a manager, or with one that is gone, every message is a no-op."""
     for notifier in (Notifier(), Notifier(str(tmp_path / "gone"), 1.0), Notifier("/" + "x" * 200)):
         notifier.ready()
@@ -146,7 +146,7 @@ def test_journald_gets_the_level_on_each_line(pipe, logger):
     assert all(line.startswith("<3>") for line in lines)
 
 
-def test_journald_is_known_by_its_very_stream(pipe):
+def test_journald_is_detected_only_if_stream_matches_journal_stream_variable(pipe):
     """JOURNAL_STREAM counts only for the stream that it names."""
     _, writing = pipe
     assert not is_journald(writing.fileno(), {})
@@ -171,7 +171,7 @@ def test_stalled_log_reader_does_not_block_daemon(pipe, logger):
     assert reading.read(4096).decode().endswith(f"again ({3000 - taken} log lines dropped before)\n")
 
 
-def test_a_log_reader_that_is_gone_does_no_harm(logger):
+def test_logging_survives_closed_log_pipe(logger):
     """A pipe without a reader costs lines, nothing else."""
     reader, writer = os.pipe()
     os.close(reader)
@@ -180,7 +180,7 @@ def test_a_log_reader_that_is_gone_does_no_harm(logger):
         logger.info("to nobody")
 
 
-def test_signals_step_the_level_up_and_down(pipe, logger):
+def test_signals_raise_and_lower_log_level(pipe, logger):
     """Each step moves the level by one, stops at the ends, and is logged at the new level."""
     reading, writing = pipe
     set_up_logging(writing, {}, logger=logger)
@@ -189,7 +189,7 @@ def test_signals_step_the_level_up_and_down(pipe, logger):
     assert b"log level changed from INFO to DEBUG" in reading.read(4096)
     change_level(1, logger)
     assert logger.level == logging.DEBUG
-    for _ in LEVELS:
+    for _ in LOG_LEVELS:
         change_level(-1, logger)
     assert logger.level == logging.ERROR
     assert reading.read(65536).splitlines()[-1].endswith(b"log level changed from ERROR to ERROR")

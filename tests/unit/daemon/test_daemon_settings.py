@@ -15,7 +15,7 @@ from opensvc_hb.errors import ConfigurationErrors, ExitCode
 from opensvc_hb.linux import user_lookup
 
 
-def test_without_any_file_the_defaults_hold(tmp_path):
+def test_defaults_apply_without_config_file(tmp_path):
     """hb.conf may be left out."""
     settings = read_settings(tmp_path)
     assert settings == Settings()
@@ -23,14 +23,14 @@ def test_without_any_file_the_defaults_hold(tmp_path):
     assert settings.policies.takeover is TakeoverPolicy.AUTOMATIC
 
 
-def test_settings_that_need_restart_are_named():
+def test_changed_settings_that_need_daemon_restart_are_listed():
     """Everything else is in force after a reload."""
     now = Settings(status_interval_s=5.0, max_parallel=2, openha_tree=Path("/usr/local/cluster"))
     assert waiting_for_restart(now, Settings()) == ("status_interval", "max_parallel")
     assert waiting_for_restart(now, now) == ()
 
 
-def test_every_keyword_is_read(tmp_path):
+def test_every_config_keyword_is_parsed_into_settings(tmp_path):
     """The text has each of them, with a value that is not the default."""
     text = (
         "[hb]\nprotocol = both\nwait_for_peer = 0\ntakeover = ask\ntakeover_frozen = yes\nheal = stop\n"
@@ -63,7 +63,7 @@ def test_every_keyword_is_read(tmp_path):
     assert {o.name for o in OPTIONS} == {line.split(" =")[0] for line in text.splitlines()[1:]}
 
 
-def test_a_file_of_conf_d_overrides_hb_conf(tmp_path):
+def test_drop_in_file_overrides_main_config_per_keyword(tmp_path):
     """Keyword by keyword; what it does not name stays."""
     (tmp_path / "hb.conf").write_text("[hb]\nwait_for_peer = 10\nheal = stop\n")
     (tmp_path / "conf.d").mkdir()
@@ -84,7 +84,7 @@ def test_a_file_of_conf_d_overrides_hb_conf(tmp_path):
         ("control_group = no-such", False, "there is no group 'no-such': see getent group"),
     ],
 )
-def test_a_reset_that_would_hit_more_or_less_than_the_node_is_refused(tmp_path, line, under_root, words):
+def test_reset_method_that_would_not_hit_exactly_this_node_is_refused(tmp_path, line, under_root, words):
     """A node under OSVC_ROOT shares its machine; one without has no process 1 of its own to end."""
     (tmp_path / "hb.conf").write_text(f"[hb]\n{line}\n")
     with pytest.raises(ConfigurationErrors) as refused:
@@ -117,7 +117,7 @@ def test_configured_watchdog_enables_reset_on_poison_pill(tmp_path, lines, under
 
 
 @pytest.mark.parametrize("text", ["[hb]\nping = 192.0.2.1\n", "[arbitrator#1]\nname = 192.0.2.1\n"])
-def test_guard_that_both_nodes_could_pass_is_refused(tmp_path, text):
+def test_quorum_method_that_both_nodes_could_pass_is_refused(tmp_path, text):
     """Both would win, where only the way between them is cut."""
     (tmp_path / "hb.conf").write_text(text)
     with pytest.raises(ConfigurationErrors, match="is no guard: it answers both nodes, so both would run"):
@@ -144,14 +144,14 @@ def test_all_errors_are_reported_together_with_file_line_and_keyword(tmp_path):
     assert len(lines) == 4
 
 
-def test_a_file_that_is_not_ini_names_the_line(tmp_path):
+def test_ini_syntax_error_is_reported_with_line(tmp_path):
     """With the text that stands there."""
     (tmp_path / "hb.conf").write_text("[hb]\nthis is nothing\n")
     with pytest.raises(ConfigurationErrors, match=r"hb\.conf:2: 'this is nothing' is neither"):
         read_settings(tmp_path)
 
 
-def test_a_file_that_is_not_ini_hides_no_error_of_another(tmp_path):
+def test_ini_syntax_error_does_not_hide_errors_in_other_files(tmp_path):
     """All files are read to their ends."""
     (tmp_path / "hb.conf").write_text("[hb]\nthis is nothing\nnor this\n")
     (tmp_path / "conf.d").mkdir()
@@ -198,7 +198,7 @@ def directory(monkeypatch):
     goes_on.set()
 
 
-def test_a_directory_server_that_hangs_holds_up_no_daemon(tmp_path, directory):
+def test_hung_group_lookup_does_not_delay_daemon_start(tmp_path, directory):
     """Beats first, names later: each of its files is read again until all names are known."""
     text = "[hb]\ncontrol_group = ops\ncontrol_admin_group = chiefs\nnotify_user = pager\n"
     (tmp_path / "hb.conf").write_text(text)

@@ -45,7 +45,7 @@ def test_each_service_is_evaluated_once_per_interval_evenly_spread():
     ]  # fmt: skip
 
 
-def test_a_group_shares_a_process_and_stays_together():
+def test_services_probed_in_one_process_stay_in_same_group():
     """Each of its services is evaluated once per interval, exactly: an alarm comes within that time."""
     names = [f"{number:02}" for number in range(30)]
     schedule = StatusSchedule(60.0, group_max=4)
@@ -107,7 +107,7 @@ def test_concurrent_evaluations_are_limited():
     assert schedule.take_due(61.0) == ("svc004", "svc005")
 
 
-def test_missed_evaluations_are_not_made_up():
+def test_missed_status_evaluations_are_skipped_and_not_caught_up():
     """When evaluations take longer than the interval, each service still has its turn."""
     schedule = StatusSchedule(10.0, parallel=1, group_max=1)
     schedule.set_services(["a", "b", "c"], 0.0)
@@ -128,7 +128,7 @@ def test_service_is_evaluated_right_after_action_and_not_during_it():
     assert schedule.take_due(200.0) == ("b",)
 
 
-def test_services_are_evaluated_right_after_their_actions():
+def test_services_with_finished_actions_are_evaluated_together_first():
     """Services whose actions have ended are evaluated together, and not behind others."""
     schedule = StatusSchedule(60.0)
     schedule.set_services([f"{number:02}" for number in range(60)], 0.0)
@@ -168,7 +168,7 @@ def test_service_suspected_of_blocking_its_group_is_probed_alone():
     assert sorted(schedule.take_due(125.0)) == ["a", "b", "c"]
 
 
-def test_watched_services_have_a_pace_of_their_own():
+def test_monitored_services_are_evaluated_at_their_own_interval():
     """They are evaluated at the monitor's interval, the others once per interval as before."""
     schedule = StatusSchedule(60.0, group_max=1, watch_interval_s=10.0)
     schedule.set_services(["a", "b"], 0.0)
@@ -195,7 +195,7 @@ def test_service_with_requested_probe_is_evaluated_next():
     assert schedule.on_result("b", 8.0) == 7.0
 
 
-def test_an_evaluation_that_an_action_overlapped_is_thrown_away():
+def test_status_evaluation_overlapped_by_action_is_discarded():
     """Its result shows neither before nor after; the service is evaluated anew."""
     schedule = StatusSchedule(60.0)
     schedule.set_services(["a"], 0.0)
@@ -207,7 +207,7 @@ def test_an_evaluation_that_an_action_overlapped_is_thrown_away():
     assert schedule.on_result("a", 4.0) == 3.0
 
 
-def test_services_come_and_go():
+def test_schedule_adds_new_services_and_forgets_removed_ones():
     """A removed service is forgotten, also while it is evaluated; a new one comes soon."""
     schedule = StatusSchedule(60.0, group_max=2)
     schedule.set_services(["a"], 0.0)
@@ -269,7 +269,7 @@ def services(*svcnames):
     return [Service(f"hb-{svcname}", svcname, ("n1", "n2")) for svcname in svcnames]
 
 
-def test_an_evaluated_service_is_reported_and_served_with_its_age(bench):
+def test_evaluated_status_is_reported_and_cached_with_its_age(bench):
     """The monitor hears the hb name and avail; readers get the document, aged from its beginning."""
     bench.statuses.set_services(services("svc1"))
     callback = bench.next_question("svc1")
@@ -310,7 +310,7 @@ def test_unchanged_status_is_reported_again_with_new_age(bench):
     assert bench.next_report() == ("other", Avail.UP)
 
 
-def test_a_service_that_cannot_be_evaluated_is_unknown_and_keeps_its_old_document(bench, caplog):
+def test_failed_evaluation_reports_unknown_and_keeps_last_cached_status(bench, caplog):
     """A failed evaluation reports unknown, once in the log; the old document ages on."""
     caplog.set_level(logging.INFO)
     bench.statuses.set_services(services("svc1"))
@@ -332,7 +332,7 @@ def test_a_service_that_cannot_be_evaluated_is_unknown_and_keeps_its_old_documen
     ]
 
 
-def test_node_that_can_evaluate_no_service_is_reported_blind(bench):
+def test_failure_to_evaluate_any_service_is_reported_as_node_wide_error(bench):
     """One that can be evaluated is enough, and so is one that has come since."""
     bench.statuses.set_services(services("svc1", "svc2"))
     answer = bench.next_question("svc1", "svc2")
@@ -346,7 +346,7 @@ def test_node_that_can_evaluate_no_service_is_reported_blind(bench):
     assert bench.statuses.common_error == ""
 
 
-def test_a_forgotten_service_is_no_longer_served(bench):
+def test_removed_service_is_dropped_from_status_cache(bench):
     """A service that left the configuration has no document, and its late answer is ignored."""
     bench.statuses.set_services(services("svc1", "svc2"))
     late = bench.next_question("svc1", "svc2")
@@ -359,7 +359,7 @@ def test_a_forgotten_service_is_no_longer_served(bench):
     assert list(bench.statuses.fresh()) == ["svc3"]
 
 
-def test_status_from_start_is_aged_from_that_start(bench):
+def test_status_obtained_during_start_is_aged_from_that_moment(bench):
     """What the runner knew already is aged from the moment at which it was true."""
     bench.statuses.set_services(services("svc1"))
     bench.next_question("svc1")(evaluated("svc1", UP, age_s=3.0))
@@ -379,7 +379,7 @@ def test_service_without_result_in_group_is_probed_alone(bench, caplog):
     assert not caplog.records
 
 
-def test_the_thread_wakes_by_itself_when_an_evaluation_is_due():
+def test_status_thread_wakes_by_itself_when_evaluation_is_due():
     """With a real clock a service is evaluated again and again, without being asked."""
     count = threading.Semaphore(0)
 

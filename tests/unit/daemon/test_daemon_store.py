@@ -72,7 +72,7 @@ def reread(path):
         return store.read()
 
 
-def test_a_node_without_a_file_begins_with_an_empty_record(path):
+def test_missing_store_file_gives_empty_state(path):
     """A node without a file begins with an empty record, and says that it is fresh."""
     with closing(Store.open(path, 2)) as store:
         assert store.fresh
@@ -82,7 +82,7 @@ def test_a_node_without_a_file_begins_with_an_empty_record(path):
     assert os.listdir(path.parent) == ["store"]
 
 
-def test_every_block_of_the_file_is_there_before_the_first_write(path):
+def test_store_file_is_fully_allocated_before_first_write(path):
     """Every block of the file exists on the disk before the first write."""
     with closing(Store.open(path, 100)):
         status = path.stat()
@@ -101,7 +101,7 @@ def test_written_record_is_read_by_next_daemon(path):
         assert reread(path) == record(incarnation)
 
 
-def test_a_write_keeps_the_file_and_its_size(path):
+def test_store_is_written_in_place_without_changing_file_size(path):
     """A write happens in place: same inode, same size."""
     with closing(Store.open(path, 2)) as store:
         before = path.stat()
@@ -112,7 +112,7 @@ def test_a_write_keeps_the_file_and_its_size(path):
 
 
 @pytest.mark.parametrize("writes", [1, 2, 3])
-def test_a_write_torn_at_any_byte_leaves_the_record_before_it(path, writes):
+def test_torn_write_at_any_byte_preserves_previous_record(path, writes):
     """A write torn at any byte leaves the record before it; only the whole write counts."""
     with closing(Store.open(path, 2, sync=no_sync)) as store:
         for incarnation in range(1, writes + 1):
@@ -128,7 +128,7 @@ def test_a_write_torn_at_any_byte_leaves_the_record_before_it(path, writes):
         assert reread(path).incarnation == expected, f"torn behind byte {cut - begin}"
 
 
-def test_blocks_of_a_write_that_reach_the_disk_in_any_order_leave_a_whole_record(path):
+def test_any_subset_of_written_sectors_leaves_one_complete_record(path):
     """A power cut that keeps any selection of a write's 512-byte sectors leaves one whole record."""
     many = 40
     with closing(Store.open(path, many, sync=no_sync)) as store:
@@ -148,7 +148,7 @@ def test_blocks_of_a_write_that_reach_the_disk_in_any_order_leave_a_whole_record
         assert reread(path).incarnation == (3 if kept == set(sectors) else 2)
 
 
-def test_a_copy_with_any_byte_changed_does_not_count():
+def test_record_copy_with_any_changed_byte_is_rejected():
     """A copy with any one byte changed is unreadable."""
     encoded = encode_copy(record(5), 7, 8192)
     assert decode_copy(encoded) == Copy(7, 8192, record(5))
@@ -173,7 +173,7 @@ def test_store_without_readable_copy_reports_damage_and_keeps_working(path):
         assert store.read() == record(2)
 
 
-def test_a_copy_of_another_version_never_wins_over_ours_later(path):
+def test_record_in_unknown_format_never_overrides_later_writes(path):
     """A copy in another version's format is damage, and is gone behind our first write."""
     with closing(Store.open(path, 2)) as store:
         for incarnation in range(1, 4):
@@ -207,7 +207,7 @@ def test_truncated_file_is_reported_and_repaired(path, size):
         assert store.read() == record(3)
 
 
-def test_an_empty_file_is_no_damage(path):
+def test_empty_store_file_is_not_reported_as_damaged(path):
     """An empty file counts as none."""
     path.parent.mkdir()
     path.write_bytes(b"")
@@ -218,7 +218,7 @@ def test_an_empty_file_is_no_damage(path):
     assert reread(path) == record(1)
 
 
-def test_a_write_that_fails_leaves_the_record_before_it_and_can_be_repeated(path):
+def test_failed_write_preserves_previous_record_and_can_be_retried(path):
     """A disk that fails a write leaves the record before it; the next write goes to the same copy."""
     failing = [False]
 
@@ -244,7 +244,7 @@ def test_a_write_that_fails_leaves_the_record_before_it_and_can_be_repeated(path
     assert reread(path) == record(6)
 
 
-def test_room_grows_with_the_services_and_keeps_the_record(path):
+def test_store_grows_with_service_count_and_keeps_its_record(path):
     """Reserving room for more services keeps what is stored, and never shrinks the file."""
     with closing(Store.open(path, 2)) as store:
         store.write(record(1))
@@ -259,7 +259,7 @@ def test_room_grows_with_the_services_and_keeps_the_record(path):
     assert reread(path) == record(2, services=1000)
 
 
-def test_twice_the_services_fit_whatever_their_names_and_reasons(path):
+def test_store_has_room_for_twice_the_services_with_longest_names(path):
     """Twice as many services as announced fit, with the longest names and any length of reasons."""
     count = 200
     names = [f"{number:03d}".ljust(63, "x") for number in range(2 * count)]
@@ -282,7 +282,7 @@ def test_twice_the_services_fit_whatever_their_names_and_reasons(path):
     assert read.peers == stored.peers
 
 
-def test_more_than_fits_is_refused_and_nothing_is_lost(path):
+def test_oversized_record_is_refused_and_previous_one_kept(path):
     """A record that cannot fit is refused with what to do, and the one before it stays."""
     with closing(Store.open(path, 2)) as store:
         store.write(record(1))
@@ -292,7 +292,7 @@ def test_more_than_fits_is_refused_and_nothing_is_lost(path):
     assert reread(path) == record(1)
 
 
-def test_a_store_whose_file_was_removed_makes_it_again(path):
+def test_removed_store_file_is_recreated(path):
     """A file removed, or replaced, under a running daemon is made again with what the daemon knows."""
     with closing(Store.open(path, 2)) as store:
         store.write(record(1))
@@ -303,7 +303,7 @@ def test_a_store_whose_file_was_removed_makes_it_again(path):
         assert reread(path) == record(3)
 
 
-def test_unwritable_store_path_gives_error_naming_it(tmp_path):
+def test_unwritable_store_path_gives_error_with_that_path(tmp_path):
     """A store that cannot be made is one error with its path."""
     (tmp_path / "var").write_text("a file, no directory")
     with pytest.raises(StoreError, match=r"var/store: "):
@@ -391,7 +391,7 @@ def run_on_full_disk(directory, before, fill, says, wrapper=()):
     )
 
 
-def test_a_process_that_may_not_write_one_byte_more_still_stores(tmp_path):
+def test_records_are_stored_even_when_file_size_limit_forbids_growth(tmp_path):
     """Where no file may grow any more, 200 records are stored, and enlarging fails cleanly."""
     limit = 2 * copy_bytes_for(2)
     finished = run_on_full_disk(
@@ -404,7 +404,7 @@ def test_a_process_that_may_not_write_one_byte_more_still_stores(tmp_path):
     assert resource.getrlimit(resource.RLIMIT_FSIZE)[0] != limit, "the limit is the child's own"
 
 
-def test_a_full_disk_stops_no_record(tmp_path):
+def test_records_are_stored_even_on_full_disk(tmp_path):
     """On a file system without a free block, 200 records are stored, and enlarging fails cleanly."""
     wrapper = ["unshare", "--mount", "--propagation", "private"]
     if os.geteuid() != 0:

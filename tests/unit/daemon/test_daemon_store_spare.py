@@ -40,7 +40,7 @@ def record(incarnation, state=State.STOPPED, **of_peer):
     return Stored(incarnation, {"web": StoredInstance(state, 1, 1, 1)}, {"n2": StoredPeer(7, **of_peer)})
 
 
-def test_working_disk_needs_no_spare(node):
+def test_no_fallback_store_file_is_created_while_disk_works(node):
     """What was written is read by the next daemon, from the disk."""
     store = node.open()
     store.write(record(1))
@@ -48,7 +48,7 @@ def test_working_disk_needs_no_spare(node):
     assert node.open().read() == record(1)
 
 
-def test_a_read_only_disk_costs_no_state(node):
+def test_state_is_kept_in_fallback_file_while_disk_is_read_only(node):
     """The next daemon reads the spare; once the disk takes records again the spare goes."""
     store = node.open()
     store.write(record(1))
@@ -68,7 +68,7 @@ def test_a_read_only_disk_costs_no_state(node):
     assert node.open().read() == record(2)
 
 
-def test_a_spare_that_a_killed_daemon_left_is_older_than_the_disk(node):
+def test_stale_fallback_file_left_by_killed_daemon_is_ignored(node):
     """It was killed between the disk's record and the end of the spare."""
     store = node.open()
     node.is_read_only = True
@@ -83,7 +83,7 @@ def test_a_spare_that_a_killed_daemon_left_is_older_than_the_disk(node):
     assert not node.spare.exists()
 
 
-def test_removing_store_also_discards_spare(node):
+def test_removing_store_also_discards_fallback_file(node):
     """The way to have a node forget its states is to remove that file."""
     store = node.open()
     node.is_read_only = True
@@ -117,12 +117,12 @@ def test_state_that_peer_relies_on_is_not_kept_only_in_memory(node):
         ({"longest_timeout_s": 4.0}, {"longest_timeout_s": 10.0}, False),
     ],
 )
-def test_disk_record_covers_new_record_only_if_as_safe_for_peers(kept, new, covered):
+def test_old_disk_record_may_stand_in_for_new_one_only_if_equally_safe_for_peers(kept, new, covered):
     """To hold back too long harms nobody; to forget what a peer counts on may start a service twice."""
     assert can_lose(record(1, **kept), record(2, State.STARTED, **new)) is covered
 
 
-def test_full_spare_file_system_is_error(node):
+def test_full_fallback_file_system_is_an_error(node):
     """Then nothing is announced, as ever when a state is stored nowhere."""
     store = node.open()
     node.is_read_only = True
@@ -132,7 +132,7 @@ def test_full_spare_file_system_is_error(node):
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
-def test_a_failed_write_may_have_reached_the_disk(node, is_restarted):
+def test_failed_write_is_assumed_to_have_possibly_reached_disk(node, is_restarted):
     """A power cut may bring back what it said, less careful than the record before it, and than the next."""
     store = node.open()
     store.write(record(1, maintenance=("web",)))
@@ -147,7 +147,7 @@ def test_a_failed_write_may_have_reached_the_disk(node, is_restarted):
     assert store.disk_problem == ""
 
 
-def test_spare_of_removed_store_is_discarded_before_first_record(node):
+def test_fallback_file_of_removed_store_is_discarded_before_first_write(node):
     """The store was removed: the spare goes with it, at once."""
     store = node.open()
     node.is_read_only = True

@@ -78,7 +78,7 @@ def make(disk, told, quick_s, clock=lambda: 0.0):
     return thread
 
 
-def test_fast_write_completes_without_event(disk, told):
+def test_fast_state_write_completes_without_waking_event_loop(disk, told):
     """The answer is there at once: no event, no second turn."""
     thread = make(disk, told, LIMIT_S)
     disk.may_end.release()
@@ -112,7 +112,7 @@ def test_slow_write_is_reported_and_only_newest_queued_record_is_written(disk, t
     thread.close(LIMIT_S)
 
 
-def test_a_write_that_fails_is_named_until_one_succeeds(disk, told, caplog):
+def test_failed_write_is_reported_until_a_write_succeeds(disk, told, caplog):
     """It stands in the alarms as long as it lasts."""
     thread = make(disk, told, LIMIT_S)
     disk.may_end.release(3)
@@ -128,7 +128,7 @@ def test_a_write_that_fails_is_named_until_one_succeeds(disk, told, caplog):
     thread.close(LIMIT_S)
 
 
-def test_a_slow_write_that_fails_is_tried_again_with_the_next_beat_and_not_at_once(disk, told):
+def test_failed_slow_write_is_retried_with_next_heartbeat(disk, told):
     """No event wakes the daemon for it: it would run in circles."""
     disk.broken = True
     thread = make(disk, told, 0.0)

@@ -10,7 +10,7 @@ from opensvc_hb.daemon.watchers.inotify import DirectoryWatch, directory_state
 from opensvc_hb.node.paths import Root
 
 
-def test_change_is_reported_after_burst_of_writes(tmp_path):
+def test_config_change_is_reported_once_burst_of_writes_has_ended(tmp_path):
     """An editor writes a file in several steps: it is read when they are done."""
     told = threading.Event()
     watch = DirectoryWatch((tmp_path,), told.set)
@@ -24,7 +24,7 @@ def test_change_is_reported_after_burst_of_writes(tmp_path):
     watch.close()
 
 
-def test_failed_watch_logs_how_to_reload_configuration(tmp_path, caplog):
+def test_failed_config_watch_logs_how_to_reload_manually(tmp_path, caplog):
     """The daemon goes on, and the operator need not wonder why a change does nothing."""
 
     def fail():
@@ -62,7 +62,7 @@ def test_change_before_watch_started_is_detected(tmp_path):
     assert directory_state(Root(tmp_path / "nowhere")) == frozenset()
 
 
-def test_a_namespace_that_is_made_later_is_watched(tmp_path):
+def test_namespace_directory_created_later_is_watched(tmp_path):
     """Agent 2.1 makes its directory with the first service."""
     root, changes = Root(tmp_path), queue.SimpleQueue()
     root.etc.mkdir(parents=True)

@@ -78,7 +78,7 @@ def test_start_logs_same_lines_as_opensvc_agent(tmp_path, launcher):
     assert log.read_text() == "starting\n"
 
 
-def test_a_start_that_takes_a_while_is_in_the_log_while_it_runs(tmp_path):
+def test_slow_start_is_logged_while_script_still_runs(tmp_path):
     """Who looks why it takes so long finds what was called; the script ends when the line is there."""
     recorder = Recorder()
     waits = script(tmp_path, "#!/bin/sh\nread go < $0.go\n")
@@ -124,7 +124,7 @@ def test_simple_app_is_up_while_its_command_runs(tmp_path):
         app(tmp_path, Recorder(), type="simple", start="/bin/false").start()
 
 
-def test_second_start_runs_nothing(tmp_path, launcher):
+def test_start_of_running_application_does_not_run_script_again(tmp_path, launcher):
     """An application whose check says up is not started again."""
     recorder = Recorder()
     resource = app(tmp_path, recorder, script=str(launcher), start="10", check="50")
@@ -134,7 +134,7 @@ def test_second_start_runs_nothing(tmp_path, launcher):
     assert recorder.texts()[-1] == "db is already started"
 
 
-def test_log_holds_the_last_action_only(tmp_path, launcher):
+def test_output_file_holds_only_last_action(tmp_path, launcher):
     """The output file is that of the last start or stop."""
     resource = app(tmp_path, Recorder(), script=str(launcher), start="10", stop="10")
     resource.start()
@@ -142,7 +142,7 @@ def test_log_holds_the_last_action_only(tmp_path, launcher):
     assert (tmp_path / "var/tmp/opensvc/svc_svc1_db.log").read_text() == "stopping\n"
 
 
-def test_failing_start_is_the_error_line(tmp_path):
+def test_failed_start_raises_error_with_exit_code_and_log_path(tmp_path):
     """A start that exits 3 fails with the line that the agent wrote at ERROR."""
     path = script(tmp_path, "#!/bin/sh\nexit 3\n")
     with pytest.raises(ActionError) as caught:
@@ -153,7 +153,7 @@ def test_failing_start_is_the_error_line(tmp_path):
 
 
 @pytest.mark.parametrize("verb", ["start", "stop"])
-def test_verb_without_number_is_not_run(tmp_path, launcher, verb):
+def test_script_is_not_called_for_action_without_sequence_number(tmp_path, launcher, verb):
     """A launcher without `start` or `stop` is not called with it."""
     recorder = Recorder()
     getattr(app(tmp_path, recorder, script=str(launcher), check="1"), verb)()
@@ -171,7 +171,7 @@ def test_verb_without_number_is_not_run(tmp_path, launcher, verb):
         (5, Status.WARN, ["check reports errors (5)"]),
     ],
 )
-def test_status_is_the_exit_code(tmp_path, code, status, messages):
+def test_status_follows_exit_code_of_check_script(tmp_path, code, status, messages):
     """The check's exit code is the status: 0 up, 1 or 3 down, else a warning with the code."""
     path = script(tmp_path, f'#!/bin/sh\ntest "$1" = status && exit {code}\n')
     resource = app(tmp_path, Recorder(), script=str(path), check="50")
@@ -200,7 +200,7 @@ def test_script_without_interpreter_gives_warning_status(tmp_path):
     assert resource.messages[0].startswith("exec format error")
 
 
-def test_status_leaves_no_trace(tmp_path, launcher):
+def test_status_check_writes_no_log_or_output_file(tmp_path, launcher):
     """A status writes neither a log line nor an output file."""
     recorder = Recorder()
     app(tmp_path, recorder, script=str(launcher), check="50").status()
@@ -221,7 +221,7 @@ def test_stop_without_script_is_a_warning(tmp_path):
     assert recorder.texts("WARNING") == ["script /nowhere/db does not exist: not stopped by it"]
 
 
-def test_base_name_is_looked_up_beside_the_service(tmp_path, launcher):
+def test_relative_script_name_is_looked_up_in_service_directory(tmp_path, launcher):
     """A script given by name is the one in SVC.d."""
     folder = tmp_path / "etc/opensvc/svc1.d"
     folder.mkdir(parents=True)
@@ -232,14 +232,14 @@ def test_base_name_is_looked_up_beside_the_service(tmp_path, launcher):
     assert (tmp_path / "calls").read_text() == f"{folder}/web start\n"
 
 
-def test_links_are_not_resolved(tmp_path, launcher):
+def test_symlinked_script_is_run_by_its_configured_path(tmp_path, launcher):
     """The script is executed by the path as written: it sees the link's name."""
     (tmp_path / "link").symlink_to(launcher)
     app(tmp_path, Recorder(), script=str(tmp_path / "link"), start="1").start()
     assert (tmp_path / "calls").read_text() == f"{tmp_path}/link start\n"
 
 
-def test_environment_reaches_the_script(tmp_path):
+def test_script_gets_service_environment_variables(tmp_path):
     """A script sees the agent's variables beside its environment."""
     path = script(tmp_path, '#!/bin/sh\necho "$OPENSVC_SVCNAME $PATH"\n')
     resource = app(tmp_path, Recorder(), script=str(path), start="1", environment={"OPENSVC_SVCNAME": "svc1"})
@@ -266,7 +266,7 @@ def test_start_does_not_wait_for_daemon_left_by_script(tmp_path):
         os.kill(pid, 9)
 
 
-def test_stop_kills_processes_that_launcher_left_running(tmp_path):
+def test_stop_kills_processes_that_start_script_left_running(tmp_path):
     """Held are the processes of this launcher's start, and no others; a stop ends them, and says so."""
     left = script(tmp_path, '#!/bin/sh\ntest "$1" = start && sleep 300 &\n')
     other = script(tmp_path, "#!/bin/sh\nsleep 300 &\n", "other")
@@ -331,7 +331,7 @@ def test_process_that_exits_by_itself_is_not_killed(tmp_path):
     assert resource.held() == ()
 
 
-def test_failing_stop_on_a_standby_node_is_a_warning(tmp_path):
+def test_failed_stop_on_passive_node_is_only_a_warning(tmp_path):
     """What the launcher needs may lie on a file system that is not mounted there."""
     path = script(tmp_path, "#!/bin/sh\nexit 127\n")
     with pytest.raises(ActionError, match="ret 127"):
@@ -356,7 +356,7 @@ def test_failing_stop_on_a_standby_node_is_a_warning(tmp_path):
         ("#!/bin/sh\n", 0o755, None),
     ],
 )
-def test_unrunnable_script_is_reported_in_advance(tmp_path, text, mode, expected):
+def test_unrunnable_script_is_reported_before_takeover(tmp_path, text, mode, expected):
     """Each with its remedy; nothing where the script lies on a file system that another node has."""
     path = tmp_path / "srv/db"
     path.parent.mkdir()
@@ -371,7 +371,7 @@ def test_unrunnable_script_is_reported_in_advance(tmp_path, text, mode, expected
         assert app(tmp_path, Recorder(), script=str(name), start="1", around=around).concerns() == ()
 
 
-def test_a_script_that_nothing_calls_is_named(tmp_path, launcher):
+def test_script_without_start_or_check_keyword_gives_warning(tmp_path, launcher):
     """Somebody thought that the path is enough, or the end of the file is missing."""
     resource = app(tmp_path, log := Recorder(), script=str(launcher))
     resource.start()
@@ -381,7 +381,7 @@ def test_a_script_that_nothing_calls_is_named(tmp_path, launcher):
     assert app(tmp_path, Recorder(), script=str(launcher), check="1").concerns() == ()
 
 
-def test_missing_interpreter_is_named(tmp_path):
+def test_missing_script_interpreter_is_reported_in_error(tmp_path):
     """The system says only that something does not exist."""
     path = script(tmp_path, "#!/no/such/perl\n")
     with pytest.raises(ActionError, match=r"db needs /no/such/perl, which does not exist$"):
@@ -422,7 +422,7 @@ def test_unwritable_log_does_not_stop_a_start(tmp_path, launcher):
     assert recorder.texts("WARNING")[0].startswith("the output of db is lost")
 
 
-def test_launchers_are_ordered_by_number(tmp_path):
+def test_scripts_are_ordered_by_start_and_stop_sequence_number(tmp_path):
     """Launchers are sorted by start number, for a stop by stop number, those without one last."""
     apps = [
         app(tmp_path, Recorder(), rid="app#1", script="/a", start="20", stop="5"),
@@ -434,7 +434,7 @@ def test_launchers_are_ordered_by_number(tmp_path):
 
 
 @pytest.mark.parametrize(("keyword", "text"), [("timeout", "0"), ("start", "ten"), ("run_as", "nobody")])
-def test_invalid_values_are_refused(tmp_path, keyword, text):
+def test_invalid_app_keyword_values_are_refused(tmp_path, keyword, text):
     """Values that cannot be meant are refused with a reason."""
     with pytest.raises(ValueError, match="not"):
         app(tmp_path, Recorder(), script="/a", **{keyword: text})

@@ -107,7 +107,7 @@ def test_a_stopped_container_of_another_profile_is_no_failure(shop):
         ),
     ],
 )
-def test_compose_gets_the_files_and_options_of_its_user(shop, present, written, options):
+def test_compose_is_called_with_configured_files_and_options(shop, present, written, options):
     """Without an override file the containers would be made again without their data."""
     _, make, file = shop
     for name, text in present.items():
@@ -117,7 +117,7 @@ def test_compose_gets_the_files_and_options_of_its_user(shop, present, written, 
 
 
 @pytest.mark.parametrize("keyword", ["overrides", "env_files"])
-def test_a_file_that_this_node_lacks_prevents_the_start(shop, keyword):
+def test_missing_compose_file_prevents_start(shop, keyword):
     """The project would be another one."""
     resource = shop[1](**{keyword: "prod"})
     assert [each.prevents for each in resource.concerns()] == [True]
@@ -125,7 +125,7 @@ def test_a_file_that_this_node_lacks_prevents_the_start(shop, keyword):
         resource.start()
 
 
-def test_another_project_of_the_same_file_is_reported(shop):
+def test_second_compose_project_using_same_file_gives_warning(shop):
     """A section without `project` has other volumes than a project that somebody started by hand."""
     engine, make, file = shop
     engine.named("other").labels["com.docker.compose.project.config_files"] = str(file)
@@ -135,7 +135,7 @@ def test_another_project_of_the_same_file_is_reported(shop):
 
 @pytest.mark.parametrize("version", ["2.26.1", "1.29.2"])
 @pytest.mark.parametrize("ends", ["in time", "after its grace", "after half of the time"])
-def test_a_database_gets_its_signal_after_its_application(shop, monkeypatch, version, ends):
+def test_database_container_is_stopped_after_application_that_depends_on_it(shop, monkeypatch, version, ends):
     """The application's last write needs it. If the application does not end, the database still has time."""
     engine, make, _ = shop
     web, db = engine.named("web"), engine.named("db")
@@ -174,7 +174,7 @@ def test_docker_upgrade_stopping_containers_is_not_failure(shop, monkeypatch, co
     assert known.status is (ProbeStatus.STOPPED if code == 143 else ProbeStatus.DOWN)
 
 
-def test_a_start_takes_the_restart_policies_away_before_anything_runs(shop):
+def test_start_removes_restart_policies_before_containers_run(shop):
     """Else the daemon would start the containers after a power cut, whoever has the service then."""
     engine, make, file = shop
 
@@ -199,7 +199,7 @@ def test_a_start_takes_the_restart_policies_away_before_anything_runs(shop):
 
 
 @pytest.mark.parametrize("why", ["another file", "another profile"])
-def test_the_container_of_a_service_that_was_renamed_goes_before_the_start(shop, why):
+def test_container_of_renamed_compose_service_is_removed_before_start(shop, why):
     """The new one may need its container_name. Other leftovers stay, and do not fail the start."""
     engine, make, file = shop
     web, db = engine.named("web"), engine.named("db")
@@ -245,7 +245,7 @@ def test_start_removes_restart_policy_of_already_running_containers(shop):
     assert [each.policy for each in engine.containers] == ["no", "no", "always"]
 
 
-def test_a_stop_needs_no_file(shop):
+def test_stop_works_without_compose_file(shop):
     """It may lie on a file system that is not mounted any more."""
     engine, make, file = shop
     engine.named("db").state = "running"

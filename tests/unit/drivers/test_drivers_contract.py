@@ -111,7 +111,7 @@ def made(name, tmp_path):
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_driver_declares_group_set_sections_and_types(name):
+def test_every_driver_declares_its_resource_group_sections_and_types(name):
     """A driver says where it belongs: group, set, sections; and its types are lower case."""
     kind = driver(name)
     assert issubclass(kind, Resource)
@@ -122,7 +122,7 @@ def test_driver_declares_group_set_sections_and_types(name):
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_keywords_explain_themselves(name):
+def test_every_driver_keyword_has_unique_name_and_description(name):
     """Every keyword has a lower case name, once, and a text of sentences."""
     kind = driver(name)
     names = [keyword.name for keyword in kind.keywords]
@@ -137,7 +137,7 @@ def test_keywords_explain_themselves(name):
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_label_and_order_need_no_system(name, tmp_path):
+def test_label_and_sort_order_are_computed_without_system_access(name, tmp_path):
     """Label and sort keys are one line and comparable, without a look at the machine."""
     resource, recorder = made(name, tmp_path)
     assert resource.label
@@ -171,13 +171,13 @@ def test_stop_of_down_resource_succeeds_without_tools(name, tmp_path):
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_driver_implements_its_own_held_check(name):
+def test_every_driver_implements_its_own_check_for_active_resources(name):
     """A status tells what is up at its place; what is held may be somewhere else."""
     assert driver(name).held is not Resource.held
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_down_resource_holds_nothing(name, tmp_path):
+def test_down_resource_reports_nothing_active(name, tmp_path):
     """What is held is told without a tool while there is nothing."""
     resource, recorder = made(name, tmp_path)
     assert resource.held() == ()
@@ -195,7 +195,7 @@ def test_impossible_start_gives_one_line_error(name, tmp_path):
     assert not resource.activated
 
 
-def test_shared_code_is_no_driver():
+def test_helper_modules_define_no_driver():
     """A file whose name starts with an underscore defines no driver that a section could choose."""
     shared = [p for p in (DRIVERS / "resource").glob("*/_[!_]*.py") if p.parent.name in OURS]
     assert shared, "the fs and ip drivers share code"

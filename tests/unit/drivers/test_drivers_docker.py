@@ -76,7 +76,7 @@ def test_label_shows_image_as_configured(top):
         ("restarting", Status.WARN, ["container is restarting"]),
     ],
 )
-def test_state_of_a_container_is_its_status(top, state, status, messages):
+def test_status_follows_container_state(top, state, status, messages):
     """Only running is up; what is neither up nor down is a warning that says so."""
     service = Service(top)
     with engine(service, named(1, state=state)):
@@ -94,7 +94,7 @@ def test_docker_upgrade_is_not_container_failure(top, monkeypatch, private, answ
 
 
 @pytest.mark.parametrize(("recreate", "outcome"), [("true", "the next start replaces it"), ("no", "kept")])
-def test_a_container_of_another_image_is_a_hint(top, recreate, outcome):
+def test_container_running_different_image_is_up_with_a_hint(top, recreate, outcome):
     """It runs, and is up. Both ids are named, 12 digits each; an image that is not there tells nothing."""
     service = Service(top, recreate=recreate)
     with engine(service, named(1, image=2), images=[("opensvc/busybox:date",), ("other:1",)]):
@@ -135,7 +135,7 @@ def test_system_daemon_never_restarts_container_of_service(top, state):
         assert asked.named("svc1.container.1").policy == "no"
 
 
-def test_a_containerd_that_has_ended_is_reported_once(top):
+def test_exited_containerd_is_reported_once(top):
     """The containers run, and nobody watches over them: the first resource warns."""
     service = Service(top, count=2, private=True)
     with engine(service, named(1), named(2)):
@@ -156,7 +156,7 @@ def test_one_query_serves_all_containers_of_service(top):
         assert [it for it in asked.requests if "/images/" in it] == ["GET /images/opensvc/busybox:date/json"]
 
 
-def test_a_daemon_that_does_not_answer_is_a_warning_and_costs_one_time_out(top):
+def test_hung_docker_daemon_gives_warning_after_only_one_timeout(top):
     """What it runs is not known, so its containers are not down; the others take the first one's word."""
     service = Service(top, count=7)
     for resource in service.containers:
@@ -169,7 +169,7 @@ def test_a_daemon_that_does_not_answer_is_a_warning_and_costs_one_time_out(top):
     assert asked == 1
 
 
-def test_processes_without_their_daemon_are_a_warning(top):
+def test_container_processes_without_docker_daemon_give_warning(top):
     """Containers that outlived their daemon are no "down": the first resource says what goes on."""
     service = Service(top, count=2, private=True)
     places = module("container._places").private_daemon_paths(service.first.context, DATA)
@@ -189,7 +189,7 @@ def test_processes_without_their_daemon_are_a_warning(top):
         shim.communicate()
 
 
-def test_a_daemon_has_its_socket_in_run_where_var_cannot_be_written(top, monkeypatch):
+def test_docker_socket_is_placed_in_run_when_var_is_read_only(top, monkeypatch):
     """It stays there until that daemon has ended, also when /var is writable again."""
     service = Service(top, private=True)
     private_places = module("container._places").private_daemon_paths
@@ -217,7 +217,7 @@ def test_a_daemon_has_its_socket_in_run_where_var_cannot_be_written(top, monkeyp
     assert folder() == usual
 
 
-def test_a_process_whose_first_thread_has_ended_still_lives(top):
+def test_process_whose_main_thread_exited_still_counts_as_alive(top):
     """A zombie by its state, and yet its files are open: it is found by what its other threads tell."""
     service = Service(top, private=True)
     places = module("container._places").private_daemon_paths(service.first.context, DATA)
@@ -242,7 +242,7 @@ def test_a_process_whose_first_thread_has_ended_still_lives(top):
 # -- start -------------------------------------------------------------------------------
 
 
-def test_a_container_that_exists_is_started_as_it_is(top):
+def test_existing_container_is_started_without_recreating_it(top):
     """The lines of the agents, and a note by which the container's processes can be found."""
     service = Service(top)
     with engine(service, named(1, state="exited")) as asked:
@@ -258,7 +258,7 @@ def test_a_container_that_exists_is_started_as_it_is(top):
     assert [path.name for path in (top / "run/opensvc/svc1.containers").iterdir()] == [named(1).id]
 
 
-def test_a_start_waits_for_a_daemon_that_is_busy(top):
+def test_start_waits_for_busy_docker_daemon(top):
     """A daemon that makes or starts other containers may hold its list back for longer than a look takes."""
     service = Service(top)
     service.first.query_limit_s = 0.3
@@ -269,7 +269,7 @@ def test_a_start_waits_for_a_daemon_that_is_busy(top):
         assert asked.named("svc1.container.1").state == "running"
 
 
-def test_a_running_container_is_left_alone(top):
+def test_start_leaves_running_container_alone(top):
     """One line says that it runs, and where; there is nothing to roll back."""
     service = Service(top)
     with engine(service, named(1)):
@@ -278,7 +278,7 @@ def test_a_running_container_is_left_alone(top):
     assert service.recorder.texts() == ["container 111111111111@opensvc/busybox:date already started on deb1"]
 
 
-def test_a_missing_container_is_made_by_the_client(top):
+def test_missing_container_is_created_by_docker_client(top):
     """Options go to docker's client word by word, a restart policy does not."""
     service = Service(
         top,
@@ -304,7 +304,7 @@ def test_a_missing_container_is_made_by_the_client(top):
 
 
 @pytest.mark.parametrize(("tags", "image"), [(("app:1",), "app:1"), ((), image_id(1)[:12])])
-def test_a_container_of_an_image_by_id_is_made_by_the_tag_that_it_has(top, tags, image):
+def test_container_of_image_id_is_created_using_image_tag(top, tags, image):
     """The engine shows what a container was made from: a name tells people more than an id."""
     service = Service(top, run_image=image_id(1)[:12])
     with engine(service, images=[tags]) as asked:
@@ -320,14 +320,14 @@ def test_a_container_of_an_image_by_id_is_made_by_the_tag_that_it_has(top, tags,
 
 
 @pytest.mark.parametrize(("is_conf", "words"), [(False, ("sh -c true",)), (True, ("sh", "-c", "true"))])
-def test_run_command_is_one_argument_or_words(top, is_conf, words):
+def test_run_command_is_one_argument_in_env_file_and_split_in_conf_file(top, is_conf, words):
     """One argument in SVC.env, a shell's words in SVC.conf."""
     service = Service(top, is_conf=is_conf, run_command="sh -c true")
     assert service.first._definition.command_args == words
 
 
 @pytest.mark.parametrize("how", ["ends_at_once", "ends_soon"])
-def test_a_container_that_ends_at_once_is_no_start(top, how):
+def test_start_fails_if_container_exits_immediately(top, how):
     """Whether or not it was seen running: its exit code, and where its output is."""
     service = Service(top)
     service.first.settle_s = LIMIT_S  # it is told of its end before, by a thread of a busy process
@@ -340,7 +340,7 @@ def test_a_container_that_ends_at_once_is_no_start(top, how):
         service.first.start()
 
 
-def test_a_start_without_a_daemon_says_so(top):
+def test_start_fails_with_message_when_system_docker_daemon_is_down(top):
     """The system's daemon is not ours to start."""
     service = Service(top)
     with pytest.raises(ActionError, match=r"^docker daemon is not running$"):
@@ -348,7 +348,7 @@ def test_a_start_without_a_daemon_says_so(top):
     assert service.first.activated is False
 
 
-def test_the_daemon_is_not_started_while_its_data_are_not_mounted(top):
+def test_docker_daemon_is_not_started_while_its_data_are_not_mounted(top):
     """The inmost file system that is not up is named; a message of its own status stays its own."""
     mounts = [
         FileSystem("fs#1", "/nowhere", Status.DOWN),
@@ -375,7 +375,7 @@ def test_the_daemon_is_not_started_while_its_data_are_not_mounted(top):
 
 
 @pytest.mark.parametrize("seen", [(True,) * 9, (True, False, False, True)])
-def test_wait_for_daemon_polls_rarely_and_distrusts_single_poll(top, monkeypatch, seen):
+def test_wait_for_docker_daemon_polls_slowly_and_tolerates_one_missed_poll(top, monkeypatch, seen):
     """A look at all processes takes long on a busy node, and may miss one that becomes another program."""
     daemon = Service(top, private=True).first.daemon
     container = module("container._daemon")
@@ -396,7 +396,7 @@ def test_wait_for_daemon_polls_rarely_and_distrusts_single_poll(top, monkeypatch
     assert all(later - earlier >= 1.5 for earlier, later in zip(looks, looks[1:]))
 
 
-def test_command_line_of_the_daemon(top):
+def test_private_docker_daemon_gets_its_own_socket_data_and_pid_file(top):
     """Its own socket, data, pid file, exec root and configuration, then the operator's words."""
     service = Service(top, private=True)
     own = f"{top}/var/lib/opensvc/svc1"
@@ -410,7 +410,7 @@ def test_command_line_of_the_daemon(top):
     )
 
 
-def test_configuration_of_its_containerd(top):
+def test_private_containerd_config_uses_only_service_directories(top):
     """State beside the daemon's sockets, data in the data directory; nothing of the system's."""
     service = Service(top, private=True)
     text = module("container._containerd").configuration(service.first.daemon.paths)
@@ -419,7 +419,7 @@ def test_configuration_of_its_containerd(top):
     assert f'[grpc]\naddress = "{top}/run/opensvc/svc1.docker/containerd/containerd.sock"\n' in text
 
 
-def test_data_on_no_file_system_of_the_service_are_a_concern(top):
+def test_docker_data_outside_service_file_systems_give_warning(top):
     """They would stay behind; with a file system under them, or with one node, there is nothing to say."""
     service = Service(top, count=2, private=True)
     service.defaults["docker_daemon_args"] = ()
@@ -432,7 +432,7 @@ def test_data_on_no_file_system_of_the_service_are_a_concern(top):
     assert service.first.concerns() == ()
 
 
-def test_a_socket_whose_path_is_too_long_is_a_veto(top):
+def test_too_long_socket_path_prevents_start(top):
     """Said before anything is touched, with the bytes too many; the exec root finds another place."""
     service = Service(top, private=True)
     service.first.context = service.first.context._replace(svcname="x" * 90)
@@ -472,7 +472,7 @@ def test_a_container_that_survives_its_stop_is_killed(top):
     assert f"docker -H unix://{service.socket} kill 111111111111" in service.recorder.texts()
 
 
-def test_a_paused_container_is_woken_to_be_stopped(top):
+def test_paused_container_is_unpaused_before_stop(top):
     """A process that is frozen hears no signal."""
     service = Service(top)
     with engine(service, named(1, state="paused")) as asked:
@@ -483,7 +483,7 @@ def test_a_paused_container_is_woken_to_be_stopped(top):
     assert acted == ["unpause", "stop"]
 
 
-def test_stop_kills_own_daemon_that_does_not_answer(top):
+def test_stop_kills_private_docker_daemon_that_does_not_answer(top):
     """Asked for a while first; then nothing of it may be left, whatever it still knows."""
     service = Service(top, private=True)
     service.first.query_limit_s = service.first.silent_limit_s = 0.1
@@ -497,7 +497,7 @@ def test_stop_kills_own_daemon_that_does_not_answer(top):
     ]
 
 
-def test_a_stop_under_a_silent_daemon_of_the_system_fails(top):
+def test_stop_fails_when_system_docker_daemon_does_not_answer(top):
     """It is not ours to end."""
     service = Service(top)
     service.first.query_limit_s = service.first.silent_limit_s = 0.1
@@ -510,7 +510,7 @@ def test_a_stop_under_a_silent_daemon_of_the_system_fails(top):
 
 
 @pytest.mark.parametrize("containers", [(), (named(1, state="exited"),)])
-def test_a_container_that_is_down_is_not_stopped(top, containers):
+def test_stop_of_stopped_container_only_logs_one_line(top, containers):
     """One line, whether there is a container or not."""
     service = Service(top)
     with engine(service, *containers):
@@ -538,7 +538,7 @@ def test_a_container_that_is_down_is_not_stopped(top, containers):
         ("-a stdout --sig-proxy=false --detach-keys a", (), ""),
     ],
 )
-def test_options_of_docker_run_are_taken_apart(text, words, policy):
+def test_docker_run_options_are_parsed_and_restart_policy_is_separated(text, words, policy):
     """Short ones together or with their value, long ones with and without a sign; run's own left out."""
     made = module("container._run_options").run_options(text)
     assert (made.args, made.restart_policy) == (words, policy)

@@ -58,12 +58,12 @@ COMMIT
 # -- addresses ---------------------------------------------------------------------------
 
 
-def test_routes_are_read_as_the_kernel_writes_them():
+def test_kernel_route_table_is_parsed():
     """The default route leads anywhere: it takes no range."""
     assert network.parse_routes(ROUTES) == (IPv4Network("192.168.1.0/24"), IPv4Network("172.17.0.0/16"))
 
 
-def test_a_bridge_gets_a_range_that_the_node_has_no_route_to():
+def test_bridge_gets_address_range_that_overlaps_no_route():
     """The first choice is the service's own; each range that is taken leads to another."""
     taken = []
     for _ in range(40):
@@ -75,7 +75,7 @@ def test_a_bridge_gets_a_range_that_the_node_has_no_route_to():
     assert str(network.free_address(7, ())) == f"{next(network.address_blocks(7))[1]}/24"
 
 
-def test_no_free_private_range_requires_keyword():
+def test_error_suggests_keyword_when_no_private_address_range_is_free():
     """The remedy is a keyword that there is."""
     everything = [IPv4Network(text) for space in network.ADDRESS_SPACES for text in space]
     with pytest.raises(ActionError, match=r"docker_daemon_args = --bip ADDRESS/24"):
@@ -92,7 +92,7 @@ def test_interface_and_chain_names_fit_and_are_unique():
     assert first.digest == other.digest
 
 
-def test_a_bridge_is_made_with_the_address_that_is_given(tmp_path):
+def test_bridge_is_created_with_configured_address(tmp_path):
     """Its alias names the service; a refusal is one line; a bridge that is there is left as it is."""
     name = "nosuch-bridge0"
     done = (0, "", "")
@@ -109,7 +109,7 @@ def test_a_bridge_is_made_with_the_address_that_is_given(tmp_path):
     network.make_bridge(context(tmp_path, recorder), NAMES, "lo", "10.1.0.1/24")
 
 
-def test_a_container_is_found_as_soon_as_it_is_there(tmp_path, monkeypatch):
+def test_bridge_gets_short_arp_retransmit_time(tmp_path, monkeypatch):
     """Clients ask while it starts; the kernel would look for it again a second later."""
     monkeypatch.setattr(network, "NEIGHBOURS", tmp_path)
     here = tmp_path / "nosuch-bridge0"
@@ -145,7 +145,7 @@ def test_only_packet_filter_rules_of_own_daemon_are_removed():
     assert network.removal_commands("", NAMES) == []
 
 
-def test_a_network_is_removed_by_the_tools_that_made_it(tmp_path):
+def test_bridge_and_rules_are_removed_and_tool_errors_only_warn(tmp_path):
     """What the tools refuse is a warning: it holds no data."""
     recorder = Recorder([("iptables-save", (0, "*nat\n:DK-1a2b3c4 - [0:0]\nCOMMIT\n", ""))])
     recorder.transcript += [
@@ -177,7 +177,7 @@ def made(tmp_path, *arguments, node=None, own=None):
     return settings.daemon_settings(arguments, NAMES, str(node_file))
 
 
-def test_a_daemon_has_a_bridge_and_a_block_of_addresses_of_its_own(tmp_path):
+def test_private_docker_daemon_gets_own_bridge_and_address_pool(tmp_path):
     """Nothing needs to be configured for that."""
     found = made(tmp_path)
     assert (found.arguments, found.bridge, found.address, found.warning) == ((), "dk-1a2b3c4", "", "")
@@ -209,14 +209,14 @@ def test_only_generic_settings_are_copied_from_node_configuration(tmp_path):
 
 
 @pytest.mark.parametrize("text", ["{", "[]"])
-def test_a_broken_configuration_of_the_node_keeps_no_service_down(tmp_path, text):
+def test_broken_docker_config_of_node_does_not_block_service_start(tmp_path, text):
     """It is said, and the service's daemon starts without it."""
     found = made(tmp_path, node=text)
     assert found.warning.startswith(f"{tmp_path}/node.json: not ")
     assert found.bridge == "dk-1a2b3c4"
 
 
-def test_administrator_configuration_is_used_unmodified(tmp_path):
+def test_explicit_docker_daemon_config_is_used_unmodified(tmp_path):
     """Nothing of the node's is beside it."""
     found = made(
         tmp_path, node={"debug": True}, own={"iptables": False, "live-restore": False, "bridge": "br0"}
@@ -233,7 +233,7 @@ def test_administrator_configuration_is_used_unmodified(tmp_path):
         ({"data-root": "/x"}, "data-root is set by the service"),
     ],
 )
-def test_invalid_administrator_configuration_is_refused(tmp_path, own, expected):
+def test_invalid_explicit_docker_daemon_config_is_refused(tmp_path, own, expected):
     """One line with the file's name."""
     with pytest.raises(ValueError, match=expected) as caught:
         made(tmp_path, own=own)
@@ -253,13 +253,13 @@ def test_invalid_administrator_configuration_is_refused(tmp_path, own, expected)
         (("--bridge=docker0",), "", "", ()),
     ],
 )
-def test_bridge_options_keep_working(tmp_path, arguments, bridge, address, left):
+def test_user_bridge_options_are_honoured_for_private_daemon(tmp_path, arguments, bridge, address, left):
     """Docker refuses a bridge of another name beside --bip: the bridge gets that address."""
     found = made(tmp_path, *arguments)
     assert (found.bridge, found.address, found.arguments) == (bridge, address, left)
 
 
-def test_default_stop_grace_comes_from_daemon_configuration(tmp_path):
+def test_default_stop_timeout_comes_from_docker_daemon_config(tmp_path):
     """Ten seconds where nothing is said."""
     path = tmp_path / "daemon.json"
     assert settings.stop_grace_s(str(path)) == 10

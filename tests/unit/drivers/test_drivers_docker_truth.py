@@ -88,7 +88,7 @@ def test_command_split_differently_after_file_rename_counts_as_change(top, is_co
     assert any("run_command have changed" in message for message in service.first.messages) == is_changed
 
 
-def test_a_command_that_docker_takes_for_a_program_is_explained(top):
+def test_error_explains_run_command_that_docker_treats_as_program_name(top):
     """Its own words speak of a file that nobody has named."""
     said = 'unable to start container process: exec: "httpd -f": stat httpd -f: no such file or directory'
     for is_conf, command, is_ours in [
@@ -102,7 +102,7 @@ def test_a_command_that_docker_takes_for_a_program_is_explained(top):
 
 
 @pytest.mark.parametrize("case", ["told to keep it", "image is not here"])
-def test_a_container_is_kept_where_no_new_one_may_or_can_be_made(top, case):
+def test_old_container_is_kept_when_it_cannot_or_may_not_be_recreated(top, case):
     """A takeover with the container of before beats none."""
     written = {"recreate": "false"} if case == "told to keep it" else {"run_image": "nosuch:1"}
     service = Service(top, **written)
@@ -127,7 +127,7 @@ def test_failed_recreation_keeps_old_container(top):
 
 
 @pytest.mark.parametrize("timeout", [None, -1, 0, 300])
-def test_how_long_a_stop_waits_is_left_to_docker(top, timeout):
+def test_stop_timeout_is_left_to_docker(top, timeout):
     """The daemon knows what the container, or its own configuration, says."""
     service = Service(top)
     with engine(service, named(1, stop_timeout=timeout)) as asked:
@@ -175,7 +175,7 @@ def stranger(path, answer):
         (b'HTTP/1.0 500 Oh\r\n\r\n{"message": "no\\nspace"}', "docker daemon: no space"),
     ],
 )
-def test_unreachable_daemon_is_neither_assumed_dead_nor_killed(top, answer, reason):
+def test_unreachable_docker_daemon_is_neither_assumed_dead_nor_killed(top, answer, reason):
     """A warning with the cause; no start beside it, and a stop fails and ends nothing."""
     service = Service(top, private=True)
     containerd = top / "run/opensvc/svc1.docker/containerd/containerd.sock"
@@ -193,7 +193,7 @@ def test_unreachable_daemon_is_neither_assumed_dead_nor_killed(top, answer, reas
 # -- what is held ------------------------------------------------------------------------
 
 
-def test_nothing_is_held_where_no_process_lives(top):
+def test_nothing_counts_as_active_when_no_docker_process_runs(top):
     """Whatever the daemon's status warns of."""
     assert Service(top, private=True).first.held() == ()
     service = Service(top)
@@ -201,7 +201,7 @@ def test_nothing_is_held_where_no_process_lives(top):
         assert service.first.held() == ()
 
 
-def test_a_running_container_is_held_and_named(top):
+def test_running_container_is_reported_as_still_active(top):
     """Each resource tells of its own; what is left of a daemon is told by the first."""
     service = Service(top, count=2, private=True)
     kind = module("container._processes")
@@ -218,7 +218,7 @@ def test_a_running_container_is_held_and_named(top):
     assert service.containers[1].held() == ("process 7 (containerd-shim) of a docker daemon that is gone",)
 
 
-def test_holdings_are_unknown_while_daemon_does_not_answer(top):
+def test_active_containers_are_unknown_while_docker_daemon_does_not_answer(top):
     """Then the stop counts as failed."""
     service = Service(top, private=True)
     service.first.query_limit_s = 0.1
@@ -234,7 +234,7 @@ def test_holdings_are_unknown_while_daemon_does_not_answer(top):
 # -- what a takeover would lack ----------------------------------------------------------
 
 
-def test_a_missing_image_is_a_concern(top):
+def test_missing_image_gives_warning_with_pull_command(top):
     """With the command that fetches it; nothing is said of one that is there."""
     service = Service(top, run_image="nosuch:1")
     for containers, prevents in [((), True), ((named(1, state="exited"),), False)]:
@@ -246,7 +246,7 @@ def test_a_missing_image_is_a_concern(top):
         assert Service(top).first.concerns() == ()
 
 
-def test_port_in_use_by_other_process_is_concern(top):
+def test_published_port_used_by_other_process_gives_warning(top):
     """Who has it is named; a running container has its ports itself."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
@@ -260,7 +260,7 @@ def test_port_in_use_by_other_process_is_concern(top):
             assert service.first.concerns() == ()
 
 
-def test_ports_are_read_as_docker_reads_them():
+def test_published_ports_are_parsed_as_docker_does():
     """With an address, a range, a protocol; a port without a number on the node is anybody's."""
     checks = module("container._checks")
     words = [
@@ -276,7 +276,7 @@ def test_ports_are_read_as_docker_reads_them():
     ]
 
 
-def test_options_that_the_daemon_refuses_are_a_concern(top):
+def test_options_refused_by_dockerd_give_warning(top):
     """Its program judges them itself."""
     service = Service(top, private=True)
     service.resources[0].context = service.first.context._replace(nodes=("deb1",))
@@ -286,7 +286,7 @@ def test_options_that_the_daemon_refuses_are_a_concern(top):
     assert service.first.concerns() == ("docker_daemon_args are refused by dockerd: unknown flag: --nosuch",)
 
 
-def test_obstacle_to_daemon_start_is_concern_and_veto(top):
+def test_obstacle_to_docker_daemon_start_is_reported_and_prevents_start(top):
     """The same sentence, before anything is touched."""
     service = Service(top, private=True)
     service.defaults["docker_daemon_args"] = ("--config-file=/nowhere/x.json",)
@@ -295,7 +295,7 @@ def test_obstacle_to_daemon_start_is_concern_and_veto(top):
     assert expected in service.first.concerns()
 
 
-def test_a_node_without_its_daemon_is_a_concern(top):
+def test_stopped_system_docker_daemon_gives_warning(top):
     """Containers of the system's daemon need it; a service's own is started with the service."""
     assert Service(top).first.concerns() == (
         "docker daemon of this node is not running: systemctl enable --now docker",

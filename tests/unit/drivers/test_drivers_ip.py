@@ -101,7 +101,7 @@ def ip(tmp_path, network, transcript=(), rid="ip#1", lent=None, **written):
     ), recorder
 
 
-def test_start_probes_adds_and_announces(tmp_path):
+def test_start_probes_for_conflict_then_adds_and_announces_address(tmp_path):
     """A start asks the network, adds the address with the interface's netmask, and announces it."""
     network = FakeNetwork()
     made, recorder = ip(tmp_path, network)
@@ -152,7 +152,7 @@ def test_all_addresses_of_service_are_probed_at_once(tmp_path):
     ]
 
 
-def test_remaining_addresses_are_reprobed_together(tmp_path, monkeypatch):
+def test_expired_conflict_probes_of_remaining_addresses_are_repeated_together(tmp_path, monkeypatch):
     """An answer is valid for 10 s: however many there are, each costs no question of its own."""
     host = module("ip.host")
     clock = [0.0]
@@ -180,7 +180,7 @@ def cut(network, name="eth0"):
     )
 
 
-def test_an_address_without_a_link_is_down_for_its_users(tmp_path):
+def test_address_on_interface_without_link_is_reported_as_unreachable(tmp_path):
     """The service may move for it. Who looks for an instance finds one; a start takes it all the same."""
     network = FakeNetwork()
     made, _ = ip(tmp_path, network)
@@ -221,7 +221,7 @@ def test_bridge_link_state_follows_its_physical_interface(tmp_path, monkeypatch,
         assert concerns.has_uplink(bridge) is is_linked
 
 
-def test_addresses_are_announced_at_each_probe(tmp_path):
+def test_addresses_are_announced_at_each_status_check(tmp_path):
     """By the service's first one for all; of what was given back nothing is said."""
     network = FakeNetwork()
     everyone = []
@@ -268,28 +268,28 @@ def test_arp_reply_of_node_proven_gone_is_ignored(tmp_path):
     assert "that is deb2, which is gone: " in " ".join(recorder.texts())
 
 
-def test_a_node_that_is_not_proven_to_be_gone_keeps_its_address(tmp_path):
+def test_address_is_not_taken_from_node_not_proven_dead(tmp_path):
     """It is named: silence alone is no proof."""
     network = FakeNetwork(elsewhere=("37.59.71.26",))
     made, _recorder = ip(tmp_path, network, lent=cards_of_deb2(gone=False))
     assert made.may_start() == f"37.59.71.26 is already up on another host: deb2 ({STRANGER})"
 
 
-def test_foreign_host_is_reported_as_outside_cluster(tmp_path):
+def test_conflicting_host_is_reported_as_outside_cluster(tmp_path):
     """Where the daemon knows the nodes, nobody has to look for the machine among them."""
     lent = {"ask_daemon": lambda _request: {"cards": {"02:00:00:00:00:02": {"node": "deb2", "gone": True}}}}
     made, _recorder = ip(tmp_path, FakeNetwork(elsewhere=("37.59.71.26",)), lent=lent)
     assert made.may_start().endswith(f": {STRANGER}, which is none of this cluster's nodes")
 
 
-def test_a_router_that_answers_for_everybody_is_named(tmp_path):
+def test_proxy_arp_router_is_identified_in_conflict_message(tmp_path):
     """Proxy ARP stands against each start, and no host has the address."""
     network = FakeNetwork(elsewhere=("37.59.71.26", "37.59.71.250", "37.59.71.232"))
     made, _recorder = ip(tmp_path, network)
     assert "a router with proxy ARP" in made.may_start()
 
 
-def test_node_keeps_its_own_source_address(tmp_path):
+def test_service_address_does_not_replace_source_address_of_node(tmp_path):
     """A narrower netmask would bring a route of its own, with the service's address as its source."""
     network = FakeNetwork()
     made, recorder = ip(tmp_path, network, netmask="25")
@@ -298,7 +298,7 @@ def test_node_keeps_its_own_source_address(tmp_path):
     assert recorder.texts()[0].endswith("label eth0:1 noprefixroute")
 
 
-def test_start_reuses_probe_of_veto_that_just_passed(tmp_path):
+def test_start_reuses_conflict_probe_that_just_passed(tmp_path):
     """The probe of the veto stands for the start that follows at once."""
     network = FakeNetwork()
     made, _ = ip(tmp_path, network)
@@ -307,7 +307,7 @@ def test_start_reuses_probe_of_veto_that_just_passed(tmp_path):
     assert [word for word in network.did if word.startswith("probe")] == ["probe 37.59.71.26 eth0"]
 
 
-def test_address_that_is_here_does_not_veto(tmp_path):
+def test_address_already_on_this_node_does_not_block_start(tmp_path):
     """An address that this node has already is no reason against a start; nobody is asked."""
     network = FakeNetwork(addresses=(at("eth0", "37.59.71.26", label="eth0:3"),))
     made, recorder = ip(tmp_path, network)
@@ -316,7 +316,7 @@ def test_address_that_is_here_does_not_veto(tmp_path):
     assert recorder.texts() == ["checking 37.59.71.26 availability"]
 
 
-def test_an_address_counts_on_its_interface_only(tmp_path):
+def test_address_counts_as_up_only_on_configured_interface(tmp_path):
     """That the loopback interface has it too, as behind a balancer, neither is up nor hinders; it stays."""
     network = FakeNetwork(addresses=(at("eth0", "37.59.71.10"), at("lo", "37.59.71.26", 32)))
     made, _ = ip(tmp_path, network)
@@ -331,7 +331,7 @@ def test_an_address_counts_on_its_interface_only(tmp_path):
     assert [held.interface for held in network.read().entries_of(ADDRESS)] == ["lo"]
 
 
-def test_an_address_taken_on_another_interface_is_given_back_there(tmp_path):
+def test_stop_removes_address_from_old_interface_after_config_change(tmp_path):
     """The section named eth0 when it was started, and names another one by now."""
     network = FakeNetwork()
     ip(tmp_path, network)[0].start()
@@ -378,7 +378,7 @@ def test_own_address_of_node_is_refused_as_service_address(tmp_path, known, host
     [({"label": "eth0:1"}, False), ({"secondary": True}, False), ({}, True)],
     ids=["an agent's", "beside the node's own", "an earlier release's, alone on its interface"],
 )
-def test_address_without_note_belongs_to_service(tmp_path, known, started):
+def test_address_added_without_start_record_is_treated_as_service_address(tmp_path, known, started):
     """Whoever started it: it is up, a start has nothing to do, and a stop removes it."""
     network = FakeNetwork(addresses=(at("eth0", "37.59.71.26", **known),))
     if started:
@@ -392,7 +392,7 @@ def test_address_without_note_belongs_to_service(tmp_path, known, started):
     assert network.did == ["delete 37.59.71.26/24 eth0"]
 
 
-def test_stop_keeps_node_address_written_into_running_service(tmp_path):
+def test_stop_keeps_node_address_that_was_put_into_file_of_running_service(tmp_path):
     """What it took is given back, the node's own stays."""
     network = FakeNetwork(addresses=(at("eth0", OWN),))
     (tmp_path / "run/opensvc").mkdir(parents=True)
@@ -403,7 +403,7 @@ def test_stop_keeps_node_address_written_into_running_service(tmp_path):
     assert [str(held) for held in network.addresses] == [f"{OWN} on eth0"]
 
 
-def test_address_left_by_crash_belongs_to_service(tmp_path):
+def test_address_left_by_crash_is_still_recognised_as_service_address(tmp_path):
     """It was noted before it was taken: alone on its interface, in another action, it is known."""
     network = FakeNetwork(addresses=())
     first, _ = ip(tmp_path, network, netmask="24")
@@ -413,7 +413,7 @@ def test_address_left_by_crash_belongs_to_service(tmp_path):
     assert (later.status(), later.held()) == (Status.UP, ("address 37.59.71.26 on eth0",))
 
 
-def test_labels_are_those_of_the_agents(tmp_path):
+def test_address_gets_first_free_interface_label_like_opensvc(tmp_path):
     """The first free DEV:N; none where the name has no room, nor for IPv6."""
     network = FakeNetwork(addresses=(at("eth0", "37.59.71.10"), at("eth0", "37.59.71.9", label="eth0:1")))
     ip(tmp_path, network)[0].start()
@@ -431,7 +431,7 @@ def test_simultaneous_probe_by_other_host_is_conflict(tmp_path):
     assert made.may_start() == f"{wanted}: deb2"
 
 
-def test_disturbed_veto_probe_is_repeated(tmp_path):
+def test_conflict_probe_is_repeated_if_address_was_mentioned_on_network_since(tmp_path):
     """Somebody spoke of the address between the veto's probe and the start."""
     network = FakeNetwork()
     made, _ = ip(tmp_path, network)
@@ -468,7 +468,7 @@ def test_missing_or_down_interface_fails_start(tmp_path, device, reason):
         ({}, (at("lo", "127.0.0.1", 8), at("eth0", "fd00::1", 64)), 32),
     ],
 )
-def test_netmask_falls_back_from_keyword_to_subnet(tmp_path, written, addresses, bits):
+def test_netmask_comes_from_keyword_or_else_from_interface_subnet(tmp_path, written, addresses, bits):
     """The netmask is the configured one, else of the subnet around, else the first, else one address."""
     network = FakeNetwork(addresses=addresses)
     made, _ = ip(tmp_path, network, **written)
@@ -476,7 +476,7 @@ def test_netmask_falls_back_from_keyword_to_subnet(tmp_path, written, addresses,
     assert network.did[1].startswith(f"add 37.59.71.26/{bits} eth0")
 
 
-def test_netmask_of_other_family_is_refused(tmp_path):
+def test_netmask_too_long_for_address_family_is_refused(tmp_path):
     """A netmask longer than the address is refused."""
     made, _ = ip(tmp_path, FakeNetwork(), netmask="64")
     with pytest.raises(ActionError, match="netmask 64 is too long"):
@@ -491,13 +491,13 @@ def test_invalid_netmasks_are_refused(tmp_path, text):
 
 
 @pytest.mark.parametrize("text", ["", "-a", "two words", "10.9.0.300", "10.9.0", "http://web"])
-def test_invalid_names_are_refused(tmp_path, text):
+def test_invalid_host_names_are_refused(tmp_path, text):
     """A name is one word that no tool takes for an option, and that has a letter."""
     with pytest.raises(ValueError, match="neither a host name nor an address"):
         ip(tmp_path, FakeNetwork(), ipname=text)
 
 
-def test_an_address_is_written_without_its_netmask(tmp_path):
+def test_address_with_prefix_length_is_refused_with_hint(tmp_path):
     """It says what to write instead."""
     with pytest.raises(ValueError, match=r"write ipname = 10\.9\.0\.8 and netmask = 24$"):
         ip(tmp_path, FakeNetwork(), ipname="10.9.0.8/24")
@@ -513,7 +513,7 @@ def test_invalid_interfaces_are_refused(tmp_path, text):
 FOUND = "37.59.71.26     STREAM app.opensvc.com\n37.59.71.26     DGRAM  \n37.59.71.26     RAW    \n"
 
 
-def test_name_is_resolved_once(tmp_path):
+def test_host_name_is_resolved_once_per_action(tmp_path):
     """A name is resolved by the system's resolver, once per action."""
     made, _ = ip(
         tmp_path,
@@ -588,7 +588,7 @@ def test_start_uses_last_known_address_when_dns_is_down(tmp_path):
     ]
 
 
-def test_unresolvable_name_without_note_is_not_assumed_released(tmp_path):
+def test_unresolvable_name_without_start_record_is_not_assumed_released(tmp_path):
     """It wrote no note: where the name leads nowhere by now, nobody can say that the address is gone."""
     (tmp_path / "run/opensvc").mkdir(parents=True)
     (tmp_path / "run/opensvc/svc1.started").touch()
@@ -599,7 +599,7 @@ def test_unresolvable_name_without_note_is_not_assumed_released(tmp_path):
             action()
 
 
-def test_unwritable_note_does_not_prevent_start(tmp_path):
+def test_unwritable_start_record_does_not_prevent_start(tmp_path):
     """The address is taken all the same: its label tells whose it is."""
     (tmp_path / "run").write_text("a file where a directory should be")
     network = FakeNetwork()
@@ -610,7 +610,7 @@ def test_unwritable_note_does_not_prevent_start(tmp_path):
     assert network.read().entries_of(ADDRESS) == ()
 
 
-def test_other_addresses_of_the_subnet_stay(tmp_path):
+def test_stop_keeps_other_addresses_of_same_subnet(tmp_path):
     """Before an address with others behind it is deleted, the kernel is told to keep those."""
     network = FakeNetwork(
         addresses=(at("eth0", "37.59.71.26", label="eth0:1"), at("eth0", "37.59.71.27", secondary=True)),
@@ -620,7 +620,7 @@ def test_other_addresses_of_the_subnet_stay(tmp_path):
     assert network.did == ["promote eth0", "delete 37.59.71.26/24 eth0"]
 
 
-def test_only_local_address_is_announced(tmp_path):
+def test_address_is_announced_only_when_present_on_this_node(tmp_path):
     """An announcement tells nothing of an address that is not here."""
     network = FakeNetwork()
     made, _ = ip(tmp_path, network)
@@ -632,7 +632,7 @@ def test_only_local_address_is_announced(tmp_path):
     assert network.did == ["announce 37.59.71.26 eth0", "announce later"]
 
 
-def test_announcement_that_fails_is_a_warning(tmp_path):
+def test_failed_arp_announcement_is_only_a_warning(tmp_path):
     """An address that could not be announced is up all the same."""
 
     class Mute(FakeNetwork):
@@ -735,7 +735,7 @@ def test_address_is_announced_again_at_growing_intervals(at_s):
     assert said == [(after_s, taken) for after_s in (2.0, 7.0, 15.0, 30.0, 50.0)]
 
 
-def test_loopback_is_not_announced(tmp_path):
+def test_address_on_loopback_is_not_announced(tmp_path):
     """On the loopback interface there is nobody to tell, and no subnet is claimed."""
     network = FakeNetwork(addresses=(at("lo", "127.0.0.1", 8),))
     made, recorder = ip(tmp_path, network, ipdev="lo")
@@ -744,7 +744,7 @@ def test_loopback_is_not_announced(tmp_path):
     assert recorder.texts() == ["ip addr add 37.59.71.26/32 dev lo label lo:1"]
 
 
-def test_scripts_get_address_variables(tmp_path):
+def test_scripts_get_ip_address_environment_variables(tmp_path):
     """Scripts get the agents' variables; what is not known reads None."""
     made, _ = ip(
         tmp_path,
@@ -761,7 +761,7 @@ def test_scripts_get_address_variables(tmp_path):
     }
 
 
-def test_probe_claims_nothing():
+def test_arp_probe_uses_zero_sender_address():
     """A probe asks for the address with the sender 0.0.0.0, so that no neighbour learns from it."""
     frames = module("ip._frames")
     probe = frames.arp_probe(MAC, ADDRESS)
@@ -777,7 +777,7 @@ def test_probe_claims_nothing():
     assert str(frames.parse_arp(probe).sender) == "0.0.0.0"
 
 
-def test_announcement_has_both_forms():
+def test_gratuitous_arp_is_sent_as_request_and_reply():
     """A gratuitous ARP goes out as request and as reply, both about the address itself."""
     frames = module("ip._frames")
     announced = frames.arp_announcements(MAC, ADDRESS)
@@ -787,7 +787,7 @@ def test_announcement_has_both_forms():
 
 
 @given(st.binary(max_size=80))
-def test_any_bytes_are_an_arp_or_nothing(data):
+def test_arp_parser_accepts_any_bytes_without_crash(data):
     """A frame of any bytes is parsed or left out."""
     module("ip._frames").parse_arp(data)
 
@@ -818,7 +818,7 @@ def test_competing_ipv6_probe_is_detected():
     assert not frames.is_dad_probe(message, ipaddress.ip_address("fd00:9::51"), b"nonce2")
 
 
-def test_advertisement_identifies_holder_of_address():
+def test_neighbour_advertisement_identifies_holder_of_address():
     """Of this address only; a question for it says nothing, nor does an advertisement that is cut."""
     frames = module("ip._frames")
     said = frames.neighbour_advertisement(MAC, SIX)
@@ -829,18 +829,18 @@ def test_advertisement_identifies_holder_of_address():
 
 
 @given(st.binary(max_size=80))
-def test_any_bytes_are_an_advertisement_or_nothing(data):
+def test_neighbour_advertisement_parser_accepts_any_bytes_without_crash(data):
     """Whatever a neighbour sends, nothing raises."""
     assert module("ip._frames").advertised_mac(data, SIX) is None
 
 
 @given(st.binary(max_size=80), st.sampled_from((4, 6)))
-def test_any_bytes_are_no_answer(data, version):
+def test_random_bytes_are_not_taken_for_ping_reply(data, version):
     """Bytes that do not carry our token are no answer to our ping."""
     assert not module("ip._frames").is_echo_reply(version, data, bytes(range(200, 216)))
 
 
-def test_echo_checksum_is_right():
+def test_icmp_echo_request_has_correct_checksum():
     """The checksum of an IPv4 echo request sums to all ones, as RFC 792 wants."""
     request = module("ip._frames").echo_request(4, b"0123456789abcde")
     padded = request + bytes(len(request) % 2)
@@ -848,7 +848,7 @@ def test_echo_checksum_is_right():
     assert (total & 0xFFFF) + (total >> 16) == 0xFFFF
 
 
-def test_address_removed_with_its_link_reports_that_cause(tmp_path):
+def test_address_lost_with_its_link_reports_link_as_cause(tmp_path):
     """The monitor then knows that the link is the cause. A node that never had the address says nothing."""
     network = FakeNetwork()
     made, _ = ip(tmp_path, network)

@@ -37,7 +37,7 @@ def test_status_follows_libvirt_domain_state(machine, state, status):
     assert machine((f"{VIRSH} domstate svc1 --reason", (0, f"{state} (user)\n\n", ""))).status() is status
 
 
-def test_a_machine_that_runs_without_libvirt_is_not_down(machine, monkeypatch):
+def test_vm_running_while_libvirtd_is_down_is_not_reported_down(machine, monkeypatch):
     """libvirtd may be restarted under it; without a process there is none."""
     monkeypatch.setattr(external_manager, "_RETRY_PAUSES_S", ())
     question = (f"{VIRSH} domstate svc1 --reason", GONE)
@@ -47,7 +47,7 @@ def test_a_machine_that_runs_without_libvirt_is_not_down(machine, monkeypatch):
     assert resource.status() is Status.WARN
 
 
-def test_a_node_without_the_machine_takes_its_definition_from_the_service(machine, tmp_path):
+def test_undefined_vm_is_defined_from_xml_file_of_service(machine, tmp_path):
     """It is booted anew, and by nobody else; without a definition the other node is told beforehand."""
     assert "virsh define" in machine().lacks()
     off = (f"{VIRSH} domstate svc1 --reason", (0, "shut off\n", ""))
@@ -67,7 +67,7 @@ def test_a_node_without_the_machine_takes_its_definition_from_the_service(machin
     assert resource.activated
 
 
-def test_numeric_name_does_not_select_another_machine(machine, tmp_path):
+def test_numeric_vm_name_does_not_select_another_vm(machine, tmp_path):
     """Virsh would take it for the number of one that runs; its UUID says which is meant."""
     number = next(named for named in machine().keywords if named.name == "name").convert("1")
     uuid, other = "b17cfb4a-8ea6-474f-b80c-d5fa6d57f86a", "2466e83b-ac22-4250-bddd-4349ae662965"
@@ -81,7 +81,7 @@ def test_numeric_name_does_not_select_another_machine(machine, tmp_path):
 
 
 @pytest.mark.parametrize("reason", [" (migrated)", " (unknown)", ""])
-def test_a_machine_that_may_have_been_moved_away_is_not_started_again(machine, tmp_path, reason):
+def test_vm_that_may_have_been_migrated_away_is_not_restarted(machine, tmp_path, reason):
     """It runs on the other node, on the same disk, until the service was stopped here and started there."""
     (tmp_path / "etc/libvirt/qemu/svc1.xml").write_text("<domain/>")
     moved = (f"{VIRSH} domstate svc1 --reason", (0, f"shut off{reason}\n", ""))
@@ -98,7 +98,7 @@ def test_a_machine_that_may_have_been_moved_away_is_not_started_again(machine, t
     machine(moved, *start).start()
 
 
-def test_a_machine_that_was_killed_here_starts_after_libvirt_has_forgotten_why(machine, tmp_path):
+def test_vm_killed_locally_can_start_again_after_libvirt_restart(machine, tmp_path):
     """The guardian ends it without a stop, and an upgrade restarts libvirt: a takeover must still work."""
     (tmp_path / "etc/libvirt/qemu/svc1.xml").write_text("<domain/>")
     unknown, crashed, running = (
@@ -123,7 +123,7 @@ NVRAM = "/var/lib/libvirt/qemu/nvram/svc1_VARS.fd"
         f"<nvram type='file'><source file='{NVRAM}'/></nvram>",
     ],
 )
-def test_firmware_state_is_copied_to_other_node(machine, tmp_path, nvram):
+def test_vm_firmware_state_is_copied_to_other_node(machine, tmp_path, nvram):
     """Without its boot entries and the keys of its TPM a machine of today may not boot there."""
     tpm = "<tpm model='tpm-crb'><backend type='emulator' version='2.0'/></tpm>"
     (tmp_path / "var/lib/opensvc/svc1.svc1.xml").write_text(
@@ -180,7 +180,7 @@ def test_firmware_state_is_sent_when_it_has_changed_and_after_the_stop(tmp_path)
 
 
 @pytest.mark.usefixtures("machine")
-def test_firmware_state_that_cannot_be_sent_is_an_alarm_and_fails_no_stop(tmp_path):
+def test_failed_firmware_state_copy_raises_alarm_but_does_not_fail_stop(tmp_path):
     """The other node may be down."""
     guest = Guest(tmp_path)
     guest.resource().start()
@@ -195,7 +195,7 @@ def test_firmware_state_that_cannot_be_sent_is_an_alarm_and_fails_no_stop(tmp_pa
 
 @pytest.mark.usefixtures("machine")
 @pytest.mark.parametrize("why", ["urgent", "migrated"])
-def test_a_node_that_may_have_lost_the_machine_sends_no_firmware_state(tmp_path, why):
+def test_node_that_may_have_lost_vm_sends_no_firmware_state(tmp_path, why):
     """The other node may have newer state, and an isolated node must not wait for ssh."""
     guest = Guest(tmp_path)
     guest.resource().start()
@@ -205,7 +205,7 @@ def test_a_node_that_may_have_lost_the_machine_sends_no_firmware_state(tmp_path,
     assert guest.sent == []
 
 
-def test_another_definition_and_a_start_at_the_boot_are_alarms(machine, tmp_path):
+def test_differing_vm_definition_and_libvirt_autostart_raise_alarms(machine, tmp_path):
     """Each with the command that ends it."""
     own = tmp_path / "etc/libvirt/qemu/svc1.xml"
     copy = tmp_path / "var/lib/opensvc/svc1.svc1.xml"

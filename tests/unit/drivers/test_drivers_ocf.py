@@ -42,7 +42,7 @@ def agent(tmp_path):
     return make
 
 
-def test_ocf_agent_is_driven_like_launcher_with_its_parameters(agent, tmp_path):
+def test_ocf_agent_starts_and_monitors_resource_with_its_parameters(agent, tmp_path):
     """Started once; looked at closely where it runs; its parameters have the capitals that it gives them."""
     resource = agent(timeout="50")
     assert resource.status() is Status.DOWN
@@ -62,7 +62,7 @@ def test_ocf_agent_is_driven_like_launcher_with_its_parameters(agent, tmp_path):
 @pytest.mark.parametrize(
     ("default", "limits"), [({}, "20000 120000 90000"), ({"stop_timeout": 300.0}, "20000 120000 300000")]
 )
-def test_an_agent_has_the_limits_that_it_names_for_each_action(agent, tmp_path, default, limits):
+def test_ocf_agent_gets_timeouts_from_its_metadata(agent, tmp_path, default, limits):
     """It plans its time by what it is told: a database ends at once when that is nearly over."""
     resource = agent(default)
     resource.start()
@@ -72,7 +72,7 @@ def test_an_agent_has_the_limits_that_it_names_for_each_action(agent, tmp_path, 
     assert resource.status_limit_s == 20.0
 
 
-def test_missing_agent_is_reported_in_advance(agent, tmp_path):
+def test_missing_ocf_agent_is_reported_with_package_to_install(agent, tmp_path):
     """With what to install."""
     (tmp_path / "resource.d/ours/state").unlink()
     assert "apt install resource-agents" in agent().lacks()
@@ -87,7 +87,7 @@ def test_agent_that_needs_pacemaker_is_refused(name):
         converted(driver("app.ocf"), ocf=name)
 
 
-def test_a_section_may_have_the_parameters_of_its_agent(tmp_path):
+def test_section_accepts_parameters_of_its_ocf_agent(tmp_path):
     """No keyword of ours, and no error."""
     site = Site(tmp_path)
     site.service("svc", f"{BASE}[app#1]\nocf = ocf:heartbeat:nginx\nconfigfile = /srv/nginx.conf\n")

@@ -118,7 +118,7 @@ def test_unstartable_container_is_recreated(web, tmp_path):
     assert resource.activated
 
 
-def test_a_container_is_kept_until_its_section_changes(web):
+def test_container_is_recreated_only_when_its_config_changes(web):
     """What was made by hand, or by agent 2.1, is started as it is."""
     for labels, is_made in ((None, False), ({"opensvc.definition": "other"}, True)):
         resource = web()
@@ -183,6 +183,6 @@ def test_name_is_not_matched_as_prefix_of_another_container_id(web):
         (["--env=PATH=/b", "--env=A=", "--env=A"], ["--env=PATH=/b", "--env=A=", "--env=A"], {}),
     ],
 )
-def test_values_of_variables_are_on_no_command_line(words, bare, values):
+def test_environment_values_are_kept_off_command_line(words, bare, values):
     """Everybody can read that one. What would change the command itself stays there."""
     assert module("container._run_options").split_env_values(words) == (tuple(bare), values)

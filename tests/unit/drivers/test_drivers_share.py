@@ -150,7 +150,7 @@ def bed(tmp_path):
     return Bed(tmp_path)
 
 
-def test_list_of_exports_is_read():
+def test_nfs_export_list_is_parsed():
     """Paths are unescaped; options come as written."""
     found = module("share._exports").parse_etab(ETAB)
     assert [(each.path, each.client) for each in found] == [
@@ -163,7 +163,7 @@ def test_list_of_exports_is_read():
 
 
 @given(st.text())
-def test_any_text_is_a_list_of_exports(text):
+def test_export_list_parser_accepts_any_text_without_crash(text):
     """What is no export is left out."""
     for export in module("share._exports").parse_etab(text):
         assert export.path
@@ -186,7 +186,7 @@ def test_any_text_is_a_list_of_exports(text):
         ("mp=/srv,nordirplus", ("mountpoint=/srv", "nordirplus=yes")),
     ],
 )
-def test_export_options_are_compared_by_meaning(wanted, missing):
+def test_export_options_are_compared_ignoring_defaults_and_synonyms(wanted, missing):
     """The tools write each default, and other words than a person does."""
     exports = module("share._exports")
     current = exports.parse_etab(ETAB)[0].options
@@ -231,7 +231,7 @@ def test_status_compares_clients_and_options(bed):
     ]
 
 
-def test_status_runs_no_tool(bed):
+def test_status_does_not_run_exportfs(bed):
     """exportfs asks for the names of all clients, which hangs without DNS."""
     bed.share("n3(rw)").start()
     bed.exportfs.ran.clear()
@@ -239,7 +239,7 @@ def test_status_runs_no_tool(bed):
     assert bed.exportfs.ran == []
 
 
-def test_host_is_known_by_its_canonical_name(bed):
+def test_export_client_is_matched_by_canonical_host_name(bed):
     """The tools list a host by another name than the section, also once DNS is gone."""
     bed.share("client1(rw)").start()
     assert bed.exportfs.clients() == ["client1.example.com"]
@@ -251,7 +251,7 @@ def test_host_is_known_by_its_canonical_name(bed):
     assert bed.exportfs.clients() == []
 
 
-def test_export_without_our_file_is_found_by_asking_for_the_name(bed):
+def test_export_missing_from_our_exports_file_is_found_by_resolving_client_name(bed):
     """Exports of an earlier release, or of a node whose /etc takes no writes, are adopted."""
     made = bed.share("client1(rw)")
     made.start()
@@ -261,7 +261,7 @@ def test_export_without_our_file_is_found_by_asking_for_the_name(bed):
     assert bed.exportfs.clients() == []
 
 
-def test_exports_outlive_a_restart_of_the_server(bed):
+def test_exports_survive_nfs_server_restart(bed):
     """The server reads our file; what a crash leaves of it exports nothing, for nothing is mounted."""
     made = bed.share("client1(rw) fe80::1(ro,mp)", around=[bed.own_fs()])
     made.start()
@@ -273,7 +273,7 @@ def test_exports_outlive_a_restart_of_the_server(bed):
     assert list((bed.folder / "exports.d").iterdir()) == []
 
 
-def test_unwritable_folder_is_a_warning(bed):
+def test_unwritable_exports_directory_is_only_a_warning(bed):
     """The export is there all the same."""
     (bed.folder / "exports.d").write_text("a file")
     made = bed.share("n3(rw)")
@@ -282,7 +282,7 @@ def test_unwritable_folder_is_a_warning(bed):
     assert "a restart of the NFS server will end this export" in bed.recorder.texts("WARNING")[0]
 
 
-def test_export_left_from_before_a_power_cut_is_neither_up_nor_held(bed):
+def test_stale_export_from_before_power_cut_is_neither_up_nor_active(bed):
     """The list of exports outlives the node; without its file system mounted the share is down.
 
     A server that runs may keep a file system busy which was unmounted lazily: what it has is held.
@@ -321,7 +321,7 @@ def test_stop_removes_manual_exports_of_service_directories(bed):
         assert bed.exportfs.clients() == left
 
 
-def test_exportfs_that_hangs_does_not_hinder_a_stop(bed):
+def test_hung_exportfs_does_not_block_stop(bed):
     """It waits for the names of other clients; the export is taken out of the list without it."""
     bed.exportfs.add("/srv/other\tnobody-knows(rw)")
     made = bed.share("n3(rw)")
@@ -350,7 +350,7 @@ def test_failed_start_removes_its_exports(bed):
     assert bed.exportfs.clients() == []
 
 
-def test_address_of_ipv6_is_bracketed(bed):
+def test_ipv6_client_address_is_bracketed(bed):
     """exportfs could not tell the address from the path otherwise."""
     made = bed.share("fe80::1(rw)")
     made.start()
@@ -381,7 +381,7 @@ def test_start_obstacles_are_reported_in_advance(bed):
 
 
 @pytest.mark.parametrize("opts", ["", "n3", "n3(rw", "n3(rw) n3(ro)", "(rw)", "n3(a b)"])
-def test_malformed_opts_are_refused(opts):
+def test_malformed_export_options_are_refused(opts):
     """Refused with the agents' sentence."""
     expected = f"malformed share opts: '{opts}'. must be in client(opts) client(opts) format"
     with pytest.raises(ValueError) as refused:  # noqa: PT011  # the whole sentence is compared

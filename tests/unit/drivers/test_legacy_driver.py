@@ -172,7 +172,7 @@ def test_agent_shows_current_heartbeat_state(tmp_path, version, python):
 
 @pytest.mark.patient
 @pytest.mark.parametrize("version", ["1.5", "1.8"])
-def test_manual_action_reaches_daemon(tmp_path, version, python):
+def test_manual_agent_action_is_forwarded_to_daemon(tmp_path, version, python):
     """What the heartbeat orders, and what is limited to a resource, does not."""
     node = Node(tmp_path, version, python)
     daemon = Daemon(node.socket)
@@ -193,7 +193,7 @@ def test_manual_action_reaches_daemon(tmp_path, version, python):
 
 @pytest.mark.patient
 @pytest.mark.parametrize("version", ["1.5", "1.8"])
-def test_provision_needs_a_stopped_service_and_no_option(tmp_path, version):
+def test_provision_requires_stopped_service_but_no_cluster_option(tmp_path, version):
     """The agent alone wants --cluster, which must not take the action past our check."""
     node = Node(tmp_path, version, sys.executable)
     status, output = node.svcmgr("provision")
@@ -206,7 +206,7 @@ def test_provision_needs_a_stopped_service_and_no_option(tmp_path, version):
 
 
 @pytest.mark.patient
-def test_daemon_without_target_support_gets_per_node_command(tmp_path, python):
+def test_older_daemon_without_target_states_gets_per_node_commands(tmp_path, python):
     """As during an upgrade: the driver may be newer than the daemon that runs."""
     node = Node(tmp_path, "1.8", python)
     daemon = Daemon(node.socket)
@@ -234,7 +234,7 @@ def test_freeze_and_thaw_of_agent_1_8_also_apply_to_heartbeat(tmp_path, python):
 
 
 @pytest.mark.patient
-def test_refused_stop_leaves_no_target_and_thaw_works(tmp_path, python):
+def test_refused_stop_of_frozen_service_sets_no_target_state_and_thaw_works(tmp_path, python):
     """The daemon would keep the word, and stop the service when it is thawed."""
     node = Node(tmp_path, "1.8", python)
     daemon = Daemon(node.socket)
@@ -251,7 +251,7 @@ def test_refused_stop_leaves_no_target_and_thaw_works(tmp_path, python):
 
 
 @pytest.mark.patient
-def test_a_patch_that_does_not_fit_the_agent_is_shown(tmp_path):
+def test_driver_patch_incompatible_with_agent_gives_warning_status(tmp_path):
     """Otherwise a person's commands would lose their meaning in silence."""
     node = Node(tmp_path, "1.8", sys.executable)
     Daemon(node.socket)
@@ -279,7 +279,7 @@ print("%d %s %s" % (10 * (time.time() - began), driver.daemon.seen("web")[0], on
 
 
 @pytest.mark.patient
-def test_slow_daemon_costs_half_a_second_once(tmp_path, python):
+def test_slow_daemon_delays_agent_by_only_half_a_second_once(tmp_path, python):
     """And nobody is fenced because this node's daemon does not answer, or is not there."""
     node = Node(tmp_path, "1.8", python)
 
@@ -466,7 +466,7 @@ def test_actions_of_agent_2_1_map_to_daemon_commands(tmp_path, state, typed, res
 
 
 @pytest.mark.parametrize("version", ["1.8", "2.1"])
-def test_each_action_and_option_of_the_agents_has_a_meaning(version):
+def test_every_agent_action_and_option_is_mapped_and_documented(version):
     """The manual names each action that is not simply left to the agent."""
     table = runpy.run_path(str(ACTIONS))
     options = {option for name, names in table.items() if name.endswith("_OPTIONS") for option in names}
@@ -491,7 +491,7 @@ for action in ("status", "stop", "start"):
 """
 
 
-def test_a_start_or_stop_of_a_program_waits_for_a_status(python):
+def test_application_start_or_stop_waits_for_running_status_check(python):
     """The monitor asks for many. An agent that met one skipped the program, and unmounted its file system."""
     said = subprocess.check_output([python, "-B", "-c", LOCKED], cwd=DRIVER.parent, text=True)
     assert said == "status 0, stop 5, start 5, "
@@ -506,7 +506,7 @@ print([each.hb_name for each in svc.Svc("registry.opensvc.com", {}).get_resource
 """
 
 
-def test_the_name_in_the_heartbeat_reaches_our_driver_in_agent_2_1(tmp_path):
+def test_heartbeat_name_keyword_reaches_our_driver_in_agent_2_1(tmp_path):
     """As the tutorial has it. This agent passes on what a driver has registered, and nothing else."""
     tree = make_tree(tmp_path, "2.1") / "usr/share/opensvc/opensvc"
     environment = {**os.environ, "PYTHONPATH": f"{tree}:{DRIVER.parent}"}
@@ -531,7 +531,7 @@ orchestrator_auto_grace()
 """
 
 
-def test_a_node_that_agent_2_1_freezes_by_itself_is_not_frozen_by_a_person(tmp_path):
+def test_automatic_node_freeze_by_agent_2_1_does_not_count_as_operator_freeze(tmp_path):
     """It does so while another node is missing, which is when the heartbeat must take over."""
     tree = make_tree(tmp_path, "2.1") / "usr/share/opensvc/opensvc"
     (tree / "core/freezer.py").write_text(FREEZER)
@@ -566,7 +566,7 @@ Freezer().node_thaw()
 
 
 @pytest.mark.parametrize("standby", [{}, {"n1": {"why": "new disks"}}, {"n1": {"why": ""}}])
-def test_a_thaw_ends_the_standby_of_a_drain_and_no_other(tmp_path, standby):
+def test_thaw_ends_standby_only_if_drain_had_set_it(tmp_path, standby):
     """An operator's own standby outlasts a drain and a thaw, with its reason."""
     daemon = Daemon(tmp_path / "hb.sock")
     daemon.standby = standby

@@ -47,7 +47,7 @@ def images(tmp_path, monkeypatch):
     return made
 
 
-def test_an_image_that_a_node_lacks_is_sent_once(images, tmp_path):
+def test_image_missing_on_peer_is_sent_once(images, tmp_path):
     """Another one of the same name is no reason to leave it out."""
     peer = Peer("n2", "/")
     (tmp_path / "n1/web:1").write_text("sha256:new\n")
@@ -67,7 +67,7 @@ def test_image_that_did_not_arrive_is_reported(images, tmp_path):
         images.send(Peer("n2", "/"))
 
 
-def test_images_of_the_services_own_engine_move_with_it(images):
+def test_images_of_private_docker_daemon_need_no_sync(images):
     """There is nothing to send."""
     images.defaults.update(docker_data_dir="/srv/docker", docker_daemon_private=True, dockerd_exe="dockerd")
     images.defaults["docker_daemon_args"] = ()

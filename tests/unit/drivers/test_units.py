@@ -70,7 +70,7 @@ def test_status_follows_systemd_unit_state(active, sub, says):
     assert (answer.state, answer.is_stopping) == (says, active == "deactivating")
 
 
-def test_a_unit_that_starts_for_ever_is_down():
+def test_unit_stuck_in_activating_state_is_down():
     """Its own limit may be none: somebody waits for this service."""
     found = {"ActiveState": "activating", "SubState": "start", "StateChangeTimestampMonotonic": "1000000000"}
     assert reply_from(found, 2000.0).state is ReportedState.DOWN
@@ -95,13 +95,13 @@ def test_unit_names_are_accepted_as_by_systemctl(text, name):
     "text",
     ["srv-data.mount", "multi-user.target", "/etc/nginx", "a b", "db@", ".hidden", "php*", "ssh?", "[a-z]"],
 )
-def test_non_application_unit_is_refused(text):
+def test_mount_units_and_other_non_application_units_are_refused(text):
     """A file system has a resource of its own; a path names no unit."""
     with pytest.raises(ValueError, match=r"unit"):
         unit_name(text)
 
 
-def test_timer_includes_unit_that_it_starts():
+def test_timer_resource_includes_unit_that_it_triggers():
     """Else a job would go on here while the other node begins the next one."""
     assert unit_and_triggered("backup.timer") == ("backup.timer", "backup.service")
     assert unit_and_triggered("nginx.service") == ("nginx.service",)
@@ -118,7 +118,7 @@ def test_timer_includes_unit_that_it_starts():
         ("300", "200", {"RemainAfterExit": "yes"}, True),
     ],
 )
-def test_requested_stop_is_not_failure(left, ended, more, stopped):
+def test_requested_unit_stop_is_not_a_failure(left, ended, more, stopped):
     """Its program ends behind that; one that ends by itself, whatever its exit status, ends before."""
     found = {"ActiveState": "inactive", "Result": "success", "ActiveExitTimestampMonotonic": left}
     assert was_stopped({**found, "ExecMainExitTimestampMonotonic": ended, **more}) is stopped
@@ -147,7 +147,7 @@ def test_busy_package_manager_is_detected_by_its_lock(tmp_path, monkeypatch, how
     assert busy_packager() == ""
 
 
-def test_started_unit_is_derived_from_unit_files(tmp_path):
+def test_unit_triggered_by_timer_or_socket_is_derived_from_unit_files(tmp_path):
     """A timer's service may be called otherwise, and a socket may start one for each connection."""
     folders = [str(tmp_path / "etc"), str(tmp_path / "lib")]
     for path, text in {
@@ -170,7 +170,7 @@ def test_started_unit_is_derived_from_unit_files(tmp_path):
     assert unit_and_triggered("copy@home.timer", folders) == ("copy@home.timer", "sync@home.service")
 
 
-def test_a_service_may_have_all_instances_of_a_template(tmp_path):
+def test_service_can_own_all_instances_of_template_unit(tmp_path):
     """Each connection begins one."""
     group = tmp_path / "system.slice/system-accept.slice/accept@3-127.0.0.1:7777.service"
     group.mkdir(parents=True)
@@ -182,7 +182,7 @@ def test_a_service_may_have_all_instances_of_a_template(tmp_path):
     assert unit_groups.owner_of("0::/system.slice/other@3.service", owned) == ""
 
 
-def test_time_spans_are_parsed():
+def test_systemd_time_spans_are_parsed():
     """As `systemctl show` writes them."""
     assert (timespan_s("1min 30s"), timespan_s("1h"), timespan_s("infinity")) == (90.0, 3600.0, float("inf"))
 
@@ -198,7 +198,7 @@ def test_unit_is_identified_by_cgroup_path():
     assert unit_of_group("0::/") == unit_of_group("") == ""
 
 
-def test_the_files_of_a_unit_tell_whether_it_is_here(tmp_path):
+def test_unit_existence_is_determined_from_unit_files(tmp_path):
     """An instance has its template's; a masked one leads to nothing."""
     (tmp_path / "db@.service").write_text("")
     (tmp_path / "web.service").symlink_to("/dev/null")
@@ -222,7 +222,7 @@ class Systemctl:
         return SimpleNamespace(status=0, stdout="", stderr="")
 
 
-def test_unit_drop_ins_come_and_go_with_services(tmp_path):
+def test_unit_drop_ins_are_installed_and_removed_with_services(tmp_path):
     """One reload for all that has changed; a file that cannot be read keeps its units."""
     run, place = tmp_path / "run", tmp_path / "system"
     systemctl = Systemctl()
@@ -270,7 +270,7 @@ After={}
         ),
     ],
 )
-def test_units_that_wait_for_each_other_at_a_boot_are_named(after, told):
+def test_unit_ordering_cycle_at_boot_is_reported(after, told):
     """systemd leaves out one of them, which may be the daemon."""
     said = ordering_cycle(
         lambda _argv, _limit_s: SimpleNamespace(status=0, stdout=SHOWN.format(after), stderr="")
@@ -334,7 +334,7 @@ def ours():
         thing.child.stdout.close()
 
 
-def test_a_stop_is_over_when_the_processes_have_gone(ours):
+def test_stop_completes_when_all_unit_processes_have_exited(ours):
     """The daemon calls down what has left a program, and answers nothing when it is gone."""
     for says in (DOWN, UNKNOWN):
         thing, said = ours(says), []
@@ -343,7 +343,7 @@ def test_a_stop_is_over_when_the_processes_have_gone(ours):
         assert thing.orders == (0 if says is DOWN else 1)
 
 
-def test_stop_undone_by_another_caller_is_repeated(ours, monkeypatch):
+def test_stop_is_repeated_if_someone_restarts_unit(ours, monkeypatch):
     """Who has asked is not who decides."""
     monkeypatch.setattr(Ours, "repeat_stop_s", 0.05)
     thing = ours(UNKNOWN, heeds=3)
@@ -360,7 +360,7 @@ def test_unit_that_does_not_stop_in_time_is_killed(ours):
     assert "killed" in said[0]
 
 
-def test_unit_still_active_without_process_is_not_stopped(ours):
+def test_unit_still_active_without_process_does_not_count_as_stopped(ours):
     """As a unit whose file says RemainAfterExit, and whose stop systemd refuses."""
     thing = ours(UP)
     thing.child.kill()
@@ -380,7 +380,7 @@ def test_unit_is_not_started_next_to_leftovers_of_earlier_run(ours):
 # -- the resource --------------------------------------------------------------------------------
 
 
-def test_the_keyword_chooses_the_driver():
+def test_unit_keyword_selects_systemd_driver():
     """`unit` needs no `type`, and a launcher is what it was."""
     finder = DriverFinder()
     assert finder.choose("app", "", {"unit", "start"}).__name__ == "UnitApp"
@@ -388,7 +388,7 @@ def test_the_keyword_chooses_the_driver():
     assert finder.choose("app", "").__name__ == "SimpleApp"
 
 
-def test_units_and_launchers_have_one_order(tmp_path):
+def test_units_and_scripts_share_one_start_order(tmp_path):
     """Those with a number first; the stop goes the other way."""
     unit, script = driver("app.unit"), driver("app.simple")
     lent = context(tmp_path, Recorder())
@@ -400,7 +400,7 @@ def test_units_and_launchers_have_one_order(tmp_path):
 
 
 @pytest.mark.parametrize(("ago_s", "age_s"), [(60.0, 60.0), (None, 9000.0), (10000.0, 9000.0)])
-def test_timer_accounts_for_runs_on_other_nodes(tmp_path, ago_s, age_s):
+def test_systemd_timer_accounts_for_runs_on_other_nodes(tmp_path, ago_s, age_s):
     """Else a persistent one makes up for last night's job at each switch."""
     unit = driver("app.unit")
     stamp = tmp_path / "stamp-backup.timer"
@@ -439,7 +439,7 @@ def test_running_unit_that_fails_its_check_is_down_and_restarted(tmp_path, monke
     assert done == ["stop", "prepare", "start"]
 
 
-def test_a_check_beside_a_unit_is_a_command(tmp_path):
+def test_check_keyword_of_unit_must_be_a_command(tmp_path):
     """A launcher's `check = 1` says nothing here; one without a unit is told where to stand."""
     site = Site(tmp_path)
     for text, told in (("unit = db\ncheck = 1", "whole path"), ("check = /bin/true", "or unit")):
@@ -481,7 +481,7 @@ STOPPED = (
     ("manager", "is_ours", "answer"),
     [("dpkg", True, Answers.UPGRADING), ("", True, Answers.STOPPED), ("", False, Answers.DOWN)],
 )
-def test_externally_stopped_unit_has_not_failed(tmp_path, monkeypatch, manager, is_ours, answer):
+def test_externally_stopped_unit_is_not_treated_as_failed(tmp_path, monkeypatch, manager, is_ours, answer):
     """The monitor hears who is at work on it; our own stop is none of that."""
     monkeypatch.setattr(module("app.unit"), "busy_packager", lambda: manager)
     unit = driver("app.unit")
@@ -497,20 +497,20 @@ def test_externally_stopped_unit_has_not_failed(tmp_path, monkeypatch, manager, 
     assert manager in told.detail
 
 
-def test_installed_agent_gets_no_down_while_package_manager_runs(tmp_path, monkeypatch):
+def test_unit_is_not_reported_down_to_agent_while_package_manager_runs(tmp_path, monkeypatch):
     """It cannot tell who has stopped a unit, and would move the service."""
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     monkeypatch.setattr(unit_launcher, "busy_packager", lambda: "dpkg")
     unit = Unit(
         "nowhere.service", lambda _argv, _limit_s: SimpleNamespace(status=0, stdout=STOPPED, stderr="")
     )
-    assert unit_launcher._status(unit) == unit_launcher.DOWN
+    assert unit_launcher._unit_status(unit) == unit_launcher.DOWN
     unit_groups.permit(str(tmp_path / "run/opensvc"), "nowhere.service", "svc1")
-    assert unit_launcher._status(unit) == unit_launcher.UNKNOWN
+    assert unit_launcher._unit_status(unit) == unit_launcher.UNKNOWN
 
 
 @pytest.mark.patient
-def test_a_link_to_our_command_is_the_launcher_of_the_unit_it_is_named_after(tmp_path):
+def test_symlink_named_after_unit_acts_as_its_start_script(tmp_path):
     """For the installed agents, which call it with start, stop and status."""
     (tmp_path / "systemctl").write_text(SYSTEMCTL)
     (tmp_path / "systemctl").chmod(0o755)

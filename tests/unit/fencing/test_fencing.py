@@ -118,7 +118,7 @@ def there(monkeypatch):
     monkeypatch.setattr(power, "agent_path", lambda agent: f"/usr/sbin/{agent}")
 
 
-def test_a_section_names_a_device(tmp_path):
+def test_config_section_defines_fence_device(tmp_path):
     """The node's name as everywhere, the agent's options as they are written."""
     device = card(tmp_path)
     assert (device.node, device.agent, device.level, device.location) == (
@@ -154,7 +154,7 @@ def test_a_section_names_a_device(tmp_path):
         ("[fence#1]\nnode = n2\ncommand = /off 'now\n", "fence#1.command: No closing quotation"),
     ],
 )
-def test_a_wrong_section_is_refused_by_name(tmp_path, text, what):
+def test_invalid_fence_section_is_refused_with_file_and_line(tmp_path, text, what):
     """With file and line."""
     with pytest.raises(ConfigurationErrors) as refused:
         read(tmp_path, text)
@@ -212,7 +212,7 @@ def test_password_script_must_be_executable(tmp_path):
     assert found() == []
 
 
-def test_an_agent_that_leaves_the_node_running_is_refused(tmp_path):
+def test_fence_agent_that_leaves_node_powered_on_is_refused(tmp_path):
     """A node without its disks still has its addresses, and a ping switches nothing off."""
     cuts = ABOUT.replace('<action name="on"/>', '<action name="on" on_target="1" automatic="1"/>')
     (problem,) = option_errors(card(tmp_path), parse_metadata("fence_card", cuts))
@@ -225,7 +225,7 @@ def test_an_agent_that_leaves_the_node_running_is_refused(tmp_path):
     assert problem.endswith("verbose is not for hb.conf: leave it out")
 
 
-def test_agent_without_metadata_is_reported_by_name():
+def test_fence_agent_without_metadata_is_reported_in_an_error():
     """An agent that died while it was asked, for instance."""
     with pytest.raises(
         agent_metadata.AgentError, match="fence_card describes itself in words that are not understood"
@@ -249,7 +249,7 @@ def test_node_is_off_only_when_status_query_confirms_it(tmp_path):
     assert "password=se=cret # not a comment\n" in strip.words[0]
 
 
-def test_a_device_that_lies_is_not_believed(tmp_path):
+def test_fencing_fails_if_node_stays_on_after_accepted_off_command(tmp_path):
     """It took the order, and the node is on: until the time is over, and no longer."""
     strip = Strip([IS_ON])
     answer = strip.switch([card(tmp_path, "within = 20\n")]).off()
@@ -258,7 +258,7 @@ def test_a_device_that_lies_is_not_believed(tmp_path):
     assert 18 < strip.now < 21
 
 
-def test_a_device_that_does_not_answer_is_no_proof(tmp_path):
+def test_unresponsive_device_does_not_prove_node_is_off(tmp_path):
     """It is known at once, and no password comes out with its words."""
     strip = Strip([1], off=1)
     answer = strip.switch([card(tmp_path, "within = 60\n")]).off()
@@ -271,7 +271,7 @@ def test_a_device_that_does_not_answer_is_no_proof(tmp_path):
 
 
 @pytest.mark.parametrize("order", [1, None])
-def test_failed_or_unfinished_order_does_not_count_as_off(tmp_path, order):
+def test_failed_or_unfinished_off_command_does_not_count_as_off(tmp_path, order):
     """Agents say "off" of a machine that they do not know, too, and of a message that nobody has read."""
     strip = Strip([IS_OFF])
     strip.off = order
@@ -282,14 +282,14 @@ def test_failed_or_unfinished_order_does_not_count_as_off(tmp_path, order):
         assert ask().is_off
 
 
-def test_booting_node_only_queries_power_state(tmp_path):
+def test_booting_node_queries_peer_power_state_but_never_powers_it_off(tmp_path):
     """It may be the one that was powered off: it switches nobody off."""
     strip = Strip([IS_ON])
     assert not strip.switch([card(tmp_path)]).is_off().is_off
     assert not any("action=off" in words for words in strip.words)
 
 
-def test_both_supplies_must_be_off_or_next_level_is_tried(tmp_path):
+def test_both_power_supplies_must_be_off_or_next_level_is_tried(tmp_path):
     """A node with two power supplies lives on one."""
     both = read(
         tmp_path,
@@ -304,7 +304,7 @@ def test_both_supplies_must_be_off_or_next_level_is_tried(tmp_path):
     assert "fence#b" in switch.off().detail
 
 
-def test_a_device_with_the_wrong_plug_proves_nothing(tmp_path):
+def test_fencing_fails_if_another_device_still_reports_node_on(tmp_path):
     """The card says that the node is on, before and after the strip has switched something off."""
     both = read(
         tmp_path,
@@ -332,14 +332,14 @@ def test_a_device_with_the_wrong_plug_proves_nothing(tmp_path):
     assert lost.off().is_off, "a card without power is silent"
 
 
-def test_a_program_that_hangs_is_ended_with_all_that_it_started(tmp_path):
+def test_hung_fence_agent_is_killed_with_its_children(tmp_path):
     """An agent waits for a card that waits for nobody."""
     ended = run(["/bin/sh", "-c", "sleep 600 & sleep 600"], "", 0.2)
     assert ended.status is None
     assert "did not answer" in ended.why
 
 
-def test_cancelled_order_kills_agent_and_names_device(tmp_path):
+def test_cancelled_fence_request_kills_agent_and_reports_device(tmp_path):
     """Its agent is ended, no further level begins, and who may do it yet is named."""
     slow = tmp_path / "slow"
     slow.write_text(f"#!/bin/sh\necho $$ > {tmp_path}/began\nexec sleep 600\n")
@@ -361,7 +361,7 @@ def test_cancelled_order_kills_agent_and_names_device(tmp_path):
     wait_for(lambda: not Path(f"/proc/{began.read_text().strip()}").exists(), "the agent's end")
 
 
-def test_order_cancelled_before_start_reaches_no_device(tmp_path):
+def test_fence_request_cancelled_before_start_reaches_no_device(tmp_path):
     """Its process may not have read yet what it is to do."""
     program = tmp_path / "off"
     program.write_text(f"#!/bin/sh\ntouch {tmp_path}/told\nsleep 600\n")
@@ -375,7 +375,7 @@ def test_order_cancelled_before_start_reaches_no_device(tmp_path):
     assert not (tmp_path / "told").exists()
 
 
-def test_interrupt_terminates_fence_order(tmp_path):
+def test_ctrl_c_terminates_running_fence_agent(tmp_path):
     """Ctrl-C behind `hbmgr fence test NODE --off`: the agent, in a session of its own, gets none."""
     began = tmp_path / "began"
 
@@ -449,12 +449,12 @@ def test_relevant_line_of_agent_output_is_shown():
         assert ended.why == f"exit status 1: Failed: 10.0.0.12, port 443: {why}"
 
 
-def test_a_device_that_writes_a_line_without_end_is_answered_at_once():
+def test_endless_output_line_of_fence_agent_is_truncated_quickly():
     """A search for its cause would go on for minutes, and the node stay where it is."""
     assert Result(1, "x" * 1_000_000).why == f"exit status 1: {'x' * 300}"
 
 
-def test_service_devices_come_after_devices_of_hb_conf(tmp_path):
+def test_fence_devices_of_service_are_tried_after_cluster_wide_devices(tmp_path):
     """Each service is a level of its own, and nobody is to switch himself off."""
     service = Service("web", "web", ("n1", "n2"), fences=(("fence", "now"),))
     mail = Service("mail", "mail", ("n2", "n1"))

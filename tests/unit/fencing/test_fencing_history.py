@@ -75,7 +75,7 @@ def test_device_that_reports_live_node_off_is_not_used_to_fence(monkeypatch):
         assert "off" in site.done
 
 
-def test_distrust_found_by_command_applies_to_daemon_at_once(monkeypatch, tmp_path):
+def test_device_found_unreliable_by_command_is_distrusted_by_daemon_at_once(monkeypatch, tmp_path):
     """Also for the next daemon: nobody has to wait until it looks itself."""
     with Site(monkeypatch, tmp_path) as site:
         wait_for(lambda: site.fences.statuses, "a look")
@@ -89,7 +89,7 @@ def test_distrust_found_by_command_applies_to_daemon_at_once(monkeypatch, tmp_pa
 
 
 @pytest.mark.parametrize("heard_s", [-1.0, 0.0])
-def test_a_device_that_says_off_of_a_dead_node_is_believed(monkeypatch, heard_s):
+def test_device_reporting_dead_node_as_off_is_trusted(monkeypatch, heard_s):
     """It may lose its power while its device is asked: its last write to a disk is read just behind that."""
     with Site(monkeypatch) as site:
         monkeypatch.setattr(tried_module, "boottime", lambda: 100.0)
@@ -119,7 +119,7 @@ def test_device_is_distrusted_if_node_reported_off_keeps_running(monkeypatch):
     assert not site.tried.false_reports([CARD])
 
 
-def test_a_trial_is_remembered_with_its_time(tmp_path):
+def test_fence_test_is_recorded_with_its_duration(tmp_path):
     """Longer than `fence_delay`: both nodes would be off. With a lease one alone acts."""
     config = SimpleNamespace(lease_links={}, policies=Policies(fence_delay_s=5.0), longest_timeout_s=10.0)
     never = FenceLog(tmp_path).warning(CARD, config)
@@ -150,7 +150,7 @@ def test_a_trial_is_remembered_with_its_time(tmp_path):
         )
 
 
-def test_a_trial_counts_for_the_device_that_was_tried(tmp_path):
+def test_recorded_fence_test_applies_only_to_same_device(tmp_path):
     """Another password is the same device, another address is not; a full disk costs only the next."""
     FenceLog(tmp_path).record_success([CARD], SAYS_OFF, 2.0)
     known = [
@@ -169,13 +169,13 @@ def device(options, level=1):
     return Device("n2", "fence_card", "", options, level, 60.0, "hb.conf", 3, "fence#1")
 
 
-def test_untested_second_level_is_not_reported(tmp_path):
+def test_untested_second_level_fence_device_gives_no_warning(tmp_path):
     """`--off` tries it only where the first fails."""
     strip = device((), level=2)
     assert first_level_devices([strip, CARD]) == [CARD]
 
 
-def test_already_silent_node_is_not_waited_for():
+def test_fence_test_does_not_wait_for_already_silent_node():
     """At three in the morning nobody needs three seconds more."""
     for last in (None, 0.0):
         assert not is_still_heard(lambda last=last: last, lambda _s: pytest.fail("it waited"))

@@ -64,7 +64,7 @@ def card(tmp_path, more=""):
         ),
     ],
 )
-def test_agent_whose_off_is_no_proof_is_named_and_never_used(tmp_path, words, why):
+def test_agent_that_cannot_prove_power_off_is_reported_and_never_used(tmp_path, words, why):
     """The daemon goes on, since it may have been in force before; nothing is taken over by such a word."""
     (device,) = devices(tmp_path, f"[fence#1]\nnode = n2\n{words}")
     (said,) = read_settings(tmp_path).contradictions
@@ -90,7 +90,7 @@ def test_agent_that_reports_silence_as_off_is_detected(tmp_path, dark, seen, is_
     assert ["as a ping does" in line for line in found] == [True] * is_guess
 
 
-def test_node_without_fence_device_is_named(tmp_path):
+def test_node_without_fence_device_is_reported(tmp_path):
     """Both sections say `node = n1`, say. Where a lease guards, one device is better than none."""
     settings = SimpleNamespace(fences=devices(tmp_path, "[fence#1]\nnode = n1\ncommand = /off\n"))
     pair = SimpleNamespace(nodes=("n1", "n2"), lease_links={}, services={})
@@ -100,7 +100,7 @@ def test_node_without_fence_device_is_named(tmp_path):
     assert unfenced_nodes(Root(tmp_path), settings, pair) == []
 
 
-def test_a_replicated_disk_needs_more_than_networks():
+def test_replicated_disk_requires_lease_or_fencing():
     """Nobody could take it over: a lease or a device is a proof, silence is none."""
     config = make_config()
     config = replace(config, services={"svc1": replace(config.services["svc1"], replicates=("data",))})
@@ -110,7 +110,7 @@ def test_a_replicated_disk_needs_more_than_networks():
     assert unguarded_replicas(make_config()) == []
 
 
-def test_one_device_for_two_nodes_is_an_error(tmp_path):
+def test_same_fence_device_for_two_nodes_is_an_error(tmp_path):
     """A section that was copied: the node that survives would switch itself off."""
     text = "[fence#{0}]\nnode = {0}\nagent = fence_card\nip = 10.0.0.11\nplug = {1}\npassword = of {0}\n"
     n1, n2 = devices(tmp_path, text.format("n1", 1) + text.format("n2", 1))
@@ -122,7 +122,7 @@ def test_one_device_for_two_nodes_is_an_error(tmp_path):
     assert [d.wrong for d in devices(tmp_path, command.format("n1") + command.format("n2"))] == ["", ""]
 
 
-def test_an_agent_judges_its_options_itself(tmp_path):
+def test_fence_agent_is_asked_to_validate_its_own_options(tmp_path):
     """That of IPMI says that it needs no address, and does nothing without one."""
     asked = []
 
@@ -156,7 +156,7 @@ def test_missing_helper_program_of_agent_is_reported_in_advance(tmp_path):
     assert "it needs /opt/none/ipmitool" in elsewhere
 
 
-def test_only_program_of_chosen_transport_is_required():
+def test_only_helper_program_of_chosen_transport_is_required():
     """A power strip is reached by telnet, or by ssh; snmp has three programs and one package."""
     strip = {"ssh": "", "ssh_path": "/none/ssh", "telnet_path": "/none/telnet"}
     assert missing_helpers(strip) == ["it needs /none/telnet: apt install telnet"]
@@ -165,7 +165,7 @@ def test_only_program_of_chosen_transport_is_required():
     assert missing_helpers(snmp) == ["it needs /none/snmpget: apt install snmp"]
 
 
-def test_no_command_line_of_an_agent_is_shown():
+def test_command_line_of_fence_agent_is_hidden_from_errors():
     """The password that a program has printed for it stands there."""
     for said in (
         "Cannot run command /usr/bin/snmpget -A 's3cret' 'strip'",
@@ -228,7 +228,7 @@ def test_invalid_section_leaves_other_devices_usable(tmp_path):
         ),
     ],
 )
-def test_an_alarm_says_whether_a_takeover_is_in_danger(look, text):
+def test_fence_alarm_says_whether_takeover_is_at_risk(look, text):
     """And ends with what to type."""
     told = " ".join(
         alarm.line
@@ -238,7 +238,7 @@ def test_an_alarm_says_whether_a_takeover_is_in_danger(look, text):
     assert told.endswith("hbmgr fence test n2") is bool(text)
 
 
-def test_worker_crash_is_not_blamed_on_section(tmp_path, monkeypatch):
+def test_validation_worker_crash_is_not_reported_as_config_error(tmp_path, monkeypatch):
     """Else a reload would be refused since the machine is short of memory."""
     device = card(tmp_path)
     said = [f"{device.location}: fence#1: no plug", "exit status 1: MemoryError"]

@@ -59,7 +59,7 @@ def pause(daemon):
 # -- a daemon that is gone, paused, or there -----------------------------------------------------
 
 
-def test_the_instances_of_a_daemon_that_is_gone_are_stopped_at_the_deadline(site):
+def test_guardian_stops_services_of_dead_daemon_at_deadline(site):
     """Not before it, and the guardian ends when nothing is left to guard."""
     daemon = site.daemon()
     until = due(STOP_SHARE, 0.3)
@@ -97,7 +97,7 @@ def test_service_being_stopped_by_daemon_gets_no_second_stop_before_kill(site):
     daemon.event("the guardian has stopped svc1")
 
 
-def test_newer_order_cancels_pending_kill(site):
+def test_lease_renewal_cancels_pending_kill(site):
     """The daemon is back in time: the kill is called off."""
     process = site.stubborn()
     site.stop("exit 1")
@@ -113,7 +113,7 @@ def test_newer_order_cancels_pending_kill(site):
 # -- what does not end by itself -----------------------------------------------------------------
 
 
-def test_process_that_ignores_everything_is_killed_and_service_stopped_once_more(site):
+def test_unstoppable_process_is_killed_and_stop_action_is_run_again(site):
     """The kill ends processes; mounts and addresses need the stop action behind it."""
     process = site.stubborn()
     daemon = site.daemon()
@@ -141,7 +141,7 @@ def test_service_gone_without_successful_stop_is_reported(site):
     assert was_killed_by_guardian(site.root, "svc1"), "a later daemon must not believe a stale lock file"
 
 
-def test_a_stop_action_that_hangs_is_killed_before_the_next_one_begins(site):
+def test_hung_stop_action_is_killed_before_next_one_begins(site):
     """With all that it has started, the daemon's own stop action as well."""
     own = site.run("svc1", ["/bin/sleep", "600"], verb="stop")
     site.stop(f"until [ -e {site.top}/mended ]; do sleep 0.1; done")
@@ -196,7 +196,7 @@ def test_only_processes_of_the_service_are_killed(site, tmp_path):
     others[-1].wait()
 
 
-def test_untagged_process_is_killed_with_its_tagged_parent(site):
+def test_unmarked_child_of_service_process_is_killed_with_its_parent(site):
     """As in a container, or behind sudo: no mark, but a marked ancestor."""
     text = "import os, sys; os.spawnve(os.P_WAIT, '/bin/sleep', ['sleep', '600'], {})"
     parent = site.run("svc1", [sys.executable, "-S", "-c", text])
@@ -220,7 +220,7 @@ def test_process_started_with_clean_environment_is_killed_too(site):
     daemon.event("the guardian has stopped svc1")
 
 
-def test_remaining_holdings_are_reported_when_reset_is_not_allowed(site):
+def test_resources_still_active_are_reported_when_reset_is_not_allowed(site):
     """A mount point that nobody unmounts; it is looked at again, and stopped again, and not forgotten."""
     site.held = {"svc1": (Holding(HoldingKind.MOUNT_POINT, "/proc"), Holding(HoldingKind.LOOP_FILE, "/x"))}
     daemon = site.daemon()
@@ -230,7 +230,7 @@ def test_remaining_holdings_are_reported_when_reset_is_not_allowed(site):
     assert (told.services, told.alarm) == (("svc1",), True)
 
 
-def test_instance_that_is_stopped_in_time_is_neither_killed_nor_reason_for_reset(site):
+def test_service_stopped_in_time_causes_neither_kill_nor_reset(site):
     """Nothing of it is left, and the guardian of a daemon that is gone ends."""
     process = site.run("svc1", ["/bin/sleep", "600"])
     site.stop(f"kill {process.pid}")
@@ -243,7 +243,7 @@ def test_instance_that_is_stopped_in_time_is_neither_killed_nor_reason_for_reset
     assert "kills" not in site.log()
 
 
-def test_a_log_that_hangs_holds_up_no_deadline(site):
+def test_blocked_log_file_does_not_delay_guardian_deadline(site):
     """Its file is a pipe that nobody reads: who opens it waits for ever."""
     log = site.root.log / "guardian.log"
     os.mkfifo(log)
@@ -289,7 +289,7 @@ def test_new_daemon_inherits_deadline_and_gets_report_of_guardian_actions(site):
     assert not any("the guardian stops svc1" in acted.what for acted in site.daemon().found.reports)
 
 
-def test_the_last_order_of_a_daemon_that_has_gone_is_obeyed(site):
+def test_last_message_of_exited_daemon_is_still_obeyed(site):
     """It is read together with the line before it, whose answer finds nobody."""
     daemon = site.daemon()
     pause(daemon)
@@ -322,7 +322,7 @@ def test_new_daemon_waits_for_guardian_stop_in_progress(site):
     found.connection.sock.close()
 
 
-def test_empty_order_sets_no_deadline(site):
+def test_guarding_no_services_sets_no_deadline(site):
     """The next daemon hears of no lease, and need not wait for its end."""
     first = site.daemon()
     first.order(boottime() + 60, services=())
@@ -357,15 +357,15 @@ def test_a_new_guardian_is_moved_out_of_the_daemons_control_group(site):
         each.connection.sock.close()
 
 
-def test_only_one_guardian_runs_per_root(site):
+def test_second_guardian_on_same_node_is_refused(site):
     """A second one says who the first is, and leaves it alone."""
     daemon = site.daemon()
-    refused = GuardianSupervisor(site.root, site.environment, daemon.inbox)._spawn()
+    refused = GuardianSupervisor(site.root, site.environment, daemon.inbox)._spawn_guardian()
     assert refused == f"another guardian, process {daemon.pid}, runs already"
     assert lives(daemon.pid)
 
 
-def test_a_guardian_without_orders_ends_with_its_daemon(site):
+def test_guardian_with_nothing_to_guard_exits_with_daemon(site):
     """It outlives the daemon only for what it guards."""
     daemon = site.daemon()
     daemon.close()
@@ -381,7 +381,7 @@ def test_sigterm_does_not_terminate_guardian(site):
     daemon.confirmed("svc2")
 
 
-def test_a_guardian_that_was_killed_is_replaced_and_gets_the_order(site):
+def test_killed_guardian_is_replaced_and_gets_current_deadline(site):
     """Between the two nothing starts; then it does, and the deadline holds."""
     daemon = site.daemon()
     until = boottime() + 60
@@ -395,7 +395,7 @@ def test_a_guardian_that_was_killed_is_replaced_and_gets_the_order(site):
     assert site.daemon().found.lease[0] == until
 
 
-def test_daemon_that_was_short_of_descriptors_finds_guardian_as_soon_as_it_has_some(site):
+def test_daemon_reconnects_to_guardian_once_file_descriptors_are_available(site):
     """Neither asking nor starting is possible meanwhile; the thread that does it goes on."""
     daemon = site.daemon()
     with short_of_descriptors():
@@ -405,7 +405,7 @@ def test_daemon_that_was_short_of_descriptors_finds_guardian_as_soon_as_it_has_s
     assert f"the guardian, process {daemon.pid}, has ended" in told.text
 
 
-def test_guardian_is_left_alone_while_daemon_lacks_descriptors(site):
+def test_guardian_is_not_replaced_while_daemon_lacks_file_descriptors(site):
     """Nothing is known of it, and it holds the deadline."""
     daemon = site.daemon()
     daemon.order(boottime() + 60)
@@ -413,12 +413,12 @@ def test_guardian_is_left_alone_while_daemon_lacks_descriptors(site):
         problem = GuardianSupervisor(site.root, site.environment, daemon.inbox).connect_or_start()
     assert problem == "cannot ask for the guardian: Too many open files"
     with short_of_descriptors(room=1):  # the pipe has two ends
-        problem = GuardianSupervisor(site.root, site.environment, daemon.inbox)._spawn()
+        problem = GuardianSupervisor(site.root, site.environment, daemon.inbox)._spawn_guardian()
     assert problem == "cannot start the guardian: [Errno 24] Too many open files"
     assert lives(daemon.pid)
 
 
-def test_no_start_begins_that_the_guardian_has_not_confirmed(site, monkeypatch):
+def test_start_does_not_begin_until_guardian_confirms_it_watches_service(site, monkeypatch):
     """It is waited for a quarter of a second; other services are not concerned."""
     daemon = site.daemon()
     daemon.order(boottime() + 60)
@@ -440,7 +440,7 @@ def test_no_start_begins_that_the_guardian_has_not_confirmed(site, monkeypatch):
     os.kill(daemon.pid, signal.SIGCONT)
 
 
-def test_confirmation_permits_no_start_after_its_deadline(site):
+def test_guardian_confirmation_permits_no_start_after_its_deadline(site):
     """What an order that has run out named is ended, and forgotten: another start needs a new word."""
     daemon = site.daemon()
     daemon.order(boottime() + 60)
@@ -472,7 +472,7 @@ def test_a_guardian_that_does_not_answer_for_long_is_replaced(site, monkeypatch)
     daemon.confirmed("svc1")
 
 
-def test_guardian_of_other_release_hands_its_order_to_new_guardian(site):
+def test_guardian_of_other_release_hands_its_deadline_to_new_guardian(site):
     """An upgrade replaces the program of the guardian, not its deadline."""
     first = site.daemon()
     until = boottime() + 60
@@ -487,7 +487,7 @@ def test_guardian_of_other_release_hands_its_order_to_new_guardian(site):
     found.connection.sock.close()
 
 
-def test_guardian_that_inherits_order_can_stop_its_services(site):
+def test_new_guardian_can_stop_services_it_inherited(site):
     """The new daemon ends in the next moment: it was told how, together with the order."""
     first = site.daemon()
     first.order(due(STOP_SHARE, 0.5))
@@ -520,7 +520,7 @@ def older(site, first):
 # -- the socket ---------------------------------------------------------------------------------------
 
 
-def test_a_line_that_is_wrong_is_refused_and_changes_nothing(site):
+def test_malformed_message_is_refused_and_changes_nothing(site):
     """Whatever it is; the order in force stays."""
     until = boottime() + 60
     good = wire.encode(wire.Ordered(1, GuardOrder(until, T, (("svc1", "svc1"),))))
@@ -544,7 +544,7 @@ def test_a_line_that_is_wrong_is_refused_and_changes_nothing(site):
         b"[" * 100000 + b"\n",
     ]
     with socket.socket(socket.AF_UNIX) as end:
-        assert GuardianSupervisor(site.root, site.environment, None)._spawn() == ""
+        assert GuardianSupervisor(site.root, site.environment, None)._spawn_guardian() == ""
         with_address(str(site.root.guardian_socket), end.connect)
         lines = end.makefile("rb")
         end.sendall(good)
@@ -569,7 +569,7 @@ def test_guardian_socket_is_accessible_to_owner_only(site):
     assert site.root.guardian_socket.stat().st_mode & 0o777 == 0o600
 
 
-def test_a_guardian_without_descriptors_sleeps_and_hears_the_daemon_when_it_has_some(site):
+def test_guardian_out_of_file_descriptors_sleeps_and_recovers(site):
     """It has realtime priority: to try without a pause would take a processor from the node."""
     daemon = site.daemon()
     status = Path(f"/proc/{daemon.pid}/status")
@@ -592,7 +592,7 @@ def test_a_guardian_without_descriptors_sleeps_and_hears_the_daemon_when_it_has_
 # -- what it costs ------------------------------------------------------------------------------------
 
 
-def test_a_thousand_services_are_one_order_and_the_guardian_takes_little_memory(site):
+def test_guardian_handles_thousand_services_with_little_memory(site):
     """Its own memory counts: the pages of the interpreter are shared with whoever runs one, too."""
     daemon = site.daemon()
     for number in range(50):
@@ -619,7 +619,7 @@ def test_guardian_stop_action_ends_when_daemon_finishes_own_stop(site):
     assert "killed by signal" not in site.log()
 
 
-def test_a_new_daemon_cuts_no_stop_action_short(site):
+def test_new_daemon_does_not_interrupt_guardian_stop_action(site):
     """It has ended nothing itself yet: half a stop would be all that there is."""
     site.stop(f"while [ ! -e {site.top}/go ]; do sleep 0.01; done; touch {site.top}/whole")
     before = site.daemon()

@@ -112,7 +112,7 @@ def test_guardian_messages_survive_round_trip(answer):
 
 
 @given(st.binary(max_size=200))
-def test_any_other_line_is_refused_with_a_reason(line):
+def test_malformed_message_is_refused_with_reason(line):
     """No line ends the guardian."""
     for read in (wire.read_request, wire.read_answer):
         with pytest.raises(wire.WireError) as refused:
@@ -120,7 +120,7 @@ def test_any_other_line_is_refused_with_a_reason(line):
         assert str(refused.value)
 
 
-def test_unknown_holding_kind_of_later_release_is_skipped():
+def test_unknown_resource_kind_from_later_release_is_skipped():
     """This one could not look for it."""
     known = Holding(HoldingKind.ADDRESS, "192.0.2.1")
     know = wire.Know(1, ("stop",), "/", {}, "none", "", {"svc1": (known,)})
@@ -165,13 +165,13 @@ def node(tmp_path, addresses=("192.0.2.10", "::1")):
         (HoldingKind.LOOP_FILE, "/images/a.img", "/images/b.img"),
     ],
 )
-def test_held_resources_are_distinguished_from_free_ones(tmp_path, kind, held, free):
+def test_active_mounts_addresses_and_volumes_are_distinguished_from_released_ones(tmp_path, kind, held, free):
     """Mounts, addresses in any spelling, volume groups with dashes, files behind loop devices."""
     both = (Holding(kind, held), Holding(kind, free))
     assert node(tmp_path).still_held(both) == both[:1]
 
 
-def test_unreadable_holding_counts_as_held(tmp_path):
+def test_resource_that_cannot_be_checked_counts_as_active(tmp_path):
     """A node is better reset than believed."""
 
     def unreadable():
@@ -183,7 +183,7 @@ def test_unreadable_holding_counts_as_held(tmp_path):
     assert NodeHoldings(str(tmp_path), str(tmp_path / "none"), "", unreadable).still_held(wanted) == wanted
 
 
-def test_address_given_by_hostname_is_found_by_its_note(tmp_path):
+def test_address_given_by_hostname_is_found_through_its_start_record(tmp_path):
     """The name may lead elsewhere by now. What was given back is not held by its old note."""
     here = node(tmp_path)
     wanted = (Holding(HoldingKind.ADDRESS, "web.example.com on eth0"),)
@@ -198,12 +198,12 @@ def test_address_given_by_hostname_is_found_by_its_note(tmp_path):
         assert here.still_held(wanted) == held
 
 
-def test_the_kernel_lists_the_addresses_of_this_node():
+def test_local_addresses_are_read_from_kernel():
     """127.0.0.1 is among them, with its interface."""
     assert "127.0.0.1 on lo" in [str(held) for held in read_network().addresses]
 
 
-def test_lone_loop_device_is_harmless_and_long_lists_are_summarised():
+def test_leftover_loop_device_is_no_reason_for_reset_and_long_lists_are_shortened():
     """A node is not reset for an image file that nobody has mounted."""
     others = [HoldingKind.GROUP, HoldingKind.CONTAINER, HoldingKind.PROJECT, HoldingKind.MACHINE]
     others += [HoldingKind.LAUNCHER, HoldingKind.UNSEEN]
@@ -246,7 +246,7 @@ def test_process_tree_walk_stops_at_daemon():
     wait_for(lambda: "svc1" in processes.find(frozenset({"svc1"})), "its marks are seen")
     found = processes.find(frozenset({"svc1", "svc2"}))
     assert {member.process for member in found["svc1"]} == {mine, child, daemon, runner}
-    processes._spared = daemon
+    processes._spared_daemon = daemon
     found = processes.find(frozenset({"svc1"}))
     assert {member.process for member in found["svc1"]} == {mine, child}
     assert processes.find(frozenset({"svc2"})) == {}
@@ -257,7 +257,7 @@ def test_process_tree_walk_stops_at_daemon():
     marked.wait()
 
 
-def test_stop_action_processes_are_not_part_of_instance():
+def test_stop_action_processes_do_not_count_as_service_processes():
     """It is killed where it hangs, and is no reason for a reset."""
     stop = subprocess.Popen(
         ["/bin/sleep", "600"], env=action_tags(Path("/nowhere"), "svc1", "stop"), start_new_session=True
@@ -291,7 +291,7 @@ def test_control_group_identifies_container_with_any_manager(group):
     assert service_of_group("0::/\n", containers) == ""
 
 
-def test_declared_virtual_machine_belongs_to_service(tmp_path, monkeypatch):
+def test_processes_of_configured_vm_count_as_service_processes(tmp_path, monkeypatch):
     """Libvirt has started it: it has no mark of ours, and need not have a control group of its own."""
     monkeypatch.setattr(
         processes_module, "machine_processes", lambda it: machine_processes(it, str(tmp_path))
@@ -313,7 +313,7 @@ def test_declared_virtual_machine_belongs_to_service(tmp_path, monkeypatch):
             guest.kill()
 
 
-def test_containers_are_found_by_notes_of_requested_services(tmp_path):
+def test_containers_are_found_by_recorded_ids_of_requested_services(tmp_path):
     """A file each, named by the container's id; a service without a note has none."""
     notes = container_notes(str(tmp_path), "svc1")
     processes = ServiceProcesses("/nowhere", "/nowhere/lock", False, runtime=str(tmp_path))
@@ -326,7 +326,7 @@ def test_containers_are_found_by_notes_of_requested_services(tmp_path):
     assert dict(processes._noted_containers(frozenset({"svc1"}))) == {"5" * 64: "svc1"}, "a guess of 0.2.0"
 
 
-def test_our_own_processes_inherit_no_tags():
+def test_our_own_processes_do_not_inherit_service_marker_variables():
     """A daemon that a service's script has started is not the service's."""
     assert without_tags({"A": "1", **action_tags(Path("/"), "svc1", "start")}) == {"A": "1"}
 
@@ -375,7 +375,7 @@ CONTAINER = MACHINE_PID_NAMESPACE + 1
 @pytest.mark.parametrize("under_root", [False, True])
 @pytest.mark.parametrize("namespace", [MACHINE_PID_NAMESPACE, CONTAINER])
 @pytest.mark.parametrize("environment", [b"", CONSENT, b"XOPENSVC_HB_RESET=process1\0"])
-def test_nothing_but_this_very_node_is_ever_reset(kind, under_root, namespace, environment):
+def test_reset_never_affects_more_than_this_node(kind, under_root, namespace, environment):
     """Every combination: the machine only when it is the node, process 1 only when it agrees."""
     fake = FakeMachine(namespace, environment)
     words = resetter(fake, kind, under_root).reset("why")
@@ -392,7 +392,7 @@ def test_nothing_but_this_very_node_is_ever_reset(kind, under_root, namespace, e
 
 
 @pytest.mark.parametrize("fails", ["namespace", "environ", "foreign", "end"])
-def test_reset_is_refused_if_process_1_is_uncertain(fails):
+def test_reset_is_refused_if_pid_1_may_not_belong_to_this_node(fails):
     """Whose process 1 it is must be certain before it is ended."""
     fake = FakeMachine(CONTAINER, CONSENT, fails=(fails,))
     words = resetter(fake, ResetKind.PROCESS1, under_root=True).reset("why")
@@ -420,7 +420,7 @@ def test_sysrq_reset_logs_reason_and_does_not_depend_on_log():
     assert len(fake.did) == 2
 
 
-def test_the_watchdog_is_open_while_something_is_guarded():
+def test_watchdog_is_armed_only_while_services_are_guarded():
     """And disarmed when nothing is, or another one is named."""
     fake = FakeMachine()
     dog = resetter(fake, ResetKind.AUTO, device="/dev/watchdog9")
@@ -439,7 +439,7 @@ def test_the_watchdog_is_open_while_something_is_guarded():
     assert fake.watchdog.left_s is None
 
 
-def test_the_watchdog_resets_by_not_being_fed():
+def test_watchdog_reset_works_by_no_longer_feeding_it():
     """With auto sysrq comes on top."""
     fake = FakeMachine()
     dog = resetter(fake, ResetKind.WATCHDOG, device="/dev/watchdog9")
@@ -488,7 +488,7 @@ print(resetter.reset("why"), flush=True)
 
 
 @pytest.mark.parametrize("agrees", [True, False])
-def test_a_real_namespace_ends_with_its_process_1_if_that_agrees(agrees):
+def test_reset_of_namespace_node_kills_its_pid_1_when_permitted(agrees):
     """A PID namespace that the test makes; the machine's own is never asked."""
     wrapper = ["unshare", "--pid", "--fork", "--mount-proc", "--kill-child"]
     if subprocess.run([*wrapper, "true"], capture_output=True, check=False).returncode:
@@ -565,7 +565,7 @@ def line():
     made.close()
 
 
-def test_guarded_service_does_not_start_without_guardian(line):
+def test_service_needing_lease_does_not_start_without_guardian(line):
     """What is wanted is told to the next one, after what it must know."""
     line.order("svc1")
     assert line.guardian.start_refusal("svc1") == "the guardian does not answer: it is being started again"
@@ -580,7 +580,7 @@ def test_guarded_service_does_not_start_without_guardian(line):
     assert line.guardian.problem == ""
 
 
-def test_full_order_is_sent_only_when_changed(line):
+def test_service_list_is_resent_to_guardian_only_when_changed(line):
     """A renewal is a number; a thousand names would be sent with each beat otherwise."""
     line.guardian.on_connected(line.connection)
     line.order("svc1")
@@ -592,7 +592,7 @@ def test_full_order_is_sent_only_when_changed(line):
     assert kinds == [wire.Know, wire.Ordered, wire.Renewed, wire.Renewed, wire.Ordered]
 
 
-def test_order_in_flight_voids_confirmation_of_omitted_service(line):
+def test_service_readded_to_guard_list_needs_new_confirmation(line):
     """svc2 was guarded, then was not, and is wanted again: the last order must be confirmed."""
     line.guardian.on_connected(line.connection)
     line.order("svc1", "svc2")
@@ -609,7 +609,7 @@ def test_order_in_flight_voids_confirmation_of_omitted_service(line):
     assert line.guardian.start_refusal("svc2") == ""
 
 
-def test_confirmation_by_earlier_guardian_is_void(line):
+def test_confirmation_from_replaced_guardian_does_not_permit_start(line):
     """Its successor may not have the order yet."""
     line.guardian.on_connected(line.connection)
     line.order("svc1")
@@ -628,7 +628,7 @@ def test_full_socket_counts_as_unresponsive_guardian(line):
     assert line.guardian.start_refusal("svc1")
 
 
-def test_a_guardian_that_reads_a_little_later_loses_no_order(line, monkeypatch):
+def test_slow_reading_guardian_loses_no_message(line, monkeypatch):
     """While it looks for what is held, the end of many instances is many long orders at once."""
     monkeypatch.setattr(client, "CONFIRM_WAIT_S", LIMIT_S)  # a busy machine has its own idea of a little
     line.guardian.clock = lambda: 1000.0 + time.monotonic()  # the orders have run out: no word is waited for
@@ -717,7 +717,7 @@ def action(service, verb=ActionVerb.START):
     return fx.RunAction(service, f"{service}.env", 7, verb, 60.0)
 
 
-def test_order_precedes_start_and_unguarded_start_is_not_begun():
+def test_guardian_is_armed_before_start_and_unguarded_start_is_refused():
     """A stop needs no guard."""
     hand = Hand(confirmed=("svc1",))
     rest, hands = performer(hand)
@@ -731,7 +731,7 @@ def test_order_precedes_start_and_unguarded_start_is_not_begun():
     assert finished.detail == "not begun: the guardian does not answer: it is being started again"
 
 
-def test_the_last_order_is_settled_before_the_daemon_may_end():
+def test_daemon_exits_only_after_guardian_received_last_update():
     """What runs on is guarded by an order that has arrived."""
     hand = Hand()
     _, hands = performer(hand)
@@ -740,7 +740,7 @@ def test_the_last_order_is_settled_before_the_daemon_may_end():
     assert hands.exit_reason == "done"
 
 
-def test_inbox_items_for_guardian_are_delivered():
+def test_event_loop_forwards_guardian_messages_from_inbox():
     """Another guardian comes with an event for core; new knowledge with none."""
 
     class Taker:
@@ -773,7 +773,7 @@ def files(links=NET, **policies):
     return ClusterFiles(NODES, links, None, Settings(policies=Policies(**policies)))
 
 
-def test_a_lease_that_is_demanded_needs_a_slot_of_every_node():
+def test_required_lease_needs_disk_slot_for_every_node():
     """The line that is missing is named, with the node it is for."""
 
     def found(links, lease=LeasePolicy.YES, nodes=NODES):
@@ -788,7 +788,7 @@ def test_a_lease_that_is_demanded_needs_a_slot_of_every_node():
     ]
 
 
-def test_nodes_that_disagree_on_the_lease_have_different_configurations():
+def test_differing_lease_settings_give_different_config_digests():
     """Yes and auto are the same where every node has a slot."""
     digests = [compose("n1", files(NET + DISK, lease=policy), ()).digest for policy in LeasePolicy]
     assert len(set(digests)) == 2
@@ -796,7 +796,7 @@ def test_nodes_that_disagree_on_the_lease_have_different_configurations():
     assert len(digests[1]) == len(digests[0])
 
 
-def test_holdings_are_kept_while_service_file_is_invalid(tmp_path):
+def test_guarded_resources_are_kept_while_service_file_is_invalid(tmp_path):
     """An editor's half-written file must not end the guard of a mounted file system."""
     (tmp_path / "etc/opensvc").mkdir(parents=True)
     (tmp_path / "etc/opensvc/svc1.env").touch()
@@ -816,7 +816,7 @@ def test_holdings_are_kept_while_service_file_is_invalid(tmp_path):
     assert loaded(NotEvaluated("", "the agent hangs")) == {"svc1": mount}
 
 
-def test_keeper_reports_why_guardian_is_unreachable(tmp_path):
+def test_supervisor_reports_why_guardian_is_unreachable(tmp_path):
     """The daemon goes on, and nothing that needs a guardian starts."""
     keeper = GuardianSupervisor(Root(tmp_path / "nowhere"), {"PATH": "/bin"}, queue.Queue())
     problem = keeper.connect_or_start()
@@ -847,7 +847,7 @@ def a_guardian(generation):
     return FoundGuardian(GuardianConnection(ours, 5, generation), None, ()), theirs
 
 
-def test_keeper_logs_failed_search_and_continues(caplog):
+def test_supervisor_logs_failed_search_for_guardian_and_continues(caplog):
     """Nobody else looks for a guardian, and without one nothing starts."""
     inbox = queue.Queue()
     found, theirs = a_guardian(1)
@@ -862,7 +862,7 @@ def test_keeper_logs_failed_search_and_continues(caplog):
     theirs.close()
 
 
-def test_a_keeper_that_fails_while_it_listens_gives_the_guardian_up(caplog):
+def test_supervisor_drops_guardian_connection_after_listener_error(caplog):
     """The monitor must not go on with a connection that nobody hears."""
 
     class Inbox(queue.Queue):
@@ -999,7 +999,7 @@ def test_stop_action_can_be_cancelled_right_after_spawn(tmp_path):
     assert run_short("called off", tmp_path) == "[]"
 
 
-def test_log_writer_without_process_handle_still_writes(tmp_path):
+def test_log_is_written_even_if_writer_process_handle_is_unavailable(tmp_path):
     """One at a time, and its lines do not count as lost."""
     assert run_short("log", tmp_path) == "['one', 'two']"
 

@@ -137,7 +137,7 @@ def test_guardian_yields_processor_so_killed_processes_can_exit(tmp_path):
     assert processor.seen_dead_at < order.at(KILL_SHARE) + 3 * LOOK_S
 
 
-def test_a_guardian_that_was_paused_obeys_the_newest_order_before_it_acts(tmp_path):
+def test_resumed_guardian_reads_pending_renewal_before_acting(tmp_path):
     """The deadline has passed while it slept; the renewal waits in its socket."""
     processor = OneProcessor()
 
@@ -151,7 +151,7 @@ def test_a_guardian_that_was_paused_obeys_the_newest_order_before_it_acts(tmp_pa
     assert [line for line in said if "stops" in line or "kills" in line] == []
 
 
-def test_guardian_paused_until_reset_time_reports_holdings(tmp_path):
+def test_guardian_paused_until_reset_time_reports_active_resources(tmp_path):
     """It kills once more in that moment: what it saw before is the reason."""
     processor = OneProcessor()
     processor.others_s = DIES_AFTER_S  # no process is left

@@ -61,12 +61,12 @@ def after_kill(processes, *declared, answer=None, asked_at=KILLED_AT, others=Non
         ([""], ()),
     ],
 )
-def test_launcher_without_seen_process_is_assumed_to_delegate_work(rids, unseen):
+def test_start_script_without_visible_process_leaves_service_state_unknown(rids, unseen):
     """An action that was under way (None) is no program of the launcher."""
     assert after_kill(Processes(*rids), LAUNCHER).unknown == unseen
 
 
-def test_unknown_remains_do_not_count_as_gone():
+def test_resources_that_cannot_be_checked_do_not_count_as_released():
     """Neither a file that cannot be read nor untracked work has gone because some process was killed."""
     assert after_kill(Processes("app#1")).unknown
     assert after_kill(Processes("app#1"), LAUNCHER, Holding(HoldingKind.UNSEEN, "su")).unknown
@@ -83,7 +83,7 @@ def test_unknown_remains_do_not_count_as_gone():
         ({SHOP: [Found("a", True)]}, KILLED_AT, "its engine restarts"),
     ],
 )
-def test_containers_count_as_gone_only_by_query_after_kill(answer, asked_at, unseen):
+def test_containers_count_as_stopped_only_if_queried_after_kill(answer, asked_at, unseen):
     """Until the kill a client may have made another container."""
     processes = Processes(None)
     found = "".join(after_kill(processes, SHOP, answer=answer, asked_at=asked_at).unknown)
@@ -92,14 +92,14 @@ def test_containers_count_as_gone_only_by_query_after_kill(answer, asked_at, uns
 
 
 @pytest.mark.parametrize(("started", "own"), [((), (ELSEWHERE, COMMON)), (("db",), (ELSEWHERE,))])
-def test_a_unit_stays_for_a_service_that_goes_on(started, own):
+def test_unit_shared_with_service_in_maintenance_is_not_stopped(started, own):
     """That service is in maintenance mode, and needs no lease."""
     processes = Processes()
     after_kill(processes, ELSEWHERE, COMMON, others={"db": (COMMON,)}, started=started)
     assert processes.declared == {"web": own}
 
 
-def test_an_engine_that_fails_leaves_only_its_own_containers_unknown():
+def test_failing_container_engine_leaves_only_its_own_containers_unknown():
     """The child asks for each declaration in turn."""
 
     def find(declared):

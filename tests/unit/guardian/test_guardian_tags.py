@@ -69,7 +69,7 @@ def act(site, action):
     return run_action(loader, loader.service("svc"), action, Options())
 
 
-def test_processes_are_tagged_for_duration_of_action(site):
+def test_processes_get_service_marker_variables_during_action(site):
     """By hand or by the daemon: which service, root and resource, and whether it only stops."""
     site.service("svc", BASE + FS + "pre_start = up-trigger\npre_stop = down-trigger\n")
     assert act(site, "start") == 0
@@ -86,7 +86,7 @@ def test_processes_are_tagged_for_duration_of_action(site):
     assert not any(name in os.environ for name in TAGS)
 
 
-def test_status_probe_processes_are_not_tagged(site):
+def test_status_probe_processes_get_no_service_marker_variables(site):
     """Also one that is asked after an action, in the same process."""
     site.service("svc", BASE + FS + HEARTBEAT + "pre_start = up-trigger\n")
     adapter = EmbeddedAgent(site.root, "n1", site.loader)
@@ -95,7 +95,7 @@ def test_status_probe_processes_are_not_tagged(site):
     assert ACTION_TAG not in os.environ
 
 
-def test_holdings_are_declared_with_service(site):
+def test_service_definition_lists_resources_for_guardian_to_watch(site):
     """Not what is disabled, and not what is up on this node wherever the service runs."""
     folder = site.root.etc / "drivers/resource/disk"
     (folder / "holder.py").write_text(HOLDER)
@@ -115,7 +115,7 @@ def resource(name, tmp_path, **written):
     return kind("x#1", converted(kind, **written), context(tmp_path, Recorder()))
 
 
-def test_a_file_system_holds_its_mount_point_by_the_kernels_name_too(tmp_path):
+def test_guardian_watches_mount_point_also_by_its_resolved_path(tmp_path):
     """The kernel resolves symbolic links of the parents; they are followed on the root file system only."""
     real, link = tmp_path / "real", tmp_path / "link"
     real.mkdir()
@@ -139,7 +139,7 @@ def test_a_file_system_holds_its_mount_point_by_the_kernels_name_too(tmp_path):
     assert {holding.kind for holding in fs.holds()} == {HoldingKind.MOUNT_POINT}
 
 
-def test_an_address_is_held_as_written_or_as_the_hosts_file_has_it(tmp_path):
+def test_guardian_watches_address_as_configured_or_as_in_hosts_file(tmp_path):
     """No name server is asked for it."""
     ip = resource("ip.host", tmp_path, ipname="192.0.2.7", ipdev="eth0")
     assert ip.holds() == (Holding(HoldingKind.ADDRESS, "192.0.2.7 on eth0"),)
@@ -156,7 +156,7 @@ def test_an_address_is_held_as_written_or_as_the_hosts_file_has_it(tmp_path):
     assert unknown.name == "no.such.name.invalid on eth0", "its note will say which address that is"
 
 
-def test_loop_device_holds_its_file_and_launcher_holds_nothing(tmp_path):
+def test_guardian_watches_file_of_loop_device_and_nothing_for_script(tmp_path):
     """The one holds its file; the other nothing that its processes do not tell."""
     loop = resource("disk.loop", tmp_path, file="/images/a.img")
     assert loop.holds() == (Holding(HoldingKind.LOOP_FILE, "/images/a.img"),)

@@ -23,7 +23,7 @@ PATH = "/dev/watchdog9"
         (FakeWatchdog(fixed_s=60), 120.0, 60, False),
     ],
 )
-def test_device_grants_nearest_supported_timeout(fake, timeout_s, waits_s, alarm):
+def test_watchdog_is_set_to_nearest_supported_timeout(fake, timeout_s, waits_s, alarm):
     """Some refuse short times, others long ones, round up, or have one time alone."""
     said = Watchdog(PATH, fake.device).open(timeout_s, 0.0)
     assert fake.left_s == waits_s
@@ -57,12 +57,12 @@ def test_a_node_is_not_reset_while_its_lease_is_renewed_however_late():
     assert life(FakeWatchdog(), lambda now: now // 8 * 8 + 10.0, 100.0) is None
 
 
-def test_a_node_on_which_nothing_is_left_is_not_reset():
+def test_node_whose_services_stopped_in_time_is_not_reset():
     """Its services had ended at 9.3 s, in time."""
     assert life(FakeWatchdog(), lambda now: 10.0 if now < 9.3 else None, 100.0) is None
 
 
-def test_device_too_slow_for_timeout_never_resets_live_node():
+def test_watchdog_too_slow_for_timeout_never_resets_live_node():
     """It is fed all the time: what it cannot protect, it does not endanger."""
     assert life(FakeWatchdog(fixed_s=30), lambda now: now + 10.0, 200.0) is None
 
@@ -77,7 +77,7 @@ def test_changed_timeout_reprograms_device():
     assert fake.waits_s == 10
 
 
-def test_a_device_that_nothing_disarms_is_never_opened():
+def test_watchdog_that_cannot_be_disarmed_is_never_opened():
     """It would reset the node as soon as the last service has stopped."""
     fake = FakeWatchdog(facts=Facts(nowayout=True))
     with pytest.raises(OSError, match="nowayout is set"):
@@ -85,7 +85,7 @@ def test_a_device_that_nothing_disarms_is_never_opened():
     assert fake.left_s is None
 
 
-def test_a_device_is_known_by_its_number(tmp_path):
+def test_watchdog_is_identified_by_device_number(tmp_path):
     """/dev/watchdog is another name of the first one; an old kernel tells nothing."""
     for place in ("class/watchdog/watchdog0", "dev/char/247:1"):
         (tmp_path / place).mkdir(parents=True)

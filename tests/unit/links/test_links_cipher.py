@@ -66,7 +66,7 @@ def test_key_derivation_matches_rfc_5869():
 
 
 @BOTH
-def test_tampered_message_is_rejected_and_next_one_opens(make):
+def test_tampered_message_is_rejected_and_next_valid_one_decrypts(make):
     """One bit anywhere: sealed part, tag, clear part, nonce, key; or something is missing."""
     made = make(KEY)
     sealed = made.seal(NONCE, PLAIN, CLEAR)
@@ -79,7 +79,7 @@ def test_tampered_message_is_rejected_and_next_one_opens(make):
     assert make(bytes(32)).open(NONCE, sealed, CLEAR) is None
 
 
-def test_crypto_libraries_open_each_others_messages():
+def test_both_crypto_libraries_decrypt_each_others_messages():
     """From nothing to more than a datagram; thus nodes of all releases hear each other."""
     ours, theirs = by_openssl(KEY), Cryptography(KEY)
     for size in (0, 1, 15, 16, 17, 181, 1200, 9000):
@@ -109,7 +109,7 @@ def test_cryptography_package_is_used_when_hashlib_lacks_openssl(monkeypatch, ha
 
 
 @pytest.mark.usefixtures("anew")
-def test_a_library_that_seals_otherwise_than_the_standard_is_not_used(monkeypatch):
+def test_crypto_library_failing_self_test_is_not_used(monkeypatch):
     """Nobody would hear this node."""
     monkeypatch.setattr(cipher, "_EXAMPLE_SEALED", bytes(76))
     with pytest.raises(CipherError, match="the standard's example"):

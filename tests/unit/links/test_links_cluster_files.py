@@ -32,7 +32,7 @@ def monitor(tmp_path):
     return read
 
 
-def test_tutorial_files_are_read_as_written(monitor, tmp_path):
+def test_nodes_and_monitor_files_of_tutorial_are_parsed(monitor, tmp_path):
     """The tutorial's nodes and monitor files give its two nodes and six links, in file order."""
     (tmp_path / "nodes").write_text("deb1.opensvc.com\ndeb2.opensvc.com\n")
     assert read_nodes(tmp_path / "nodes") == NODES
@@ -129,7 +129,7 @@ def test_ports_are_numbers_in_any_base_or_service_names(monitor):
         ),
     ],
 )
-def test_wrong_column_is_named_with_its_line_and_what_is_allowed(monitor, tmp_path, line, expected):
+def test_invalid_column_is_reported_with_line_and_allowed_values(monitor, tmp_path, line, expected):
     """Each wrong line gives one error: file, line, column, what is wrong, what is allowed."""
     with pytest.raises(ConfigurationErrors) as caught:
         monitor(GOOD + line + "\n")
@@ -137,7 +137,7 @@ def test_wrong_column_is_named_with_its_line_and_what_is_allowed(monitor, tmp_pa
     assert caught.value.exit_code is ExitCode.CONFIGURATION
 
 
-def test_all_errors_of_a_file_come_at_once(monitor, tmp_path):
+def test_all_errors_of_file_are_reported_together(monitor, tmp_path):
     """Nobody repairs line by line: several columns of several lines are reported together."""
     with pytest.raises(ConfigurationErrors) as caught:
         monitor("deb9 net eth1 10.1.1.1 0 10\n" + GOOD + "deb1.opensvc.com dio relative x 0\n")
@@ -155,7 +155,7 @@ def test_all_errors_of_a_file_come_at_once(monitor, tmp_path):
 @pytest.mark.parametrize(
     ("first", "second", "overlap"), [(0, 9, True), (0, 10, False), (25, 16, True), (7, 7, True)]
 )
-def test_slots_are_ten_blocks_apart(monitor, first, second, overlap):
+def test_disk_slots_closer_than_ten_blocks_are_refused(monitor, first, second, overlap):
     """Slots on one device are at least 10 blocks apart, whichever type and order the lines have."""
     text = f"{NODES[0]} dio /dev/hb {first} 10\n{NODES[1]} disk /dev/hb {second} 10\n"
     if not overlap:
@@ -179,7 +179,7 @@ def etcd_lines(first, second="http://vote:2379 /hb/n2"):
     return f"{NODES[0]} etcd {first} 10\n{NODES[1]} etcd {second} 10\n"
 
 
-def test_etcd_line_has_urls_and_key(monitor):
+def test_etcd_line_is_parsed_into_urls_and_key(monitor):
     """However a URL is written, the link has one name on every node."""
     first, second = monitor(etcd_lines("HTTPS://Vote1.example.com/,https://[fd00::1]:23790 /hb/n1"))
     assert first.id == "etcd:https://vote1.example.com:2379,https://[fd00::1]:23790:/hb/n1"
@@ -204,20 +204,20 @@ def test_etcd_line_has_urls_and_key(monitor):
         ("http://vote", "1: columns: 4 columns, an etcd link has 5: node type url key timeout"),
     ],
 )
-def test_wrong_line_of_etcd_is_refused(monitor, first, said):
+def test_invalid_etcd_line_is_refused(monitor, first, said):
     """One clear line, which never shows a password."""
     with pytest.raises(ConfigurationErrors) as caught:
         monitor(etcd_lines(first))
     assert [str(error).partition("monitor:")[2] for error in caught.value.errors] == [said]
 
 
-def test_ping_is_refused_as_a_guard_by_name(monitor):
+def test_ping_link_type_is_refused_with_explanation(monitor):
     """It answers both nodes: each would take that for leave to start the other's services."""
     with pytest.raises(ConfigurationErrors, match="2: type: 'ping' is no guard: it answers both nodes"):
         monitor(f"{NODES[0]} net eth1 239.131.50.10 5010 10\n{NODES[1]} ping eth1 192.0.2.1 10\n")
 
 
-def test_choice_of_lease_slot_is_part_of_digest():
+def test_choice_of_lease_slot_affects_config_digest():
     """Two nodes whose files have the lines in another order would look at different slots."""
     disk = Link(NODES[0], LinkType.DIO, "/dev/hb", "0", 0, 10.0)
     etcd = Link(NODES[0], LinkType.ETCD, "http://vote:2379", "/hb/n1", 0, 10.0)
@@ -228,7 +228,7 @@ def test_choice_of_lease_slot_is_part_of_digest():
     assert digests[0] == digests[1] != digests[2]
 
 
-def test_node_without_a_line_of_its_own_is_refused(monitor, tmp_path):
+def test_node_without_heartbeat_link_is_refused(monitor, tmp_path):
     """A node that sends nothing would be dead for all others from the beginning."""
     with pytest.raises(ConfigurationErrors) as caught:
         monitor(f"{NODES[0]} net eth1 239.131.50.10 5010 10\n")
@@ -244,7 +244,7 @@ def test_single_node_needs_no_link(monitor):
     assert monitor("", NODES[:1]) == ()
 
 
-def test_missing_files_are_one_error(tmp_path):
+def test_missing_config_file_is_reported_with_its_path(tmp_path):
     """A file that is not there is said with its path."""
     with pytest.raises(ConfigurationErrors) as caught:
         read_nodes(tmp_path / "nodes")
@@ -269,7 +269,7 @@ def test_nodes_file_errors_are_reported_together(tmp_path):
         read_nodes(path)
 
 
-def test_shared_digest_covers_settings_nodes_must_agree_on(monitor):
+def test_config_digest_covers_settings_nodes_must_agree_on(monitor):
     """The digest ignores the order of lines and comments, and sees timeouts and primaries."""
     links = monitor(TUTORIAL)
     other_order = monitor("# reordered\n" + "\n".join(reversed(TUTORIAL.splitlines())) + "\n")
@@ -287,7 +287,7 @@ def test_shared_digest_covers_settings_nodes_must_agree_on(monitor):
     ("letters", "paths", "fits"),
     [(24, 3, 16), (63, 3, 16), (24, 5, 16), (3, 2, 50), (24, 3, 33), (63, 5, 17)],
 )
-def test_more_nodes_than_a_beat_can_name_are_refused(monitor, letters, paths, fits):
+def test_more_nodes_than_fit_into_heartbeat_are_refused(monitor, letters, paths, fits):
     """The documented 16 always fit; the first that is too many is named with its line."""
     nodes = [f"n{number:02d}".ljust(letters, "x") for number in range(64)]
 

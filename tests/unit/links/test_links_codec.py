@@ -46,7 +46,7 @@ def seal_one(beat, **changes):
     return datagram
 
 
-def test_steady_beat_is_small(record_property):
+def test_unchanged_heartbeat_stays_under_300_bytes(record_property):
     """Two nodes and three links: a steady beat stays under 300 bytes on the wire."""
     datagram = seal_one(make_beat(services=1000))
     record_property("steady_bytes", len(datagram))
@@ -55,14 +55,14 @@ def test_steady_beat_is_small(record_property):
 
 
 @pytest.mark.parametrize("times", [(0, 0, 0), (0, 1_766_000_000, 0), (1_766_000_000, 1, 1)])
-def test_table_carries_modification_times_of_files(times):
+def test_service_table_carries_file_modification_times(times):
     """Of those that have changed lately."""
     table = tuple(replace(entry, file_mtime=at) for entry, at in zip(make_table(3), times))
     assert TableDecoder().decode(TableEncoder().encode(table)) == (table, ())
 
 
 @pytest.mark.parametrize(("services", "datagrams_max"), [(2, 1), (100, 1), (1000, 9)])
-def test_table_fits_few_datagrams(record_property, services, datagrams_max):
+def test_table_of_thousand_services_fits_few_datagrams(record_property, services, datagrams_max):
     """A table is split into datagrams of at most 1,200 bytes; 1,000 services fit a handful."""
     beat = make_beat(services=services)
     datagrams = make_sealer().seal(beat, with_table=True)
@@ -73,7 +73,7 @@ def test_table_fits_few_datagrams(record_property, services, datagrams_max):
     assert [opener.open(datagram) for datagram in datagrams][-1] == beat
 
 
-def test_first_piece_counts_as_a_beat_and_the_last_brings_the_table():
+def test_first_fragment_counts_as_heartbeat_and_last_completes_service_table():
     """A table in pieces: a steady beat at once, pieces kept, then the beat again with its table."""
     beat = make_beat(services=1000)
     opener = make_opener()
@@ -87,7 +87,7 @@ def test_first_piece_counts_as_a_beat_and_the_last_brings_the_table():
     assert again.reason is RejectReason.REPLAYED
 
 
-def test_lost_piece_costs_the_table_and_not_the_beat():
+def test_lost_fragment_loses_service_table_but_not_heartbeat():
     """A beat whose table lost a piece is a steady beat; the next sending completes the table."""
     sealer, opener = make_sealer(), make_opener()
     first = make_beat(sequence=1, services=1000)
@@ -101,7 +101,7 @@ def test_lost_piece_costs_the_table_and_not_the_beat():
     assert isinstance(opened[1], Rejected)
 
 
-def test_pieces_of_one_table_may_come_with_different_beats():
+def test_table_fragments_may_arrive_with_different_heartbeats():
     """On disk each piece of a table comes with the newest head; the table is complete all the same."""
     sealer, opener = make_sealer(), make_opener()
     start, sequence, opened = 0, 0, []
@@ -116,7 +116,7 @@ def test_pieces_of_one_table_may_come_with_different_beats():
     assert opened[-1] == make_beat(sequence=sequence, services=1000)
 
 
-def test_pieces_of_two_tables_are_never_mixed():
+def test_fragments_of_two_tables_are_never_mixed():
     """A table that changed in the middle begins anew."""
     sealer, opener = make_sealer(), make_opener()
     old = make_beat(sequence=1, services=1000)
@@ -127,14 +127,14 @@ def test_pieces_of_two_tables_are_never_mixed():
     assert opened[-1] == new
 
 
-def test_empty_table_is_a_table():
+def test_empty_service_table_differs_from_omitted_table():
     """No service at all is something else than a steady beat."""
     beat = replace(make_beat(), table=())
     [datagram] = make_sealer().seal(beat, with_table=True)
     assert make_opener().open(datagram) == beat
 
 
-def test_replayed_or_late_beat_is_refused():
+def test_replayed_or_late_heartbeat_is_refused():
     """On one link (incarnation, sequence) must grow."""
     sealer, opener = make_sealer(), make_opener()
     early, late = (sealer.seal(make_beat(sequence=n), with_table=False)[0] for n in (1, 2))
@@ -150,7 +150,7 @@ def test_replayed_or_late_beat_is_refused():
     )
 
 
-def test_incarnation_below_the_floor_is_refused():
+def test_incarnation_below_last_accepted_one_is_refused():
     """What an earlier daemon of ours accepted is the least this one accepts."""
     opener = make_opener(floors={NODES[0]: 8})
     rejected = opener.open(seal_one(make_beat(incarnation=7)))
@@ -191,7 +191,7 @@ def test_each_rejection_reason_is_counted_separately():
     assert isinstance(opener.open(good), Beat)
 
 
-def test_every_clear_byte_is_authenticated():
+def test_changing_any_byte_of_datagram_fails_authentication():
     """Whatever single byte of a datagram is changed, it is refused."""
     good = seal_one(make_beat())
     opener = make_opener()
@@ -202,7 +202,7 @@ def test_every_clear_byte_is_authenticated():
     assert isinstance(opener.open(good), Beat)
 
 
-def test_two_sealers_never_share_a_nonce():
+def test_two_senders_never_share_a_nonce():
     """Two lives of a daemon seal the same beat with other sessions, so with other keys."""
     one, other = (seal_one(make_beat()) for _ in range(2))
     headers = [read_clear_header(datagram) for datagram in (one, other)]
@@ -227,7 +227,7 @@ def test_restored_snapshot_never_reuses_nonce_for_other_content():
     assert headers[0].counter != headers[1].counter
 
 
-def test_beat_says_which_keys_its_node_opens():
+def test_heartbeat_lists_fingerprints_of_keys_its_node_accepts():
     """By marks that tell nothing of the keys; to release 0.1.0 they are a node of no name."""
     ring = rotate(KEYRING)
     beat = make_opener().open(seal_one(make_beat(), keyring=ring))
@@ -239,7 +239,7 @@ def test_beat_says_which_keys_its_node_opens():
     assert beat == make_beat()
 
 
-def test_clear_header_can_be_read_without_a_key():
+def test_unencrypted_header_can_be_read_without_key():
     """Who decodes a capture sees whose beat it is, and of which cluster and link."""
     header = read_clear_header(seal_one(make_beat(), session=b"s" * 16))
     tags = (KEYRING.cluster_tag, header.link_tag)
@@ -248,7 +248,7 @@ def test_clear_header_can_be_read_without_a_key():
     assert read_clear_header(bytes(9384)).reason is RejectReason.NOT_OURS
 
 
-def test_capture_is_opened_with_the_key_alone():
+def test_captured_datagram_is_decrypted_with_only_the_cluster_key():
     """Who has the cluster's key reads any captured datagram, old or not, without the monitor file."""
     beat = make_beat(services=3)
     [datagram] = make_sealer().seal(beat, with_table=True)
@@ -261,7 +261,7 @@ def test_capture_is_opened_with_the_key_alone():
     assert open_captured(seal_one(beat), KEYRING) == replace(beat, table=None)
 
 
-def test_capture_that_cannot_be_opened_says_why():
+def test_undecryptable_capture_is_refused_with_reason():
     """A capture of strangers, of an unknown key, or damaged, is refused with its reason."""
     datagram = seal_one(make_beat())
     cases = [
@@ -274,7 +274,7 @@ def test_capture_that_cannot_be_opened_says_why():
         assert open_captured(data, keyring).reason is reason
 
 
-def test_many_sessions_keep_a_bounded_number_of_keys():
+def test_peer_is_still_heard_after_many_restarts():
     """A peer that restarts a thousand times is still heard, at every restart."""
     opener = make_opener()
     for incarnation in range(1, 100):
@@ -291,7 +291,7 @@ def crowd(nodes, letters, paths, sequence=1, services=0):
 
 @pytest.mark.parametrize("services", [0, 1000])
 @pytest.mark.parametrize(("letters", "paths"), [(3, 2), (24, 3), (24, 5), (63, 3)])
-def test_sixteen_nodes_with_long_names_are_named_in_three_beats(letters, paths, services):
+def test_acks_for_sixteen_long_node_names_fit_in_three_heartbeats(letters, paths, services):
     """In four with a table. On every link the same ones: a peer reads what comes first of a beat."""
     tables = TableEncoder()
     ends = [(Sealer(KEYRING, NODES[0], LINK.id, None, tables), make_opener()) for _link in range(2)]
@@ -323,7 +323,7 @@ def test_new_ack_for_peer_is_sent_first():
         assert changed[place] in opened.acks
 
 
-def test_oversized_beat_raises_error():
+def test_oversized_heartbeat_raises_error():
     """A head longer than a datagram is an error of its own, not a datagram that is too long."""
     with pytest.raises(BeatTooLargeError, match="of 1 peers has no room in a beat"):
         make_sealer().seal(crowd(2, 3, 200), with_table=False)
@@ -336,7 +336,7 @@ def test_rejection_reasons_are_strings_in_json():
     assert json.loads(json.dumps({RejectReason.TOO_SHORT: 3})) == {"too short": 3}
 
 
-def test_flood_of_junk_is_refused_at_once():
+def test_flood_of_junk_datagrams_is_refused_and_valid_heartbeat_still_accepted():
     """A hundred thousand junk datagrams are refused without an exception, and a beat still counts."""
     opener = make_opener()
     junk = [os.urandom(200) for _ in range(1000)]

@@ -82,7 +82,7 @@ def test_unknown_state_is_never_announced_to_openha():
     assert set(dict(decode(writer().packet(unheard)).services).values()) == {State.STARTING}
 
 
-def test_network_packet_names_port_and_address():
+def test_network_packet_contains_port_and_address_of_link():
     """All that C defines, of a multicast line."""
     made = OpenHaWriter(LINK, ready(host()), lambda: ORDER)
     assert made.packet(beat_of(web=State.STARTED, db=State.STOPPED)) == encode(
@@ -105,7 +105,7 @@ def ready(machine):
     return machine
 
 
-def test_slot_is_up_from_its_first_service_on():
+def test_disk_packet_sets_up_flag_once_it_has_a_service():
     """As C's is: 0 before, 1 for ever after; it names neither port nor address."""
     order = []
     made = OpenHaWriter(DIO, host(), lambda: tuple(order))
@@ -118,20 +118,20 @@ def test_slot_is_up_from_its_first_service_on():
     assert decode(writer(order=()).packet(beat_of())).up == 1
 
 
-def test_more_services_than_fit_are_cut_off():
+def test_services_beyond_packet_capacity_are_cut_off():
     """The configuration refuses them; the structure's own bounds hold whatever happens."""
     order = tuple(f"svc{n:03d}" for n in range(130))
     services = decode(writer(order=order).packet(beat_of())).services
     assert [name for name, _ in services] == list(order[:128])
 
 
-def test_openha_only_packet_has_fixed_size():
+def test_packet_has_fixed_size_under_openha_only_protocol():
     """With `openha` nothing follows the structure, whatever the table's size."""
     [datagram] = OpenHaSealer(writer(), None).seal(make_beat(services=100), True, LIMIT)
     assert len(datagram) == PACKET_BYTES
 
 
-def test_every_native_beat_follows_openha_packet():
+def test_every_native_heartbeat_is_appended_to_an_openha_packet():
     """A native datagram alone would be laid over the last structure by C: there is none."""
     beat = make_beat(services=120)
     datagrams = sealer().seal(beat, True, LIMIT)
@@ -145,7 +145,7 @@ def test_every_native_beat_follows_openha_packet():
     assert all(isinstance(result, (Beat, PartialTable)) for result in results)
 
 
-def test_combined_datagram_needs_no_extra_fragment():
+def test_combined_datagram_needs_no_extra_ip_fragment():
     """Seven fragments of 1,480 bytes hold the structure, the longest native beat, and UDP's header."""
     assert 6 * 1480 < PACKET_BYTES + 8 < PACKET_BYTES + NATIVE_MAX_BYTES + 8 <= 7 * 1480
 
@@ -157,7 +157,7 @@ CLAIM = OpenHaBeatReceived(LINK.id, NODES[0], STRUCTURE.services, 1795348080, 11
 
 
 @pytest.mark.parametrize("opener", [True, False])
-def test_packet_from_node_of_link_is_legacy_beat(opener):
+def test_packet_from_expected_node_is_decoded_as_openha_heartbeat(opener):
     """With every service that it names, in its order; the spelling of the node does not matter."""
     assert reader(opener).read(encode(STRUCTURE)) == (CLAIM,)
     shouted = OpenHaPacket(NODES[0].upper(), STRUCTURE.services, 1795348080, 111)
@@ -174,7 +174,7 @@ def test_packet_from_another_node_is_refused(node, reason):
     assert "\n" not in result.text
 
 
-def test_native_beat_is_preferred_to_its_openha_packet():
+def test_native_heartbeat_is_preferred_to_openha_packet_in_same_datagram():
     """One datagram, one beat: the authentic one."""
     beat = make_beat()
     [datagram] = sealer().seal(beat, False, LIMIT)
@@ -192,21 +192,21 @@ def test_openha_packet_is_reported_under_native_protocol():
     assert result.reason is RejectReason.NOT_OURS, "another cluster's, on the same address"
 
 
-def test_native_beat_is_ignored_under_openha_protocol():
+def test_native_heartbeat_is_ignored_under_openha_protocol():
     """Two nodes take each other for the same thing, even if one of them sends both."""
     [datagram] = sealer().seal(beat_of(web=State.STARTED), False, LIMIT)
     [result] = reader(opener=False).read(datagram)
     assert isinstance(result, OpenHaBeatReceived)
 
 
-def test_bare_native_beat_is_read_only_if_protocol_allows_native():
+def test_bare_native_heartbeat_is_read_only_if_protocol_allows_it():
     """A node that has left the C program behind already is heard, but not where only structures count."""
     [datagram] = Sealer(KEYRING, NODES[0], LINK.id).seal(make_beat(), False, LIMIT)
     assert reader().read(datagram) == (make_beat(),)
     assert reader(opener=False).read(datagram)[0].reason is RejectReason.TOO_SHORT
 
 
-def test_node_with_another_key_is_heard_by_its_openha_packet():
+def test_node_with_wrong_key_is_still_heard_through_its_openha_packet():
     """It lives and says so: the beat that cannot be believed is counted, the structure counts."""
     other = Keyring(KEYRING.cluster_id, (ClusterKey(1, b"f" * 32),))
     [datagram] = sealer(keyring=other).seal(beat_of(web=State.STARTED), False, LIMIT)
@@ -215,7 +215,7 @@ def test_node_with_another_key_is_heard_by_its_openha_packet():
     assert isinstance(claim, OpenHaBeatReceived)
 
 
-def test_replayed_beat_also_voids_its_openha_packet():
+def test_replayed_heartbeat_also_voids_its_openha_packet():
     """A datagram heard before is no sign of life, in either format."""
     [datagram] = sealer().seal(make_beat(), False, LIMIT)
     read = reader()
@@ -235,7 +235,7 @@ def test_trailing_junk_makes_packet_too_long():
 # --- the machine ------------------------------------------------------------------------------
 
 
-def test_hostid_is_the_address_with_its_halves_swapped(tmp_path):
+def test_default_hostid_is_ip_address_with_halves_swapped(tmp_path):
     """10.101.0.1 gives 0x650a0100, as in the captures; no address gives 0."""
     absent = tmp_path / "hostid"
     assert hostid("deb1", absent, lambda _name: "10.101.0.1") == 0x650A0100
@@ -247,7 +247,7 @@ def test_hostid_is_the_address_with_its_halves_swapped(tmp_path):
     assert hostid("n1", absent, unresolved) == 0
 
 
-def test_hostid_that_was_set_counts(tmp_path):
+def test_hostid_from_file_overrides_derived_one(tmp_path):
     """What sethostid wrote is used as it is; a file that is too short is none."""
     path = tmp_path / "hostid"
     path.write_bytes((0xDEADBEEF).to_bytes(4, sys.byteorder))
@@ -256,7 +256,7 @@ def test_hostid_that_was_set_counts(tmp_path):
     assert hostid("deb1", path, lambda _name: "10.101.0.1") == 0x650A0100
 
 
-def test_this_machine_has_a_name_and_a_clock():
+def test_packet_source_uses_node_name_and_real_clock():
     """A node that is not called like its machine keeps its own name."""
     machine = this_host("node-of-a-test")
     assert machine.name == "node-of-a-test"

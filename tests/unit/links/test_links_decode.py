@@ -32,7 +32,7 @@ def decoded(tmp_path):
     return decode
 
 
-def test_decode_shows_the_lease_of_a_slot(decoded):
+def test_decode_shows_lease_of_disk_slot(decoded):
     """Node, claim and T stand in the JSON and in the text, checked with the key."""
     document = decoded(make_slot(LINK, 5, claimed_node=NODES[1]), KEYRING)
     assert document["kind"] == "slot"
@@ -54,7 +54,7 @@ def test_decode_shows_the_lease_of_a_slot(decoded):
     assert "claims nothing" in decoded_text(decoded(make_slot(LINK, 5), KEYRING))
 
 
-def test_decode_finds_every_slot_of_a_disk_that_begins_with_one(decoded):
+def test_decode_lists_every_slot_of_heartbeat_disk(decoded):
     """The first is the document, the others stand in it, each with its block; a lone slot has no block."""
     disk = make_slot(LINK, 5) + make_slot(LINK, 6) + bytes(SLOT_BYTES)
     document = decoded(disk, KEYRING)
@@ -83,7 +83,7 @@ def test_decode_reports_slot_without_lease(decoded):
     assert "lease none: written by a version without lease\n" in decoded_text(document)
 
 
-def test_decode_of_a_beat_has_no_lease(decoded):
+def test_decode_shows_no_lease_for_network_heartbeat(decoded):
     """A captured datagram of a network has none, and a file that is nothing is refused."""
     [datagram] = Sealer(KEYRING, NODES[0], LINK.id).seal(make_beat(1), with_table=False)
     document = decoded(datagram, KEYRING)

@@ -72,7 +72,7 @@ def look(data, offset, *others):
         *("the other node has moved on", "the same, other offsets"),
     ],
 )
-def test_heartbeat_disk_is_written_without_confirmation(data, offset):
+def test_disk_with_existing_heartbeat_data_is_written_without_confirmation(data, offset):
     """Whatever OpenHA or an earlier release has left there, and wherever the lines have been."""
     assert look(data, offset) == ""
 
@@ -87,12 +87,12 @@ def test_heartbeat_disk_is_written_without_confirmation(data, offset):
         (disk((100, b"hello")), "data of an unknown kind"),
     ],
 )
-def test_any_other_content_counts_as_foreign_data(data, what, offset):
+def test_disk_with_non_heartbeat_content_counts_as_foreign_data(data, what, offset):
     """Also where the place itself is empty: a file system has such holes."""
     assert look(data, offset) == what
 
 
-def test_reused_heartbeat_disk_counts_as_foreign_data():
+def test_former_heartbeat_disk_with_new_file_system_counts_as_foreign_data():
     """A new use leaves some of its slots as they were."""
     data = disk((16, OURS), (0, EXT))
     assert look(data, 16, 32) == ""
@@ -109,7 +109,7 @@ def test_the_slot_of_another_cluster_is_not_replaced():
     ("program", "options", "what"),
     [("mkfs.ext4", ["-q", "-F"], "ext"), ("mkfs.xfs", ["-q"], "xfs"), ("mkswap", [], "swap")],
 )
-def test_signatures_of_real_tools_are_recognised(tmp_path, program, options, what):
+def test_disk_signatures_written_by_real_tools_are_recognised(tmp_path, program, options, what):
     """At each offset that people take for the two nodes."""
     if shutil.which(program) is None:
         pytest.fail(f"{program} is missing: system-packages.txt")

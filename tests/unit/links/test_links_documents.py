@@ -33,7 +33,7 @@ def beats(documents, count, with_table=False, most=16):
 
 
 @pytest.mark.parametrize(("with_table", "most"), [(False, 16), (True, 16), (False, 1)])
-def test_a_document_arrives_although_pieces_are_lost(sent, with_table, most):
+def test_comparison_document_arrives_despite_lost_fragments(sent, with_table, most):
     """That holds on a network, while a silent third node makes each beat carry the table, and on a disk."""
     received = Documents()
     opener = Opener(KEYRING, LINK, {}, NODES[1], documents=[received])
@@ -46,7 +46,7 @@ def test_a_document_arrives_although_pieces_are_lost(sent, with_table, most):
     assert received.received() == {NODES[0]: (7, DOCUMENT)}
 
 
-def test_a_new_table_does_not_wait_and_an_idle_link_carries_no_document(sent):
+def test_new_service_table_is_sent_before_document_and_document_is_repeated_seldom(sent):
     """The document follows twice, and then seldom."""
     counts = [len(each) for each in beats(sent, REPEAT_BEATS + 8, with_table=True)]
     assert counts[0] == 1
@@ -55,7 +55,7 @@ def test_a_new_table_does_not_wait_and_an_idle_link_carries_no_document(sent):
     assert max(counts[REPEAT_BEATS:]) > 1
 
 
-def test_a_slow_link_does_not_bring_back_an_older_document(sent):
+def test_slow_link_does_not_replace_comparison_document_with_older_one(sent):
     """All links fill one store."""
     received, old = Documents(), list(beats(sent, 8))
     sent.publish("new")
@@ -75,7 +75,7 @@ def test_a_document_reaches_only_the_receiver_of_its_topic(sent):
     assert [topic.received()[NODES[0]][1] for topic in received] == [DOCUMENT, "lines"]
 
 
-def test_a_document_has_a_size_limit(sent):
+def test_oversized_document_is_not_published(sent):
     """The former document stays."""
     before = sent.own
     assert not sent.publish(random.Random(2).randbytes(COMPRESSED_MAX_BYTES).hex())
@@ -94,7 +94,7 @@ for result in map(opener.open, datagrams):
 
 
 @pytest.mark.patient
-def test_an_older_release_rejects_nothing_and_gets_each_table(sent, released_source):
+def test_older_release_ignores_document_fragments_and_gets_each_table(sent, released_source):
     """Its own code opens the datagrams."""
     datagrams = [each for some in beats(sent, 8, with_table=True) for each in some]
     given = pickle.dumps((render(KEYRING), SimpleNamespace(id=LINK.id, node=LINK.node), datagrams))

@@ -43,7 +43,7 @@ def disk_end():
     assert links.close(LIMIT_S) == ()
 
 
-def test_calling_node_reads_own_slot_and_writes_nothing(disk_end):
+def test_node_in_duplicate_check_reads_own_slot_and_writes_nothing(disk_end):
     """What is there tells of a promise; what comes there, of another machine."""
     disk, inbox, links = disk_end
     links.send_name_query(name_query(make_config(NODES[0], [DISK])))
@@ -54,7 +54,7 @@ def test_calling_node_reads_own_slot_and_writes_nothing(disk_end):
     assert disk.written == []
 
 
-def test_own_first_beat_is_not_taken_for_duplicate_node(disk_end):
+def test_own_first_heartbeat_is_not_taken_for_duplicate_node(disk_end):
     """From then on it does not look."""
     _, inbox, links = disk_end
     links.send_name_query(name_query(make_config(NODES[0], [DISK])))
@@ -97,7 +97,7 @@ def network_listener(inbox, sessions):
     return link, OwnNetworkListener(Path(), reader, sessions, inbox.put, boot_clock)
 
 
-def test_beat_sealed_in_our_name_is_duplicate_unless_own_echo():
+def test_heartbeat_in_our_name_reveals_duplicate_node_unless_it_is_our_echo():
     """A switch may send a beat of ours back; another daemon's has another session."""
     ours, theirs = bytes(16), bytes([1] * 16)
     inbox = queue.SimpleQueue()
@@ -116,7 +116,7 @@ def test_beat_sealed_in_our_name_is_duplicate_unless_own_echo():
     assert listener.join(LIMIT_S)
 
 
-def test_a_call_is_no_beat():
+def test_name_query_does_not_count_as_heartbeat():
     """It renews nothing, whatever was heard before."""
     link = make_link()
     said = name_query(make_config(NODES[0], [link]))
@@ -155,7 +155,7 @@ def packet_of(group, port, protocol=17, options=b"", fragment=0):
     return first + addresses + options + struct.pack("!HHHH", 999, port, 8, 0)
 
 
-def test_the_filter_passes_the_datagrams_of_one_line_alone():
+def test_packet_filter_passes_only_datagrams_of_its_link():
     """Whatever else the interface brings does not even wake the thread."""
     program = line_filter("239.131.50.10", 5010)
     assert passes(program, packet_of("239.131.50.10", 5010))
@@ -167,7 +167,7 @@ def test_the_filter_passes_the_datagrams_of_one_line_alone():
     assert not passes(program, packet_of("239.131.50.10", 5010, fragment=0x2000)), "a first piece"
 
 
-def test_the_filter_knows_ipv6():
+def test_packet_filter_handles_ipv6():
     """With its fixed header."""
     program = line_filter("ff02::131:50", 5010)
     group = bytes.fromhex("ff020000000000000000000001310050")

@@ -142,7 +142,7 @@ def test_write_by_one_node_is_read_by_other(ends):
 
 
 @pytest.mark.parametrize("value", [b"somebody's", b"x" * (SLOT_BYTES + 1)])
-def test_foreign_key_is_replaced_and_reported(ends, value):
+def test_foreign_content_in_our_etcd_key_is_replaced_and_reported(ends, value):
     """It is replaced, as on a disk, and that is said."""
     link = line()
     etcd_bed.shared().put(link.address, value)
@@ -211,7 +211,7 @@ def test_two_unrelated_etcd_clusters_are_refused(ends, etcd_of):
         ends(line(",".join(urls))).read()
 
 
-def test_recreated_etcd_proves_nothing_about_past(ends, etcd_of):
+def test_recreated_etcd_with_shorter_history_is_not_trusted(ends, etcd_of):
     """Its address, name and number are those of the old one; its history is shorter."""
     old = etcd_of("old")
     link = line(old.ready().url)
@@ -273,7 +273,7 @@ def test_replaced_etcd_with_equally_long_history_is_detected_by_key(ends, etcd_o
     writer.write(make_slot(link, 3))
 
 
-def test_deleted_key_does_not_count_as_replaced_etcd(ends):
+def test_deleted_key_is_not_mistaken_for_replaced_etcd(ends):
     """Somebody tidies up behind a dead node: the one that is left must not lose its lease for that."""
     ours, theirs = line(), line(node=NODES[1])
     make = etcd_carriers(NO_ACCESS, EtcdIdentities(), make_config(NODES[0], [ours, theirs]))[LinkType.ETCD]
@@ -349,7 +349,7 @@ def _written(writer, content):
     writer.write(content)
 
 
-def test_link_that_notices_replacement_late_adds_no_new_doubt():
+def test_link_noticing_etcd_replacement_late_does_not_renew_distrust():
     """The next daemon would end what runs here if the other node is dead by then."""
     place = Endpoint()
     writer, ear = EtcdIdentity(place), EtcdIdentity(place)
@@ -363,7 +363,7 @@ def test_link_that_notices_replacement_late_adds_no_new_doubt():
     assert not place.is_doubted
 
 
-def test_peer_slot_in_copied_etcd_proves_nothing(ends, etcd_of):
+def test_peer_slot_in_copied_etcd_does_not_prove_peer_silence(ends, etcd_of):
     """It was there when the copy was made: the other node may live, and write to the original."""
     clock = HandClock()
     etcd = etcd_of()
@@ -412,7 +412,7 @@ def test_etcd_survives_loss_of_one_member_but_not_two_of_three(ends, etcd_of):
     assert members[2].url in failed.value.strerror
 
 
-def test_etcd_member_that_is_replaced_is_no_failure(ends, etcd_of, nobody):
+def test_replacing_one_etcd_member_causes_no_failure(ends, etcd_of, nobody):
     """For a while there are fewer members than URLs; what was made anew by mistake is passed over."""
     ports = {name: (free_port(), free_port()) for name in ("a", "b")}
     cluster = ",".join(f"{name}=http://127.0.0.1:{peer}" for name, (_, peer) in ports.items())
@@ -495,7 +495,7 @@ def test_etcd_user_has_own_keys_and_logs_in_again_after_restart(ends, etcd_of, t
     assert "wrong" not in str(failed.value)
 
 
-def test_user_is_harmless_when_etcd_has_no_authentication(ends, tmp_path):
+def test_configured_etcd_user_works_when_authentication_is_disabled(ends, tmp_path):
     """So that one can be set up before etcd asks for it; a program may print the password."""
     script = tmp_path / "password"
     script.write_text("#!/bin/sh\necho secret\n")
@@ -569,7 +569,7 @@ def test_etcd_modules_are_not_loaded_without_etcd_link():
     assert done.stdout == "[]\n"
 
 
-def test_etcd_errors_have_errno_that_links_understand(ends, nobody):
+def test_etcd_errors_are_not_mistaken_for_missing_device(ends, nobody):
     """A link that fails is tried again; nobody takes it for a missing device."""
     with pytest.raises(OSError, match="Connection refused") as failed:
         ends(line(nobody, timeout_s=0.2)).read()

@@ -88,7 +88,7 @@ def test_member_list_is_requested_with_login(member, user):
     assert ask([member(members=1), urls[0]], user) == urls[0]
 
 
-def test_root_only_member_list_is_not_fatal(member, user):
+def test_forbidden_member_list_request_is_not_fatal(member, user):
     """So it is in one release of each line. What else is forbidden is said."""
     urls = [member(list=FORBIDDEN), member(list=FORBIDDEN)]
     assert ask(urls, user) == urls[0]
@@ -103,7 +103,7 @@ def test_etcd_member_that_cannot_answer_yet_is_passed_over(member, user, error):
     assert ask(urls, user) == urls[1]
 
 
-def test_etcd_login_that_takes_most_of_the_time_is_waited_for(member, user):
+def test_slow_etcd_login_is_waited_for_and_not_repeated(member, user):
     """As on a busy machine: a new connection would begin it again, each time."""
     logins = []
 

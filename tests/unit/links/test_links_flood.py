@@ -79,7 +79,7 @@ def structure():
     return encode(OpenHaPacket(node=NODES[0], services=(), elapsed=1, pid=1))
 
 
-def test_beat_of_our_cluster_always_passes_filter(line):
+def test_heartbeat_of_our_cluster_always_passes_socket_filter(line):
     """Of this line and of another, alone and behind a structure: what is wrong with it is told by name."""
     link, heard = line
     ours = [
@@ -91,7 +91,7 @@ def test_beat_of_our_cluster_always_passes_filter(line):
     assert heard(ours, ALL) == ours
 
 
-def test_junk_is_dropped_by_kernel(line):
+def test_junk_datagrams_are_dropped_by_kernel_filter(line):
     """Too short, nobody's, of another version, of another cluster's other lines."""
     link, heard = line
     beat = sealed(link)
@@ -107,7 +107,7 @@ def test_junk_is_dropped_by_kernel(line):
     assert heard([*junk, beat], ForeignKind.NONE) == [beat]
 
 
-def test_informative_foreign_datagrams_pass_until_reported(line):
+def test_wrong_key_and_openha_datagrams_pass_filter_until_reported(line):
     """Another key on this very line, and a node that runs OpenHA."""
     link, heard = line
     namesake = sealed(link, OTHERS)
@@ -142,7 +142,7 @@ def flooded(gate, now, reason=RejectReason.NOT_OURS, count=REFUSED_MAX, **told):
         gate.on_rejected(reason, now, **times)
 
 
-def test_a_gate_closes_under_a_flood_and_opens_a_quarter_of_a_timeout_later():
+def test_flood_turns_socket_filter_on_for_quarter_of_timeout():
     """What was refused meanwhile is counted."""
     kernel = Kernel()
     gate = FloodGate(kernel, EVERY_S)
@@ -157,7 +157,7 @@ def test_a_gate_closes_under_a_flood_and_opens_a_quarter_of_a_timeout_later():
     assert kernel.asked[2:] == [ForeignKind.NONE]
 
 
-def test_stray_datagrams_do_not_close_gate():
+def test_occasional_stray_datagrams_do_not_turn_socket_filter_on():
     """However many come in the end, all are read; so are replays, which the kernel cannot tell."""
     kernel = Kernel()
     gate = FloodGate(kernel, EVERY_S)
@@ -183,6 +183,6 @@ def test_only_recently_reported_foreign_datagrams_are_filtered(told, strangers):
     assert kernel.asked == [strangers]
 
 
-def test_the_tag_of_a_line_is_four_bytes():
+def test_link_tag_fits_in_four_bytes():
     """As the filter compares it."""
     assert 0 <= link_tag("x") < 1 << 32

@@ -28,7 +28,7 @@ def test_generated_key_file_reads_back(tmp_path):
     assert keys.generate() != keyring
 
 
-def test_key_file_is_not_overwritten_by_accident(tmp_path):
+def test_existing_key_file_is_overwritten_only_on_request(tmp_path):
     """A second keygen is refused, and the first file stays; replacing is asked for in words."""
     path = tmp_path / "key"
     first, second = keys.generate(), keys.generate()
@@ -41,14 +41,14 @@ def test_key_file_is_not_overwritten_by_accident(tmp_path):
     assert keys.read(path) == second
 
 
-def test_key_file_that_cannot_be_written_says_why(tmp_path):
+def test_unwritable_key_file_gives_error_with_reason(tmp_path):
     """A path through a file is an error that names it."""
     (tmp_path / "file").write_text("")
     with pytest.raises(WriteError, match="file/key: cannot be written"):
         keys.write(tmp_path / "file/key", keys.generate())
 
 
-def test_secrets_are_not_shown():
+def test_key_secrets_do_not_appear_in_repr():
     """A keyring in a log or a traceback shows no key."""
     keyring = keys.generate()
     assert keyring.sealing_key.secret.hex() not in repr(keyring)
@@ -56,7 +56,7 @@ def test_secrets_are_not_shown():
 
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o660, 0o644])
-def test_key_others_may_read_is_refused(tmp_path, mode):
+def test_key_file_readable_by_others_is_refused(tmp_path, mode):
     """Any access for group or others is refused with the command that repairs it."""
     path = tmp_path / "key"
     path.write_text(GOOD)
@@ -77,7 +77,7 @@ def test_key_file_of_another_user_is_refused(tmp_path):
         keys.read(path)
 
 
-def test_missing_key_error_names_keygen_command(tmp_path):
+def test_missing_key_error_suggests_keygen_command(tmp_path):
     """Without a key nothing starts; the error says how to get one."""
     with pytest.raises(ConfigurationError, match="does not exist: run `hbmgr keygen` on one node, then copy"):
         keys.read(tmp_path / "key")
@@ -105,7 +105,7 @@ def test_comments_and_case_do_not_matter_in_a_key_file():
         ("version 1\ncluster " + "ab" * 16, "key: key: 0 keys, 1 to 2 are allowed"),
     ],
 )
-def test_wrong_key_file_is_named_by_line(text, expected):
+def test_invalid_key_file_is_reported_with_line_number(text, expected):
     """Each mistake has its line; no secret is repeated."""
     with pytest.raises(ConfigurationError) as caught:
         keys.parse(text, "key")
@@ -121,7 +121,7 @@ def test_non_ascii_key_file_is_refused(tmp_path):
         keys.read(path)
 
 
-def test_three_steps_replace_a_key_without_a_gap():
+def test_nodes_keep_hearing_each_other_through_all_three_key_rotation_steps():
     """At each step of a rotation a node that has it and a node that has not open each other's beats."""
     steps = [keys.generate()]
     for _ in range(3):

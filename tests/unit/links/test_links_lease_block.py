@@ -38,14 +38,14 @@ def test_every_flipped_bit_of_a_lease_block_is_refused():
         assert "\n" not in refused.reason
 
 
-def test_lease_block_beside_the_datagram_of_another_write_is_refused():
+def test_lease_block_paired_with_heartbeat_of_another_write_is_refused():
     """A block is whole only beside the datagram that it was written with."""
     data = SEAL.encode(make_lease(5), DATAGRAM)
     for other in (b"", DATAGRAM + b"\0", DATAGRAM[:-1], b"another"):
         assert SEAL.decode(data, other) == NoLease("its lease is of another write, or not authentic")
 
 
-def test_each_reason_for_refusing_lease_is_distinguished():
+def test_each_reason_for_refusing_lease_block_has_own_message():
     """Another version, cluster, node, link or key, and an older version of ours, are different things."""
     block = make_lease(5)
     good = SEAL.encode(block, DATAGRAM)
@@ -82,7 +82,7 @@ def test_lease_with_invalid_timeout_is_refused():
         )
 
 
-def test_leases_outlive_the_rotation_of_the_key():
+def test_lease_stays_valid_through_key_rotation():
     """At each step of a rotation every node believes the leases of nodes one step behind or ahead."""
     [old] = KEYRING.keys
     steps = [KEYRING] + [Keyring(KEYRING.cluster_id, ids) for ids in ((old, NEXT_KEY), (NEXT_KEY, old))]
@@ -93,7 +93,7 @@ def test_leases_outlive_the_rotation_of_the_key():
             assert make_seal(LINK, reader).decode(data, DATAGRAM) == make_lease(5)
 
 
-def test_lease_seal_is_bound_to_link_and_cluster():
+def test_lease_signature_is_bound_to_link_and_cluster():
     """The same lease beside the same datagram has another seal on another link, and in another cluster."""
     block = make_lease(5)
     seals = {

@@ -53,7 +53,7 @@ def test_interface_without_an_address_is_refused():
     ]
 
 
-def test_sender_of_a_unicast_link_needs_no_interface():
+def test_unicast_sender_does_not_need_interface_of_receiver():
     """A unicast line's interface is the receiver's: only there it must exist."""
     link = make_link(type=LinkType.UNICAST, device="ens5", address="10.0.0.2")
     assert check(link) == ([], [])
@@ -63,7 +63,7 @@ def test_sender_of_a_unicast_link_needs_no_interface():
     ]
 
 
-def test_unicast_address_that_is_not_the_receivers_is_noted():
+def test_unicast_address_missing_on_receiver_gives_note():
     """A listener whose address is not (yet) on its interface is worth a note, not a refusal."""
     link = make_link(type=LinkType.UNICAST, device="eth0", address="10.0.0.7")
     assert check(link, node=NODES[1]) == (
@@ -123,7 +123,7 @@ def test_device_that_cannot_hold_the_slot_is_refused(facts, offset, expected):
         ),
     ],
 )
-def test_slots_must_not_share_long_sector(sector_bytes, offsets, advice):
+def test_slots_sharing_one_4k_sector_are_refused(sector_bytes, offsets, advice):
     """Two nodes that write one sector would undo each other's beats; all the advice together holds."""
     links = [slot(offset=offset, line=line) for line, offset in enumerate(offsets, start=1)]
     errors, notes = check(*links, devices={"/dev/hb": a_disk(sector_bytes=sector_bytes)})
@@ -143,7 +143,7 @@ def test_image_file_is_accepted_with_note():
     )
 
 
-def test_overlaps_are_found_whatever_the_device_is_called():
+def test_slot_overlap_is_detected_across_different_names_of_one_device():
     """Two names of one device whose slots overlap are refused here, as the file alone cannot know."""
     devices = {"/dev/hb": a_disk(), "/dev/disk/by-id/hb": a_disk()}
     errors, _ = check(slot(), slot("/dev/disk/by-id/hb", 5, line=2), devices=devices)
@@ -154,7 +154,7 @@ def test_overlaps_are_found_whatever_the_device_is_called():
     assert check(slot(), slot("/dev/disk/by-id/hb", 10, line=2), devices=devices) == ([], [])
 
 
-def test_buffered_slots_in_one_page_are_noted():
+def test_buffered_slots_sharing_one_page_give_note():
     """Buffered slots that share a page are worth a note; dio slots at the same places are not."""
     links = [slot(offset=0), slot(offset=10, line=2)]
     buffered = [make_link(**{**vars(link), "type": LinkType.DISK}) for link in links]
@@ -166,7 +166,7 @@ def test_buffered_slots_in_one_page_are_noted():
     assert check(*links, devices={"/dev/hb": a_disk()}) == ([], [])
 
 
-def test_real_file_types_are_distinguished(tmp_path):
+def test_device_probe_distinguishes_image_file_directory_and_character_device(tmp_path):
     """The real look tells image files, directories, character devices and missing paths apart."""
     image = tmp_path / "image"
     image.write_bytes(bytes(8192))
@@ -179,7 +179,7 @@ def test_real_file_types_are_distinguished(tmp_path):
     assert device_facts("/dev/null") == "is neither a block device nor an image file"
 
 
-def test_unstable_device_name_has_persistent_alternative(tmp_path):
+def test_unstable_device_name_gives_note_suggesting_persistent_name(tmp_path):
     """The kernel names disks as they appear; a WWN says the same on both nodes."""
     devices = {"/dev/sdb": a_disk(stable_name="/dev/disk/by-id/wwn-0x5"), "/dev/hb": a_disk()}
     assert check(slot("/dev/sdb", line=3), slot(offset=16), devices=devices) == (
@@ -212,7 +212,7 @@ def test_check_uses_real_machine_by_default():
     assert notes == ()
 
 
-def test_late_device_is_note_and_permanent_problem_is_error():
+def test_missing_device_is_a_note_and_permanent_problem_is_an_error():
     """A card without its address, a card or disk that is not there yet; a folder is no disk, ever."""
     lines = [
         make_link(device="eth9", line=1),
@@ -233,7 +233,7 @@ def test_late_device_is_note_and_permanent_problem_is_error():
     assert [error.line for error in errors] == [2, 3, 4]
 
 
-def test_disk_that_came_late_is_judged_before_it_is_written(tmp_path):
+def test_late_appearing_disk_is_validated_before_first_write(tmp_path):
     """Under its name there may be another disk by now, or the other line's: the first check saw none."""
     disk, again = tmp_path / "disk", tmp_path / "again"
     links = [slot(str(disk), 0, line=1), slot(str(again), 5, line=2)]
@@ -246,7 +246,7 @@ def test_disk_that_came_late_is_judged_before_it_is_written(tmp_path):
     assert "overlaps the slot of line 1" in said[1]
 
 
-def test_unicast_line_to_a_third_node_needs_no_interface_here():
+def test_unicast_link_to_third_node_needs_no_local_interface():
     """That node has other names for its interfaces. Each sender needs a line to this node."""
     ways = [(NODES[0], "eth0", "10.0.0.2"), ("n2", "ens3", "10.0.0.3"), ("n3", "eth0", "10.0.0.1")]
     lines = [make_link(node=node, type=LinkType.UNICAST, device=dev, address=to) for node, dev, to in ways]

@@ -55,7 +55,7 @@ def test_openha_addresses_must_be_ipv4():
     ]
 
 
-def test_etcd_is_left_out_where_no_node_speaks_natively():
+def test_etcd_link_is_refused_under_openha_only_protocol():
     """With both formats it carries the native one."""
     line = make_link(type=LinkType.ETCD, device="http://vote:2379", address="/hb", port=0, line=2)
     assert check(line) == (
@@ -86,7 +86,7 @@ def test_slots_exactly_nineteen_blocks_apart_are_accepted(first, second):
     assert check(slot(0), slot(5, device="/dev/other")) == ([], [])
 
 
-def test_native_slot_needs_ten_blocks_more():
+def test_combined_format_needs_ten_more_blocks_per_slot():
     """Where the next slot is nearer than 29 blocks the structure stands alone, which is said."""
     close, far = [slot(0), slot(28, line=2)], [slot(0), slot(29, line=2)]
     assert not has_native_slot(close[0], close)
@@ -101,7 +101,7 @@ def test_native_slot_needs_ten_blocks_more():
     ]
 
 
-def test_buffered_disk_line_of_c_program_gives_note():
+def test_buffered_disk_link_gives_note_under_openha_protocol():
     """C's `disk` reads through the page cache of its own machine."""
     assert check(slot(0, kind=LinkType.DISK))[1] == [
         "etc/monitor:1: type: the C program's disk links go through each node's own page cache: "
@@ -109,7 +109,7 @@ def test_buffered_disk_line_of_c_program_gives_note():
     ]
 
 
-def test_more_than_sixteen_peer_lines_are_refused():
+def test_more_than_sixteen_peer_links_are_refused_under_openha_protocol():
     """With one more the C program crashes."""
     lines = [make_link(port=5000 + n, line=n + 1) for n in range(17)]
     assert check(*lines[:16]) == ([], [])
@@ -121,7 +121,7 @@ def test_more_than_sixteen_peer_lines_are_refused():
 
 
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
-def test_services_that_do_not_fit_are_refused(protocol):
+def test_too_many_services_or_too_long_names_for_openha_are_refused(protocol):
     """The 129th would be written over the states, a long name into the next one."""
     names = [f"svc{n:03d}" for n in range(128)]
     assert check_services([*names[1:], "s" * 63], protocol, "etc/hb.conf") == ()
@@ -147,7 +147,7 @@ def on_machine(links, protocol, size_bytes=1 << 20, identities=None):
     return [str(error) for error in errors]
 
 
-def test_device_must_hold_the_longer_slots():
+def test_device_too_small_for_openha_slots_is_refused():
     """19 blocks for the structure, 29 for both formats."""
     assert on_machine([slot(1)], Protocol.OPENHA, 20 * 512) == []
     assert on_machine([slot(2)], Protocol.OPENHA, 20 * 512) == [

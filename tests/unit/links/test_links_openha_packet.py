@@ -39,7 +39,7 @@ def captured(name):
     return data, data[:PACKET_BYTES]
 
 
-def test_every_capture_is_expected():
+def test_every_captured_packet_has_expected_values_and_checksum():
     """No capture is left out of the table of what they hold, and none was changed."""
     names = {path.name for path in CAPTURES.glob("*.bin")} - {"dio-disk-first-64-blocks.bin"}
     assert names == set(EXPECTED)
@@ -48,7 +48,7 @@ def test_every_capture_is_expected():
 
 
 @pytest.mark.parametrize("name", sorted(EXPECTED))
-def test_capture_is_read_as_listed(name):
+def test_captured_packet_decodes_to_expected_fields(name):
     """Every field of every capture."""
     says = EXPECTED[name]
     found = decode(captured(name)[1])
@@ -71,7 +71,7 @@ def test_decoded_capture_encodes_to_same_bytes(name):
         assert encode_slot(again)[PACKET_BYTES:] == bytes(SLOT_BYTES - PACKET_BYTES)
 
 
-def test_both_slots_of_a_disk_are_read():
+def test_both_slots_of_captured_openha_disk_are_decoded():
     """The slots of two nodes, at their blocks; behind them nothing was ever written."""
     data = (CAPTURES / "dio-disk-first-64-blocks.bin").read_bytes()
     nodes = [decode(data[at * 512 : at * 512 + PACKET_BYTES]).node for at in (0, 40)]
@@ -80,7 +80,7 @@ def test_both_slots_of_a_disk_are_read():
     assert not is_never_written(data)
 
 
-def test_field_offsets_match_c_program():
+def test_packet_field_offsets_match_openha():
     """The offsets of the structure, packed here by hand."""
     data = encode(replace(PLAIN, address="239.131.50.10", hostid=0x650A0100))
     assert len(data) == 9384
@@ -100,7 +100,7 @@ def test_service_frozen_while_started_is_written_as_start_ready():
     assert decode(data).services == (("web", State.START_READY),)
 
 
-def test_clock_is_cut_to_32_bits():
+def test_packet_timestamp_wraps_at_32_bits():
     """Past the year 2106 the clock begins anew, as C's does."""
     assert decode(encode(replace(PLAIN, elapsed=(1 << 32) + 5))).elapsed == 5
 
@@ -132,7 +132,7 @@ GOOD = encode(PLAIN)
         (put(GOOD, 8348 + 4, struct.pack("<i", 1_000_000)), RejectReason.STATE),
     ],
 )
-def test_malformed_packet_that_c_accepts_is_refused(data, reason):
+def test_malformed_packet_that_openha_accepts_is_refused(data, reason):
     """Short, long, unterminated, no text, no such state: refused with one line."""
     found = decode(data)
     assert found.reason is reason
@@ -145,7 +145,7 @@ def test_states_of_unused_service_entries_are_ignored():
     assert decode(put(data, 156 + 3 * 64, b"later\0")).services == PLAIN.services
 
 
-def test_native_beat_is_found_only_after_openha_packet():
+def test_native_heartbeat_is_split_off_only_after_complete_openha_packet():
     """What follows a structure and begins like a native beat is one; other bytes are too many."""
     assert split(GOOD + b"OSHB...") == (GOOD, b"OSHB...")
     assert native_part(GOOD + b"OSHB...") == b"OSHB..."

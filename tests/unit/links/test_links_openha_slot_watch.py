@@ -33,20 +33,20 @@ def beat(elapsed, state=State.STARTED):
     return OpenHaBeatReceived(LINK.id, NODES[0], (("web", state),), elapsed, 471)
 
 
-def test_first_content_is_no_sign_of_life(watch):
+def test_slot_content_at_first_read_is_no_sign_of_life(watch):
     """A stale slot is not taken for a node that lives; the first change of its clock is a beat."""
     assert watch.on_read(slot(1000), 0.0) is None
     assert watch.on_read(slot(1000), 0.25) is None
     assert watch.on_read(slot(1001, State.STOPPED), 0.5) == beat(1001, State.STOPPED)
 
 
-def test_clock_that_was_set_back_counts_too(watch):
+def test_slot_timestamp_going_backwards_still_counts_as_heartbeat(watch):
     """Only that it is another time counts, not which."""
     watch.on_read(slot(1000), 0.0)
     assert watch.on_read(slot(900), 0.5) == beat(900)
 
 
-def test_unwritten_slot_is_no_beat(watch):
+def test_unwritten_slot_is_not_a_heartbeat(watch):
     """Zeros are no structure, and what is written there first is a beat: nobody wrote it before we looked."""
     assert watch.on_read(bytes(SLOT_BYTES), 0.0) is None
     assert watch.note == NEVER_WRITTEN
@@ -54,13 +54,13 @@ def test_unwritten_slot_is_no_beat(watch):
     assert watch.note == ""
 
 
-def test_slot_with_zero_clock_is_no_beat(watch):
+def test_slot_with_zero_timestamp_is_not_a_heartbeat(watch):
     """C takes a clock of 0 for a node that lives for ever."""
     watch.on_read(slot(1000), 0.0)
     assert watch.on_read(slot(0), 0.5) is None
 
 
-def test_read_after_failed_read_counts_as_first_read(watch):
+def test_slot_content_after_failed_read_is_no_sign_of_life(watch):
     """Nobody knows when it was written."""
     watch.on_read(slot(1000), 0.0)
     watch.on_read_failed()
@@ -68,14 +68,14 @@ def test_read_after_failed_read_counts_as_first_read(watch):
     assert watch.on_read(slot(1501), 5.5) == beat(1501)
 
 
-def test_read_after_pause_counts_as_first_read(watch):
+def test_slot_content_after_long_pause_is_no_sign_of_life(watch):
     """After a pause as long as the timeout, a changed slot may be as old as that."""
     watch.on_read(slot(1000), 0.0)
     assert watch.on_read(slot(1010), 10.5) is None
     assert watch.on_read(slot(1011), 11.0) == beat(1011)
 
 
-def test_bad_content_is_refused_once_a_change(watch):
+def test_invalid_slot_content_is_reported_once_per_change(watch):
     """Foreign content and another node's structure are refused when they appear, and stay noted."""
     watch.on_read(slot(1000), 0.0)
     refused = watch.on_read(b"A" * SLOT_BYTES, 0.25)

@@ -196,7 +196,7 @@ def beat(sequence=1, web=State.STARTED, db=State.FROZEN_STOP, **changes):
 
 
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_our_packet_equals_that_of_c_program(nodes, c_listener, kind):
+def test_our_packet_is_byte_identical_to_that_of_openha(nodes, c_listener, kind):
     """With `openha` a datagram is a structure and no byte more, equal to the C program's in every byte."""
     link = network_line(kind)
     heard = c_listener(link)
@@ -212,7 +212,7 @@ def test_our_packet_equals_that_of_c_program(nodes, c_listener, kind):
     assert node.counters.note == ""
 
 
-def test_multicast_ttl_equals_that_of_c_program(nodes, c_listener):
+def test_multicast_ttl_equals_that_of_openha(nodes, c_listener):
     """A time to live of six."""
     link = network_line(LinkType.NET)
     heard = c_listener(link)
@@ -222,7 +222,7 @@ def test_multicast_ttl_equals_that_of_c_program(nodes, c_listener):
 
 
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_c_program_reads_packet_at_start_of_combined_datagram(nodes, c_listener, kind):
+def test_openha_can_read_packet_at_start_of_combined_datagram(nodes, c_listener, kind):
     """The C program cuts a datagram to its size, and what it keeps is a structure."""
     link = network_line(kind)
     heard = c_listener(link)
@@ -233,7 +233,7 @@ def test_c_program_reads_packet_at_start_of_combined_datagram(nodes, c_listener,
 
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_beat_of_c_program_is_heard(nodes, kind, protocol):
+def test_openha_heartbeat_is_received_with_its_states(nodes, kind, protocol):
     """Node, states in their order, unknown services too, clock and process."""
     link = network_line(kind)
     node = nodes(NODES[1], protocol, link)
@@ -246,7 +246,7 @@ def test_beat_of_c_program_is_heard(nodes, kind, protocol):
     assert counters.last_at == pytest.approx(boot_clock(), abs=5)
 
 
-def test_beat_of_c_program_is_sign_of_life_under_native_protocol(nodes):
+def test_openha_heartbeat_is_sign_of_life_under_native_protocol(nodes):
     """Its node runs services: none of them may start here. Another cluster's nodes have other names."""
     link = network_line(LinkType.UNICAST)
     node = nodes(NODES[1], Protocol.NATIVE, link)
@@ -294,7 +294,7 @@ def test_bad_packets_are_counted_by_reason(nodes, protocol):
 
 @pytest.mark.parametrize("kind", NETWORKS)
 @pytest.mark.parametrize("listening", [Protocol.BOTH, Protocol.NATIVE])
-def test_two_of_our_nodes_use_native_beats(nodes, kind, listening):
+def test_two_of_our_nodes_use_native_heartbeats(nodes, kind, listening):
     """The native beat is heard, with a table in as many datagrams as it needs; the structure is not."""
     link = network_line(kind)
     listener = nodes(NODES[1], listening, link)
@@ -309,7 +309,7 @@ def test_two_of_our_nodes_use_native_beats(nodes, kind, listening):
     assert listener.counters.rejected == {}
 
 
-def test_openha_protocol_ignores_native_beats(nodes):
+def test_openha_protocol_ignores_native_heartbeats(nodes):
     """A node that is told to speak the C program's language takes the other for one that does."""
     link = network_line(LinkType.UNICAST)
     listener = nodes(NODES[1], Protocol.OPENHA, link)
@@ -319,7 +319,7 @@ def test_openha_protocol_ignores_native_beats(nodes):
     assert heard.states == (("web", State.STARTED), ("db", State.FROZEN_STOP))
 
 
-def test_order_of_services_follows_the_configuration(nodes, c_listener):
+def test_service_order_in_packet_follows_configuration(nodes, c_listener):
     """A reload that orders the services otherwise is seen in the next structure."""
     link = network_line(LinkType.UNICAST)
     heard = c_listener(link)
@@ -329,7 +329,7 @@ def test_order_of_services_follows_the_configuration(nodes, c_listener):
     assert c_reads(heard.recv(20000))[1] == [("db", 6), ("web", 2)]
 
 
-def test_port_that_is_taken_is_a_note(nodes, c_listener):
+def test_busy_source_port_gives_note_and_heartbeat_is_still_sent(nodes, c_listener):
     """No receiver asks from which port a structure comes: the beat leaves from another one."""
     link = network_line(LinkType.NET)
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as taken:
@@ -362,7 +362,7 @@ def get(image, offset, blocks=19):
 
 
 @pytest.mark.parametrize("kind", DISKS)
-def test_slot_is_written_as_c_writes_it(nodes, image, kind):
+def test_disk_slot_is_written_in_same_layout_as_openha(nodes, image, kind):
     """19 blocks at the offset, with neither port nor address, zeros behind; no other block changes."""
     image.write_bytes(b"n" * (1 << 20))
     put(image, 40, c_structure(NODES[0], [("web", 0)], 1795348000).ljust(19 * BLOCK, b"n"))
@@ -378,7 +378,7 @@ def test_slot_is_written_as_c_writes_it(nodes, image, kind):
 
 @pytest.mark.parametrize("protocol", NOT_NATIVE)
 @pytest.mark.parametrize("kind", DISKS)
-def test_slot_of_c_program_is_alive_while_its_clock_advances(nodes, image, kind, protocol):
+def test_openha_node_is_alive_while_its_slot_timestamp_advances(nodes, image, kind, protocol):
     """What stands there first is no beat, nor is a clock that stands; each new time is one."""
     link = disk_line(kind, image, offset=19)
     put(image, 19, c_structure(NODES[0], [("web", 2)], 1000))
@@ -396,7 +396,7 @@ def test_slot_of_c_program_is_alive_while_its_clock_advances(nodes, image, kind,
     assert node.take(OpenHaBeatReceived).elapsed == 1002
 
 
-def test_etcd_carries_native_beats_alone(nodes):
+def test_etcd_carries_only_native_heartbeats(nodes):
     """The C program leaves such lines out, so no structure is of use there."""
     values = {"type": LinkType.ETCD, "device": etcd_bed.shared().url, "address": f"/{uuid.uuid4()}"}
     link = make_link(**values, port=0)
@@ -434,7 +434,7 @@ def test_disk_carries_both_formats_if_there_is_room(nodes, image, kind):
     assert listener.take((BeatReceived, OpenHaBeatReceived)).states == (("web", State.STOPPED),)
 
 
-def test_native_slot_after_openha_packet_reveals_earlier_incarnations(nodes, image):
+def test_native_slot_behind_openha_packet_reveals_previous_incarnation(nodes, image):
     """A node whose store is lost finds what it wrote natively behind its structure: nothing goes below."""
     lines = [disk_line(LinkType.DIO, image, 0), disk_line(LinkType.DIO, image, 29, NODES[1])]
     before = nodes(NODES[0], Protocol.BOTH, *lines)
@@ -461,7 +461,7 @@ def test_disk_carries_only_openha_packet_if_slots_are_close(nodes, image):
     assert get(image, 19, 1) == before
 
 
-def test_disk_that_ends_within_the_slot_is_a_failure(nodes, image):
+def test_write_fails_if_disk_ends_inside_slot(nodes, image):
     """A slot is written whole or not at all."""
     image.write_bytes(bytes(10 * BLOCK))
     node = nodes(NODES[0], Protocol.OPENHA, disk_line(LinkType.DIO, image))

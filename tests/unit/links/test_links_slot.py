@@ -23,7 +23,7 @@ LEASE = b"lease block".ljust(BLOCK_BYTES, b"\0")
 
 
 @pytest.mark.parametrize("length", [0, 1, 300, DATA_BYTES])
-def test_slot_gives_back_its_datagram(length):
+def test_slot_encoding_survives_round_trip(length):
     """A slot is always 10 blocks of 512 bytes, and gives back what was put in."""
     slot = encode_slot(b"d" * length, TAG, LEASE)
     assert len(slot) == SLOT_BYTES == 5120
@@ -41,7 +41,7 @@ def test_blank_foreign_and_other_cluster_slots_are_distinguished():
 
 
 @pytest.mark.parametrize("blocks_new", range(1, 10))
-def test_write_cut_between_any_two_blocks_is_torn(blocks_new):
+def test_partly_written_slot_is_detected_as_torn(blocks_new):
     """A slot of which some blocks are of the write before is torn, never a beat."""
     old, new = encode_slot(b"old" * 1300, TAG, LEASE), encode_slot(b"new" * 1300, TAG, LEASE)
     cut = blocks_new * BLOCK_BYTES
@@ -53,7 +53,7 @@ def test_write_cut_between_any_two_blocks_is_torn(blocks_new):
 
 
 @pytest.mark.parametrize("lease", [bytes(BLOCK_BYTES), b"L" * BLOCK_BYTES])
-def test_slot_is_a_beat_whatever_its_lease_block_holds(lease):
+def test_slot_decodes_as_heartbeat_whatever_its_lease_block_holds(lease):
     """Block 1 comes back as it was written, and no content of it makes a slot torn."""
     slot = encode_slot(b"beat", TAG, LEASE)
     start, end = LEASE_BLOCK * BLOCK_BYTES, DATA_BLOCK * BLOCK_BYTES

@@ -85,13 +85,13 @@ def test_disk_link_falls_back_from_direct_io_with_note(image, kind):
 class LongSectors(DiskFile):
     """A device that takes whole sectors of 4,096 bytes only."""
 
-    def read(self, offset, size):
+    def read(self, offset, size_bytes):
         """Read, or refuse."""
-        return super().read(self._judged(offset, size), size)
+        return super().read(self._judged(offset, size_bytes), size_bytes)
 
-    def write(self, offset, content):
+    def write(self, offset, block_bytes):
         """Write, or refuse."""
-        return super().write(self._judged(offset, len(content)), content)
+        return super().write(self._judged(offset, len(block_bytes)), block_bytes)
 
     @staticmethod
     def _judged(at, size):
@@ -101,7 +101,7 @@ class LongSectors(DiskFile):
 
 
 @pytest.mark.parametrize("offset", [0, 3, 16])
-def test_slot_on_long_sectors_is_the_same_bytes(image, offset):
+def test_slot_has_same_bytes_on_4k_and_512_byte_sector_disks(image, offset):
     """A node that sees short sectors reads it, and nothing beside it changes."""
     link = make_link(type=LinkType.DIO, device=str(image), address=str(offset), port=0)
     ends = [DioCarrier(link, KEYRING.cluster_tag, make_file=kind) for kind in (LongSectors, DiskFile)]
@@ -117,7 +117,7 @@ def test_slot_on_long_sectors_is_the_same_bytes(image, offset):
         end.close()
 
 
-def test_slot_that_shares_a_long_sector_is_not_written(image):
+def test_slot_sharing_a_4k_sector_is_not_written(image):
     """A disk that comes later than the check of the monitor file, with longer sectors, is refused as well."""
     links = [make_link(type=LinkType.DIO, device=str(image), address=start, port=0) for start in ("0", "10")]
     shape = carrier_format(links[1], Protocol.NATIVE, links)
@@ -149,7 +149,7 @@ def test_write_to_a_file_is_read_back_past_the_cache(image, kind):
 
 
 @pytest.mark.parametrize("kind", [LinkType.DIO, LinkType.DISK])
-def test_node_without_store_finds_its_incarnations_in_slot(image, kind):
+def test_node_without_stored_state_finds_its_last_incarnation_in_slot(image, kind):
     """A daemon's first beat of a new life meets what the life before it wrote, on a real file."""
     link = make_link(type=kind, device=str(image), address="0", port=0)
     for beat, event_type in ((make_beat(900), SlotWritten), (make_beat(1), SlotFound)):

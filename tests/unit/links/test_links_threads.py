@@ -135,7 +135,7 @@ def is_beat(sequence):
 
 
 @pytest.mark.parametrize("kind", TYPES)
-def test_beat_arrives_as_it_was_sent(cluster, image, kind):
+def test_heartbeat_arrives_as_it_was_sent(cluster, image, kind):
     """Steady beats and beats with a table arrive on every type of link, and are counted."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
@@ -161,7 +161,7 @@ def test_beat_arrives_as_it_was_sent(cluster, image, kind):
     [(0.015, 0.015), (0.5, 0.0), (-3600.0, 0.0)],
     ids=["just now", "no age of a beat that is read", "the clock was set"],
 )
-def test_kernel_tells_when_a_datagram_arrived(passed_s, age_s):
+def test_datagram_age_comes_from_kernel_timestamp_unless_implausible(passed_s, age_s):
     """It stamps by the wall clock, which people set: an age that cannot be is none."""
     stamp = struct.pack("@ll", 1_795_347_855, 250_000_000)
     told = [(socket.SOL_SOCKET, datagram.SO_TIMESTAMPNS, stamp)]
@@ -210,7 +210,9 @@ def test_table_of_a_thousand_services_arrives(cluster, image, kind):
 
 
 @pytest.mark.parametrize("kind", TYPES)
-def test_link_rests_after_a_table_and_goes_on_with_the_newest(cluster, image, kind, monkeypatch):
+def test_link_pauses_after_sending_table_and_then_sends_only_newest_heartbeat(
+    cluster, image, kind, monkeypatch
+):
     """What is offered during the rest goes out together: a peer has not twenty tables to read, but two."""
     monkeypatch.setattr(sender, "TABLE_PAUSE_S", 3600.0)
     monkeypatch.setattr(sender, "TABLE_PAUSE_MAX_S", 3600.0)  # until the end, which ends the rest, too
@@ -258,7 +260,7 @@ def drain_inbox(inbox):
 
 
 @pytest.mark.parametrize("kind", TYPES)
-def test_beats_of_another_cluster_are_counted_and_nothing_else(cluster, image, kind):
+def test_heartbeats_of_another_cluster_are_only_counted_as_rejected(cluster, image, kind):
     """Another cluster on the same group, address or slot is no beat, and is told."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
@@ -283,7 +285,7 @@ def test_beats_of_another_cluster_are_counted_and_nothing_else(cluster, image, k
 
 
 @pytest.mark.parametrize("key", [ClusterKey(2, b"x" * 32), ClusterKey(KEYRING.sealing_key.id, b"x" * 32)])
-def test_undecryptable_beat_is_reported_periodically(cluster, image, key):
+def test_undecryptable_heartbeat_is_reported_periodically(cluster, image, key):
     """The peer lives, as it seems: core is told that, and once only of what comes in one go."""
     link = real_link(LinkType.UNICAST, image)
     cluster.start(NODES[1], [link])
@@ -300,7 +302,7 @@ def test_undecryptable_beat_is_reported_periodically(cluster, image, key):
 
 
 @pytest.mark.parametrize("kind", TYPES)
-def test_threads_end_and_are_named(cluster, image, kind):
+def test_link_threads_have_descriptive_names_and_end_on_close(cluster, image, kind):
     """A thread's name tells its type, end and path; closing ends it at once."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
@@ -355,7 +357,7 @@ def test_junk_on_the_port_is_counted_by_reason(cluster, image, kind):
 
 
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_flood_does_not_keep_a_listener_from_answering(cluster, image, kind):
+def test_flood_does_not_keep_listener_from_answering_flush_request(cluster, image, kind):
     """A question is answered while junk keeps coming without a pause."""
     link = real_link(kind, image)
     cluster.start(NODES[1], [link])
@@ -416,7 +418,7 @@ def test_flood_is_filtered_by_kernel_and_hides_no_key_mismatch(cluster, image, k
 
 
 @pytest.mark.parametrize("kind", NETWORKS)
-def test_listener_at_rest_need_not_wake_to_answer(kind, image, cluster):
+def test_idle_listener_answers_flush_request_without_waking(kind, image, cluster):
     """Whoever asks sees that nothing has arrived; what it has read still comes first."""
     link = real_link(kind, image, timeout_s=10.0)
     taken, is_read, may_go_on = [], threading.Event(), threading.Event()
@@ -495,7 +497,7 @@ def test_interface_that_is_missing_is_reported_once():
         assert links.close(LIMIT_S) == ()
 
 
-def test_port_in_use_by_another_program_is_not_silence():
+def test_port_in_use_by_another_program_is_reported_as_not_listening():
     """Beats may arrive there: core is told that nobody listens, and when somebody does."""
     link = real_link(LinkType.UNICAST, None, timeout_s=0.2)
     inbox = queue.SimpleQueue()
@@ -526,7 +528,7 @@ def test_unicast_port_is_bound_exclusively(cluster):
 
 
 @pytest.mark.parametrize("kind", DISKS)
-def test_first_content_of_a_slot_is_no_beat(cluster, image, kind):
+def test_slot_content_at_first_read_is_not_a_heartbeat(cluster, image, kind):
     """What a dead node left in its slot is never taken for a beat, nor what is below it, nor a replay."""
     link = real_link(kind, image, timeout_s=0.2)
     slots = [make_slot(link, sequence) for sequence in (1, 2, 3)]
@@ -555,7 +557,7 @@ def write_slot(image, content, position=0):
 
 
 @pytest.mark.parametrize("kind", DISKS)
-def test_link_note_describes_slot_content(cluster, image, kind):
+def test_link_note_reports_unwritten_foreign_or_torn_slot(cluster, image, kind):
     """Never written, foreign, torn: each is a note on the link, none of them a beat."""
     link = real_link(kind, image, timeout_s=0.2)
     cluster.start(NODES[1], [link])
@@ -571,7 +573,7 @@ def test_link_note_describes_slot_content(cluster, image, kind):
 
 
 @pytest.mark.parametrize("kind", DISKS)
-def test_sender_writes_nothing_to_foreign_disk(cluster, image, kind):
+def test_sender_writes_nothing_to_disk_holding_other_data(cluster, image, kind):
     """The name of a disk may lead to another one since the last boot."""
     data = b"LABELONE".ljust(image.stat().st_size, b"\0")
     write_slot(image, data)
@@ -625,7 +627,7 @@ def test_too_small_device_is_reported(cluster, image, kind):
 
 
 @pytest.mark.parametrize("kind", DISKS)
-def test_neighbouring_slots_leave_each_other_alone(cluster, image, kind):
+def test_nodes_writing_adjacent_disk_slots_do_not_corrupt_each_other(cluster, image, kind):
     """The tutorial's offsets, 0 and 10: both nodes write in turn, and hear every beat of the other."""
     lines = [real_link(kind, image, node, 0.2, offset) for node, offset in zip(NODES, (0, 10))]
     for node in NODES:
@@ -676,7 +678,7 @@ def test_hung_disk_delays_no_other_link(cluster, image, hanging):
     assert not disk.let_go.is_set()
 
 
-def test_disk_resuming_from_hang_gets_newest_beat(cluster, image, hanging):
+def test_disk_resuming_from_hang_gets_newest_heartbeat(cluster, image, hanging):
     """After a hang the newest beat is written, not those of the past; a wanted table is not forgotten."""
     carriers, disk = hanging
     dio = real_link(LinkType.DIO, image)
@@ -693,7 +695,7 @@ def test_disk_resuming_from_hang_gets_newest_beat(cluster, image, hanging):
     assert opened[-1] == make_beat(sequence=39, services=3)
 
 
-def test_hung_listener_does_not_answer_and_delays_no_other(cluster, image, hanging):
+def test_hung_listener_does_not_delay_other_listeners(cluster, image, hanging):
     """A listener that hangs gives no answer; the others answer at once."""
     carriers, disk = hanging
     net, dio = real_link(LinkType.NET, image), real_link(LinkType.DIO, image)
@@ -713,7 +715,7 @@ def failing_links(cluster, node, image):
     return disk
 
 
-def test_failure_is_reported_once_per_reason(cluster, image):
+def test_link_failure_is_reported_once_per_reason(cluster, image):
     """The same reason is one event, another reason another, and after a recovery the first one again."""
     disk = failing_links(cluster, NODES[1], image)
     inbox = cluster.inbox[NODES[1]]
@@ -743,7 +745,7 @@ def test_exception_in_link_thread_is_reported_and_survived(cluster, image, caplo
     cluster.drain(NODES[1])
 
 
-def test_baseline_is_remembered_and_not_counted(cluster):
+def test_initial_slot_content_is_remembered_but_not_counted_as_heartbeat(cluster):
     """What a slot held at first is neither an event nor a received beat, and its repetition is a replay."""
     link = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0, timeout_s=0.2)
     disk = MemoryDisk(make_slot(link, sequence=2))
@@ -765,7 +767,7 @@ class LazySlot(MemorySlot):
         self.reads_every_s = 3600.0
 
 
-def test_network_beat_triggers_read_of_sender_slot(cluster):
+def test_network_heartbeat_triggers_read_of_sender_slot(cluster):
     """What a node writes beside its beats is seen then, not at the listener's own next look."""
     network = real_link(LinkType.UNICAST, None)
     slot = make_link(type=LinkType.DIO, device="/made/up", address="0", port=0, timeout_s=1.0)
@@ -841,7 +843,7 @@ def test_slot_is_read_after_its_thread_stalled(cluster):
         assert heard[-1].beat.sequence == sequence
 
 
-def test_group_is_joined_again_and_heard_as_before():
+def test_multicast_group_is_rejoined_periodically():
     """Once in a minute of looks: switches forget members. What the kernel refuses is an error in words."""
 
     class Counting(CARRIERS[LinkType.NET]):

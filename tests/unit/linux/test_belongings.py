@@ -69,7 +69,7 @@ def node(tmp_path, monkeypatch):
 
 
 @pytest.mark.parametrize("how", ["Requires", "Wants", "BindsTo", "Upholds"])
-def test_all_unit_dependencies_belong_to_service(node, how):
+def test_units_pulled_in_by_service_unit_belong_to_service(node, how):
     """Also through a target, and although the service's own unit is enabled."""
     boot = {**SPECIAL, "Wants": "app.service"}
     units = {"app.service": {how: "workers.target"}, "workers.target": {"Wants": "queue.service"}}
@@ -90,7 +90,7 @@ def test_all_unit_dependencies_belong_to_service(node, how):
         pytest.param("absent.service", id="not installed"),
     ],
 )
-def test_stop_leaves_units_of_node_running(node, unit):
+def test_stop_leaves_units_belonging_to_node_running(node, unit):
     """The queue next to it is stopped."""
     node.has({"app.service": {"Wants": f"{unit} queue.service"}})
     node.app().start()
@@ -99,13 +99,13 @@ def test_stop_leaves_units_of_node_running(node, unit):
     assert node.systemd.active == before - {"app.service", "queue.service"} != before
 
 
-def test_keyword_excludes_unit_from_service(node):
+def test_node_units_keyword_excludes_unit_from_service(node):
     """It gets no drop-in and no stop."""
     node.has({"app.service": {"Requires": "queue.service"}})
     assert node.app(node_units="queue").belongings.holdings == (Holding(HoldingKind.UNIT, "app.service"),)
 
 
-def test_a_unit_that_another_service_names_is_not_permitted_by_this_one(node):
+def test_start_does_not_permit_unit_that_belongs_to_another_service(node):
     """Otherwise a start of the application here would start the database next to the one on the peer."""
     node.has({"app.service": {"Requires": "queue.service"}})
     DropIns(node.runtime, node.systemd.run).sync({Holding(HoldingKind.UNIT, "queue.service"): "q"}, bool)
@@ -130,7 +130,7 @@ def test_a_unit_that_two_services_need_stops_with_the_last_one(node):
     assert not unit_groups.is_permitted(node.runtime, "common.service")
 
 
-def test_a_stop_needs_no_record_of_the_start(node):
+def test_stop_works_without_record_of_start(node):
     """An earlier release has started it, or the unit was changed since."""
     node.has({"app.service": {"Requires": "queue.service"}})
     node.systemd.run(["systemctl", "start", "--", "app.service", "redis.service"], 1)
@@ -138,7 +138,7 @@ def test_a_stop_needs_no_record_of_the_start(node):
     assert node.systemd.active == {"redis.service"}
 
 
-def test_a_unit_that_is_pulled_in_keeps_its_own_restart_but_needs_a_permit(node):
+def test_dependency_unit_keeps_its_restart_setting_but_needs_start_permit(node):
     """Nobody else would restart it. Without the permit systemd would restart it after the guardian's kill."""
     drop_ins = DropIns(node.runtime, FakeSystemd(node.top, {}).run)
     drop_ins.sync({Holding(HoldingKind.PULLED_UNIT, "queue.service"): "app"}, bool)
@@ -186,7 +186,7 @@ def test_stop_fails_when_systemd_does_not_answer(node):
         ("/bin/work\nExecStartPre=/usr/bin/docker run --name redis work", ""),
     ],
 )
-def test_only_a_literal_command_line_declares_a_container(node, line, declared):
+def test_container_is_detected_only_from_literal_command_line_in_unit(node, line, declared):
     """A word that is merely mentioned declares nothing."""
     node.has({"app.service": runs(line)})
     assert " ".join(thing.name for thing in node.app().belongings.own_containers) == declared
@@ -231,7 +231,7 @@ def test_stop_covers_only_containers_of_own_compose_file(node):
     assert node.containers() == {**before, "shop": ("exited", "no")}
 
 
-def test_keyword_follows_container_name_after_replacement(node):
+def test_declared_container_is_stopped_by_name_even_after_replacement(node):
     """It was replaced since the start. A query changes nothing, and neither does a start elsewhere."""
     node.has({"app.service": runs("/usr/bin/docker run --name ${NAME} work")}, FakeContainer("shop", 1))
     node.app(containers="docker:shop").start()
@@ -269,20 +269,20 @@ def test_container_dropped_from_deployment_is_stopped_by_next_stop(node):
         ("/bin/work", "Restart=always", False),
     ],
 )
-def test_a_container_that_its_unit_restarted_is_restarted_by_the_cluster(node, line, more, is_restarted):
+def test_cluster_takes_over_restarting_container_whose_unit_had_restart_set(node, line, more, is_restarted):
     """The last `Restart=no` is that of our drop-in."""
     node.has({"app.service": runs(line, more)})
     assert node.app().belongings.restarts_container is is_restarted
 
 
-def test_an_enabled_unit_that_the_service_needs_is_named(node):
+def test_enabled_dependency_unit_is_reported_as_starting_at_boot(node):
     """It runs on both nodes, which the operator may not expect."""
     node.has({"app.service": {"Wants": "redis.service queue.service docker.service time-sync.target"}})
     assert node.app().belongings.boot_units() == ["redis.service"]
     assert node.app(node_units="redis").belongings.boot_units() == []
 
 
-def test_each_alarm_suggests_complete_keyword_line(node):
+def test_each_alarm_suggests_complete_config_line_including_existing_values(node):
     """Of two lines with one keyword only the last counts."""
     node.has({"app.service": runs("/bin/sh -c 'docker start a; docker start b; docker exec -d redis x'")})
     alarms = node.app(containers="docker:c", untracked="su").belongings.dangers(tuple)
@@ -290,7 +290,7 @@ def test_each_alarm_suggests_complete_keyword_line(node):
     assert all("untracked = su docker  into" in each for each in alarms)
 
 
-def test_invalid_keyword_value_is_refused():
+def test_invalid_container_list_value_is_refused():
     """The message names the forms."""
     assert [each.name for each in container_list("a, podman:b compose:c")] == ["a", "podman:b", "c"]
     with pytest.raises(ValueError, match=r"'web\*' is not NAME, docker:NAME"):
@@ -332,7 +332,9 @@ SU = runs("/usr/bin/su - app -c /srv/dbstart")
         pytest.param("exit-code", "137", True, False, id="the guardian may have killed it"),
     ],
 )
-def test_untracked_work_counts_as_gone_only_after_successful_stop(node, result, status, at_once, is_proof):
+def test_untracked_processes_count_as_gone_only_after_successful_stop(
+    node, result, status, at_once, is_proof
+):
     """An empty control group says nothing of a login session. A unit without such work has ended anyway."""
     state = "inactive" if result == "success" else "failed"
     ends = {

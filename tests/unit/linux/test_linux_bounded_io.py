@@ -64,7 +64,7 @@ CHUNK = b"100000\r\n" + b" " * (1 << 20) + b"\r\n"
     ],
     ids=["drop by drop", "without an end", "as long as it says"],
 )
-def test_etcd_reply_is_limited_as_a_whole(kind, part, said):
+def test_etcd_reply_has_total_size_and_time_limit(kind, part, said):
     """The cause is named, and no memory is taken for what it announces."""
     listener = socket.create_server(("127.0.0.1", 0))
     with answering(listener, kind, part):
@@ -82,7 +82,7 @@ def test_etcd_reply_is_limited_as_a_whole(kind, part, said):
     ],
     ids=["drop by drop", "without an end"],
 )
-def test_docker_reply_is_limited_as_a_whole(part, said, clock):
+def test_docker_reply_has_total_size_and_time_limit(part, said, clock):
     """One that is late may be running all its containers, and one that answers nonsense, too."""
     with short_directory() as folder, socket.socket(socket.AF_UNIX) as listener:
         path = str(folder / "docker.sock")

@@ -55,7 +55,7 @@ def obstacles(top, files):
         ),
     ],
 )
-def test_an_obstacle_is_named_with_its_remedy(tmp_path, files, remedy):
+def test_swap_or_loop_device_blocking_unmount_is_reported_with_remedy(tmp_path, files, remedy):
     """Swap space, loop devices, a volume of the group that is mounted elsewhere, a mount that hides ours."""
     (found,) = obstacles(tmp_path, files)
     assert found.endswith(remedy)
@@ -72,13 +72,13 @@ def test_an_obstacle_is_named_with_its_remedy(tmp_path, files, remedy):
         mounted("/dev/mapper/web--vg-data", "/also", "253:0"),
     ],
 )
-def test_bystanders_and_what_the_stop_releases_are_no_obstacles(tmp_path, files):
+def test_unrelated_mounts_and_those_that_stop_releases_do_not_block_unmount(tmp_path, files):
     """Similar names of others, nested mounts with their loop devices, a second mount of our device."""
     assert obstacles(tmp_path, files) == []
 
 
 @pytest.mark.parametrize(("shell", "command", "found"), [("/sys/block", "/", "/sys"), ("/", "/sys", "")])
-def test_only_a_parent_process_counts_as_the_shell(shell, command, found):
+def test_only_parent_process_is_treated_as_user_shell_in_mount_point(shell, command, found):
     """The command itself can leave the directory."""
     code = (
         f"import os; from opensvc_hb.linux.tracking.busy import *; os.chdir({command!r}); "
@@ -91,7 +91,9 @@ def test_only_a_parent_process_counts_as_the_shell(shell, command, found):
 
 
 @pytest.mark.parametrize(("by_daemon", "is_terminal"), [(False, True), (True, False), (True, True)])
-def test_no_shell_is_ended_without_a_warning(tmp_path, monkeypatch, capsys, by_daemon, is_terminal):
+def test_user_shell_in_mount_point_is_not_killed_without_warning(
+    tmp_path, monkeypatch, capsys, by_daemon, is_terminal
+):
     """Only a person may let the daemon go on; any other caller is refused."""
     waited = []
     monkeypatch.chdir(tmp_path)

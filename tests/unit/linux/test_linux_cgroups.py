@@ -29,7 +29,7 @@ def answers(*texts):
     return lambda: next(left)
 
 
-def test_a_worker_goes_into_the_group_of_a_service_and_back(tree):
+def test_worker_enters_cgroup_of_service_and_leaves_it_again(tree):
     """The runner asks systemd once, for a scope that is left to it; a worker asks nobody."""
     asked = []
     own = answers("0::/system.slice/opensvc-hb.service\n", f"1:pids:/\n0::/{SCOPE}\n")
@@ -58,7 +58,7 @@ def test_cgroup_error_is_one_line_and_action_continues(tree):
     assert found.enter("other").startswith("no control group for other: ")
 
 
-def test_a_group_that_another_worker_removes_meanwhile_is_made_again(tree):
+def test_cgroup_removed_concurrently_is_recreated(tree):
     """A service that was just stopped is started by another worker."""
     made = []
 
@@ -72,7 +72,7 @@ def test_a_group_that_another_worker_removes_meanwhile_is_made_again(tree):
     assert (made[0] / "cgroup.procs").read_text() == "0"
 
 
-def test_worker_without_service_cgroup_stays_in_no_other_service_cgroup(tree):
+def test_worker_that_cannot_enter_service_cgroup_leaves_previous_one(tree):
     """What it starts would end with the service that it acted for before."""
     found = ServiceGroups(tree / SCOPE, PID)
     assert found.enter("a@b.c") == ""
@@ -85,7 +85,7 @@ def test_worker_without_service_cgroup_stays_in_no_other_service_cgroup(tree):
     ["1:name=systemd:/system.slice/opensvc-hb.service\n0::/\n", "0::/not/there\n", ""],
     ids=["version 1", "not mounted there", "none"],
 )
-def test_without_unified_hierarchy_each_action_requests_scope(tree, own):
+def test_without_cgroup_v2_each_action_requests_systemd_scope(tree, own):
     """As with a kernel or a system of older days; the runner stays where it is."""
     found = setup_service_groups(lambda *_words, **_options: pytest.fail("not asked"), tree, lambda: own)
     assert isinstance(found, ScopePerAction)
@@ -98,7 +98,7 @@ def test_each_action_requests_own_scope_if_runner_scope_is_refused(tree):
     assert isinstance(setup_service_groups(lambda *_words, **_options: "no bus", tree, own), ScopePerAction)
 
 
-def test_without_systemd_there_is_nothing_to_leave(tree, monkeypatch):
+def test_no_cgroups_are_set_up_without_systemd(tree, monkeypatch):
     """Nor is anything looked at."""
     monkeypatch.setattr(cgroups, "under_systemd", lambda: False)
     assert setup_service_groups(own=lambda: pytest.fail("not read"), tree=tree) is None

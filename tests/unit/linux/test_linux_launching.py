@@ -84,7 +84,7 @@ def test_program_inherits_environment_set_by_drivers(monkeypatch):
 
 
 @pytest.mark.usefixtures("place")
-def test_signals_are_as_any_program_expects_them(tmp_path):
+def test_launched_program_has_default_signal_handlers(tmp_path):
     """Python ignores SIGPIPE; a shell that inherited that could not change it."""
     path = tmp_path / "ask"
     path.write_text("#!/bin/sh\nkill -PIPE $$\necho not reached\n")
@@ -112,7 +112,7 @@ def test_unwanted_output_is_discarded():
     assert exit_code(launch(["/bin/sh", "-c", "echo a; echo b >&2"], None, {})) == 0
 
 
-def test_a_starter_without_streams_loses_no_output(tmp_path):
+def test_output_is_kept_when_parent_has_closed_standard_streams(tmp_path):
     """Its output file may then have the number of a stream."""
     path = tmp_path / "out"
     code = (

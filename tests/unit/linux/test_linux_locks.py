@@ -72,7 +72,7 @@ def test_only_owner_may_open_lock_file(tmp_path):
         open_lock(tmp_path / "nowhere" / "lock")
 
 
-def test_a_services_lock_needs_no_folder_below_var(tmp_path):
+def test_service_lock_does_not_need_writable_var(tmp_path):
     """That disk may be full, or read-only: a stop and a start need the lock all the same."""
     root = Root(tmp_path)
     with service_lock(root, "web", 0.0, "start"):
@@ -80,7 +80,7 @@ def test_a_services_lock_needs_no_folder_below_var(tmp_path):
     assert not root.var.exists()
 
 
-def test_an_action_of_an_earlier_release_is_waited_for(tmp_path, holding):
+def test_action_waits_for_lock_held_by_earlier_release(tmp_path, holding):
     """Its lock is below /var; whoever holds it is named, and the file is the owner's from then on."""
     root = Root(tmp_path)
     path = earlier_lock(root, "web")
@@ -93,7 +93,7 @@ def test_an_action_of_an_earlier_release_is_waited_for(tmp_path, holding):
         fcntl.flock(its, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
-def test_a_verification_waits_for_an_action_of_an_earlier_release(tmp_path, holding):
+def test_status_probe_waits_for_lock_held_by_earlier_release(tmp_path, holding):
     """A new daemon must not find that nothing runs here while the old one's runner starts it."""
     root = Root(tmp_path)
     holder = holding(earlier_lock(root, ".web.begun"))
@@ -129,7 +129,7 @@ def test_process_that_only_tests_lock_is_not_its_holder(tmp_path):
     os.close(descriptor)
 
 
-def test_lifetime_lock_is_exclusive_and_foreign_user_cannot_block_it(tmp_path):
+def test_daemon_lock_is_exclusive_and_other_users_cannot_block_it(tmp_path):
     """What a user has held since the file was open to him is left to him, and a new file is in its place."""
     path = tmp_path / "hb.lock"
     taken = lock_singleton(path)
@@ -157,7 +157,7 @@ def test_lifetime_lock_is_exclusive_and_foreign_user_cannot_block_it(tmp_path):
         os.close(descriptor)
 
 
-def test_lock_is_retaken_at_once_only_if_nobody_held_it_since(tmp_path):
+def test_service_lock_is_retaken_at_once_only_if_nobody_held_it_in_between(tmp_path):
     """Else whoever wants it has to find out anew what is true, and to wait where somebody has it."""
     root = Root(tmp_path)
     assert last_use(root, "web") is None
@@ -175,7 +175,7 @@ def test_lock_is_retaken_at_once_only_if_nobody_held_it_since(tmp_path):
     os.close(held)
 
 
-def test_a_lock_of_release_0_1_0_is_waited_for(tmp_path):
+def test_lock_held_by_release_0_1_0_is_respected(tmp_path):
     """A process of that release may have it."""
     root = Root(tmp_path)
     root.legacy_locks.mkdir(parents=True)

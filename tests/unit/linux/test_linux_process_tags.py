@@ -40,7 +40,7 @@ def start(tmp_path):
 
 
 @as_root
-def test_a_program_with_a_new_environment_is_still_known(start, tmp_path):
+def test_process_with_cleared_environment_is_still_attributed_to_service(start, tmp_path):
     """Also which resource began it, and whether a stop did, which is no part of what runs."""
     pid, ending = start("web", rid="app#2"), start("web", "stop")
     marks = TagReader(str(tmp_path))
@@ -53,7 +53,7 @@ def test_a_program_with_a_new_environment_is_still_known(start, tmp_path):
 
 
 @as_root
-def test_two_resources_never_have_one_number(start, tmp_path, monkeypatch):
+def test_two_resources_never_get_same_timer_slack_tag(start, tmp_path, monkeypatch):
     """Whoever comes second where two would have the same draws again."""
     drawn = [bytes(4), bytes(16), bytes(4), bytes([1] * 4), bytes(16)]
     monkeypatch.setattr(process_tags.os, "urandom", lambda _count: drawn.pop(0))
@@ -64,7 +64,7 @@ def test_two_resources_never_have_one_number(start, tmp_path, monkeypatch):
 
 
 @as_root
-def test_other_users_cannot_forge_service_tags(tmp_path):
+def test_other_users_cannot_forge_service_marker_of_process(tmp_path):
     """Its stop would fail for ever, or end what is another user's."""
     runtime = tmp_path / "run/opensvc"
     word = process_tags.set_tag(str(runtime), "web", "start", "app#1")
@@ -103,7 +103,7 @@ def test_other_users_cannot_forge_service_tags(tmp_path):
 
 @as_root
 @pytest.mark.parametrize("name", ["aardvark-dns", "tmux: server"])
-def test_node_helper_never_belongs_to_service(tmp_path, name):
+def test_shared_helper_daemon_is_never_attributed_to_service(tmp_path, name):
     """Other services and the administrator use it too. Its children inherit the tag as well."""
     helper, runtime = tmp_path / name, str(tmp_path)
     helper.symlink_to("/bin/sh")

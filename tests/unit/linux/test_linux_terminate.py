@@ -17,7 +17,7 @@ pytestmark = pytest.mark.patient
 @pytest.mark.parametrize(
     "at_sigterm", ["sleep 600 & exit", "trap '' TERM; sleep 600 & exit"], ids=["polite child", "deaf child"]
 )
-def test_a_child_that_is_forked_during_the_stop_is_ended(at_sigterm):
+def test_child_forked_during_stop_is_also_terminated(at_sigterm):
     """The child was in no earlier list of processes. A process of another session is left alone."""
     script = f'trap "{at_sigterm}" TERM; echo; while :; do sleep 1 & wait $!; done'
     program = subprocess.Popen(["sh", "-c", script], start_new_session=True, stdout=subprocess.PIPE)

@@ -15,7 +15,7 @@ from opensvc_hb.linux.wakeup import TimedQueue, Wakeup
 ROUNDS = 10_000
 
 
-def test_repeated_rings_wake_waiter_once():
+def test_repeated_signals_wake_waiter_once():
     """Who looks for what it rang for finds all of it."""
     bell = Wakeup()
     assert not bell.wait(0.0)
@@ -25,7 +25,7 @@ def test_repeated_rings_wake_waiter_once():
     assert not bell.wait(0.0)
 
 
-def test_items_come_in_their_order_and_then_nothing():
+def test_queue_returns_items_in_order_then_is_empty():
     """As from any queue."""
     items = TimedQueue()
     items.put(1)
@@ -37,7 +37,7 @@ def test_items_come_in_their_order_and_then_nothing():
         items.get_nowait()
 
 
-def test_waiter_wakes_for_item():
+def test_blocked_consumer_wakes_when_item_is_queued():
     """Also where it waits for ever."""
     items, taken = TimedQueue(), []
     thread = threading.Thread(target=lambda: taken.extend([items.get(), items.get(timeout=LIMIT_S)]))
@@ -48,7 +48,7 @@ def test_waiter_wakes_for_item():
     assert taken == ["one", "two"]
 
 
-def test_a_signal_handler_may_put_while_its_thread_waits():
+def test_signal_handler_can_queue_item_while_its_thread_waits():
     """The daemon is told to end so."""
     items = TimedQueue()
     before = signal.signal(signal.SIGUSR1, lambda *_: items.put("told"))

@@ -34,7 +34,7 @@ def told_by(tree, package):
     ).stdout
 
 
-def test_no_promise_of_a_release_is_broken():
+def test_every_public_interface_of_past_releases_is_still_present():
     """A line that today's tree does not print is a script, a file or a driver of a user that breaks."""
     today = set(told_by(released.TOP, TODAY).splitlines())
     promised = PROMISES.read_text(encoding="utf-8").splitlines()
@@ -44,7 +44,7 @@ def test_no_promise_of_a_release_is_broken():
 
 @pytest.mark.nightly
 @pytest.mark.usefixtures("released_source")  # git's history has them all, or none
-def test_promise_list_matches_output_of_releases(tmp_path, golden):
+def test_list_of_public_interfaces_matches_output_of_past_releases(tmp_path, golden):
     """The list was not written by anybody: `pytest --rewrite` has the releases print it again."""
     told = set()
     for commit in released.RELEASES:
@@ -54,7 +54,7 @@ def test_promise_list_matches_output_of_releases(tmp_path, golden):
 
 
 @pytest.mark.patient
-def test_a_driver_written_for_the_release_serves_its_resource(tmp_path):
+def test_custom_driver_written_for_past_release_still_works(tmp_path):
     """Found by its path in the site's folder, it starts, tells its status, and stops."""
     etc = tmp_path / "etc/opensvc"
     (etc / "drivers/resource/app").mkdir(parents=True)

@@ -37,7 +37,7 @@ def answer(tmp_path, monkeypatch, capsys):
     return ask
 
 
-def test_slot_written_by_last_release_is_read_unchanged(answer):
+def test_disk_slot_written_by_last_release_is_read_unchanged(answer):
     """The beat in it is opened with the release's key, table of services included, and so is the lease."""
     told = answer("decode", str(FILES / "slot.bin"))
     promised = json.loads((FILES / "slot.json").read_text())
@@ -55,7 +55,7 @@ def _within(told, promised):
     return told
 
 
-def test_the_journal_of_the_release_is_shown(answer):
+def test_journal_written_by_last_release_is_shown_unchanged(answer):
     """Every entry, as it was written, and what it tells programs."""
     written = [json.loads(line) for line in (FILES / "hb.journal").read_text().splitlines()]
     shown = answer("events", "--last", "0")
@@ -64,7 +64,7 @@ def test_the_journal_of_the_release_is_shown(answer):
     assert shown == written
 
 
-def test_the_store_of_the_release_is_opened(tmp_path):
+def test_state_file_written_by_last_release_is_read_unchanged(tmp_path):
     """Nothing is damaged, and what was frozen is frozen for the same reason."""
     shutil.copy(FILES / "hb.store", tmp_path)
     with closing(Store.open(tmp_path / "hb.store", 1)) as store:

@@ -93,7 +93,7 @@ def _within(name, packages):
 # -- who imports whom ----------------------------------------------------------------
 
 
-def test_core_imports_only_data_modules_and_itself():
+def test_core_package_imports_only_data_modules_and_itself():
     """The core stays pure: no clock, no thread, no socket, no file, no random number, no log."""
     data_modules = (
         "__future__ bisect collections dataclasses enum functools hashlib heapq itertools math struct zlib"
@@ -109,7 +109,7 @@ def test_core_imports_only_data_modules_and_itself():
     assert wrong == []
 
 
-def test_no_modules_import_each_other_in_a_circle():
+def test_modules_have_no_import_cycle():
     """Each can be read, and tested, after those that it imports; types count as well."""
     sources = {path for path in _sources("opensvc_hb") if not {"drivers", "conf_d"} & set(path.parts)}
     modules = {".".join(path.relative_to(TOP).with_suffix("").parts): path for path in sources}
@@ -120,7 +120,7 @@ def test_no_modules_import_each_other_in_a_circle():
     graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, which names the circle
 
 
-def test_drivers_import_the_resource_interface_and_nothing_else_of_ours():
+def test_drivers_import_only_the_resource_interface_of_our_package():
     """A driver sees what the agent lends it, what its neighbours share, and Linux."""
     rooms = "agent.resource client errors drivers linux"
     allowed = [f"opensvc_hb.{name}" for name in rooms.split()]
@@ -183,7 +183,7 @@ WHERE_PEOPLE_READ_IT = {
 }
 
 
-def test_the_wall_clock_decides_nothing():
+def test_wall_clock_is_not_used_for_decisions():
     """The wall clock jumps, so what it says is for people only."""
     wrong = []
     for path in _sources("opensvc_hb", "drivers"):
@@ -196,7 +196,7 @@ def test_the_wall_clock_decides_nothing():
     assert wrong == []
 
 
-def test_nothing_runs_through_a_shell():
+def test_no_command_is_run_through_a_shell():
     """No command line of ours is ever parsed by a shell."""
     wrong = []
     for path in _sources("opensvc_hb", "drivers"):
@@ -231,7 +231,7 @@ def test_no_file_mentions_a_place_outside_the_project():
     assert wrong == []
 
 
-def test_no_file_cites_the_sections_of_a_document_that_is_not_here():
+def test_no_file_cites_sections_of_external_documents():
     """The number of a section tells a reader nothing: the fact stands in place."""
     section = re.compile(r"(?<![\w.%-])[A-F]\.\d{1,2}(?!\w)|\bof the design\b|\bSource: ours\b")
     wrong = [
@@ -244,7 +244,7 @@ def test_no_file_cites_the_sections_of_a_document_that_is_not_here():
     assert wrong == []
 
 
-def test_nothing_is_left_to_do_in_the_code():
+def test_code_contains_no_todo_markers():
     """A promise to finish later is no part of a release."""
     mark = re.compile(r"#.*\b(?:TO" + r"DO|FIX" + r"ME|X" + r"XX)\b")
     wrong = [
@@ -253,7 +253,7 @@ def test_nothing_is_left_to_do_in_the_code():
     assert wrong == []
 
 
-def test_every_test_has_a_first_line():
+def test_every_test_has_a_docstring():
     """Its name says what holds; the line below says why, or in which case."""
     wrong = [
         f"{_name(path)}:{test.lineno}: {test.name}"
@@ -264,7 +264,7 @@ def test_every_test_has_a_first_line():
     assert wrong == []
 
 
-def test_links_between_documents_lead_somewhere():
+def test_relative_links_in_documentation_point_to_existing_files():
     """Every relative link of a Markdown file names a file that exists."""
     wrong = [
         f"{_name(path)}: {target}"
@@ -288,7 +288,7 @@ def test_the_files_named_in_the_architecture_exist():
     assert missing == []
 
 
-def test_the_table_of_exit_codes_is_the_one_in_the_code():
+def test_documented_exit_codes_match_code():
     """docs/exit-codes.md lists each code with its name, no more and no less."""
     from opensvc_hb.errors import ExitCode
 
@@ -306,7 +306,7 @@ def test_the_manual_page_has_every_exit_code():
     assert listed == [str(int(code)) for code in ExitCode]
 
 
-def test_the_drawn_rules_are_those_of_the_table():
+def test_rules_documentation_matches_decision_table():
     """docs/rules.md follows the decision table; `make docs` draws it anew."""
     drawn = subprocess.run(
         [sys.executable, str(DRAW_RULES)], capture_output=True, text=True, check=True
@@ -314,7 +314,7 @@ def test_the_drawn_rules_are_those_of_the_table():
     assert (TOP / "docs/rules.md").read_text(encoding="utf-8") == drawn, "run: make docs"
 
 
-def test_one_version_stands_everywhere():
+def test_version_number_is_the_same_in_all_packaging_files():
     """The package, its changelog, Debian's, the RPM's and each manual page tell the same version."""
     from opensvc_hb import __version__
 
@@ -351,7 +351,7 @@ def test_every_option_of_hb_conf_is_documented_with_its_default():
     assert sorted((name, value.strip()) for name, value in described) == sorted(options)
 
 
-def test_the_shipped_hb_conf_is_valid_as_it_is_and_with_its_comments_lifted(tmp_path):
+def test_shipped_config_equals_defaults_with_or_without_comments_uncommented(tmp_path):
     """Installing it changes nothing, and lifting the comments gives the defaults again."""
     from opensvc_hb.daemon.configuration.settings import Settings, read_settings
 
@@ -361,7 +361,7 @@ def test_the_shipped_hb_conf_is_valid_as_it_is_and_with_its_comments_lifted(tmp_
         assert read_settings(tmp_path) == Settings()
 
 
-def test_the_units_agree_with_the_exit_codes():
+def test_systemd_unit_does_not_restart_daemon_on_config_error_exit_code():
     """systemd does not start a daemon again that refused its configuration."""
     from opensvc_hb.errors import ExitCode
 
@@ -415,7 +415,7 @@ def test_no_folder_has_more_than_25_modules():
     assert {folder: count for folder, count in counts.items() if count > MODULES_MAX} == {}
 
 
-def test_no_folders_import_each_other_in_a_circle():
+def test_packages_have_no_import_cycle():
     """In each package, the sub-packages and the modules beside them can be read in some order."""
     sources = {path for path in _sources("opensvc_hb") if not {"drivers", "conf_d"} & set(path.parts)}
     graph = collections.defaultdict(set)
@@ -428,7 +428,7 @@ def test_no_folders_import_each_other_in_a_circle():
     graphlib.TopologicalSorter(graph).prepare()  # raises CycleError, which names the circle
 
 
-def test_every_package_says_what_it_is_for():
+def test_every_package_has_a_docstring():
     """Its `__init__.py` has a docstring."""
     folders = {path.parent for path in _sources("opensvc_hb") if "legacy" not in path.parts}
     silent = [folder for folder in folders if not ast.get_docstring(_nodes(folder / "__init__.py")[0])]
@@ -459,7 +459,7 @@ def _words(name):
     )  # "look up" stays
 
 
-def test_no_new_public_name_has_a_retired_word():
+def test_no_new_public_name_uses_a_banned_word():
     """The only exceptions are names that a release has promised, stored or sent."""
     found = {
         name

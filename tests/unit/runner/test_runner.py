@@ -43,7 +43,7 @@ def output_of(caplog, svcname):
     return [record.getMessage() for record in caplog.records if record.name == f"service.{svcname}"]
 
 
-def test_start_result_has_exit_status_and_avail(world, caplog):
+def test_start_result_has_exit_status_and_availability(world, caplog):
     """A start is answered with its exit status and avail; its output is logged under the service's name."""
     caplog.set_level(logging.INFO)
     world.service(
@@ -70,7 +70,7 @@ def test_start_result_has_exit_status_and_avail(world, caplog):
 
 
 @pytest.mark.parametrize(("status", "detail"), [(0, ""), (3, "exit status 3: ")])
-def test_the_first_error_that_the_agent_logs_is_the_reason(world, status, detail):
+def test_first_error_logged_by_agent_is_reported_as_failure_reason(world, status, detail):
     """Who is told that an action failed is told why, also where the exit status alone looks well."""
     world.service(
         "svc1",
@@ -109,7 +109,7 @@ def test_ignored_error_is_not_given_as_reason_of_failed_start(world, before):
 
 
 @pytest.mark.parametrize("verb", list(ActionVerb)[:-5])
-def test_every_verb_is_answered(world, verb):
+def test_every_action_type_gets_a_result(world, verb):
     """Each verb of core is done; start, stop and verify say what became of the resources."""
     runner = world.runner()
     world.ask(runner, "svc1", verb)
@@ -119,14 +119,14 @@ def test_every_verb_is_answered(world, verb):
     assert finished.avail is (Avail.UP if looks else Avail.UNKNOWN)
 
 
-def test_stop_without_run_permit_is_urgent(world):
+def test_stop_after_lease_loss_is_passed_to_agent_as_urgent(world):
     """The agent is told: what runs has moments to save its data."""
     world.service("svc1", "def end(): return 3\n")
     world.runner().run(RunAction("hb-svc1", "svc1", 1, ActionVerb.STOP, 60.0, at_once=True))
     assert world.finished().exit_status == 3
 
 
-def test_a_failed_stop_is_failed_with_its_status(world):
+def test_failed_stop_is_reported_with_its_exit_status(world):
     """An exit status other than 0 is a failure, and is told."""
     world.service("svc1", "def stop(): return 3\ndef avail(): return 'mixed'\n")
     world.ask(world.runner(), "svc1", ActionVerb.STOP)
@@ -146,7 +146,7 @@ def test_a_failed_stop_is_failed_with_its_status(world):
     ],
     ids=["raises", "exits", "unknown-avail", "ends-early", "killed"],
 )
-def test_an_action_that_breaks_is_failed_with_the_reason(world, text, detail):
+def test_crashing_action_is_reported_as_failed_with_reason(world, text, detail):
     """A process that raises, exits or dies by a signal is a failed action, with a reason line."""
     world.service("svc1", text + "\n")
     world.ask(world.runner(), "svc1")
@@ -183,7 +183,7 @@ def test_start_waits_for_resources_not_yet_ready(world):
     assert (finished.outcome, finished.avail, finished.detail) == (ActionResult.DONE, Avail.UP, "")
 
 
-def test_resource_not_ready_in_time_is_named(world):
+def test_resource_not_ready_in_time_is_reported_in_start_result(world):
     """The start's own end was good; the answer says what is down."""
     world.service("svc1", READY_LATER.replace("SECONDS", "0.5"))
     world.ask(world.runner(), "svc1")
@@ -229,7 +229,7 @@ while True: signal.pause()
 
 
 @pytest.mark.slow
-def test_at_its_limit_the_whole_session_is_killed_whatever_it_ignores(world):
+def test_timeout_kills_whole_session_of_action_even_if_it_ignores_sigterm(world):
     """At the limit every process of the action is ended, one that ignores SIGTERM too."""
     world.service(
         "svc1", GRANDCHILD.format(ignores=True, group=True, session=False, then="while True: signal.pause()")
@@ -256,7 +256,7 @@ def test_leftovers_of_action_killed_by_signal_are_terminated(world):
     assert is_gone(pid)
 
 
-def test_a_daemon_that_keeps_the_output_open_is_not_waited_for(world):
+def test_action_completes_although_its_background_daemon_keeps_output_open(world):
     """A process that the action daemonised holds the output pipe, lives on, and delays no answer."""
     world.service("svc1", GRANDCHILD.format(ignores=False, group=False, session=True, then="return 0"))
     world.ask(world.runner(), "svc1")
@@ -278,7 +278,7 @@ def test_timeout_result_reports_how_far_action_got(world):
             break
 
 
-def test_a_cancelled_action_is_ended_and_answered(world):
+def test_cancelled_action_is_killed_and_its_result_reported(world):
     """Cancelling ends the action's processes; its answer follows as for a limit."""
     world.holding("svc1")
     runner = world.runner()
@@ -294,7 +294,7 @@ def test_a_cancelled_action_is_ended_and_answered(world):
     )
 
 
-def test_a_slow_action_holds_no_other_service(world):
+def test_slow_action_does_not_delay_other_services(world):
     """While one service's start hangs, another's is done."""
     world.holding("slow")
     runner = world.runner()
@@ -306,7 +306,7 @@ def test_a_slow_action_holds_no_other_service(world):
     assert world.finished().service == "hb-slow"
 
 
-def test_a_second_action_of_a_service_is_refused(world):
+def test_second_concurrent_action_on_same_service_is_refused(world):
     """One action of a service at a time: the second is answered as failed, the first goes on."""
     world.holding("svc1")
     runner = world.runner()
@@ -322,7 +322,7 @@ def test_a_second_action_of_a_service_is_refused(world):
     assert (world.finished().action_id, third.verb) == (third.action_id, ActionVerb.STOP)
 
 
-def test_a_service_is_stopped_while_its_addresses_are_announced(world):
+def test_address_announcement_does_not_block_stop(world):
     """An announcement changes nothing of the service: it holds up no action."""
     world.holding("svc1", "announce")
     runner = world.runner()
@@ -341,7 +341,7 @@ def ask_with_leave(world, runner, svcname, begin_by):
     runner.run(RunAction(f"hb-{svcname}", svcname, action_id, ActionVerb.START, 60.0, begin_by=begin_by))
 
 
-def test_a_start_that_waited_too_long_does_not_begin(world):
+def test_start_whose_permission_expired_in_queue_does_not_begin(world):
     """The leave to start may run out in the queue: the peer may have what waits there."""
     world.holding("svc1", "stop")
     runner = world.runner(max_parallel=1)
@@ -356,7 +356,7 @@ def test_a_start_that_waited_too_long_does_not_begin(world):
     assert {name for name, outcome in outcomes.items() if outcome is ActionResult.NOT_RUN} == {"hb-svc2"}
 
 
-def test_queued_start_does_not_begin_after_permit_is_revoked(world):
+def test_queued_start_does_not_begin_after_permission_is_revoked(world):
     """The peer is back: what was to be started in its place waits for a new decision."""
     world.holding("svc1", "stop")
     runner = world.runner(max_parallel=1)
@@ -373,7 +373,7 @@ def test_queued_start_does_not_begin_after_permit_is_revoked(world):
 
 
 @pytest.mark.parametrize(("checks_first", "outcome"), [(True, "not begun"), (False, "done")])
-def test_an_obstacle_keeps_only_the_stop_of_a_planned_move_from_beginning(world, checks_first, outcome):
+def test_precondition_failure_blocks_only_the_stop_of_a_planned_move(world, checks_first, outcome):
     """The answer names the obstacle."""
     world.service("svc1", "def obstacles(): return ['a swap file']\n")
     world.runner().run(RunAction("hb-svc1", "svc1", 1, ActionVerb.STOP, 60.0, checks_first=checks_first))
@@ -381,7 +381,7 @@ def test_an_obstacle_keeps_only_the_stop_of_a_planned_move_from_beginning(world,
     assert (answer.outcome.value, answer.detail) == (outcome, "a swap file" if checks_first else "")
 
 
-def test_a_start_that_waited_too_long_for_the_services_lock_does_not_begin(world):
+def test_start_whose_permission_expired_waiting_for_lock_does_not_begin(world):
     """An operator's action may hold it for a minute."""
     begin_by = boottime() + 1.0
     world.service(
@@ -400,7 +400,7 @@ def test_a_start_that_waited_too_long_for_the_services_lock_does_not_begin(world
 @pytest.mark.parametrize(
     ("lasts_s", "void_up_to", "outcome"), [(0.5, 0, ActionResult.DONE), (60.0, 1, ActionResult.NOT_RUN)]
 )
-def test_start_checks_current_permit_when_it_begins(world, lasts_s, void_up_to, outcome):
+def test_start_rechecks_its_permission_when_it_begins(world, lasts_s, void_up_to, outcome):
     """On a busy machine the one in its order has run out, and was given anew; or its grounds have fallen."""
     waits_until = boottime() + 1.0
     world.service(
@@ -447,7 +447,7 @@ def test_two_hundred_concurrent_actions_are_all_answered(world):
     assert {answer.outcome for answer in answers} == {ActionResult.DONE}
 
 
-def test_where_files_are_scarce_actions_wait_for_one_another(world):
+def test_actions_are_queued_when_file_descriptors_are_scarce(world):
     """With few descriptors allowed, many actions are done a few at a time."""
     limited = ["sh", "-c", 'ulimit -n 40; exec "$@"', "sh", *ARGV]
     runner = world.runner(argv=limited)
@@ -456,7 +456,7 @@ def test_where_files_are_scarce_actions_wait_for_one_another(world):
     assert {world.finished().outcome for _ in range(50)} == {ActionResult.DONE}
 
 
-def test_an_action_is_an_ordinary_process(world, caplog):
+def test_action_inherits_no_priority_signals_or_environment_from_daemon(world, caplog):
     """An action has a session, scheduling, signals, input and environment as any program expects.
 
     Whatever the daemon has: as root it is urgent and protected, which must not be inherited.
@@ -497,7 +497,7 @@ def test_an_action_is_an_ordinary_process(world, caplog):
     assert said["variables"] == ["PATH"]
 
 
-def test_verify_waits_for_an_action_that_another_runner_left(world):
+def test_status_probe_waits_for_action_left_by_previous_runner(world):
     """Verifying waits until the service's lock is free, then says what the agent says."""
     locks = world.top / "var/lib/opensvc/lock"
     locks.mkdir(parents=True)
@@ -512,7 +512,7 @@ def test_verify_waits_for_an_action_that_another_runner_left(world):
     assert world.finished().avail is Avail.UP
 
 
-def test_verify_waits_for_a_start_that_has_not_come_to_the_services_lock(world):
+def test_verify_waits_for_start_that_has_not_yet_taken_service_lock(world):
     """A daemon killed just then, and started again, must not find that nothing runs here."""
     world.holding("svc1")
     world.ask(world.runner(), "svc1")
@@ -527,7 +527,7 @@ def test_verify_waits_for_a_start_that_has_not_come_to_the_services_lock(world):
     assert sorted(world.finished().verb.value for _ in range(2)) == ["start", "verify"]
 
 
-def test_declarations_arrive_as_services(world):
+def test_service_list_from_agent_is_converted_to_daemon_services(world):
     """The agent's declarations become services of core; unreadable ones are lines."""
     world.service(
         "declare",
@@ -584,7 +584,7 @@ def test_batched_status_queries_are_answered_per_service(world):
     ]
 
 
-def test_status_found_by_start_answers_next_query_once(world):
+def test_status_obtained_by_start_is_reused_for_next_query_only(world):
     """The status document that came with a start needs no process of its own; an older one is dropped."""
     world.service(
         "svc1",
@@ -610,7 +610,7 @@ def test_status_found_by_start_answers_next_query_once(world):
     assert read_status(answers.get(timeout=LIMIT_S).text)["by"] == "status"
 
 
-def test_an_action_whose_process_cannot_end_is_answered_when_all_is_done(world):
+def test_action_result_is_delivered_even_if_its_process_cannot_exit(world):
     """A thread that hangs in the kernel keeps the process, not the answer; it is reaped when it ends."""
     world.service(
         "svc1",
@@ -634,7 +634,7 @@ def test_an_action_whose_process_cannot_end_is_answered_when_all_is_done(world):
     wait_for(lambda: read_pid(pid) is None, "the child to be reaped")
 
 
-def test_a_large_document_arrives_whole(world):
+def test_large_status_document_arrives_complete(world):
     """A document larger than any pipe or socket buffer arrives whole."""
     world.service("svc1", "def status(): return {'avail': 'up', 'log': 'x' * 3000000}\n")
     answers = queue.Queue()
@@ -702,7 +702,7 @@ def test_a_runner_that_cannot_even_be_started_fails_actions(world):
     assert "cannot start the action runner" in finished.detail
 
 
-def test_closing_lets_an_action_finish_and_begins_nothing_new(world):
+def test_closing_runner_lets_running_action_finish_and_refuses_new_ones(world):
     """After close a running action ends by itself, and is answered as long as the daemon lives."""
     world.holding("svc1")
     runner = world.runner()
@@ -741,7 +741,7 @@ def test_when_the_daemon_is_gone_an_action_finishes_and_the_runner_ends(world, b
     assert bare.popen.stderr.read() == b"svc1: start: done \n"
 
 
-def test_the_limit_holds_when_the_daemon_is_gone(world, bare):
+def test_action_timeout_still_applies_after_daemon_exits(world, bare):
     """Without a daemon an action is still ended at its limit."""
     world.holding("svc1")
     bare.hear(Ready)
@@ -766,7 +766,7 @@ def test_actions_in_flight_are_known_after_runner_dies(world, bare):
     assert bare.book.read() == {1: None}, "it is started"
 
 
-def test_an_endless_line_is_cut_and_odd_bytes_are_no_matter(world, bare):
+def test_endless_output_line_is_split_and_invalid_bytes_are_replaced(world, bare):
     """Output without line ends comes in pieces; what is no text is replaced."""
     world.service("svc1", "import os\ndef start(): os.write(1, b'y' * 20000 + b'\\xff\\n\\0order x\\n')\n")
     bare.hear(Ready)

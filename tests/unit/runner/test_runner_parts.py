@@ -53,7 +53,7 @@ from opensvc_hb.runner.server.job import Job
     ],
     ids=lambda message: type(message).__name__,
 )
-def test_a_message_survives_the_wire(message):
+def test_message_survives_encode_and_decode(message):
     """What is decoded is what was encoded, on one line."""
     line = encode(message)
     assert line.index(b"\n") == len(line) - 1
@@ -63,13 +63,13 @@ def test_a_message_survives_the_wire(message):
 @pytest.mark.parametrize(
     "line", [b"", b"[]", b"7", b"{}", b'{"message": "Ready", "x": 1}', b'{"message": "No"}', b"\xff"]
 )
-def test_a_line_that_is_no_message_is_refused(line):
+def test_malformed_message_line_is_refused(line):
     """Anything else is a ValueError with the line in it."""
     with pytest.raises(ValueError, match="not a runner's message"):
         decode(line)
 
 
-def test_lines_are_cut_wherever_the_reads_fall():
+def test_lines_are_reassembled_regardless_of_read_boundaries():
     """Lines come out whole however the bytes were split; too long ones come in pieces."""
     splitter = LineSplitter(longest=4)
     lines = [line for byte in b"ab\n\nabcdefghi\nxyz" for line in splitter.feed(bytes([byte]))]
@@ -128,7 +128,7 @@ class Bed:
             self.processes.pop(process.pid)
 
 
-def test_only_processes_of_this_very_session_are_its_members():
+def test_session_members_exclude_zombies_and_reused_session_ids():
     """A number used again by another leader names another session; zombies do not live."""
     session = Session(10, 100)
     leader, child = Process(10, 10, 100, True), Process(11, 10, 105, True)
@@ -141,7 +141,7 @@ def test_only_processes_of_this_very_session_are_its_members():
     assert session_members(session, everyone) == ()
 
 
-def test_session_that_obeys_sigterm_is_gone_at_next_poll():
+def test_process_session_that_obeys_sigterm_is_gone_at_next_poll():
     """Each process is asked once to end, and woken in case it was stopped."""
     bed = Bed(Process(10, 10, 100, True), Process(11, 10, 101, True))
     end = SessionTerminator(Session(10, 100), 0.0, send=bed.send)
@@ -151,7 +151,7 @@ def test_session_that_obeys_sigterm_is_gone_at_next_poll():
     assert end.step(0.05, bed.processes) is TerminationState.GONE
 
 
-def test_a_process_that_ignores_the_request_is_killed_after_the_grace():
+def test_process_ignoring_sigterm_is_killed_after_grace_period():
     """SIGTERM is sent once, SIGKILL from the end of the grace on."""
     bed = Bed(Process(10, 10, 100, True))
     bed.immune.add(10)
@@ -161,7 +161,7 @@ def test_a_process_that_ignores_the_request_is_killed_after_the_grace():
     assert [name for _, name in bed.sent] == ["SIGTERM", "SIGCONT", "SIGKILL"]
 
 
-def test_unkillable_processes_are_abandoned_except_leader():
+def test_unkillable_processes_are_abandoned_except_session_leader():
     """Past the bound others are named and left; the action's own process is waited for."""
     bed = Bed(Process(10, 10, 100, True), Process(11, 10, 101, True))
     bed.immune = {10, 11}
@@ -196,7 +196,7 @@ def test_a_process_lives_as_long_as_one_of_its_threads():
         child.stdin.close()
 
 
-def test_a_real_process_is_found_and_signalled_and_no_other_by_its_number():
+def test_signal_reaches_the_found_process_and_never_one_with_reused_pid():
     """The list shows a process's session and start; a signal reaches that very process only."""
     child = subprocess.Popen(["sleep", "600"], start_new_session=True)
     try:
@@ -214,7 +214,7 @@ def test_a_real_process_is_found_and_signalled_and_no_other_by_its_number():
             child.wait()
 
 
-def test_later_lines_of_a_report_add_to_earlier_ones():
+def test_later_lines_of_worker_report_add_to_earlier_ones():
     """A report grows field by field."""
     job = Job(request_of(1, ActionVerb.STOP, "svc1", 60.0), 160.0)
     for told in (Report(exit_status=0), Report(avail="up"), Report(complete=True)):
@@ -235,7 +235,7 @@ def busctl(status=0, stderr=b"", error=None):
     return run, calls
 
 
-def test_scope_is_requested_and_awaited():
+def test_systemd_scope_is_requested_and_awaited():
     """systemd is asked to put this process into opensvc.slice; the kernel says when it is there."""
     run, calls = busctl()
     groups = iter(["0::/system.slice/opensvc-hb.service\n", "0::/opensvc.slice/opensvc-a_b.c-42.scope\n"])
@@ -257,7 +257,7 @@ def test_scope_is_requested_and_awaited():
     ],
     ids=["refused", "mute", "absent", "hangs"],
 )
-def test_unavailable_scope_gives_one_line_reason(answer, words):
+def test_unavailable_systemd_scope_gives_one_line_reason(answer, words):
     """Without a scope the action goes on, and the reason is known."""
     run, _calls = busctl(**answer)
     warning = enter_scope("svc1", 42, run=run, own_group=lambda: pytest.fail("not asked"))
@@ -287,7 +287,7 @@ def test_pending_command_wakes_runner_thread_until_taken():
         commands.close()
 
 
-def test_the_reason_below_a_heading_is_the_cause():
+def test_error_text_includes_line_following_stderr_heading():
     """Agent 1.5 says `stderr:`, and what the tool said on the next line."""
     job = Job(request_of(1, ActionVerb.START, "web", 1.0), 1.0)
     for line in (

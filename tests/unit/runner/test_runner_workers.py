@@ -83,7 +83,7 @@ class Pids:
         return next((json.loads(line[len(word) :]) for line in lines if line.startswith(f"{word} ")), None)
 
 
-def test_a_worker_takes_one_action_after_another(world, caplog):
+def test_worker_process_is_reused_for_consecutive_actions(world, caplog):
     """Stops, a start and its second half, and questions, one after the other, are one process's."""
     pids = Pids(world, caplog)
     world.service(
@@ -145,7 +145,7 @@ time.sleep(600)
 )
 @pytest.mark.parametrize("sets_session", [False, True], ids=["our-session", "own-session"])
 @pytest.mark.parametrize("forks", [0, 1, 2], ids=["child", "orphan", "orphan-twice"])
-def test_a_worker_that_left_a_process_takes_no_other_action(world, caplog, forks, sets_session, environment):
+def test_worker_that_left_background_process_is_not_reused(world, caplog, forks, sets_session, environment):
     """What an action leaves, however it daemonises, lives on, and outlives the limit of a later action."""
     if forks == 2:
         sets_session = False  # a leader of a session could not set another
@@ -268,7 +268,7 @@ def test_startup_queries_run_at_raised_priority(world):
     assert answers[0].errors == ("[-10, '-10']", "[-10, '-10']")
 
 
-def test_a_burst_is_done_by_few_workers_and_each_is_answered_once(world, caplog):
+def test_burst_of_starts_uses_few_workers_and_each_is_answered_once(world, caplog):
     """Two hundred starts take fewer processes than starts; each is answered once, each looked at once."""
     caplog.set_level(logging.INFO)
     text = "import os\ndef start(): print('pid', os.getpid())\ndef avail(): print('looked'); return 'up'\n"
@@ -322,7 +322,7 @@ def test_an_idle_worker_that_is_killed_is_replaced(bare):
     assert bare.hear(Finished).outcome is ActionResult.DONE
 
 
-def test_prepared_worker_takes_next_action(bare):
+def test_preforked_worker_takes_next_action(bare):
     """A new process would take its time to begin, and would have read nothing."""
     expected = idle_worker(bare)
     bare.ask(1, ActionVerb.STOP, "svc1")
@@ -330,7 +330,7 @@ def test_prepared_worker_takes_next_action(bare):
     assert bare.hear(Finished).outcome is ActionResult.DONE
 
 
-def test_a_start_is_done_by_a_worker_that_has_read_in_advance(world, caplog):
+def test_start_is_run_by_worker_that_prefetched_its_service(world, caplog):
     """Services are dealt out to a few workers, which outlast a question and wait for the starts."""
     pids = Pids(world, caplog)
     names = [f"svc{number}" for number in range(2 * PREFETCH_WORKERS)]
@@ -372,7 +372,7 @@ def finished(bare):
     return [message for message in bare.heard if isinstance(message, Finished)]
 
 
-def test_a_killed_worker_is_a_failed_action_and_no_other_suffers(world, caplog):
+def test_killed_worker_fails_only_its_own_action(world, caplog):
     """SIGKILL from a stranger fails the action that ran; the next one finds a worker."""
     pids = Pids(world, caplog)
     world.holding("svc1", "stop")
@@ -385,7 +385,7 @@ def test_a_killed_worker_is_a_failed_action_and_no_other_suffers(world, caplog):
 
 
 @pytest.mark.parametrize("cancels", [False, True], ids=["limit", "cancelled"])
-def test_one_limit_holds_for_both_halves_of_a_start(world, cancels):
+def test_one_timeout_covers_start_and_its_status_probe(world, cancels):
     """A look back that does not end is ended as the start would have been; how that ended is told."""
     world.service(
         "svc1",
@@ -428,7 +428,7 @@ def request(number, verb=ActionVerb.START, limit_s=60.0):
     return request_of(number, verb, f"svc{number}", limit_s)
 
 
-def test_post_start_probe_yields_to_starts_but_not_forever():
+def test_status_probe_after_start_yields_to_other_starts_but_not_forever():
     """It comes when nothing else is to be begun; when it has waited for long, it takes turns with starts."""
     clock = Clock()
     waiting = RequestQueue(clock)
@@ -460,7 +460,7 @@ def test_post_start_probe_waits_at_most_half_of_remaining_time():
     assert waiting.next(True) is job
 
 
-def test_worker_hanging_after_start_does_not_use_up_its_limit():
+def test_worker_hanging_after_start_does_not_consume_time_of_status_probe():
     """The look at what became of the start has the time that the request has left."""
     job = Job(request(1), limit_at=160.0)
     job.merge_report(Report(exit_status=0, complete=True, hangs=True))
@@ -529,7 +529,7 @@ class Pipes:
         return heard
 
 
-def test_reports_are_heard_at_once_and_output_a_moment_later():
+def test_action_results_are_read_at_once_and_output_shortly_after():
     """Somebody waits for the end of an action; its lines would wake two processes for each."""
     with contextlib.ExitStack() as stack:
         pipes = Pipes(stack)
@@ -549,7 +549,7 @@ def test_reports_are_heard_at_once_and_output_a_moment_later():
         assert pipes.heard == [b"at the end"]
 
 
-def test_reports_on_many_services_are_heard_several_at_a_time():
+def test_status_reports_of_many_services_are_read_in_batches():
     """Each would wake this process and three threads of the daemon, and nobody waits for it."""
     with contextlib.ExitStack() as stack:
         pipes = Pipes(stack)
@@ -576,7 +576,7 @@ class UnforkedWorkers(WorkerPool):
         return Worker(1, 0, -1, -1, -1, SimpleNamespace(end=lambda: None))
 
 
-def test_free_workers_are_kept_for_a_moment_and_an_idle_node_has_none():
+def test_free_workers_are_kept_briefly_and_then_retired():
     """The next action takes the last one that was free; the others go, then that one."""
     now = [0.0]
     workers = UnforkedWorkers(None, None, 8, 4, lambda: now[0], None)
@@ -598,7 +598,7 @@ def test_free_workers_are_kept_for_a_moment_and_an_idle_node_has_none():
     assert workers.retires_at() == now[0] + PREFETCH_S + IDLE_S
 
 
-def test_worker_with_read_ahead_is_kept_for_starts():
+def test_worker_with_prefetched_service_is_reserved_for_starts():
     """No question takes it while another can be forked, and it goes before one that was free later."""
     now = [0.0]
     workers = UnforkedWorkers(None, None, 8, 4, lambda: now[0], None)
@@ -614,7 +614,7 @@ def test_worker_with_read_ahead_is_kept_for_starts():
     assert workers.take() is reader
 
 
-def test_worker_with_read_ahead_takes_query_if_fork_fails(monkeypatch):
+def test_worker_with_prefetched_service_takes_query_if_fork_fails(monkeypatch):
     """The site is told of a takeover even if the node is short of memory."""
     workers = UnforkedWorkers(None, None, 8, 4, lambda: 0.0, None)
     reader = workers.take()
@@ -642,7 +642,7 @@ def test_probing_thousand_addresses_does_not_leave_thousand_workers():
         ([ActionVerb.START] * OVERTAKEN_MAX, "svc0"),
     ],
 )
-def test_prepared_start_overtakes_few_starts_and_no_stop(before, expected):
+def test_prefetched_start_overtakes_few_other_starts_and_never_a_stop(before, expected):
     """A stop may be urgent, and no start may wait for all others."""
     waiting = RequestQueue(lambda: 0.0)
     for number, verb in enumerate(before):
@@ -652,7 +652,7 @@ def test_prepared_start_overtakes_few_starts_and_no_stop(before, expected):
     assert waiting.action_count == len(before)
 
 
-def test_busy_workers_are_limited_and_slow_ones_stop_counting():
+def test_number_of_busy_workers_is_limited_but_slow_ones_do_not_count():
     """With two processors four are begun; another when one has ended, or has taken its time."""
     clock, running = Clock(), [9]
     pace = Throttle(clock, processors=2, running=lambda: running[0])
@@ -723,7 +723,7 @@ class Kernel:
         return births
 
 
-def test_descendant_of_older_process_is_not_ours():
+def test_descendant_of_older_process_is_not_a_leftover_of_action():
     """A session from before, and lines of parents that lead to an older process, are others'."""
     kernel = Kernel(Process(60, 60, 1, True, 1))
     births = kernel.births()
@@ -753,7 +753,7 @@ def test_leftover_process_of_action_is_detected(process):
     assert births.may_exist()
 
 
-def test_uncertain_scan_assumes_leftover_processes():
+def test_uncertain_process_scan_assumes_leftover_processes():
     """Numbers all round, too many of them, too long a time, or a kernel that tells nothing."""
     now = [0.0]
     for last in (99, 5000, None):
@@ -795,7 +795,7 @@ def test_process_older_than_action_is_not_in_its_session():
     assert session_members(session, {p.pid: p for p in (leader, older, younger)}) == (leader, younger)
 
 
-def test_a_real_child_is_seen_and_a_real_stranger_is_not():
+def test_leftover_scan_sees_real_child_and_ignores_unrelated_process():
     """The kernel's own numbers and list tell a child of ours from nobody."""
     births = Leftovers(os.getpid(), frozenset({1}))
     births.begin("svc1")
@@ -835,7 +835,7 @@ def test_queued_starts_of_killed_worker_go_to_other_workers(world, caplog):
         assert [line.split()[0] for line in lines] == ["pid", "no"], "each has its own output, and all of it"
 
 
-def test_a_burst_whose_runner_is_killed_is_answered(world):
+def test_all_queued_starts_are_answered_after_runner_is_killed(world):
     """Each service once: what had begun has failed, the next runner does the others."""
     world.service(
         "holds", "import os, signal\ndef start(): os.kill(os.getppid(), signal.SIGKILL); signal.pause()\n"
@@ -864,7 +864,7 @@ def test_start_queued_in_worker_can_be_cancelled(world):
     assert {answer.outcome for answer in answers.values()} == {ActionResult.DONE}
 
 
-def test_a_start_that_is_cancelled_takes_no_other_with_it(world):
+def test_cancelling_one_start_does_not_affect_other_starts(world):
     """Its worker may have done it by then, and be at the next one."""
     os.mkfifo(world.top / "told")
     told = os.open(world.top / "told", os.O_RDWR)
@@ -887,7 +887,7 @@ def test_a_start_that_is_cancelled_takes_no_other_with_it(world):
     assert others == {ActionResult.DONE}
 
 
-def test_finished_start_is_only_probed_after_runner_dies(world):
+def test_completed_start_is_probed_and_not_repeated_after_runner_dies(world):
     """It runs, and has not failed; nor is it started once more, or what it left running ended."""
     world.service(
         "svc1",
@@ -927,7 +927,7 @@ class Adapter(FakeAdapter):
 """
 
 
-def test_a_worker_that_cannot_work_fails_its_action_with_the_reason(world):
+def test_worker_setup_failure_fails_action_with_reason(world):
     """Another one would fare no better."""
     (world.top / "not_well.py").write_text(NOT_WELL)
     world.environment["PYTHONPATH"] += f":{world.top}"
@@ -959,7 +959,7 @@ sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
 """
 
 
-def test_an_order_taken_as_the_runner_dies_is_not_obeyed(tmp_path):
+def test_action_received_as_runner_dies_is_not_executed(tmp_path):
     """Who read the book a moment before has another process do it."""
     book = InflightLog()
     try:

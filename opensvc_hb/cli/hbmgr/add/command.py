@@ -44,7 +44,7 @@ class AddPlan:
     called: str = "the application"
     definition: str = ""  # a virtual machine's XML definition
     device: str = ""
-    directories: list[str] = field(default_factory=list)  # those that go to the disk, the mount point first
+    directories: list[str] = field(default_factory=list)  # to move to the disk; the mount point is first
     source: str = ""  # the node (or disk) whose data count, if the operator had to choose
     restarts: dict[str, list[list[str]]] = field(default_factory=dict)  # by node: commands that undo the stop
     renamed: dict[str, list[str]] = field(default_factory=dict)  # by node: the directories with old data
@@ -55,15 +55,15 @@ def add(options: argparse.Namespace, root: Root) -> ExitCode:
     """Write a service's file on all nodes, move its data to its disk, and start it if that is wanted."""
     procedure = Procedure(options)
 
-    def work() -> ExitCode:
+    def add_service() -> ExitCode:
         clients = node_clients(root)
-        lists = [each.partition("=")[2].split() for each in options.kw if each.startswith("DEFAULT.nodes=")]
-        if lists and next(iter(clients)) in lists[-1] and clients.keys() >= set(lists[-1]):
-            clients = {node: c for node, c in clients.items() if node in lists[-1]}  # only these run it
+        by_kw = [kw.partition("=")[2].split() for kw in options.kw if kw.startswith("DEFAULT.nodes=")]
+        if by_kw and next(iter(clients)) in by_kw[-1] and clients.keys() >= set(by_kw[-1]):
+            clients = {node: c for node, c in clients.items() if node in by_kw[-1]}  # only these run it
         with service_lock(root, "hbmgr add", 0.0):
             return AddCommand(options, root, procedure, clients).execute()
 
-    return procedure.run(work)
+    return procedure.run(add_service)
 
 
 class AddCommand:
@@ -96,20 +96,20 @@ class AddCommand:
         if self._options.data_from not in (None, DISK, *self._clients):
             raise WrongInvocation(f"add --data-from: write {', '.join(self._clients)} or {DISK}")
         files = {node: facts["file"] for node, facts in self._request.node_facts.items() if facts["file"]}
-        saved = AddPlan(**json.loads(text_of(self._plan_file) or "{}"))
-        is_edited = files.get(self._node, saved.text) != saved.text
-        is_resumed = bool(saved.text) and not is_edited and self._request.matches_file(saved.text)
+        saved_plan = AddPlan(**json.loads(text_of(self._plan_file) or "{}"))
+        file_edited = files.get(self._node, saved_plan.text) != saved_plan.text
+        is_resumed = bool(saved_plan.text) and not file_edited and self._request.matches_file(saved_plan.text)
         if is_resumed:
             self._run.report(f"an earlier hbmgr add {self._name} was interrupted: this one continues it")
-            self._plan = saved
-        if files and is_resumed and saved.directories and is_at_rest(self._root, self._name):
+            self._plan = saved_plan
+        if files and is_resumed and saved_plan.directories and is_at_rest(self._root, self._name):
             # Somebody may have started the application by hand since, on the directories that were copied.
             steps = [step._replace(is_final=True) for step in self._all_steps(is_resumed, list(files))]
         else:
             steps = self._missing_steps(files) if files else self._all_steps(is_resumed)
         self._run.result["file"] = self._plan.text
         needs_consent = self._run.is_interactive and not self._options.start and (not files or is_resumed)
-        will_start = self._options.start or needs_consent or (is_resumed and bool(saved.restarts))
+        will_start = self._options.start or needs_consent or (is_resumed and bool(saved_plan.restarts))
         # A node that gets the file late has the service frozen, even if it runs elsewhere.
         if will_start and (not nodes_running(self._root, self._name) or steps):
             steps.append(Step(f"start {self._name}", self._start, is_final=True))
@@ -124,7 +124,7 @@ class AddCommand:
         if self._plan.restarts and not will_start:
             raise SetupRefused("an application is stopped only with --start: nothing was written")
         self._carry_out(steps)
-        self._report(will_start)
+        self._report_result(will_start)
         return ExitCode.DONE
 
     def _carry_out(self, steps: Sequence[Step]) -> None:
@@ -143,7 +143,7 @@ class AddCommand:
         if not self._options.dry_run:
             self._call(self._node, "forget")
 
-    def _report(self, has_started: bool) -> None:
+    def _report_result(self, has_started: bool) -> None:
         plan, name = self._plan, self._name
         for node, folders in ((node, folders) for node, folders in self._renamed.items() if folders):
             old = " ".join(f"{folder}{plan.suffix}" for folder in folders)
@@ -178,28 +178,28 @@ class AddCommand:
             request.check_disk(may_format=True)
         else:
             request.complete()
-            plan.text, (known, plan.definition) = request.render(), request.existing_settings
-            plan.called = known.get("project") or request.program or plan.called
+            plan.text, (known_settings, plan.definition) = request.render(), request.existing_settings
+            plan.called = known_settings.get("project") or request.program or plan.called
             plan.device = request.disk
             plan.directories = [request.mount] if request.disk else []
             plan.suffix = time.strftime(f".before-{self._name}-%Y%m%d-%H%M%S")
-            self._validate(is_final_check=False)
-        disk, survey = self._survey()
+            self._validate_nodes(is_final_check=False)
+        disk, disk_survey = self._survey_disk()
         if not is_resumed:
-            request.extra_dirs = [path for path in survey.contents if path != request.mount]
+            request.extra_dirs = [path for path in disk_survey.contents if path != request.mount]
             request.resolve_local_data()
             plan.text, plan.directories = request.render(), [*plan.directories, *request.extra_dirs]
         self._run.report(f"--- {self._name}, on {' and '.join(self._clients)}\n{plan.text}")
-        running, former = self._validate(is_final_check=True), request.node_facts[self._node]["former"]
+        restarts, former = self._validate_nodes(is_final_check=True), request.node_facts[self._node]["former"]
         if former and not plan.device:
             self._run.report(f"warning: {plan.called} had its data on {former['disk']}, and gets no disk now")
         if plan.device and request.extra_dirs:
-            survey = self._survey()[1]
-        copy_steps = self._copy_steps(disk, survey, running) if plan.device else []
+            disk_survey = self._survey_disk()[1]
+        copy_steps = self._copy_steps(disk, disk_survey, restarts) if plan.device else []
         needs_stop = bool(copy_steps or plan.renamed.get(self._node) or (plan.device and not disk.is_mounted))
-        for node in (node for node in running if node != self._node or needs_stop):
-            plan.restarts.setdefault(node, running[node])
-        mkfs = Step(f"make an ext4 on {plan.device}", self._format, self._unformat)
+        for node in (node for node in restarts if node != self._node or needs_stop):
+            plan.restarts.setdefault(node, restarts[node])
+        mkfs = Step(f"make an ext4 on {plan.device}", self._format_disk, self._undo_format)
         removals = [Step(f"take the file back on {n}", partial(self._call, n, "remove")) for n in written]
         return [
             *([mkfs] if request.is_blank else []),
@@ -214,106 +214,106 @@ class AddCommand:
         request = {"do": f"service {step}", "service": self._name, "text": self._plan.text}
         return self._clients[node]({**request, "limit_s": COMMAND_LIMIT_S, **arguments})
 
-    def _validate(self, is_final_check: bool) -> dict[str, list[list[str]]]:
+    def _validate_nodes(self, is_final_check: bool) -> dict[str, list[list[str]]]:
         """Have each node judge the file; return the nodes that run the application, with what restarts it."""
-        results = {
+        node_replies = {
             node: self._call(node, "judge", definition=self._plan.definition, starts=node == self._node)
             for node in self._clients
         }
-        running = {node: result["restarts"] for node, result in results.items() if result["runs"]}
-        if running and self._node not in (*running, *self._plan.restarts):
-            nodes = " and ".join(running)
+        restarts = {node: result["restarts"] for node, result in node_replies.items() if result["runs"]}
+        if restarts and self._node not in (*restarts, *self._plan.restarts):
+            nodes = " and ".join(restarts)
             raise SetupRefused(f"{self._plan.called} runs on {nodes}, with its data: type this command there")
-        for node, result in results.items() if is_final_check else ():
+        for node, result in node_replies.items() if is_final_check else ():
             for line in result["warnings"]:
                 self._run.report(f"{node}: {line}")
-        errors = [f"{node}: {line}" for node, result in results.items() for line in result["errors"]]
+        errors = [f"{node}: {line}" for node, result in node_replies.items() for line in result["errors"]]
         errors += [] if errors or not is_final_check else self._call(self._node, "probe")["errors"]
         if errors:
             raise SetupRefused("\n".join([*errors, "nothing was written"]))
-        return running
+        return restarts
 
-    def _survey(self) -> tuple[DataDisk, Survey]:
+    def _survey_disk(self) -> tuple[DataDisk, Survey]:
         """Look into the disk, unless a node uses it: a second mount would damage its file system."""
         plan = self._plan
-        mount = next(iter(plan.directories), "")
+        mount_point = next(iter(plan.directories), "")
         conflicts: list[str] = []
         for node in self._clients if plan.device else ():
-            facts = self._call(node, "data", disk=self._request.disk, mount=mount)
-            if node == self._node and os.path.realpath(mount) in facts["mounted"]:
-                self._mounted = [mount, os.path.realpath(mount), *facts["further"]]
-            points = [item for item in facts["mounted"] if node != self._node or item not in self._mounted]
-            conflicts += [f"{node} has {plan.device} mounted on {point}: umount {point}" for point in points]
+            facts = self._call(node, "data", disk=self._request.disk, mount=mount_point)
+            if node == self._node and os.path.realpath(mount_point) in facts["mounted"]:
+                self._mounted = [mount_point, os.path.realpath(mount_point), *facts["further"]]
+            mounts = [path for path in facts["mounted"] if node != self._node or path not in self._mounted]
+            conflicts += [f"{node} has {plan.device} mounted on {point}: umount {point}" for point in mounts]
             if facts["in_use_by"] and not facts["mounted"]:
                 conflicts.append(f"{node}: {plan.device} is in use: {facts['in_use_by']}")
         if conflicts:
             raise SetupRefused("\n".join([*conflicts, "nothing was written"]))
         is_mounted = bool(self._mounted)
-        disk = DataDisk(self._root, self._node, self._name, plan.device, mount, is_mounted, plan.suffix)
+        disk = DataDisk(self._root, self._node, self._name, plan.device, mount_point, is_mounted, plan.suffix)
         if not plan.device or self._request.is_blank:
             size_bytes = self._request.node_facts[self._node]["disk"].get("size_bytes", 0)
             empty = dict.fromkeys(plan.directories, Contents())
             return disk, Survey(empty, dialogue.usable_bytes(size_bytes))
         return disk, disk.survey(plan.directories)
 
-    def _copy_steps(self, disk: DataDisk, survey: Survey, running: Container[str]) -> list[Step]:
+    def _copy_steps(self, disk: DataDisk, disk_survey: Survey, restarts: Container[str]) -> list[Step]:
         """Settle whose data the service gets; return the step that copies them, if any."""
-        plan, held = self._plan, {}
+        plan, by_node = self._plan, {}
         for node in self._clients:
             reply = self._call(node, "contents", directories=plan.directories, disk=self._request.disk)
-            held[node] = {d: Contents(*reply["contents"][d]) for d in plan.directories}
-        data = Holders(self._node, {**held, DISK: {d: survey.contents[d] for d in plan.directories}})
+            by_node[node] = {d: Contents(*reply["contents"][d]) for d in plan.directories}
+        data = Holders(self._node, {**by_node, DISK: {d: disk_survey.contents[d] for d in plan.directories}})
         plan.source = self._options.data_from or plan.source
         if data.is_ambiguous and not plan.source:
             heading = "The service can have the data of one place only:"
             self._run.report("\n".join([heading, *data.summary(time.time())]))
-            holders = list(dict.fromkeys((self._node, *data.holders())))
+            data_holders = list(dict.fromkeys((self._node, *data.holders())))
             if not self._run.is_interactive:
-                choices = " or ".join(f"--data-from {holder}" for holder in holders)
-                raise SetupRefused(f"say whose data are the right ones: {choices}; the others are kept")
-            plan.source = dialogue.choose_source(holders, data.default_source)
+                option_hints = " or ".join(f"--data-from {holder}" for holder in data_holders)
+                raise SetupRefused(f"say whose data are the right ones: {option_hints}; the others are kept")
+            plan.source = dialogue.choose_source(data_holders, data.default_source)
         copied = data.to_copy(plan.source, plan.device)
-        copied = {path: content for path, content in copied.items() if path not in self._mounted}
+        copied = {path: stats for path, stats in copied.items() if path not in self._mounted}
         former = self._request.node_facts[self._node]["former"]
         if former and not data.holders():
-            why = f"{plan.called} had its data on {former['disk']}, and {plan.device} is empty"
-            raise SetupRefused(f"{why}: name that disk; or, to begin without data, delete {former['path']}")
+            cause = f"{plan.called} had its data on {former['disk']}, and {plan.device} is empty"
+            raise SetupRefused(f"{cause}: name that disk; or, to begin without data, delete {former['path']}")
         # An application that runs may write its first files until it is stopped.
-        for node, contents in held.items():
-            folders = [p for p in plan.directories if contents[p].files or (node in running and p in copied)]
+        for node, by_dir in by_node.items():
+            folders = [p for p in plan.directories if by_dir[p].files or (node in restarts and p in copied)]
             plan.renamed.update({node: folders} if folders else {})
         program, mount = self._request.program, plan.directories[0]
         if mount in copied and program.startswith(f"{mount}/") and not os.path.exists(program):  # noqa: PTH110
             raise SetupRefused(
                 f"{program} is nowhere: {plan.device} is empty, and {mount} does not have it either"
             )
-        total = total_content(copied.values())
-        if total.needs_bytes > survey.free_bytes:
-            needs, available = size_text(total.needs_bytes), size_text(max(0, survey.free_bytes))
+        total_usage = total_content(copied.values())
+        if total_usage.needs_bytes > disk_survey.free_bytes:
+            needed, free_size = size_text(total_usage.needs_bytes), size_text(max(0, disk_survey.free_bytes))
             raise SetupRefused(
-                f"the data need {needs}, and {plan.device} takes {available}: choose a larger disk"
+                f"the data need {needed}, and {plan.device} takes {free_size}: choose a larger disk"
             )
-        text = f"copy {', '.join(copied)} to {plan.device} ({content_text(total)})"
-        run_copy = partial(disk.copy, list(copied), total.needs_bytes, self._run.report)
+        text = f"copy {', '.join(copied)} to {plan.device} ({content_text(total_usage)})"
+        run_copy = partial(disk.copy, list(copied), total_usage.needs_bytes, self._run.report)
         return [Step(text, run_copy, partial(disk.discard, list(copied)))] if copied else []
 
-    def _format(self) -> None:
+    def _format_disk(self) -> None:
         """Make the file system. Equal names may be different disks: all nodes must see the new one."""
         run_ok("mkfs.ext4", "-q", "-L", self._name[:16], self._plan.device)
         self._request.discover()
         self._request.check_disk(may_format=True)
 
-    def _unformat(self) -> None:
+    def _undo_format(self) -> None:
         run_ok("blkdiscard", "--force", "--zeroout", "--length", "1M", self._plan.device)
 
     def _stop_step(self, node: str) -> Step:
-        undo = partial(self._call, node, "restart", commands=self._plan.restarts[node])
-        return Step(f"stop {self._plan.called} on {node}", partial(self._call, node, "stop"), undo)
+        undo_stop = partial(self._call, node, "restart", commands=self._plan.restarts[node])
+        return Step(f"stop {self._plan.called} on {node}", partial(self._call, node, "stop"), undo_stop)
 
     def _write_step(self, node: str) -> Step:
         definition = "" if node == self._node else self._plan.definition
-        write = partial(self._call, node, "write", definition=definition)
-        return Step(f"write the service's file on {node}", write, partial(self._call, node, "remove"))
+        write_file = partial(self._call, node, "write", definition=definition)
+        return Step(f"write the service's file on {node}", write_file, partial(self._call, node, "remove"))
 
     def _renames(self) -> list[Step]:
         suffix = self._plan.suffix
@@ -337,8 +337,8 @@ class AddCommand:
         self._run.report(str(query(self._root, message, COMMAND_LIMIT_S).get("text", "")))
         if not self._request.node_facts[self._node]["dialect"]:  # an installed agent has its schedule
             _send_copies(self._name)
-        found = compare_nodes(self._root)
-        for name, _node, text in (*found.get("errors", ()), *found["warnings"]):
+        comparison = compare_nodes(self._root)
+        for name, _node, text in (*comparison.get("errors", ()), *comparison["warnings"]):
             if name == self._name:
                 self._run.report(f"warning: {name}: {text}")
 

@@ -26,38 +26,38 @@ class Holders(NamedTuple):
         """Return who has files in a directory, or in any."""
         return [
             holder
-            for holder, contents in self.contents.items()
-            if any(content.files for item, content in contents.items() if directory in ("", item))
+            for holder, dir_summaries in self.contents.items()
+            if any(summary.files for folder, summary in dir_summaries.items() if directory in ("", folder))
         ]
 
     @property
     def is_ambiguous(self) -> bool:
         """Whether a directory has different files in two places, or files on another node only."""
         for directory in self.contents[self.node]:
-            holders = self.holders(directory)
-            digests = {self.contents[holder][directory].digest or holder for holder in holders}
-            if len(digests) > 1 or (holders and not {self.node, DISK}.intersection(holders)):
+            data_holders = self.holders(directory)
+            digests = {self.contents[holder][directory].digest or holder for holder in data_holders}
+            if len(digests) > 1 or (data_holders and not {self.node, DISK}.intersection(data_holders)):
                 return True
         return False
 
     @property
     def default_source(self) -> str:
         """This node, if it has more data than any other holder; else ""."""
-        others = [self._size(holder) for holder in self.contents if holder != self.node]
-        return self.node if self._size(self.node) > max(others) else ""
+        other_sizes = [self._size(holder) for holder in self.contents if holder != self.node]
+        return self.node if self._size(self.node) > max(other_sizes) else ""
 
     def _size(self, holder: str) -> int:
-        return sum(content.size_bytes for content in self.contents[holder].values())
+        return sum(dir_summary.size_bytes for dir_summary in self.contents[holder].values())
 
     def summary(self, now: float) -> list[str]:
         """Return the size and the age of each directory, for each holder."""
         width = max(map(len, self.contents))
         return [
-            f"  {holder:<{width}}  {directory}: {content_text(content)}, "
-            f"last written {duration_text(max(0.0, now - content.changed_at))} ago"
-            for holder, contents in self.contents.items()
-            for directory, content in contents.items()
-            if content.files
+            f"  {holder:<{width}}  {directory}: {content_text(dir_summary)}, "
+            f"last written {duration_text(max(0.0, now - dir_summary.changed_at))} ago"
+            for holder, dir_summaries in self.contents.items()
+            for directory, dir_summary in dir_summaries.items()
+            if dir_summary.files
         ]
 
     def to_copy(self, source: str, device: str) -> dict[str, Contents]:
@@ -68,23 +68,23 @@ class Holders(NamedTuple):
             )
         if source == DISK and DISK not in self.holders():
             raise SetupRefused(f"{device} has no data: name a node with --data-from")
-        copied = {}
-        for directory, content in self.contents[self.node].items():
+        to_copy = {}
+        for directory, summary in self.contents[self.node].items():
             on_disk = self.contents[DISK][directory]
             if not on_disk.files:
-                copied[directory] = content
-            elif source == self.node and content.files and (content.digest or self.node) != on_disk.digest:
+                to_copy[directory] = summary
+            elif source == self.node and summary.files and (summary.digest or self.node) != on_disk.digest:
                 raise SetupRefused(
                     f"{device} has other files of {directory}: name an empty disk, or --data-from disk"
                 )
-        return copied
+        return to_copy
 
 
-def total_content(contents: Collection[Contents]) -> Contents:
-    files, size, needs = (sum(getattr(c, name) for c in contents) for name in Contents._fields[:3])
-    return Contents(files, size, needs)
+def total_content(dir_summaries: Collection[Contents]) -> Contents:
+    files, size_bytes, needs = (sum(getattr(c, name) for c in dir_summaries) for name in Contents._fields[:3])
+    return Contents(files, size_bytes, needs)
 
 
-def content_text(content: Contents) -> str:
-    size = size_text(content.size_bytes) if content.size_bytes >= 1024 else f"{content.size_bytes} bytes"
-    return f"{content.files:,} file{'s' * (content.files != 1)}, {size}"
+def content_text(summary: Contents) -> str:
+    size_str = size_text(summary.size_bytes) if summary.size_bytes >= 1024 else f"{summary.size_bytes} bytes"
+    return f"{summary.files:,} file{'s' * (summary.files != 1)}, {size_str}"

@@ -34,7 +34,7 @@ from opensvc_hb.linux.tracking.data_paths import is_below, written_files
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.paths import Root
 
-_UNFINISHED = f"{OWN_DIR}/unfinished"  # the node, the mount point, and the directories being copied
+_UNFINISHED_FILE = f"{OWN_DIR}/unfinished"  # the node, the mount point, and the directories being copied
 _EXTRA_LIST = f"{OWN_DIR}/directories"  # one line for each directory besides the mount point
 
 
@@ -73,30 +73,30 @@ class DataDisk:
 
     def survey(self, directories: Sequence[str]) -> Survey:
         """Look into the disk; raises StepFailed if it has a part of a copy whose source is elsewhere."""
-        with self._mounted("--read-only") as top:
-            extra = text_of(top / _EXTRA_LIST).splitlines()
-            contents = {d: measure(self._target(top, d)) for d in (*directories, *extra)}
-            copies = self._unused_copies(top, contents)
-            free = os.statvfs(top)
-        freed = sum(contents[d].needs_bytes for d in copies if d in contents)
-        free_bytes = free.f_bavail * free.f_frsize + freed
-        return Survey({**contents, **dict.fromkeys(copies, Contents())}, free_bytes)
+        with self._mounted("--read-only") as disk_root:
+            extra_dirs = text_of(disk_root / _EXTRA_LIST).splitlines()
+            dir_summaries = {d: measure(self._target(disk_root, d)) for d in (*directories, *extra_dirs)}
+            unused_dirs = self._unused_copies(disk_root, dir_summaries)
+            stat = os.statvfs(disk_root)
+        freed = sum(dir_summaries[d].needs_bytes for d in unused_dirs if d in dir_summaries)
+        free_bytes = stat.f_bavail * stat.f_frsize + freed
+        return Survey({**dir_summaries, **dict.fromkeys(unused_dirs, Contents())}, free_bytes)
 
-    def _unused_copies(self, top: Path, contents: dict[str, Contents]) -> list[str]:
+    def _unused_copies(self, disk_root: Path, dir_summaries: dict[str, Contents]) -> list[str]:
         """Return the directories whose files on the disk are a copy that nobody has used."""
-        pending = json.loads(text_of(top / _UNFINISHED) or "{}")
-        if pending and pending["source"] != self._source:
-            node, mount = pending["source"]["node"], pending["source"]["mount"]
-            problem = f"{self.device} has only a part of the files of {node}:{mount}"
+        copy_note = json.loads(text_of(disk_root / _UNFINISHED_FILE) or "{}")
+        if copy_note and copy_note["source"] != self._source:
+            node, mount_point = copy_note["source"]["node"], copy_note["source"]["mount"]
+            problem = f"{self.device} has only a part of the files of {node}:{mount_point}"
             raise StepFailed(
                 f"{problem}: repeat hbmgr add on {node}, or empty the disk: mkfs.ext4 {self.device}"
             )
         finished = json.loads(text_of(self._finished_file) or "{}")
-        unchanged = [d for d in finished if d in contents and Contents(*finished[d]) == contents[d]]
-        for d in pending.get("directories", ()):
-            if contents.get(d, Contents()).files and not self._is_in_place(d):
+        unchanged = [d for d in finished if d in dir_summaries and Contents(*finished[d]) == dir_summaries[d]]
+        for d in copy_note.get("directories", ()):
+            if dir_summaries.get(d, Contents()).files and not self._is_in_place(d):
                 raise StepFailed(f"{self.device} has only a part of the files of {d}: put those back first")
-        return list(dict.fromkeys((*pending.get("directories", ()), *filter(self._is_in_place, unchanged))))
+        return list(dict.fromkeys((*copy_note.get("directories", ()), *filter(self._is_in_place, unchanged))))
 
     def _is_in_place(self, directory: str) -> bool:
         return bool(names_in(directory)) and not Path(os.path.realpath(directory) + self.suffix).exists()
@@ -104,58 +104,58 @@ class DataDisk:
     def copy(self, directories: Sequence[str], total_bytes: int, report: Callable[[str], None]) -> None:
         """Copy directories with their owners, modes and labels; the one of the mount point comes first."""
         _must_be_unused(directories)
-        with self._mounted() as top:
-            self._mark_unfinished(top, directories)
-            for d in directories:
-                self._delete_copy(top, d)
-            used = shutil.disk_usage(top).used
+        with self._mounted() as disk_root:
+            self._mark_unfinished(disk_root, directories)
+            for directory in directories:
+                self._delete_copy(disk_root, directory)
+            used = shutil.disk_usage(disk_root).used
 
-            def progress() -> None:
-                report(f"  {size_text(shutil.disk_usage(top).used - used)} of {size_text(total_bytes)}")
+            def show_progress() -> None:
+                report(f"  {size_text(shutil.disk_usage(disk_root).used - used)} of {size_text(total_bytes)}")
 
-            for d in directories:
-                target = self._target(top, d)
-                Path(target).mkdir(parents=True, exist_ok=True)
-                if Path(d).is_dir():
+            for directory in directories:
+                target_dir = self._target(disk_root, directory)
+                Path(target_dir).mkdir(parents=True, exist_ok=True)
+                if Path(directory).is_dir():
                     # A directory that was once copied from such a disk has that disk's notes.
-                    if d == self.mount and Path(d, OWN_DIR).exists():
-                        raise StepFailed(f"{d}/{OWN_DIR} is left from an earlier disk: move it away")
-                    run_ok("cp", "--archive", "--", f"{d}/.", target, on_progress=progress)
+                    if directory == self.mount and Path(directory, OWN_DIR).exists():
+                        raise StepFailed(f"{directory}/{OWN_DIR} is left from an earlier disk: move it away")
+                    run_ok("cp", "--archive", "--", f"{directory}/.", target_dir, on_progress=show_progress)
             _must_be_unused(directories)
-            self._write_extra_list(top, {*text_of(top / _EXTRA_LIST).splitlines(), *directories})
-            run_ok("sync", "--file-system", str(top))
-            contents = {d: measure(self._target(top, d)) for d in directories}
+            self._write_extra_list(disk_root, {*text_of(disk_root / _EXTRA_LIST).splitlines(), *directories})
+            run_ok("sync", "--file-system", str(disk_root))
+            summaries = {directory: measure(self._target(disk_root, directory)) for directory in directories}
             self._finished_file.parent.mkdir(parents=True, exist_ok=True)
-            replace_file(self._finished_file, json.dumps(contents).encode(), 0o600)
-            self._mark_finished(top)
+            replace_file(self._finished_file, json.dumps(summaries).encode(), 0o600)
+            self._mark_finished(disk_root)
 
     def discard(self, directories: Sequence[str]) -> None:
         """Undo `copy`."""
-        with self._mounted() as top:
-            copies = self._unused_copies(top, {d: measure(self._target(top, d)) for d in directories})
-            self._mark_unfinished(top, copies)
-            for d in copies:
-                self._delete_copy(top, d)
-            self._write_extra_list(top, set(text_of(top / _EXTRA_LIST).splitlines()) - set(copies))
-            self._mark_finished(top)
+        with self._mounted() as mnt:
+            unused_copies = self._unused_copies(mnt, {d: measure(self._target(mnt, d)) for d in directories})
+            self._mark_unfinished(mnt, unused_copies)
+            for d in unused_copies:
+                self._delete_copy(mnt, d)
+            self._write_extra_list(mnt, set(text_of(mnt / _EXTRA_LIST).splitlines()) - set(unused_copies))
+            self._mark_finished(mnt)
 
-    def _mark_unfinished(self, top: Path, directories: Sequence[str]) -> None:
-        (top / OWN_DIR).mkdir(0o700, exist_ok=True)
-        unfinished = {"source": self._source, "directories": directories}
-        replace_file(top / _UNFINISHED, json.dumps(unfinished).encode(), 0o600)
+    def _mark_unfinished(self, disk_root: Path, directories: Sequence[str]) -> None:
+        (disk_root / OWN_DIR).mkdir(0o700, exist_ok=True)
+        copy_note = {"source": self._source, "directories": directories}
+        replace_file(disk_root / _UNFINISHED_FILE, json.dumps(copy_note).encode(), 0o600)
 
-    def _mark_finished(self, top: Path) -> None:
-        (top / _UNFINISHED).unlink()
+    def _mark_finished(self, disk_root: Path) -> None:
+        (disk_root / _UNFINISHED_FILE).unlink()
         with contextlib.suppress(OSError):  # the disk has extra directories
-            (top / OWN_DIR).rmdir()
-        run_ok("sync", "--file-system", str(top))
+            (disk_root / OWN_DIR).rmdir()
+        run_ok("sync", "--file-system", str(disk_root))
 
-    def _write_extra_list(self, top: Path, directories: set[str]) -> None:
+    def _write_extra_list(self, disk_root: Path, directories: set[str]) -> None:
         lines = "".join(f"{directory}\n" for directory in sorted(directories - {self.mount}))
         if lines:
-            replace_file(top / _EXTRA_LIST, os.fsencode(lines), 0o600)
+            replace_file(disk_root / _EXTRA_LIST, os.fsencode(lines), 0o600)
         else:
-            (top / _EXTRA_LIST).unlink(missing_ok=True)
+            (disk_root / _EXTRA_LIST).unlink(missing_ok=True)
 
     def _delete_copy(self, top: Path, directory: str) -> None:
         target = Path(self._target(top, directory))
@@ -163,19 +163,19 @@ class DataDisk:
         for path in paths:
             run_ok("rm", "--recursive", "--force", "--one-file-system", "--", str(path))
 
-    def _target(self, top: Path, directory: str) -> str:
-        return str(top) if directory == self.mount else f"{top}/{OWN_DIR}{directory}"
+    def _target(self, disk_root: Path, directory: str) -> str:
+        return str(disk_root) if directory == self.mount else f"{disk_root}/{OWN_DIR}{directory}"
 
     @contextlib.contextmanager
     def _mounted(self, *options: str) -> Iterator[Path]:
         if self.is_mounted:
             yield Path(self.mount)
             return
-        top = self.root.run / "hbmgr-add"
-        top.mkdir(parents=True, exist_ok=True)
+        disk_root = self.root.run / "hbmgr-add"
+        disk_root.mkdir(parents=True, exist_ok=True)
         try:
-            run_ok("mount", *options, self.device, str(top))
-            yield top
+            run_ok("mount", *options, self.device, str(disk_root))
+            yield disk_root
         finally:
             unmount_leftover(self.root)
 

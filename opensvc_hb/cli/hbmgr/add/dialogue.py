@@ -15,39 +15,39 @@ NodeFacts = Mapping[str, Mapping[str, Any]]  # the facts of each node, this node
 
 def choose_program(service: str, programs: Mapping[str, Sequence[str]]) -> tuple[str, str]:
     """Return the application's kind and name; propose the only one, or one named as the service."""
-    running = [(kind, name) for kind, names in programs.items() for name in names]
-    matches = [index for index, (_, name) in enumerate(running, 1) if service in re.split(r"[/@.]", name)]
+    candidates = [(kind, name) for kind, names in programs.items() for name in names]
+    indexes = [index for index, (_, name) in enumerate(candidates, 1) if service in re.split(r"[/@.]", name)]
     print("\nWhat is to run on one node at a time?")
-    texts = [f"{name}  ({PROGRAMS[kind].description} that runs here)" for kind, name in running]
-    default = matches[0] if len(matches) == 1 else int(len(running) == 1)
-    number = questions.choose_one([*texts, "another systemd unit", "a start script"], "Number", default)
-    if number <= len(running):
-        return running[number - 1]
-    kind = "unit" if number == len(running) + 1 else "script"
+    menu_lines = [f"{name}  ({PROGRAMS[kind].description} that runs here)" for kind, name in candidates]
+    default = indexes[0] if len(indexes) == 1 else int(len(candidates) == 1)
+    number = questions.choose_one([*menu_lines, "another systemd unit", "a start script"], "Number", default)
+    if number <= len(candidates):
+        return candidates[number - 1]
+    kind = "unit" if number == len(candidates) + 1 else "script"
     return kind, questions.prompt("Its name" if kind == "unit" else "Its path", "", questions.word)
 
 
 def choose_disk(service: str, node_facts: NodeFacts, needs_bytes: int, has_data: bool) -> str:
     """Return the disk for the data, "" for none; only an application without data has "none" proposed."""
     own_facts = next(iter(node_facts.values()))
-    shared: dict[str, Mapping[str, Any]] = {
-        name: info
-        for name, info in own_facts["disks"].items()
-        if all(facts["disks"].get(name) == info for facts in node_facts.values())
+    disks: dict[str, Mapping[str, Any]] = {
+        name: disk
+        for name, disk in own_facts["disks"].items()
+        if all(facts["disks"].get(name) == disk for facts in node_facts.values())
     }
     print(
-        "\nAll nodes see these disks, and nobody uses them:" if shared else "\nThe nodes share no free disk."
+        "\nAll nodes see these disks, and nobody uses them:" if disks else "\nThe nodes share no free disk."
     )
-    width = max(map(len, shared), default=0)
-    for name, info in shared.items():
-        content = " ".join(filter(None, (info["type"] or "empty", info["label"] and f"'{info['label']}'")))
-        print(f"  {name:<{width}}  {questions.size_text(info['size_bytes']):>9}  {content}")
-    fitting = [name for name in shared if usable_bytes(shared[name]["size_bytes"]) > needs_bytes]
-    candidates: list[str] = [name for name in shared if shared[name]["label"] == service[:16]]
-    blank = [name for name in fitting if not shared[name]["type"]]
-    candidates += sorted(blank, key=lambda name: -shared[name]["size_bytes"])
-    candidates += fitting * (len(fitting) == 1)
-    return _prompt_optional("Disk for its data", next(iter(candidates), "") if has_data else "none")
+    width = max(map(len, disks), default=0)
+    for name, disk in disks.items():
+        fs_label = " ".join(filter(None, (disk["type"] or "empty", disk["label"] and f"'{disk['label']}'")))
+        print(f"  {name:<{width}}  {questions.size_text(disk['size_bytes']):>9}  {fs_label}")
+    big_disks = [name for name in disks if usable_bytes(disks[name]["size_bytes"]) > needs_bytes]
+    labelled_disks: list[str] = [name for name in disks if disks[name]["label"] == service[:16]]
+    blank = [name for name in big_disks if not disks[name]["type"]]
+    labelled_disks += sorted(blank, key=lambda name: -disks[name]["size_bytes"])
+    labelled_disks += big_disks * (len(big_disks) == 1)
+    return _prompt_optional("Disk for its data", next(iter(labelled_disks), "") if has_data else "none")
 
 
 def usable_bytes(size_bytes: int) -> int:
@@ -68,21 +68,21 @@ def choose_address(nodes: NodeFacts) -> list[str]:
     return [answer] if answer else []
 
 
-def choose_source(holders: Sequence[str], default: str) -> str:
+def choose_source(data_holders: Sequence[str], default: str) -> str:
     """Return whose data the service gets."""
 
     def validate(answer: str) -> str:
-        if answer not in holders:
-            raise ValueError(f"{' or '.join(holders)} is needed")
+        if answer not in data_holders:
+            raise ValueError(f"{' or '.join(data_holders)} is needed")
         return answer
 
-    return questions.prompt(f"Whose data are the right ones: {' or '.join(holders)}", default, validate)
+    return questions.prompt(f"Whose data are the right ones: {' or '.join(data_holders)}", default, validate)
 
 
 def confirm(question: str, default: bool = True) -> bool:
     return questions.confirm(question, "yes" if default else "no")
 
 
-def _prompt_optional(prompt: str, default: str) -> str:
-    answer = questions.prompt(f"{prompt}, or none", default, questions.word)
+def _prompt_optional(prompt: str, default_answer: str) -> str:
+    answer = questions.prompt(f"{prompt}, or none", default_answer, questions.word)
     return "" if answer == "none" else answer

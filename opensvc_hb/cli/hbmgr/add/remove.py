@@ -22,7 +22,7 @@ def remove(options: argparse.Namespace, root: Root) -> ExitCode:
     return procedure.run(lambda: remove_service(options.service, procedure, node_clients(root)))
 
 
-def remove_service(name: str, proc: Procedure, clients: Mapping[str, Client]) -> ExitCode:
+def remove_service(name: str, procedure: Procedure, clients: Mapping[str, Client]) -> ExitCode:
     """Check all nodes, then stop and remove; `clients` has this node first."""
     if not is_service_name(name):
         raise BadNameError(name)
@@ -31,37 +31,37 @@ def remove_service(name: str, proc: Procedure, clients: Mapping[str, Client]) ->
     except HbError as error:
         raise SetupRefused(f"{error}\nnothing was stopped or removed: all nodes must be reachable") from error
     named_by = ", ".join(sorted({other for parts in by_node.values() for other in parts.get("named_by", ())}))
-    by_node = {node: parts for node, parts in by_node.items() if parts["exists"]}
+    by_node = {node: node_info for node, node_info in by_node.items() if node_info["exists"]}
     if by_node and named_by:
         raise SetupRefused(f"{name} is not removed: first remove it from the relations of {named_by}")
     if not by_node:
         next(iter(clients.values()))({"do": "service forget", "service": name})  # an interrupted add
-        proc.report(f"no node has the service {name}: nothing to do")
+        procedure.report(f"no node has the service {name}: nothing to do")
         return ExitCode.DONE
     check_stop(root(), [name])
     steps: list[Step] = []
     request: Mapping[str, Any]
-    host = next((node for node, parts in by_node.items() if parts["is_loaded"]), None)
+    host = next((node for node, node_info in by_node.items() if node_info["is_loaded"]), None)
     if host is not None:
         request = {"do": "service off", "service": name, "limit_s": COMMAND_LIMIT_S}
         steps.append(Step(f"stop {name} wherever it runs", partial(clients[host], request), is_final=True))
-    for node, parts in by_node.items():
-        if parts["units"] and parts["mounts"]:
-            points = [mount for _, mount in parts["mounts"]]
-            text = f"on {node}, let {', '.join(parts['units'])} start only while its data are mounted"
-            request = {"do": "service require mounts", "units": parts["units"], "mounts": points}
+    for node, node_info in by_node.items():
+        if node_info["units"] and node_info["mounts"]:
+            mount_points = [mount_point for _, mount_point in node_info["mounts"]]
+            text = f"on {node}, let {', '.join(node_info['units'])} start only while its data are mounted"
+            request = {"do": "service require mounts", "units": node_info["units"], "mounts": mount_points}
             steps.append(Step(text, partial(clients[node], request), is_final=True))
     for node in reversed(list(by_node)):
         steps.append(Step(f"remove its file on {node}", partial(_remove, clients[node], name), is_final=True))
-    proc.show_plan(steps)
-    proc.run_steps(steps)
+    procedure.show_plan(steps)
+    procedure.run_steps(steps)
     if host is None:
-        proc.report(
+        procedure.report(
             f"{name} is removed. No daemon knew it, so nothing was stopped: look whether it still runs"
         )
         return ExitCode.DONE
     for line in _remains_text(name, next(iter(by_node.values()))):
-        proc.report(line)
+        procedure.report(line)
     return ExitCode.DONE
 
 
@@ -70,11 +70,11 @@ def _remove(client: Client, name: str) -> None:
         client({"do": f"service {step}", "service": name, "keep": True})
 
 
-def _remains_text(name: str, parts: Mapping[str, Any]) -> Iterator[str]:
+def _remains_text(name: str, node_info: Mapping[str, Any]) -> Iterator[str]:
     """Yield where the data are, and how to go on with them."""
     yield f"{name} is removed, and its application is stopped"
-    if parts["mounts"]:
+    if node_info["mounts"]:
         yield "Its data are not mounted now. To use them without the cluster, on one node only:"
-        yield from (f"    {command}" for command, _ in parts["mounts"])
-        for path in parts["drop_ins"]:
+        yield from (f"    {command}" for command, _ in node_info["mounts"])
+        for path in node_info["drop_ins"]:
             yield f"If you put the data on the node's own disk instead, delete {path}"

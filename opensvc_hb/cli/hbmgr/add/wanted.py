@@ -37,17 +37,17 @@ class AddRequest:
         for text in (item for item in (*vars(options).values(), *options.ip) if isinstance(item, str)):
             if not text.isprintable():
                 raise WrongInvocation(f"add: {text!r} is no name: it has more than one line")
-        given = [(kind, value) for kind in PROGRAMS for value in [getattr(options, kind)] if value]
-        if len(given) > 1:
-            raise WrongInvocation(f"add: one of {', '.join(f'--{kind}' for kind, _ in given)} is enough")
-        self._choose(*(given[0] if given else ("", "")))
+        programs = [(kind, value) for kind in PROGRAMS for value in [getattr(options, kind)] if value]
+        if len(programs) > 1:
+            raise WrongInvocation(f"add: one of {', '.join(f'--{kind}' for kind, _ in programs)} is enough")
+        self._choose(*(programs[0] if programs else ("", "")))
         self.disk: str = options.disk or ""
         try:
             self.mount = self._original_path(parse_mount(options.mount)) if options.mount else ""
         except ValueError as error:
             raise WrongInvocation(f"add --mount: {error}") from None
         self.addresses: list[str] = options.ip
-        self.extra_dirs: list[str] = []  # those that go to the disk besides the mount point
+        self.extra_dirs: list[str] = []  # directories that go to the disk besides the mount point
         self._is_interactive = proc.is_interactive and not self.kind and not options.kw
         self.node_facts: dict[str, dict[str, Any]] = {}
 
@@ -69,43 +69,43 @@ class AddRequest:
             raise SetupRefused(f"{node} has an older release of opensvc-hb: upgrade it first")
         agents = {node: facts["dialect"] or "embedded" for node, facts in self.node_facts.items()}
         if len(set(agents.values())) > 1:
-            found = ", ".join(f"{agent} on {node}" for node, agent in agents.items())
-            raise SetupRefused(f"the nodes' agents read different files ({found}): install the same on all")
+            summary = ", ".join(f"{agent} on {node}" for node, agent in agents.items())
+            raise SetupRefused(f"the nodes' agents read different files ({summary}): install the same on all")
 
     def matches_file(self, text: str) -> bool:
         """Tell whether a service's file says all that the options say."""
         file = parse(text, "", KEYS)
-        values = {entry.value for section in file.sections for entry in file.entries(section)}
-        values |= {value.removesuffix(".service") for value in values}
-        named = (self.program.removesuffix(".service"), self.disk, self.mount)
-        expected = [*map(quoted, filter(None, named)), *(addr.partition("/")[0] for addr in self.addresses)]
-        return values.issuperset(expected) and self._apply_keywords(text) == text
+        file_values = {entry.value for section in file.sections for entry in file.entries(section)}
+        file_values |= {value.removesuffix(".service") for value in file_values}
+        wanted = (self.program.removesuffix(".service"), self.disk, self.mount)
+        needed = [*map(quoted, filter(None, wanted)), *(addr.partition("/")[0] for addr in self.addresses)]
+        return file_values.issuperset(needed) and self._apply_keywords(text) == text
 
     def complete(self) -> None:
         """Ask for what the options omit, and settle what happens to data that would not move."""
         options = self._options
         if self._is_interactive:
             self.discover(with_lists=True)
-            listed = self.node_facts
-            self._choose(*dialogue.choose_program(options.service, listed[self._own_node]["programs"]))
+            facts_by_node = self.node_facts
+            self._choose(*dialogue.choose_program(options.service, facts_by_node[self._own_node]["programs"]))
             self.discover()
-            info = self._query_places(self.render(with_disk=False))
-            places = [DataPlace(*place) for place in info["places"]]
+            data_reply = self._query_places(self.render(with_disk=False))
+            places = [DataPlace(*data_dir) for data_dir in data_reply["places"]]
             self._show("\nIts data are in:", places)
-            has_data = bool(places or info["homes"])
+            has_data = bool(places or data_reply["homes"])
             self.disk = self.disk or dialogue.choose_disk(
-                options.service, listed, info["needs_bytes"], has_data
+                options.service, facts_by_node, data_reply["needs_bytes"], has_data
             )
             if self.disk and not self.mount:
                 compose_file = self.program if self.kind == "compose" else ""
-                self.mount = dialogue.choose_mount(options.service, compose_file, places, info["homes"])
+                self.mount = dialogue.choose_mount(options.service, compose_file, places, data_reply["homes"])
             self.addresses = self.addresses or dialogue.choose_address(self.node_facts)
             self.discover()
         if bool(self.disk) != bool(self.mount):
             raise WrongInvocation("add: --disk and --mount go together")
         if not (self.kind or options.kw or self.disk or self.addresses):
-            kinds = ", ".join(f"--{kind}" for kind in PROGRAMS)
-            raise WrongInvocation(f"add: say what is to run: one of {kinds}")
+            kind_options = ", ".join(f"--{kind}" for kind in PROGRAMS)
+            raise WrongInvocation(f"add: say what is to run: one of {kind_options}")
         self.check_disk(options.mkfs)
 
     def check_disk(self, may_format: bool) -> None:
@@ -114,10 +114,10 @@ class AddRequest:
         errors = [f"{node}: {self.disk} {info['problem']}" for node, info in disks.items() if info["problem"]]
         if errors:
             raise SetupRefused("\n".join(errors))
-        others = [node for node, info in disks.items() if info != disks[self._own_node]]
-        if others:
+        differing_nodes = [node for node, info in disks.items() if info != disks[self._own_node]]
+        if differing_nodes:
             raise SetupRefused(
-                f"{self.disk}: is another disk on {' and '.join(others)}: its file system differs"
+                f"{self.disk}: is another disk on {' and '.join(differing_nodes)}: its file system differs"
             )
         if self.is_blank and not may_format:
             problem = f"{self.disk} has no file system"
@@ -130,21 +130,21 @@ class AddRequest:
 
     def resolve_local_data(self) -> None:
         """Move, or leave behind, the data outside the disk; only the operator may decide that."""
-        found, is_embedded = self._query_places(self.render()), not self.node_facts[self._own_node]["dialect"]
-        places = [DataPlace(*place) for place in found["places"] if not is_below(place[0], self.extra_dirs)]
-        if is_embedded and found.get("config_paths") and "\nconfig_paths " not in self.render():
-            self._options.kw = [*self._options.kw, f"DEFAULT.config_paths={' '.join(found['config_paths'])}"]
-        movable = [place for place in places if self.disk and is_embedded and not place.obstacle]
+        reply, is_embedded = self._query_places(self.render()), not self.node_facts[self._own_node]["dialect"]
+        places = [DataPlace(*entry) for entry in reply["places"] if not is_below(entry[0], self.extra_dirs)]
+        if is_embedded and reply.get("config_paths") and "\nconfig_paths " not in self.render():
+            self._options.kw = [*self._options.kw, f"DEFAULT.config_paths={' '.join(reply['config_paths'])}"]
+        movable = [entry for entry in places if self.disk and is_embedded and not entry.obstacle]
         heading = "These data are not on a shared disk, so the other nodes would start without them:"
         self._show(heading, places)
         should_prompt = self._procedure.is_interactive and not self._options.move_data
         if movable and (
             dialogue.confirm(f"Move them to {self.disk}, too?") if should_prompt else self._options.move_data
         ):
-            self.extra_dirs += [place.path for place in movable]
-            places, movable = [place for place in places if place not in movable], []
-        paths = " ".join(place.path for place in places)
-        is_empty = all(place.is_empty for place in places)
+            self.extra_dirs += [entry.path for entry in movable]
+            places, movable = [entry for entry in places if entry not in movable], []
+        paths = " ".join(entry.path for entry in places)
+        is_empty = all(entry.is_empty for entry in places)
         if places and not (
             self._procedure.is_interactive and dialogue.confirm(f"Go on, and leave {paths} behind?", is_empty)
         ):
@@ -157,8 +157,8 @@ class AddRequest:
         request = {"do": "service places", "service": self._options.service, "text": text}
         return self._clients[self._own_node](request)
 
-    def _show(self, heading: str, places: Sequence[DataPlace]) -> None:
-        lines = [f"  {place}{place.obstacle and f': cannot move: {place.obstacle}'}" for place in places]
+    def _show(self, heading: str, data_places: Sequence[DataPlace]) -> None:
+        lines = [f"  {entry}{entry.obstacle and f': cannot move: {entry.obstacle}'}" for entry in data_places]
         if lines:
             self._procedure.report("\n".join([heading, *lines]))
 
@@ -168,35 +168,35 @@ class AddRequest:
         settings = dict(next((facts["known"] for facts in self.node_facts.values() if facts["known"]), {}))
         if self.kind == "container" and not settings:
             raise SetupRefused(f"neither podman nor docker has a container {self.program} (ps --all)")
-        definition = settings.pop("definition", "")
-        return settings, definition
+        vm_definition = settings.pop("definition", "")
+        return settings, vm_definition
 
     def render(self, with_disk: bool = True) -> str:
         """Return the service's file."""
-        own = self.node_facts[self._own_node]
+        facts = self.node_facts[self._own_node]
         try:
             interfaces = dict(interfaces_of(address, self.node_facts) for address in self.addresses)
         except ValueError as error:
             raise WrongInvocation(f"add --ip: {error}") from None
         spec = ServiceSpec(
-            *(tuple(self._clients), own["environment"], self.kind, self.program, self.existing_settings[0]),
+            *(tuple(self._clients), facts["environment"], self.kind, self.program, self.existing_settings[0]),
             interfaces=interfaces,
-            dialect=own["dialect"],
-            stop_limit_s=own["stops_within_s"],
+            dialect=facts["dialect"],
+            stop_limit_s=facts["stops_within_s"],
         )
         if self.disk and with_disk:
-            kind = own["disk"]["type"] or "ext4"
+            kind = facts["disk"]["type"] or "ext4"
             spec = spec._replace(disk=self.disk, fs_type=kind, mount=self.mount, extra_dirs=self.extra_dirs)
         return self._apply_keywords(file_text(spec))
 
     def _apply_keywords(self, text: str) -> str:
-        more = [f"check#{number}.check={line}" for number, line in enumerate(self._options.check, 1)]
-        more += [] if self._options.failback is None else [f"hb#0.failback={self._options.failback}"]
-        more += [f"DEFAULT.parents={' '.join(self._options.after)}"] if self._options.after else []
-        for keyword in (*more, *self._options.kw):
-            parameter, equals, value = keyword.partition("=")
+        check_lines = [f"check#{number}.check={line}" for number, line in enumerate(self._options.check, 1)]
+        check_lines += [] if self._options.failback is None else [f"hb#0.failback={self._options.failback}"]
+        check_lines += [f"DEFAULT.parents={' '.join(self._options.after)}"] if self._options.after else []
+        for keyword in (*check_lines, *self._options.kw):
+            parameter, equals_sign, value = keyword.partition("=")
             section, key = split_parameter(parameter)
-            if not (equals and section and key):
+            if not (equals_sign and section and key):
                 raise WrongInvocation(f"add --kw {keyword}: write SECTION.KEYWORD=TEXT")
             text = set_value(text, section, key, value, may_add_section=True)
         return text

@@ -52,14 +52,14 @@ class Findings:
 
     errors: tuple[str, ...]  # errors in the configuration, one line each
     notes: tuple[str, ...]  # about things that are accepted, but worth knowing
-    summary: str  # what was checked
+    summary: str  # a list of the things that were checked, as text
     obstacles: tuple[str, ...] = ()  # problems that would fail a takeover although the configuration is valid
     # the services' guards and the outcome of each failure; None if unknown
     forecast: Optional[Outlook] = None
     services: Mapping[str, str] = field(default_factory=dict)  # svcnames by hb name
     hints: tuple[str, ...] = ()  # the notes that name a line to change
     warnings: tuple[str, ...] = ()  # the notes about data that will not move, and nodes that differ
-    caveats: tuple[str, ...] = ()  # those of the notes that say why a takeover may not happen now
+    caveats: tuple[str, ...] = ()  # the notes that say why a takeover may not happen now
 
 
 def check_files(root: Root, node: str, with_machine: bool) -> Findings:
@@ -86,32 +86,32 @@ class _Checker:
 
     def findings(self) -> Findings:
         files = self._read_files()
-        declared = declared_here(self._root, self._node)
-        reported = (*self._errors, *self._notes)
+        declarations = declared_here(self._root, self._node)
+        reported_lines = (*self._errors, *self._notes)
         self._errors += [
             error
-            for error in limit_per_file(declared.errors, ERRORS_PER_FILE)
-            if error not in reported and not error.startswith(self._reported_prefixes)
+            for error in limit_per_file(declarations.errors, ERRORS_PER_FILE)
+            if error not in reported_lines and not error.startswith(self._reported_prefixes)
         ]
         if files is not None:
-            self._check_configuration(files, declared.services)
+            self._check_configuration(files, declarations.services)
         if self._with_machine:
-            self._check_node(declared.disabled)
+            self._check_node(declarations.disabled)
         hints = (*self._caveats, *self._resource_hints, *self._ignored_lines(), *self._editor_hints())
-        compared = compare_nodes(self._root) if self._with_machine else {}
-        self._obstacles += [f"{name}: {text}" for name, _node, text in compared.get("errors", ())]
-        warnings = tuple(f"{name}: {text}" for name, _node, text in compared.get("warnings", ()))
+        comparison = compare_nodes(self._root) if self._with_machine else {}
+        self._obstacles += [f"{name}: {text}" for name, _node, text in comparison.get("errors", ())]
+        warnings = tuple(f"{name}: {text}" for name, _node, text in comparison.get("warnings", ()))
         if self._with_machine:
-            warnings += tuple(cannot_stop(self._root, self._node, declared.services))
+            warnings += tuple(cannot_stop(self._root, self._node, declarations.services))
         self._notes += [*warnings, *self._caveats]
-        links, count = len(files.links) if files else 0, len(declared.services)
+        links, svc_count = len(files.links) if files else 0, len(declarations.services)
         return Findings(
             errors=tuple(self._errors),
             notes=tuple(self._notes),
-            summary=f"{self._node} with {links} links and {count} service{'' if count == 1 else 's'}",
+            summary=f"{self._node} with {links} links and {svc_count} service{'' if svc_count == 1 else 's'}",
             obstacles=tuple(self._obstacles),
             forecast=self._forecast,
-            services={declaration.name: declaration.svcname for declaration in declared.services},
+            services={declaration.name: declaration.svcname for declaration in declarations.services},
             hints=hints,
             warnings=warnings,
             caveats=tuple(self._caveats),
@@ -125,9 +125,9 @@ class _Checker:
             # the daemon tolerates contradictions, but a check reports them as errors
             self._errors += files.settings.contradictions
             self._notes += [note for note in files.notes if note not in self._errors]
-        except ConfigurationErrors as found:
-            self._errors += str(found).splitlines()
-            self._reported_prefixes = tuple(f"{error.path}:" for error in found.errors)
+        except ConfigurationErrors as config_errors:
+            self._errors += str(config_errors).splitlines()
+            self._reported_prefixes = tuple(f"{error.path}:" for error in config_errors.errors)
         self._notes += map(str, misnamed_files(self._root))
         return files
 
@@ -172,17 +172,17 @@ class _Checker:
     def _check_fences(self, settings: Settings, services: tuple[Service, ...], config: Config) -> None:
         """Report devices that could not power a node off, or were never tested."""
         is_embedded = self._choice.driver is Driver.EMBEDDED
-        fences = (*settings.fences, *(devices_of(self._node, (), services) if is_embedded else ()))
-        others = first_level_devices([fence for fence in fences if fence.node != self._node])
-        for fence in fences:
+        fence_devices = (*settings.fences, *(devices_of(self._node, (), services) if is_embedded else ()))
+        remote = first_level_devices([fence for fence in fence_devices if fence.node != self._node])
+        for fence in fence_devices:
             errs = config_errors(fence)
             self._obstacles += [line for line in errs if line not in self._errors]
-            trial = FenceLog(self._root.var).warning(fence, config) if fence in others and not errs else None
+            trial = FenceLog(self._root.var).warning(fence, config) if fence in remote and not errs else None
             if trial is not None and trial.text:
-                trials = self._obstacles if trial.is_bad else self._notes
-                trials.append(f"{fence.location}: {fence.section}: {trial.text}")
+                report_lines = self._obstacles if trial.is_bad else self._notes
+                report_lines.append(f"{fence.location}: {fence.section}: {trial.text}")
 
-    def _check_node(self, disabled: Iterable[str]) -> None:
+    def _check_node(self, disabled_services: Iterable[str]) -> None:
         """Report missing prerequisites, problems known to the daemon, and programs that interfere."""
         if self._choice.driver is Driver.EMBEDDED:
             from opensvc_hb.agent.adapters.preflight import node_findings
@@ -196,7 +196,7 @@ class _Checker:
         self._obstacles += takeover_obstacles(status)
         self._caveats = caveats(status)
         reason = "its file disables it, or its heartbeat: it is not taken over here"
-        self._notes += [f"{svcname}: {reason}" for svcname in disabled]
+        self._notes += [f"{svcname}: {reason}" for svcname in disabled_services]
         has_daemon = is_locked(str(self._root.lock))
         self._obstacles += [it.line for it in openha_warnings(self._root, running_programs(), has_daemon)]
         self._obstacles += boot_problems(self._root)
@@ -206,23 +206,23 @@ class _Checker:
     def _ignored_lines(self) -> list[str]:
         """Return the lines of services' files that are not obeyed, unless they are errors already."""
         has_agent = self._choice.driver is not Driver.NONE
-        unused = unused_keys(self._root, self._choice.active) if has_agent else ()
+        unused_settings = unused_keys(self._root, self._choice.active) if has_agent else ()
         bad_lines = {error.partition(" ")[0] for error in self._errors}
-        hints = [str(line) for line in unused if f"{line.path}:{line.line}:" not in bad_lines]
+        hints = [str(line) for line in unused_settings if f"{line.path}:{line.line}:" not in bad_lines]
         self._notes += hints
         return hints
 
     def _editor_hints(self) -> tuple[str, ...]:
         """Return the lines of services' files that an installed agent's `edit config` would reject."""
-        driving = self._choice.active
-        if driving is None:
+        active_agent = self._choice.active
+        if active_agent is None:
             return ()
         from opensvc_hb.agent.adapters.installed_sections import edit_config_errors
 
-        hints = tuple(edit_config_errors(self._root, driving))
+        hints = tuple(edit_config_errors(self._root, active_agent))
         self._notes += hints
-        if self._with_machine and not has_our_driver(driving, self._root):
-            self._notes.append(f"{driving.name} does not show the heartbeat: hbmgr agent install")
+        if self._with_machine and not has_our_driver(active_agent, self._root):
+            self._notes.append(f"{active_agent.name} does not show the heartbeat: hbmgr agent install")
         return hints
 
 
@@ -243,11 +243,11 @@ def relation_warnings(config: Config) -> Iterator[str]:
 def unfenced_nodes(root: Root, settings: Settings, config: Config) -> list[str]:
     """Report nodes without a fence device in hb.conf, if others have one and no other guard exists."""
     fenced = {fence.node for fence in settings.fences}
-    unfenced = " and ".join(node for node in config.nodes if node not in fenced)
-    if not fenced or not unfenced or config.lease_links or any(s.fences for s in config.services.values()):
+    no_device = " and ".join(node for node in config.nodes if node not in fenced)
+    if not fenced or not no_device or config.lease_links or any(s.fences for s in config.services.values()):
         return []
     covered = " and ".join(sorted(fenced))
-    return [f"{root.hb}/hb.conf: no [fence#N] switches {unfenced} off, only {covered}: each node needs one"]
+    return [f"{root.hb}/hb.conf: no [fence#N] switches {no_device} off, only {covered}: each node needs one"]
 
 
 def unguarded_replicas(config: Config) -> list[str]:
@@ -269,16 +269,16 @@ def boot_problems(root: Root) -> list[str]:
     try:
         unit = run(("systemctl", "show", "-p", "ActiveState,UnitFileState", "opensvc-hb")).stdout.split()
         is_off = "ActiveState=active" in unit and "UnitFileState=disabled" in unit
-        disabled = "the daemon would not start at the next boot: systemctl enable opensvc-hb"
-        return [text for text in (disabled if is_off else "", ordering_cycle(run)) if text]
+        disabled_text = "the daemon would not start at the next boot: systemctl enable opensvc-hb"
+        return [text for text in (disabled_text if is_off else "", ordering_cycle(run)) if text]
     except HbError:
         return []  # other checks report a systemd that does not answer
 
 
 def fed_watchdog(settings: Settings) -> str:
     """Return the watchdog device that the guardian feeds, "" for none."""
-    feeds = settings.reset in (ResetKind.AUTO, ResetKind.WATCHDOG)
-    return settings.watchdog if feeds else ""
+    uses_watchdog = settings.reset in (ResetKind.AUTO, ResetKind.WATCHDOG)
+    return settings.watchdog if uses_watchdog else ""
 
 
 def missing_scripts(root: Root, lines: Sequence[ServiceLine], svcnames: Mapping[str, str]) -> list[str]:
@@ -288,10 +288,10 @@ def missing_scripts(root: Root, lines: Sequence[ServiceLine], svcnames: Mapping[
 
     problems = []
     for line in lines:
-        scripts = {"script": line.script, "check_script": line.check_script}
+        script_by_column = {"script": line.script, "check_script": line.check_script}
         if script_line(root, svcnames.get(line.name, line.name)) is None:
-            del scripts["script"]  # the agent starts this service
-        for column, script in scripts.items():
+            del script_by_column["script"]  # the agent starts this service
+        for column, script in script_by_column.items():
             problem = program_problem(script)
             if problem:
                 message = f"{script} {problem}"
@@ -305,8 +305,8 @@ def undeclared_work_alarms(root: Root, node: str, services: Sequence[Declaration
 
     for svc in (svc for svc in services if WHOLE_SCRIPT in svc.holds):
         with contextlib.suppress(HbError):  # the agent's own problem is reported elsewhere
-            outside = NodeAdapter(root, node).outside_sections(svc.svcname)
-            yield from (f"{svc.svcname}: {rid}: {text}" for rid, text in outside.dangers())
+            outside_sections = NodeAdapter(root, node).outside_sections(svc.svcname)
+            yield from (f"{svc.svcname}: {rid}: {text}" for rid, text in outside_sections.dangers())
 
 
 def cannot_stop(root: Root, node: str, services: Sequence[Declaration]) -> Iterator[str]:
@@ -333,8 +333,8 @@ def degraded_nodes(root: Root, status: NodeStatus) -> list[str]:
     """Report why starts may fail on this node, and which peers report such a problem."""
     reason = status.get("ails") or folder_problem(root)
     own_lines = [f"services may fail to start here: {reason}"] if reason else []
-    degraded = [node for node, peer in status.get("peers", {}).items() if peer["ails"]]
-    return own_lines + [f"services may fail to start on {node}: see hbmgr check there" for node in degraded]
+    sick_nodes = [node for node, peer in status.get("peers", {}).items() if peer["ails"]]
+    return own_lines + [f"services may fail to start on {node}: see hbmgr check there" for node in sick_nodes]
 
 
 def takeover_obstacles(status: NodeStatus) -> Iterator[str]:
@@ -343,14 +343,14 @@ def takeover_obstacles(status: NodeStatus) -> Iterator[str]:
         if alarm.get("id") in ("peer-lacks-service", "node-not-listed", "relation-ignored"):
             yield f"{alarm['service']}: {alarm['text']}"
     for name, service in status.get("services", {}).items():
-        for node, there in service["instances"].items():
+        for node, instance in service["instances"].items():
             reason, peer = service.get("cannot_start", {}).get(node), status["peers"].get(node)
             is_online = peer and peer["liveness"] == "alive" and node not in status.get("standby", ())
             is_avoided = (reason or "").startswith(f"not on {node}: hard_")  # by the service's own file
-            is_spare = is_online and not is_avoided and status["node"] in runs_on(service)
-            if there["state"] == "STOP_FAILED":
+            can_take_over = is_online and not is_avoided and status["node"] in runs_on(service)
+            if instance["state"] == "STOP_FAILED":
                 yield f"{name}: its stop failed on {node}, so no node starts it; there: hbmgr status {name}"
-            elif is_spare and reason and there["last_heard_state"] not in (None, "FROZEN_STOP"):
+            elif can_take_over and reason and instance["last_heard_state"] not in (None, "FROZEN_STOP"):
                 yield f"{name}: nobody could take it now: {reason}"
 
 

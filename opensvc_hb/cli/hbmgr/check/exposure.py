@@ -21,16 +21,16 @@ _SECRET_FILE_OPTION = re.compile(r"(identity|passw|secret|key|token).*_file$")
 
 def exposures(root: Root, settings: Settings, lines: Sequence[ServiceLine]) -> list[str]:
     """Return all programs and secrets that others can change or read, one line each, with the remedy."""
-    lines_found = [
+    warning_lines = [
         f"{source}: {text}" for source, path in _programs(root, settings) if (text := writable_warning(path))
     ]
-    lines_found += filter(None, map(writable_warning, _config_files(root)))
-    lines_found += replaceable_scripts(root, lines)
+    warning_lines += filter(None, map(writable_warning, _config_files(root)))
+    warning_lines += replaceable_scripts(root, lines)
     for source, path in _secret_files(settings):
         readers = other_reader(path)
         if readers:
-            lines_found.append(f"{source}: {readers} can read {path}: chown root {path}; chmod 600 {path}")
-    return list(dict.fromkeys(lines_found))
+            warning_lines.append(f"{source}: {readers} can read {path}: chown root {path}; chmod 600 {path}")
+    return list(dict.fromkeys(warning_lines))
 
 
 def replaceable_scripts(root: Root, lines: Sequence[ServiceLine]) -> list[str]:

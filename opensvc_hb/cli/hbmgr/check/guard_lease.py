@@ -47,19 +47,19 @@ def time_limit_s(config: Config) -> float:
 
 
 def check_lease(
-    config: Config, keyring: Keyring, access: Access, late: Sequence[str], status: NodeStatus
+    config: Config, keyring: Keyring, disk_access: Access, late_links: Sequence[str], status: NodeStatus
 ) -> LeaseCheck:
     """Read the slots of all nodes, and find out whether ours can be written."""
-    # `late`: the needed files that cannot be read now, each with its line in hb.conf. `status`: the daemon's
-    # status; {} if no daemon runs.
+    # `late_links`: the needed files that cannot be read now, each with its line in hb.conf. `status`: the
+    # daemon's status; {} if no daemon runs.
     links = {link["id"]: link for link in status.get("links", ())}
     write_ages: list[str] = []
     for node, link in config.lease_links.items():
         try:
-            problem = _slot_problem(config, keyring, access, link, is_ours=node == config.node)
+            problem = _slot_problem(config, keyring, disk_access, link, is_ours=node == config.node)
         except OSError as error:
             reason = error_text(error)
-            return LeaseCheck(False, reason.replace(f"{link.device}: ", "", 1), _remedy(link, late))
+            return LeaseCheck(False, reason.replace(f"{link.device}: ", "", 1), _remedy(link, late_links))
         if problem and node != config.node:
             return LeaseCheck(False, f"the slot of {node}: {problem}", (_slot_remedy(node, problem),))
         peer, link_status = status.get("peers", {}).get(node), links.get(link.id)
@@ -77,37 +77,37 @@ def check_lease(
     return LeaseCheck(True, f"the slots of all nodes were read; {ages}")
 
 
-def _slot_problem(config: Config, keyring: Keyring, access: Access, link: Link, is_ours: bool) -> str:
+def _slot_problem(config: Config, keyring: Keyring, disk_access: Access, link: Link, is_ours: bool) -> str:
     """Return why a slot cannot serve as a lease, "" if it can; raises OSError if it is unreachable."""
-    make_carrier = {**CARRIERS, **etcd_carriers(access)}[link.type]
-    carrier = make_carrier(link, keyring.cluster_tag, carrier_format(link, config.protocol, config.links))
-    assert isinstance(carrier, SlotCarrier), "a lease is in a slot"
+    make_carrier = {**CARRIERS, **etcd_carriers(disk_access)}[link.type]
+    link_io = make_carrier(link, keyring.cluster_tag, carrier_format(link, config.protocol, config.links))
+    assert isinstance(link_io, SlotCarrier), "a lease is in a slot"
     try:
-        carrier.open(LinkRole.LISTENER)
-        content = carrier.read()
+        link_io.open(LinkRole.LISTENER)
+        slot_bytes = link_io.read()
         if is_ours:
-            carrier.check_writable()
+            link_io.check_writable()
     finally:
-        carrier.close()
+        link_io.close()
     if is_ours and link.type.is_disk:
         reason = objection(link, config.links, config.node, config.protocol) or _read_only_text(link.device)
         if reason:
             raise OSError(reason)
-    watch = SlotWatch(LeaseSeal(keyring, link.node, link_tag(link.id)), keyring.cluster_tag, floor=0)
+    slot_watch = SlotWatch(LeaseSeal(keyring, link.node, link_tag(link.id)), keyring.cluster_tag, floor=0)
     now = time.monotonic()
-    watch.on_read(content, now, now)
-    return watch.note
+    slot_watch.on_read(slot_bytes, now, now)
+    return slot_watch.note
 
 
 def _read_only_text(device: str) -> str:
     """Return a message if a device is read-only, else ""; the device is not opened for writing."""
-    descriptor = os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+    device_fd = os.open(device, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     try:
-        (is_read_only,) = struct.unpack("i", fcntl.ioctl(descriptor, _BLKROGET, bytes(4)))
+        (is_read_only,) = struct.unpack("i", fcntl.ioctl(device_fd, _BLKROGET, bytes(4)))
     except OSError:  # an image file
         is_read_only = not os.access(device, os.W_OK)
     finally:
-        os.close(descriptor)
+        os.close(device_fd)
     return f"{device} is read-only here" if is_read_only else ""
 
 
@@ -117,11 +117,11 @@ def _write_age_text(node: str, link: Optional[LinkStatus]) -> str:
     return f"{node} wrote {duration_text(link['age_s'])} ago"
 
 
-def _remedy(link: Link, late: Sequence[str]) -> tuple[str, ...]:
+def _remedy(link: Link, late_links: Sequence[str]) -> tuple[str, ...]:
     """Return the advice for a slot that cannot be reached."""
     if link.type.is_disk:
         return (f"lsblk {link.device}", "hbmgr links")
-    return tuple(late) or ("see docs/vote.md, When it complains",)
+    return tuple(late_links) or ("see docs/vote.md, When it complains",)
 
 
 def _slot_remedy(node: str, problem: str) -> str:

@@ -25,7 +25,7 @@ from opensvc_hb.parsing.printable import sanitize
 
 INDENT = 16
 _NO_BREAK = "\N{NO-BREAK SPACE}"
-_COMMAND = re.compile(r"(hbmgr|lsblk|systemctl|tail) [^,]*$")  # a command, which stays on one line
+_COMMAND_PATTERN = re.compile(r"(hbmgr|lsblk|systemctl|tail) [^,]*$")  # a command, which stays on one line
 # Indents a text below its head, without breaking the names of disks.
 _wrap = partial(textwrap.wrap, subsequent_indent=" " * INDENT, break_on_hyphens=False, break_long_words=False)
 
@@ -34,8 +34,8 @@ GuardTrial = tuple[GuardStep, GuardResult, float]
 
 
 def run(options: argparse.Namespace, root: Root) -> ExitCode:
-    requested = None if options.services is None else service_names(options)
-    context = read_context(root, node_name(), requested)
+    requested_names = None if options.services is None else service_names(options)
+    context = read_context(root, node_name(), requested_names)
     is_json = options.format == "json"
     if not is_json and context.heading:
         print_text(context.heading, sys.stdout)
@@ -48,11 +48,11 @@ def run(options: argparse.Namespace, root: Root) -> ExitCode:
             trials.append((guard, result, took_s))
         if not is_json:  # a device may take a minute, so print each result at once
             print(sanitize("\n".join(result_lines(*trials[-1], line_width(sys.stdout)))), flush=True)
-    passed = context.is_guarded and all(result.verdict is not GuardVerdict.FAILS for _, result, _ in trials)
+    all_pass = context.is_guarded and all(result.verdict is not GuardVerdict.FAILS for _, result, _ in trials)
     if is_json:
-        document = {"ok": passed, "node": context.node, "text": context.heading}
-        print_json({**document, "guards": [as_json(*trial) for trial in trials]})
-    return ExitCode.DONE if passed else ExitCode.FAILED
+        document = {"ok": all_pass, "node": context.node, "text": context.heading}
+        print_json({**document, "guards": [as_json(*guard_trial) for guard_trial in trials]})
+    return ExitCode.DONE if all_pass else ExitCode.FAILED
 
 
 @contextlib.contextmanager
@@ -61,24 +61,24 @@ def _show_progress(guard: GuardStep, is_shown: bool) -> Iterator[None]:
     if not is_shown or not guard.limit_s or not is_terminal(sys.stdout, os.environ):
         yield
         return
-    write, columns = raw_writer(sys.stdout.fileno()), width_getter(sys.stdout.fileno())
+    write_raw, columns = raw_writer(sys.stdout.fileno()), width_getter(sys.stdout.fileno())
     text = sanitize(f"asking {guard.name}, {guard.limit_s:g} s at most")
-    write(text[: max(columns() - 1, 0)])
+    write_raw(text[: max(columns() - 1, 0)])
     try:
         yield
     finally:
-        write(ERASE)
+        write_raw(ERASE)
 
 
-def result_lines(guard: GuardStep, result: GuardResult, took_s: float, width: int = WIDTH) -> list[str]:
+def result_lines(guard: GuardStep, guard_result: GuardResult, took_s: float, width: int = WIDTH) -> list[str]:
     """Return the output for one guard: its result, then the remedies, with commands left unbroken."""
-    text = f"{guard.name}: {result.text}"
+    text = f"{guard.name}: {guard_result.text}"
     if guard.limit_s:
-        took = f"(took {_format_seconds(took_s)} s, limit {guard.limit_s:g} s)"
-        text = f"{text} {took.replace(' ', _NO_BREAK)}"
-    lines = _wrap(text, width, initial_indent=f"{result.verdict.value:<{INDENT}}")
-    for step in result.next_steps:
-        unbroken = step.replace(" ", _NO_BREAK) if _COMMAND.match(step) else step
+        time_note = f"(took {_format_seconds(took_s)} s, limit {guard.limit_s:g} s)"
+        text = f"{text} {time_note.replace(' ', _NO_BREAK)}"
+    lines = _wrap(text, width, initial_indent=f"{guard_result.verdict.value:<{INDENT}}")
+    for step in guard_result.next_steps:
+        unbroken = step.replace(" ", _NO_BREAK) if _COMMAND_PATTERN.match(step) else step
         lines += _wrap(unbroken, width, initial_indent=f"{'':<{INDENT - 4}}--> ")
     return [line.replace(_NO_BREAK, " ") for line in lines]
 
@@ -87,13 +87,13 @@ def _format_seconds(seconds: float) -> str:
     return f"{seconds:.2f}" if seconds < 1 else f"{seconds:.1f}"
 
 
-def as_json(guard: GuardStep, result: GuardResult, took_s: float) -> dict[str, Any]:
+def as_json(guard: GuardStep, guard_result: GuardResult, took_s: float) -> dict[str, Any]:
     return {
         "guard": guard.kind,
         "name": guard.name,
-        "verdict": result.verdict.value,
-        "text": result.text,
-        "next": list(result.next_steps),
+        "verdict": guard_result.verdict.value,
+        "text": guard_result.text,
+        "next": list(guard_result.next_steps),
         "took_s": round(took_s, 3) if guard.limit_s else None,
         "limit_s": guard.limit_s or None,
     }

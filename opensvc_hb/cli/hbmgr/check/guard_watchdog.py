@@ -33,7 +33,7 @@ def check_watchdog(
     timeout_s: float,
     root: Root,
     facts: Callable[[str], Facts] = read_facts,
-    holder: Callable[[str], Optional[Holder]] = holder_of,
+    find_holder: Callable[[str], Optional[Holder]] = holder_of,
     runs_here: bool = False,
 ) -> LeaseCheck:
     """Tell whether a watchdog device resets this node in time, and which program has it open."""
@@ -44,7 +44,7 @@ def check_watchdog(
     [note] = watchdog_notes(device, timeout_s, device_facts)
     if not resets_in_time(device, timeout_s, device_facts):
         return LeaseCheck(False, note, ("see docs/lease.md",))
-    process_info = holder(device)
+    process_info = find_holder(device)
     if process_info is None and runs_here:
         problem = f"services run here, and the guardian does not have {device} open"
         return LeaseCheck(False, problem, (f"tail {root.log}/guardian.log",))

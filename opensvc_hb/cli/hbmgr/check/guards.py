@@ -106,20 +106,20 @@ class GuardContext:
         return ""
 
 
-def read_context(root: Root, node: str, requested: Optional[Sequence[str]]) -> GuardContext:
+def read_context(root: Root, node: str, requested_names: Optional[Sequence[str]]) -> GuardContext:
     """Read the files of this node, and ask its daemon."""
-    # `requested`: the services whose own guards are tested; None for all. Raises HbError if a file is
+    # `requested_names`: the services whose own guards are tested; None for all. Raises HbError if a file is
     # invalid, or a service is unknown.
     files = read_cluster_files(root, node, may_be_late=lambda _link: True)
     config = compose(node, files, declared_here(root, node).services)
     services = [service for service in config.services.values() if len(service.nodes) > 1]
-    if requested is not None:
+    if requested_names is not None:
         names = {name for service in config.services.values() for name in (service.name, service.svcname)}
-        unknown = [name for name in requested if name not in names]
-        if unknown:
-            available = ", ".join(sorted(config.services)) or "none"
-            raise NoSuchService(f"{', '.join(unknown)}: no such service here (have {available})")
-        services = [service for service in services if {service.name, service.svcname} & set(requested)]
+        unknown_names = [name for name in requested_names if name not in names]
+        if unknown_names:
+            known_names = ", ".join(sorted(config.services)) or "none"
+            raise NoSuchService(f"{', '.join(unknown_names)}: no such service here (have {known_names})")
+        services = [service for service in services if {service.name, service.svcname} & set(requested_names)]
     status = ask_daemon(root, {"request": "status"}).get("status", {})
     return GuardContext(root, node, files, config, status, tuple(services))
 
@@ -128,8 +128,8 @@ def guard_steps(context: GuardContext) -> list[GuardStep]:
     """Return the guards in the order of a takeover, with an entry for each kind that is missing."""
     if len(context.config.nodes) < 2:
         return []
-    kinds = (_daemon_steps, _lease_steps, _device_steps, _script_steps, _disk_steps, _watchdog_steps)
-    return [step for make_steps in kinds for step in make_steps(context)]
+    step_builders = (_daemon_steps, _lease_steps, _device_steps, _script_steps, _disk_steps, _watchdog_steps)
+    return [step for make_steps in step_builders for step in make_steps(context)]
 
 
 def _failure(text: str, *next_steps: str, took_s: Optional[float] = None) -> GuardResult:
@@ -146,12 +146,12 @@ def _watchdog_steps(context: GuardContext) -> list[GuardStep]:
     if not device:
         return _absent_step(context, "watchdog", "watchdog", "see watchdog in docs/lease.md")
 
-    def check() -> GuardResult:
+    def run_check() -> GuardResult:
         runs_here = context.runs_shared_service
-        passed, text, next_steps = check_watchdog(device, timeout_s, context.root, runs_here=runs_here)
-        return GuardResult(GuardVerdict.PASSES if passed else GuardVerdict.FAILS, text, next_steps)
+        has_passed, text, next_steps = check_watchdog(device, timeout_s, context.root, runs_here=runs_here)
+        return GuardResult(GuardVerdict.PASSES if has_passed else GuardVerdict.FAILS, text, next_steps)
 
-    return [GuardStep("watchdog", "watchdog", check)]
+    return [GuardStep("watchdog", "watchdog", run_check)]
 
 
 def _daemon_steps(context: GuardContext) -> list[GuardStep]:
@@ -176,20 +176,20 @@ def _lease_steps(context: GuardContext) -> list[GuardStep]:
         import opensvc_hb.links.etcd.carrier  # noqa: F401  # the probe times the reply, not this import
     files, limit_s = context.files, time_limit_s(context.config)
     credentials = (files.keyring, files.settings.etcd, files.settings.late)
-    check = partial(check_lease, context.config, *credentials, context.status)
+    run_check = partial(check_lease, context.config, *credentials, context.status)
     name = f"lease, {links[context.node].type.value} {links[context.node].device}"
-    return [GuardStep("lease", name, partial(_run_limited, limit_s, check), limit_s)]
+    return [GuardStep("lease", name, partial(_run_limited, limit_s, run_check), limit_s)]
 
 
-def _run_limited(limit_s: float, check: Callable[[], LeaseCheck]) -> GuardResult:
+def _run_limited(limit_s: float, run_check: Callable[[], LeaseCheck]) -> GuardResult:
     """Run a check in its own process, because one that hangs in the kernel cannot be ended here."""
 
-    def timed() -> tuple[float, LeaseCheck]:
+    def timed_check() -> tuple[float, LeaseCheck]:
         began_at = time.monotonic()
-        result = check()
-        return time.monotonic() - began_at, result
+        lease_result = run_check()
+        return time.monotonic() - began_at, lease_result
 
-    [answer] = run_forked([timed], limit_s + SLACK_S)
+    [answer] = run_forked([timed_check], limit_s + SLACK_S)
     if answer.problem:
         return _failure(answer.problem, "see what the kernel says of it: dmesg")
     took_s, (passed, text, next_steps) = answer.value
@@ -207,9 +207,9 @@ def _device_steps(ctx: GuardContext) -> list[GuardStep]:
     devices = devices_of(ctx.node, ctx.files.settings.fences, services)
     if not devices:
         return _absent_step(ctx, "device", "device that powers off", "see [fence#N] in docs/fencing.md")
-    first = first_level_devices(devices)
+    first_devices = first_level_devices(devices)
     return [
-        GuardStep("device", dev.name, partial(_check_device, ctx, dev, dev in first), _limit_s(dev))
+        GuardStep("device", dev.name, partial(_check_device, ctx, dev, dev in first_devices), _limit_s(dev))
         for dev in sorted(devices, key=lambda dev: (dev.node, dev.level))
     ]
 
@@ -221,25 +221,25 @@ def _limit_s(device: Device) -> float:
 
 def _check_device(ctx: GuardContext, device: Device, is_first: bool) -> GuardResult:
     """Ask a device whether its node is on, as `hbmgr fence test` does."""
-    power = perform("check", [device])
-    took_s = power.took_s
-    node, text = device.node, power.detail.replace(f"{device.name} says that it is", f"{device.node} is")
+    power_info = perform("check", [device])
+    took_s = power_info.took_s
+    node, text = device.node, power_info.detail.replace(f"{device.name} says that it is", f"{device.node} is")
     section = f"{device.location}: {device.section}"
     for prefix in (f"{device.name}: ", f"{section}: ", f"{section}."):
         text = text.replace(prefix, "")
-    if not power.is_known:
-        source = device.location if device.line else f"[stonith#N] in the file of {device.path}"
-        return _failure(text, f"see {source}", f"hbmgr fence test {node}", took_s=took_s)
-    history = FenceLog(ctx.root.var)
-    history.record([device], power, partial(is_still_heard, partial(last_heard_at, ctx.root, node)))
-    if history.fault(device):
-        return _failure(f"it {history.fault(device)}", f"see {device.location}", took_s=took_s)
+    if not power_info.is_known:
+        location = device.location if device.line else f"[stonith#N] in the file of {device.path}"
+        return _failure(text, f"see {location}", f"hbmgr fence test {node}", took_s=took_s)
+    fence_log = FenceLog(ctx.root.var)
+    fence_log.record([device], power_info, partial(is_still_heard, partial(last_heard_at, ctx.root, node)))
+    if fence_log.fault(device):
+        return _failure(f"it {fence_log.fault(device)}", f"see {device.location}", took_s=took_s)
     text = "the command is there" if device.command else text
-    trial = history.warning(device, ctx.config) if is_first else DeviceWarning("", is_bad=False)
-    if trial.is_bad:
-        return _failure(trial.text, took_s=took_s)
+    test_warning = fence_log.warning(device, ctx.config) if is_first else DeviceWarning("", is_bad=False)
+    if test_warning.is_bad:
+        return _failure(test_warning.text, took_s=took_s)
     # No command is suggested here: somebody would type it, and power the node off.
-    return GuardResult(GuardVerdict.PASSES, "; ".join(filter(None, (text, trial.text))), took_s=took_s)
+    return GuardResult(GuardVerdict.PASSES, "; ".join(filter(None, (text, test_warning.text))), took_s=took_s)
 
 
 # -- check scripts of OpenHA, which may refuse a start ---------------------------------------------
@@ -254,8 +254,8 @@ def _script_steps(context: GuardContext) -> list[GuardStep]:
         line = lines.get(service.name) or find_agent_service(path, service.svcname, lambda: "")
         script = check_of_line(line, bool(service.fences)) if line else ""
         if line and script:
-            check = partial(_check_script, script, f"{path}:{line.line}")
-            steps.append(GuardStep("script", f"check script of {service.name}", check))
+            run_check = partial(_check_script, script, f"{path}:{line.line}")
+            steps.append(GuardStep("script", f"check script of {service.name}", run_check))
     return steps
 
 
@@ -273,12 +273,12 @@ def _check_script(script: str, source: str) -> GuardResult:
 
 def _disk_steps(context: GuardContext) -> list[GuardStep]:
     """Return a test step for each service with SCSI reservations, which a start acquires first."""
-    reserving = [service for service in context.services if service.reserves]
-    if not reserving:
+    reserving_services = [service for service in context.services if service.reserves]
+    if not reserving_services:
         return _absent_step(context, "disks", "reserved disks", "see scsireserv in docs/disks.md")
     loader = Loader(context.root, context.node)
     steps = []
-    for service in reserving:
+    for service in reserving_services:
         check = partial(_run_limited, HUNG_AFTER_S, partial(check_disks, loader, service.svcname))
         steps.append(GuardStep("disks", f"disks of {service.name}", check, HUNG_AFTER_S))
     return steps
@@ -289,14 +289,14 @@ def check_disks(loader: Loader, svcname: str) -> LeaseCheck:
     messages: list[str] = []
     problems: list[str] = []
     try:
-        reserving = [member.resource for member in loader.service(svcname).reservations]
+        reserved_disks = [member.resource for member in loader.service(svcname).reservations]
     except HbError as error:
         return LeaseCheck(False, str(error).splitlines()[0], ())
-    for resource in reserving:
-        concerns = resource.concerns()
-        prevented = [text for text in concerns if isinstance(text, Concern) and text.prevents]
-        problems += prevented
-        if not prevented and resource.status() is not Status.NA:  # n/a: it is on another resource's disks
+    for resource in reserved_disks:
+        disk_concerns = resource.concerns()
+        blockers = [text for text in disk_concerns if isinstance(text, Concern) and text.prevents]
+        problems += blockers
+        if not blockers and resource.status() is not Status.NA:  # n/a: it is on another resource's disks
             messages += resource.messages or [f"{resource.label} is reserved by nobody"]
     if not problems and not messages:
         return LeaseCheck(False, "none of them is found here", ("hbmgr check",))

@@ -26,27 +26,27 @@ _TIME_SHARE = ABORT_SHARE - STOP_SHARE  # the share of the timeout that a stop h
 def slow_stops(root: Root, config: Config, holds: Mapping[str, Sequence[Holding]]) -> list[str]:
     """Return a line for each running service whose stop is so slow that this node would be reset."""
     # A service that was never stopped here is omitted, because its stop time is unknown.
-    running = [service for service in config.services.values() if is_started(root, service.svcname)]
-    started = running_resources(str(root.run)) if running else {}
-    hidden = {s.name: _hidden_work(holds.get(s.svcname, ()), started.get(s.svcname, set())) for s in running}
-    took_s = longest_stops(root) if any(hidden.values()) else {}
+    services = [service for service in config.services.values() if is_started(root, service.svcname)]
+    rids_of = running_resources(str(root.run)) if services else {}
+    unseen = {s.name: _hidden_work(holds.get(s.svcname, ()), rids_of.get(s.svcname, set())) for s in services}
+    took_s = longest_stops(root) if any(unseen.values()) else {}
     limit_s = _TIME_SHARE * config.longest_timeout_s
     return [
         f"{name}: its longest stop took {took_s[name]:.1f} s. If the lease expires, a stop must "
         f"succeed within {limit_s:.1f} s, or this node is reset, because the guardian cannot see "
-        f"the work of {work}. A timeout of {math.ceil(took_s[name] / _TIME_SHARE)} s "
+        f"the work of {work_text}. A timeout of {math.ceil(took_s[name] / _TIME_SHARE)} s "
         "would be enough"
-        for name, work in sorted(hidden.items())
-        if work and took_s.get(name, 0.0) > limit_s
+        for name, work_text in sorted(unseen.items())
+        if work_text and took_s.get(name, 0.0) > limit_s
     ]
 
 
-def _hidden_work(holds: Sequence[Holding], started: set[str]) -> str:
+def _hidden_work(holds: Sequence[Holding], active_rids: set[str]) -> str:
     """Return the programs and start scripts whose work the guardian cannot see; "" for none."""
     scripts = [
         hold
         for hold in holds
-        if hold.kind is HoldingKind.LAUNCHER and not started & ({hold.name} if hold.name else started)
+        if hold.kind is HoldingKind.LAUNCHER and not active_rids & ({hold.name} if hold.name else active_rids)
     ]
     return ", ".join(
         hold.name or "its script" for hold in holds if hold.kind is HoldingKind.UNSEEN or hold in scripts
@@ -55,12 +55,12 @@ def _hidden_work(holds: Sequence[Holding], started: set[str]) -> str:
 
 def longest_stops(root: Root) -> dict[str, float]:
     """Return the duration of the longest stop of each service here, by the journal."""
-    longest: dict[str, float] = {}
+    longest_stop_s: dict[str, float] = {}
     try:
         entries = read_entries(root.log / JOURNAL_NAME, pattern=b"stop ")
     except HbError:
-        return longest
+        return longest_stop_s
     for entry in entries:
         if entry.facts.part == "stop" and entry.facts.seconds is not None:
-            longest[entry.service] = max(longest.get(entry.service, 0.0), entry.facts.seconds)
-    return longest
+            longest_stop_s[entry.service] = max(longest_stop_s.get(entry.service, 0.0), entry.facts.seconds)
+    return longest_stop_s

@@ -10,7 +10,7 @@ import time
 
 from opensvc_hb.cli.hbmgr.check.slow_stops import longest_stops
 from opensvc_hb.core.model.config import Config
-from opensvc_hb.daemon.watchers.silence_history import DISK, HOUR_S, read_silences, silences_path
+from opensvc_hb.daemon.watchers.silence_history import DISK_AS_NODE, HOUR_S, read_silences, silences_path
 from opensvc_hb.node.paths import Root
 
 # The shortest timeout that is proposed, and the shortest before a week of silences is recorded.
@@ -22,30 +22,30 @@ STOP_SHARE = 0.15  # the share of the timeout that an isolated node has for a cl
 
 def timeout_notes(root: Root, config: Config) -> list[str]:
     """Return advice if the timeout is too short for the recorded silences, or needlessly long."""
-    hours = read_silences(silences_path(root))
+    hourly_silences = read_silences(silences_path(root))
     timeout_s = config.longest_timeout_s
-    if len(hours) < 24 or len(config.nodes) < 2:
+    if len(hourly_silences) < 24 or len(config.nodes) < 2:
         return []
-    worst = max(hours, key=lambda silence: silence.timeout_s)
-    when = time.strftime("%d %b, %H:00", time.localtime(worst.hour * HOUR_S))
-    summary = f"{worst.node} was silent for {worst.seconds:.1f} s on {when}"
-    if worst.node == DISK:
-        summary = f"the shared disk took {worst.seconds:.1f} s to write and read a slot on {when}"
-    if timeout_s < worst.timeout_s:
+    longest = max(hourly_silences, key=lambda silence: silence.timeout_s)
+    time_text = time.strftime("%d %b, %H:00", time.localtime(longest.hour * HOUR_S))
+    summary = f"{longest.node} was silent for {longest.seconds:.1f} s on {time_text}"
+    if longest.node == DISK_AS_NODE:
+        summary = f"the shared disk took {longest.seconds:.1f} s to write and read a slot on {time_text}"
+    if timeout_s < longest.timeout_s:
         return [
             f"a timeout of {timeout_s:g} s is short for these machines: {summary}, and nothing had failed. "
-            f"With {_round_up(worst.timeout_s)} s in monitor, on all nodes, such a silence stops no service"
+            f"With {_round_up(longest.timeout_s)} s in monitor, on all nodes, such a silence stops no service"
         ]
     stop_s = max(longest_stops(root).values(), default=0.0)
-    floor_s = MIN_TIMEOUT_S if len(hours) >= WEEK_HOURS else EARLY_MIN_TIMEOUT_S
-    enough_s = _round_up(max(floor_s, worst.timeout_s, stop_s / STOP_SHARE))
+    floor_s = MIN_TIMEOUT_S if len(hourly_silences) >= WEEK_HOURS else EARLY_MIN_TIMEOUT_S
+    enough_s = _round_up(max(floor_s, longest.timeout_s, stop_s / STOP_SHARE))
     is_guarded = bool(config.lease_links) or config.fenced >= set(config.peers)
     if timeout_s < 2 * enough_s or not is_guarded:  # without a guard, a false takeover runs services twice
         return []
     return [
         f"a timeout of {enough_s} s would be enough, and restore a dead node's services "
-        f"{timeout_s - enough_s:g} s sooner: in {len(hours)} hours no living node was silent for "
-        f"more than {worst.seconds:.1f} s. Check the other nodes, too; keep {timeout_s:g} s if "
+        f"{timeout_s - enough_s:g} s sooner: in {len(hourly_silences)} hours no living node was silent for "
+        f"more than {longest.seconds:.1f} s. Check the other nodes, too; keep {timeout_s:g} s if "
         "machines are moved or snapshotted while they run"
     ]
 

@@ -16,40 +16,40 @@ if TYPE_CHECKING:
 TO_FIX = "to be fixed, see below"
 
 
-def verdict_lines(result: Findings) -> list[str]:
+def verdict_lines(report: Findings) -> list[str]:
     """Return the summary that precedes the problems: the verdict, then a line for each service."""
-    errors = [*result.errors, *result.obstacles]
-    counted = "1 thing" if len(errors) == 1 else f"{len(errors)} things"
-    warnings = "1 warning" if len(result.warnings) == 1 else f"{len(result.warnings)} warnings"
-    well = "no error, but see the notes" if result.caveats else "all is well"
-    verdict = f"{f'{counted} to fix' if errors else warnings if result.warnings else well}: {result.summary}"
-    services = _service_verdicts(result, errors)
+    errors = [*report.errors, *report.obstacles]
+    n_errors = "1 thing" if len(errors) == 1 else f"{len(errors)} things"
+    warnings = "1 warning" if len(report.warnings) == 1 else f"{len(report.warnings)} warnings"
+    well = "no error, but see the notes" if report.caveats else "all is well"
+    verdict = f"{f'{n_errors} to fix' if errors else warnings if report.warnings else well}: {report.summary}"
+    services = _service_verdicts(report, errors)
     width = max(map(len, services), default=0)
     return [verdict, *(f"  {name:<{width}}  {services[name]}" for name in sorted(services))]
 
 
-def detail_lines(result: Findings, command: str, show_all: bool) -> list[str]:
+def detail_lines(report: Findings, command: str, show_all: bool) -> list[str]:
     """Return the notes and the failure forecast if `show_all`, else the hints and how to see the rest."""
-    table = [] if result.forecast is None else result.forecast.table()
-    warnings = [f"warning: {warning}" for warning in result.warnings]
+    table = [] if report.forecast is None else report.forecast.table()
+    warnings = [f"warning: {warning}" for warning in report.warnings]
     if show_all:
-        return [*warnings, *(f"note: {note}" for note in result.notes if note not in result.warnings), *table]
-    hints = [*warnings, *(f"note: {hint}" for hint in result.hints)]
-    count = len(result.notes) - len(hints)
-    rest = ["1 note" if count == 1 else f"{count} notes"] if count else []
-    rest += ["what would happen if something broke"] if table else []
-    return [*hints, *([f"{', '.join(rest)}: {command} --all"] if rest else [])]
+        return [*warnings, *(f"note: {note}" for note in report.notes if note not in report.warnings), *table]
+    hints = [*warnings, *(f"note: {hint}" for hint in report.hints)]
+    note_count = len(report.notes) - len(hints)
+    hidden_parts = ["1 note" if note_count == 1 else f"{note_count} notes"] if note_count else []
+    hidden_parts += ["what would happen if something broke"] if table else []
+    return [*hints, *([f"{', '.join(hidden_parts)}: {command} --all"] if hidden_parts else [])]
 
 
 def _service_verdicts(findings: Findings, problems: Sequence[str]) -> dict[str, str]:
     """Return for each service the guards that protect it, or a note that it must be fixed."""
     if findings.forecast is None:
         return {}
-    services = {name: guarded.protection for guarded in findings.forecast.guards for name in guarded.services}
+    services = {name: group.protection for group in findings.forecast.guards for name in group.services}
     for line in problems:
-        subject = line.partition(":")[0]
-        path = PurePath(subject)
-        name = findings.services.get(subject, subject)
+        service_name = line.partition(":")[0]
+        path = PurePath(service_name)
+        name = findings.services.get(service_name, service_name)
         if path.suffix in SUFFIXES and path.parent.name != "hb" and is_service_name(path.stem):
             name = path.stem  # the file may be too broken to declare a service
         elif name not in services:

@@ -38,12 +38,12 @@ def show_events(options: argparse.Namespace, root: Root) -> ExitCode:
     if options.service is not None and not options.service.strip():
         raise WrongInvocation(f"events: '{options.service}': is empty; without a name all are shown")
     if options.explain:
-        return _explain(options, root)
+        return _explain_move(options, root)
     if options.journal:
         raise WrongInvocation("events --journal: goes with --explain")
     path = root.log / "hb.journal"
     now = datetime.now().astimezone()
-    since = None if options.since is None else parse_since_option("events", options.since, now)
+    since_time = None if options.since is None else parse_since_option("events", options.since, now)
     names = _hb_names(options.service.strip(), root) if options.service else None
     flush_journal(root)
     if names is not None and _wants_moves(options) and _print_moves(path, names):
@@ -56,25 +56,25 @@ def show_events(options: argparse.Namespace, root: Root) -> ExitCode:
         entries = [entry for entry in entries if entry.service in names]
         if not entries and follower is None:
             raise NoEntry(f"{options.service}: no entry for such a service in {path}")
-    if since is not None:
-        entries = [entry for entry in entries if _is_since(entry, since)]
+    if since_time is not None:
+        entries = [entry for entry in entries if _is_since(entry, since_time)]
     if options.format != "json":
         entries = [entry for entry in entries if entry.kind != "alive"]
-    last = options.last if options.last is not None else 0 if since is not None else LAST_COUNT
-    entries = entries[-last:] if last > 0 else entries
+    last_count = options.last if options.last is not None else 0 if since_time is not None else LAST_COUNT
+    entries = entries[-last_count:] if last_count > 0 else entries
     if follower is None:
         print_json([e.as_json() for e in entries]) if options.format == "json" else _print(entries, False)
         return ExitCode.DONE
     _print(entries, options.format == "json")
     with contextlib.suppress(KeyboardInterrupt):
-        for new in follower.entries():
-            _print([e for e in new if names is None or e.service in names], options.format == "json")
+        for new_entries in follower.entries():
+            _print([e for e in new_entries if names is None or e.service in names], options.format == "json")
     return ExitCode.DONE
 
 
 def _wants_moves(options: argparse.Namespace) -> bool:
-    details = (options.all, options.follow, options.last is not None, options.since, options.format == "json")
-    return not any(details)
+    filters = (options.all, options.follow, options.last is not None, options.since, options.format == "json")
+    return not any(filters)
 
 
 def _print_moves(journal: Path, names: Sequence[str]) -> bool:
@@ -82,8 +82,8 @@ def _print_moves(journal: Path, names: Sequence[str]) -> bool:
     from opensvc_hb.cli.hbmgr.history.lines import history_lines
     from opensvc_hb.cli.hbmgr.history.origin import local_histories
 
-    past = local_histories(journal)
-    lines = [line for name in names if name in past for line in history_lines(past[name], LAST_COUNT)]
+    by_name = local_histories(journal)
+    lines = [line for name in names if name in by_name for line in history_lines(by_name[name], LAST_COUNT)]
     if lines:
         print(*lines, "", f"the last one, step by step: hbmgr events {names[0]} --explain", sep="\n")
         print(f"all that was decided: hbmgr events {names[0]} --all")
@@ -115,12 +115,12 @@ def parse_since_option(command: str, text: str, now: datetime) -> datetime:
         raise WrongInvocation(f"{command} --since: {error}") from None
 
 
-def _is_since(entry: JournalRecord, since: datetime) -> bool:
-    moment = parse_timestamp(entry.wall)
-    return moment is not None and moment >= since.astimezone(timezone.utc)
+def _is_since(entry: JournalRecord, since_time: datetime) -> bool:
+    entry_time = parse_timestamp(entry.wall)
+    return entry_time is not None and entry_time >= since_time.astimezone(timezone.utc)
 
 
-def _explain(options: argparse.Namespace, root: Root) -> ExitCode:
+def _explain_move(options: argparse.Namespace, root: Root) -> ExitCode:
     from opensvc_hb.cli.hbmgr.history.explain import NothingToExplain, explain, read_journals, story_text
     from opensvc_hb.cli.hbmgr.history.state_now import current_state_lines, current_states
     from opensvc_hb.cli.hbmgr.text import use_colours
@@ -135,16 +135,16 @@ def _explain(options: argparse.Namespace, root: Root) -> ExitCode:
     journals = read_journals(root.log / "hb.journal", options.journal or (), status)
     names = _hb_names(options.service.strip(), root)
     try:
-        story = explain(journals, names)
+        move_story = explain(journals, names)
     except NothingToExplain:
         if options.format != "json":
             _print_lines(current_state_lines(status, names, None, use_colours()))
         raise
     if options.format == "json":
-        print_json({**story.as_json(), "now": current_states(status, names)})
+        print_json({**move_story.as_json(), "now": current_states(status, names)})
     else:
-        _print_lines(current_state_lines(status, names, story, use_colours()))
-        print(story_text(story), end="")
+        _print_lines(current_state_lines(status, names, move_story, use_colours()))
+        print(story_text(move_story), end="")
     return ExitCode.DONE
 
 

@@ -46,42 +46,42 @@ def read_journals(
     by_node = {
         entries[-1].node: entries for entries in (*copies, *map(read_entries, other_journals)) if entries
     }
-    missing: list[str] = []
+    missing_journals: list[str] = []
     for node, peer in status["peers"].items() if status is not None and not other_journals else ():
         if peer["liveness"] not in ("alive", "one-way"):
-            missing.append(f"{node} is not heard: its last entries join the story when it is back")
+            missing_journals.append(f"{node} is not heard: its last entries join the story when it is back")
         elif node not in by_node:
-            missing.append(
+            missing_journals.append(
                 f"{node} has not sent its journal: upgrade opensvc-hb there, or copy "
                 "/var/log/opensvc/hb.journal from there and name the copy: --journal FILE"
             )
-    return Journals([own, *by_node.values()], missing)
+    return Journals([own, *by_node.values()], missing_journals)
 
 
 def explain(journals: Journals, names: Sequence[str]) -> Story:
-    story = last_move(journals.entries, names)
-    if story is None:
+    move_story = last_move(journals.entries, names)
+    if move_story is None:
         problem = f"{names[0]}: no journal tells that it came from another node: see hbmgr events {names[0]}"
         raise NothingToExplain("; ".join([problem, *journals.missing]))
-    return story._replace(remarks=[*story.remarks, *journals.missing])
+    return move_story._replace(remarks=[*move_story.remarks, *journals.missing])
 
 
 def story_text(story: Story, zone: Optional[tzinfo] = None) -> str:
     """Return the story of a move as text within 80 columns; the default zone is the local one."""
     outage, target, (why, rule) = story.outage, story.outage.target, story.why
     away = away_text(outage, 0.0)
-    endings = {"STARTED": f"away for {away}" if away else "and is up", "STARTING": "still being started"}
+    results = {"STARTED": f"away for {away}" if away else "and is up", "STARTING": "still being started"}
     verb = "taken over" if outage.is_takeover else "moved"
     path = f"came back to {target}" if outage.source == target else f"{verb} from {outage.source} to {target}"
     lines = [
         _wrap(
-            "", f"{story.service}: {path}, {endings.get(story.state, f'and did not come up: {story.state}')}"
+            "", f"{story.service}: {path}, {results.get(story.state, f'and did not come up: {story.state}')}"
         ),
         _wrap("    ", f"{why}{f' [{rule}]' if rule else ''}"),
     ]
     if story.previous_since_s is not None:
-        since = f"{local_moment(story.previous_since_s, zone):%Y-%m-%d %H:%M:%S}"
-        lines.append(_wrap("    ", f"{outage.source} had it since {since}"))
+        since_text = f"{local_moment(story.previous_since_s, zone):%Y-%m-%d %H:%M:%S}"
+        lines.append(_wrap("    ", f"{outage.source} had it since {since_text}"))
     if not outage.begin.is_exact:
         lines.append(_wrap("    ", f"{outage.cause.why} {clock_text(outage.begin, zone)}"))
     lines += ["", _day_heading(local_moment(story.steps[0].at_s if story.steps else outage.begin.at_s, zone))]
@@ -90,20 +90,20 @@ def story_text(story: Story, zone: Optional[tzinfo] = None) -> str:
         clock = local_moment(step.at_s, zone).strftime("%H:%M:%S.%f")[:-3]
         lines.append(_wrap(f"{clock}  {step.node:<{width}}  ", step.text))
     lines.append("")
-    lines += [_wrap(f"{part.took_s:7.1f} s  ", part.text) for part in story.parts]
+    lines += [_wrap(f"{phase.took_s:7.1f} s  ", phase.text) for phase in story.parts]
     for remark in story.remarks:
         lines += ["", _wrap("note  ", remark)]
     return sanitize("\n".join(lines) + "\n")
 
 
-def _day_heading(moment: datetime) -> str:
-    offset = moment.strftime("%z")
-    return f"{moment:%Y-%m-%d}, UTC{offset[:3]}:{offset[3:5]}"
+def _day_heading(local_time: datetime) -> str:
+    offset = local_time.strftime("%z")
+    return f"{local_time:%Y-%m-%d}, UTC{offset[:3]}:{offset[3:5]}"
 
 
-def _wrap(head: str, text: str) -> str:
-    """Return `head` followed by the wrapped text, with later lines indented."""
-    indent = " " * min(len(head), WIDTH // 2)
+def _wrap(line_prefix: str, text: str) -> str:
+    """Return `line_prefix` followed by the wrapped text, with later lines indented."""
+    indent = " " * min(len(line_prefix), WIDTH // 2)
     return textwrap.fill(
-        text, WIDTH, initial_indent=head, subsequent_indent=indent or "    ", break_on_hyphens=False
+        text, WIDTH, initial_indent=line_prefix, subsequent_indent=indent or "    ", break_on_hyphens=False
     )

@@ -42,9 +42,9 @@ class JournalFollower:
     def entries(self) -> Iterator[list[JournalRecord]]:
         """Yield new entries as they are written; this never ends."""
         while True:
-            new = [record for record in self._read_new() if record not in self._already_shown]
-            if new:
-                yield new
+            new_records = [record for record in self._read_new() if record not in self._already_shown]
+            if new_records:
+                yield new_records
             with contextlib.suppress(queue.Empty):
                 self._changed.get(timeout=POLL_S)
 

@@ -24,25 +24,25 @@ class _Row(NamedTuple):
     is_unabridged: bool = False  # the text is never shortened, because somebody has to act on it
 
 
-def local_moment(at_s: float, zone: Optional[tzinfo] = None) -> datetime:
+def local_moment(at_s: float, time_zone: Optional[tzinfo] = None) -> datetime:
     """Convert a timestamp to a datetime in this zone, by default the local one."""
-    return datetime.fromtimestamp(at_s, timezone.utc).astimezone(zone)
+    return datetime.fromtimestamp(at_s, timezone.utc).astimezone(time_zone)
 
 
-def clock_text(when: Span, zone: Optional[tzinfo] = None) -> str:
+def clock_text(when: Span, time_zone: Optional[tzinfo] = None) -> str:
     """Format a time; if it is not known exactly, format it as `between A and B`."""
-    after, before = (local_moment(at_s, zone) for at_s in when[1:])
+    earliest, latest = (local_moment(at_s, time_zone) for at_s in when[1:])
     if when.is_exact:
-        return f"{after:%Y-%m-%d %H:%M:%S}"
-    time_format = "%H:%M:%S" if after.date() == before.date() else "%Y-%m-%d %H:%M:%S"
-    return f"between {after:{time_format}} and {before:{time_format}}"
+        return f"{earliest:%Y-%m-%d %H:%M:%S}"
+    time_format = "%H:%M:%S" if earliest.date() == latest.date() else "%Y-%m-%d %H:%M:%S"
+    return f"between {earliest:{time_format}} and {latest:{time_format}}"
 
 
-def cause_text(outage: Outage, zone: Optional[tzinfo] = None) -> str:
+def cause_text(outage: Outage, time_zone: Optional[tzinfo] = None) -> str:
     """Return why a service stopped, "" if no journal has the reason."""
     text = f"{outage.cause.why}: taken over" if outage.is_takeover else outage.cause.why
     text += f" ({outage.cause.rule})" if outage.resource else ""
-    return text if outage.begin.is_exact or not text else f"{text} {clock_text(outage.begin, zone)}"
+    return text if outage.begin.is_exact or not text else f"{text} {clock_text(outage.begin, time_zone)}"
 
 
 def away_text(outage: Outage, now_s: float) -> str:
@@ -53,19 +53,19 @@ def away_text(outage: Outage, now_s: float) -> str:
     return f"{duration_text(least_s)} to {duration_text(most_s)}" if least_s else ""
 
 
-def history_lines(history: History, count: int, zone: Optional[tzinfo] = None) -> list[str]:
+def history_lines(history: History, count: int, time_zone: Optional[tzinfo] = None) -> list[str]:
     """Return the last lines of a service's history, within 80 columns."""
     rows = [
         _Row(at_s, node, "beside", "it was up on another node, too") for at_s, node in history.split_brains
     ]
     if history.runs:
-        first = history.runs[0]
-        how = f"started (rule {first.start.rule})" if first.start.rule else "started"
-        saw_start = first.begin.earliest_s == first.begin.latest_s
-        rows.append(_Row(first.begin.at_s, first.node, "", how if saw_start else "it was up already"))
+        first_run = history.runs[0]
+        how = f"started (rule {first_run.start.rule})" if first_run.start.rule else "started"
+        saw_start = first_run.begin.earliest_s == first_run.begin.latest_s
+        rows.append(_Row(first_run.begin.at_s, first_run.node, "", how if saw_start else "it was up already"))
     for outage in history.outages:
         rows += [_Row(fail.at_s, fail.node, fail.state, fail.why, True) for fail in outage.failures]
-        text, nodes = cause_text(outage, zone), dict.fromkeys((outage.source, outage.target))
+        text, nodes = cause_text(outage, time_zone), dict.fromkeys((outage.source, outage.target))
         if outage.end is not None:
             away = away_text(outage, 0.0)
             is_full = not outage.begin.is_exact
@@ -81,10 +81,10 @@ def history_lines(history: History, count: int, zone: Optional[tzinfo] = None) -
     )
     lines = []
     for at_s, route, away, text, is_full in rows:
-        head = f"{local_moment(at_s, zone):%Y-%m-%d %H:%M:%S}  {route:<{width}}  {away:>{away_width}}  "
-        room = WIDTH - len(head)
-        if is_full or room < _MIN_TEXT_WIDTH:
+        head = f"{local_moment(at_s, time_zone):%Y-%m-%d %H:%M:%S}  {route:<{width}}  {away:>{away_width}}  "
+        free_width = WIDTH - len(head)
+        if is_full or free_width < _MIN_TEXT_WIDTH:
             lines += textwrap.wrap(sanitize(head + text), WIDTH, subsequent_indent=" " * 23) or [head]
         else:
-            lines.append(f"{head}{textwrap.shorten(sanitize(text), room, placeholder=' ...')}".rstrip())
+            lines.append(f"{head}{textwrap.shorten(sanitize(text), free_width, placeholder=' ...')}".rstrip())
     return lines

@@ -50,8 +50,8 @@ class Story(NamedTuple):
     def state(self) -> str:
         """Return the result of the last start: STARTED, START_FAILED, or STARTING if it still runs."""
         outage = self.outage
-        failed = [failure.state for failure in outage.failures if failure.at_s >= outage.start.at_s]
-        return "STARTED" if outage.end is not None else failed[-1] if failed else "STARTING"
+        failed_states = [failure.state for failure in outage.failures if failure.at_s >= outage.start.at_s]
+        return "STARTED" if outage.end is not None else failed_states[-1] if failed_states else "STARTING"
 
     @property
     def why(self) -> tuple[str, str]:
@@ -61,14 +61,14 @@ class Story(NamedTuple):
 
     def as_json(self) -> dict[str, Any]:
         """Return the document that `--format json` prints; times are seconds since 1970."""
-        outage, (why, rule) = self.outage, self.why
+        outage, (reason, rule) = self.outage, self.why
         is_exact = outage.end is not None and outage.begin.is_exact and outage.end.is_exact
         return {
             "service": self.service,
             "from": outage.source,
             "to": outage.target,
             "rule": rule,
-            "why": why,
+            "why": reason,
             "takeover": outage.is_takeover,
             "back": outage.source == outage.target,
             "state": self.state,
@@ -77,23 +77,23 @@ class Story(NamedTuple):
             "away_s": round(outage.away_s(0.0), 1) if is_exact else None,
             "away_between": None if outage.end is None else [round(s, 1) for s in outage.duration_range(0.0)],
             "steps": [{"at": round(s.at_s, 3), "node": s.node, "text": s.text} for s in self.steps],
-            "parts": [part._asdict() for part in self.parts],
+            "parts": [phase._asdict() for phase in self.parts],
             "order": list(self.remarks),
         }
 
 
 def last_move(journals: Iterable[Sequence[JournalRecord]], names: Sequence[str]) -> Optional[Story]:
     """Return the story of a service's last move, None if no journal has one."""
-    moments, remarks = merge_journals([journal for journal in journals if journal])
-    by_service = build_histories(moments)
+    timed_records, clock_remarks = merge_journals([journal for journal in journals if journal])
+    by_service = build_histories(timed_records)
     for history in (by_service[name] for name in names if name in by_service):
         for outage in filter(_is_move, reversed(history.outages)):
-            earlier = [
+            run_starts = [
                 run.begin for run in history.runs if run.node == outage.source and run.begin < outage.begin
             ]
-            since_s = round(earlier[-1].at_s, 3) if earlier and earlier[-1].is_exact else None
-            builder = _StoryBuilder(moments, history.service, outage)
-            return Story(history.service, outage, since_s, builder.steps(), builder.parts(), remarks)
+            since_s = round(run_starts[-1].at_s, 3) if run_starts and run_starts[-1].is_exact else None
+            builder = _StoryBuilder(timed_records, history.service, outage)
+            return Story(history.service, outage, since_s, builder.steps(), builder.parts(), clock_remarks)
     return None
 
 
@@ -105,45 +105,45 @@ def _is_move(outage: Outage) -> bool:
 class _StoryBuilder:
     """Tells the story of one outage."""
 
-    def __init__(self, moments: Sequence[TimedRecord], service: str, outage: Outage) -> None:
+    def __init__(self, timeline: Sequence[TimedRecord], service: str, outage: Outage) -> None:
         self._service, self._outage = service, outage
-        last = Span(*[moments[-1].at_s] * 3) if outage.end is None else outage.end
+        finish = Span(*[timeline[-1].at_s] * 3) if outage.end is None else outage.end
         self._begin_s = outage.begin.at_s if outage.begin.is_exact else outage.begin.latest_s
-        self._end_s = last.at_s
-        self._start_s = outage.start.at_s or last.at_s
-        self._later = [moment for moment in moments if moment.at_s > last.latest_s]
-        self._moments = [m for m in moments if self._begin_s - _CAUSE_WITHIN_S <= m.at_s <= last.latest_s]
-        holds = (m for m in moments if m.record.kind == "hold" and m.at_s < self._begin_s)
+        self._end_s = finish.at_s
+        self._start_s = outage.start.at_s or finish.at_s
+        self._later = [timed_record for timed_record in timeline if timed_record.at_s > finish.latest_s]
+        self._moments = [m for m in timeline if self._begin_s - _CAUSE_WITHIN_S <= m.at_s <= finish.latest_s]
+        holds = (m for m in timeline if m.record.kind == "hold" and m.at_s < self._begin_s)
         self._waits = [m for m in holds if (m.record.service, m.record.rule) == (service, outage.cause.rule)]
-        self._writers = {moment.record.node for moment in moments}
+        self._writers = {timed_record.record.node for timed_record in timeline}
 
     def steps(self) -> list[Step]:
         """Return the steps of the move in order, followed by the return of a lost node, if any."""
-        source, is_lost = self._outage.source, self._outage.cause.is_node_loss
+        source_node, node_lost = self._outage.source, self._outage.cause.is_node_loss
         moments = sorted([*self._waits[-1:], *filter(self._matters, self._moments)], key=lambda m: m.at_s)
         steps = [Step(m.at_s, m.record.node, self._step_text(m)) for m in moments]
-        if is_lost and self._outage.begin.is_exact:
-            steps.insert(0, Step(self._begin_s, self._outage.target, f"last beat of {source}"))
-        for moment in self._later if is_lost else ():
-            record = moment.record
-            is_own = record.node == source and record.facts.after in (BOOTED, RESTARTED)
-            if is_own or (record.facts.node == source and record.facts.after == HEARD):
-                return [*steps, Step(moment.at_s, record.node, _record_text(record))]
+        if node_lost and self._outage.begin.is_exact:
+            steps.insert(0, Step(self._begin_s, self._outage.target, f"last beat of {source_node}"))
+        for timed_record in self._later if node_lost else ():
+            record = timed_record.record
+            is_source_start = record.node == source_node and record.facts.after in (BOOTED, RESTARTED)
+            if is_source_start or (record.facts.node == source_node and record.facts.after == HEARD):
+                return [*steps, Step(timed_record.at_s, record.node, _record_text(record))]
         return steps
 
-    def _step_text(self, moment: TimedRecord) -> str:
+    def _step_text(self, timed_record: TimedRecord) -> str:
         """Return an entry's text, without the reason of the takeover, which the story already has."""
         is_redundant = (
             self._outage.is_takeover
-            and moment.at_s == self._start_s
-            and moment.record.facts.after == "STARTING"
+            and timed_record.at_s == self._start_s
+            and timed_record.record.facts.after == "STARTING"
         )
-        return _record_text(replace(moment.record, reason="") if is_redundant else moment.record)
+        return _record_text(replace(timed_record.record, reason="") if is_redundant else timed_record.record)
 
-    def _matters(self, moment: TimedRecord) -> bool:
-        record = moment.record
+    def _matters(self, timed_record: TimedRecord) -> bool:
+        record = timed_record.record
         is_this_service = record.service == self._service
-        if moment.at_s < self._begin_s - 0.001:  # from before the outage, only its causes count
+        if timed_record.at_s < self._begin_s - 0.001:  # from before the outage, only its causes count
             return is_this_service and not self._outage.cause.is_node_loss and record.kind in _CAUSE_KINDS
         if record.kind == "peer state" and record.facts.node in self._writers:
             return False  # that node's own journal has the change
@@ -158,28 +158,28 @@ class _StoryBuilder:
         during = [m for m in self._moments if m.at_s >= begin_s]
         peer_entries = (m for m in during if m.record.facts.node == outage.source and m.record.kind == "peer")
         dead_s = next((m.at_s for m in peer_entries if m.record.facts.after == SILENT), None)
-        parts: list[Stretch] = []
+        phases: list[Stretch] = []
         if outage.is_takeover and dead_s is not None:
-            parts.append(Stretch(dead_s - begin_s, f"until {outage.source} was believed dead"))
-            between = [m.record for m in during if dead_s <= m.at_s <= self._start_s]
-            is_fenced = any(record.kind == "fence" for record in between)
+            phases.append(Stretch(dead_s - begin_s, f"until {outage.source} was believed dead"))
+            records = [m.record for m in during if dead_s <= m.at_s <= self._start_s]
+            is_fenced = any(record.kind == "fence" for record in records)
             label = f"{outage.source} had to be off" if is_fenced else "the lease"
             label += ", and starts that failed" if outage.failures else ""
-            parts.append(Stretch(self._start_s - dead_s, f"until it could be started: {label}"))
+            phases.append(Stretch(self._start_s - dead_s, f"until it could be started: {label}"))
         else:
-            parts.append(Stretch(self._start_s - begin_s, "until its start"))
+            phases.append(Stretch(self._start_s - begin_s, "until its start"))
         own = [m for m in during if m.record.service == self._service]
         waits = (m for m in own if m.record.node == outage.target and m.record.rule in START_RULES)
         if wait := next((m for m in waits if m.at_s <= self._start_s), None):
             reason = wait.record.reason.partition(":")[0]
-            parts.append(Stretch(self._start_s - wait.at_s, f"of that: {reason}"))
+            phases.append(Stretch(self._start_s - wait.at_s, f"of that: {reason}"))
         for record in (m.record for m in own):
             facts = record.facts
             if record.kind == "action" and facts.seconds is not None:
                 label = f"the {facts.part} action on {record.node}, {facts.after}"
-                parts.append(Stretch(facts.seconds, label))
-        parts.append(Stretch(self._end_s - begin_s, "in all" if outage.end else "so far"))
-        return [Stretch(round(max(0.0, part.took_s), 1), part.text) for part in parts]
+                phases.append(Stretch(facts.seconds, label))
+        phases.append(Stretch(self._end_s - begin_s, "in all" if outage.end else "so far"))
+        return [Stretch(round(max(0.0, phase.took_s), 1), phase.text) for phase in phases]
 
 
 def _record_text(record: JournalRecord) -> str:

@@ -73,20 +73,20 @@ def run_import(
     """Import an installation, or show the plan; print the result and return the exit code."""
     # Raises NotOpenHA, ImportRefused, ConfigurationError, WriteError.
     try:
-        source = find_source(directory, root, os.environ)
-        running = programs()
-        plan = make_plan(source, root, node, openha_runs=bool(running))
+        openha = find_source(directory, root, os.environ)
+        openha_processes = programs()
+        plan = make_plan(openha, root, node, openha_runs=bool(openha_processes))
         if not dry_run:
-            refuse_while_running(root, running, plan)
+            refuse_while_running(root, openha_processes, plan)
     except OSError as error:
-        location = str(error.filename or directory)
-        raise ConfigurationError(location, 0, "", f"cannot be read: {error.strerror}: try as root") from error
+        path = str(error.filename or directory)
+        raise ConfigurationError(path, 0, "", f"cannot be read: {error.strerror}: try as root") from error
     will_write = not dry_run and not plan.errors
-    backup = write_plan(plan, root) if will_write else None
+    backup_dir = write_plan(plan, root) if will_write else None
     if is_json:
-        print_json(plan_document(plan, root, backup, will_write))
+        print_json(plan_document(plan, root, backup_dir, will_write))
     else:
-        print(plan_text(plan, root, backup, will_write), end="", flush=True)
+        print(plan_text(plan, root, backup_dir, will_write), end="", flush=True)
         for plan_error in plan.errors:
             print(plan_error, file=sys.stderr)
         if plan.errors:
@@ -94,21 +94,21 @@ def run_import(
     return ExitCode.CONFIGURATION if plan.errors else ExitCode.DONE
 
 
-def unfreeze(root: Root, query: QueryDaemon, is_json: bool) -> ExitCode:
+def unfreeze(root: Root, ask_daemon: QueryDaemon, is_json: bool) -> ExitCode:
     """Unfreeze imported services that were not frozen in OpenHA; print them, return the exit code."""
-    result = unfreeze_imported(root, query)
+    unfreeze_result = unfreeze_imported(root, ask_daemon)
     if is_json:
-        print_json({"ok": True, "unfrozen": result.unfrozen, "left": result.skipped})
+        print_json({"ok": True, "unfrozen": unfreeze_result.unfrozen, "left": unfreeze_result.skipped})
     else:
-        lines = [*(f"{name}: unfrozen" for name in result.unfrozen), *result.skipped]
+        lines = [*(f"{name}: unfrozen" for name in unfreeze_result.unfrozen), *unfreeze_result.skipped]
         print("\n".join(lines) or "nothing was left to unfreeze")
     return ExitCode.DONE
 
 
-def give_order(query: QueryDaemon, verb: str, services: list[str], reason: str) -> str:
+def give_order(ask_daemon: QueryDaemon, verb: str, services: list[str], reason: str) -> str:
     """Give the daemon a command; return its refusal, "" on success."""
     order = {"request": "command", "verb": verb, "services": services, "force": False, "reason": reason}
-    answer = query(order)
+    answer = ask_daemon(order)
     return "" if answer.get("ok") else str(answer.get("error") or answer.get("text") or "the daemon refused")
 
 
@@ -116,12 +116,12 @@ def refuse_while_running(root: Root, programs: Programs, plan: ImportPlan) -> No
     """Raise ImportRefused while OpenHA's daemons, or ours, run on this node."""
     if programs:
         pid, name = programs[0]
-        more = f" and {len(programs) - 1} more" if len(programs) > 1 else ""
+        more_text = f" and {len(programs) - 1} more" if len(programs) > 1 else ""
         remedy = f"end its daemons, not its services, with '{plan.source.kill_command}', then import at once"
         if plan.freeze_commands:
             text = "first freeze what the other node would start as soon as it does not hear this one:"
             remedy = "\n".join((text, *plan.freeze_commands))
-        raise ImportRefused(f"OpenHA runs here ({name}, process {pid}{more}): {remedy}")
+        raise ImportRefused(f"OpenHA runs here ({name}, process {pid}{more_text}): {remedy}")
     if is_locked(str(root.lock)):
         remedy = "systemctl stop opensvc-hb first; the services go on running"
         raise ImportRefused(f"our daemon runs here: {remedy}")
@@ -134,19 +134,19 @@ def write_plan(plan: ImportPlan, root: Root) -> Optional[Path]:
     with _as_configuration_error(root.hb):
         root.hb.mkdir(parents=True, exist_ok=True)
         root.var.mkdir(parents=True, exist_ok=True)
-    backup = _back_up(plan, root)
+    backup_dir = _back_up(plan, root)
     # The flags come first: a daemon that starts in between must not take a running service for stopped.
     for service in plan.services:
         if service.is_ours:
             _set_started_flag(root, service)
     _reset_stored_states(root, len(plan.services))
-    states = {s.line.name: s.state.name for s in plan.services if s.state is not None}
+    states = {svc.line.name: svc.state.name for svc in plan.services if svc.state is not None}
     _save(root, states)
     for file in plan.files:
         if file.change != "unchanged":
             replace_file(Path(os.path.realpath(file.path)), file.content, 0o644)
     disable_openha(root, plan.programs)
-    return backup
+    return backup_dir
 
 
 def _reset_stored_states(root: Root, services: int) -> None:
@@ -157,12 +157,12 @@ def _reset_stored_states(root: Root, services: int) -> None:
         return
     store = SpareStore(path, root.run / STORE_NAME, services)
     try:
-        stored = store.read()
-        reset = {
-            name: StoredInstance(State.FROZEN_STOP, old.state_sequence, old.epoch, old.highest_epoch)
-            for name, old in stored.instances.items()
+        stored_state = store.read()
+        reset_instances = {
+            name: StoredInstance(State.FROZEN_STOP, saved.state_sequence, saved.epoch, saved.highest_epoch)
+            for name, saved in stored_state.instances.items()
         }
-        store.write(replace(stored, instances=reset))
+        store.write(replace(stored_state, instances=reset_instances))
     finally:
         store.close()
 
@@ -191,61 +191,61 @@ def _as_configuration_error(path: Path) -> Iterator[None]:
 
 def _back_up(plan: ImportPlan, root: Root) -> Optional[Path]:
     """Copy the files that will be replaced into a new backup directory, and return its path."""
-    replaced = [file for file in plan.files if file.change == "replaced" and file.before is not None]
-    if not replaced:
+    replaced_files = [file for file in plan.files if file.change == "replaced" and file.before is not None]
+    if not replaced_files:
         return None
     name = f"before-import-{time.strftime('%Y%m%d-%H%M%S')}"
     with _as_configuration_error(root.hb / name):
         folder = root.hb / name
-        number = 1
+        backup_number = 1
         while folder.exists():
-            number += 1
-            folder = root.hb / f"{name}-{number}"
+            backup_number += 1
+            folder = root.hb / f"{name}-{backup_number}"
         folder.mkdir(mode=0o755)
-    for file in replaced:
+    for file in replaced_files:
         replace_file(folder / file.path.name, file.before or b"", 0o644)
     return folder
 
 
-def unfreeze_imported(root: Root, query: QueryDaemon) -> UnfreezeResult:
+def unfreeze_imported(root: Root, ask_daemon: QueryDaemon) -> UnfreezeResult:
     """Unfreeze the services that were not frozen in OpenHA and have not changed state since."""
     # Raises NothingImported if there is no record. Raises ImportRefused if a peer is not heard, because this
     # node would start its STOPPED services at once.
     states = _read_record(root)
     deadline = time.monotonic() + CHECKED_WITHIN_S
     status: NodeStatus
-    while (status := query({"request": "status"})["status"])["phase"] == Phase.VERIFYING.value:
+    while (status := ask_daemon({"request": "status"})["status"])["phase"] == Phase.VERIFYING.value:
         if time.monotonic() >= deadline:
             raise ImportRefused("the daemon has not checked yet what runs here: see hbmgr status, then again")
         time.sleep(POLL_S)
-    silent = [n for n, peer in status["peers"].items() if peer["liveness"] not in ("alive", "one-way")]
+    silent = [node for node, peer in status["peers"].items() if peer["liveness"] not in ("alive", "one-way")]
     if silent:
         raise ImportRefused(
             f"{', '.join(silent)} is not heard: nothing was unfrozen, since this node would start what runs "
             "there; see hbmgr links, then again, or unfreeze by hand: hbmgr unfreeze SVC"
         )
-    instances = query({"request": "instances"})["instances"]
+    instances = ask_daemon({"request": "instances"})["instances"]
     to_thaw: list[str] = []
-    skipped: list[str] = []
+    skip_reasons: list[str] = []
     for name, state in states.items():
-        actual = instances.get(name, {}).get("state")
-        frozen = {"STARTED": "FROZEN_START", "STOPPED": "FROZEN_STOP"}.get(state)
-        if frozen is None:
-            skipped.append(f"{name}: was {state} in OpenHA: look, then hbmgr unfreeze {name}")
-        elif actual == frozen:
+        actual_state = instances.get(name, {}).get("state")
+        frozen_state = {"STARTED": "FROZEN_START", "STOPPED": "FROZEN_STOP"}.get(state)
+        if frozen_state is None:
+            skip_reasons.append(f"{name}: was {state} in OpenHA: look, then hbmgr unfreeze {name}")
+        elif actual_state == frozen_state:
             to_thaw.append(name)
-        elif actual is None:
-            skipped.append(f"{name}: the daemon does not care for it: see hbmgr status")
-        elif actual != state:
-            change = f"was {state} in OpenHA, and is {actual} now"
-            skipped.append(f"{name}: {change}: look, then hbmgr unfreeze {name}")
+        elif actual_state is None:
+            skip_reasons.append(f"{name}: the daemon does not care for it: see hbmgr status")
+        elif actual_state != state:
+            change_text = f"was {state} in OpenHA, and is {actual_state} now"
+            skip_reasons.append(f"{name}: {change_text}: look, then hbmgr unfreeze {name}")
     reason = "imported from OpenHA, where it was not frozen"
-    if to_thaw and (refusal := give_order(query, "unfreeze", to_thaw, reason)):
+    if to_thaw and (refusal := give_order(ask_daemon, "unfreeze", to_thaw, reason)):
         raise ImportRefused(refusal)
-    thawed = [name for name, state in states.items() if instances.get(name, {}).get("state") == state]
-    if to_thaw or thawed:  # so that a repeat does not undo a freeze that an operator makes later
-        _save(root, {name: state for name, state in states.items() if name not in (*to_thaw, *thawed)})
-    return UnfreezeResult(tuple(to_thaw), tuple(skipped))
+    thawed_names = [name for name, state in states.items() if instances.get(name, {}).get("state") == state]
+    if to_thaw or thawed_names:  # so that a repeat does not undo a freeze that an operator makes later
+        _save(root, {name: state for name, state in states.items() if name not in (*to_thaw, *thawed_names)})
+    return UnfreezeResult(tuple(to_thaw), tuple(skip_reasons))
 
 
 def is_imported(root: Root) -> bool:

@@ -12,10 +12,10 @@ from typing import Callable, Optional
 
 from opensvc_hb.agent.config.edit_text import set_value
 from opensvc_hb.cli.hbmgr.importing.source import OpenHaSetup
-from opensvc_hb.daemon.configuration.settings import SECTION
+from opensvc_hb.daemon.configuration.settings import HB_SECTION
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.node.paths import Root
-from opensvc_hb.node.services_table import COLUMNS
+from opensvc_hb.node.services_table import COLUMN_NAMES
 from opensvc_hb.parsing.text_file import decode
 
 _COLUMN_COUNTS = {"net": 6, "unicast": 6, "dio": 5, "disk": 5}  # by OpenHA's types of link
@@ -36,32 +36,32 @@ class ImportDraft:
         """Add a note that does not block the import; line 0 means the whole file."""
         self.notes.append(f"{path}:{line}: {message}" if line else f"{path}: {message}")
 
-    def error(self, path: Path, line: int, column: str, message: str) -> None:
-        """Add an error that blocks the import; `column` is the column or field, "" for none."""
-        self.errors.append(ConfigurationError(str(path), line, column, message))
+    def error(self, path: Path, line: int, column_name: str, message: str) -> None:
+        """Add an error that blocks the import; `column_name` is the column or field, "" for none."""
+        self.errors.append(ConfigurationError(str(path), line, column_name, message))
 
 
-def with_both_protocols(content: bytes) -> bytes:
+def with_both_protocols(file_bytes: bytes) -> bytes:
     """Return hb.conf with `protocol = both`; all other lines and comments are preserved."""
     try:
-        text = decode(content, "hb.conf").text
-        return _encode(set_value(text, SECTION, "protocol", "both", may_add_section=True))
+        text = decode(file_bytes, "hb.conf").text
+        return _encode(set_value(text, HB_SECTION, "protocol", "both", may_add_section=True))
     except HbError:  # the next reader reports the error
-        return content
+        return file_bytes
 
 
 def _encode(text: str) -> bytes:
     return text.encode("utf-8", "surrogateescape")
 
 
-def read_or_report(path: Path, draft: ImportDraft) -> Optional[bytes]:
+def read_or_report(path: Path, import_draft: ImportDraft) -> Optional[bytes]:
     """Return a file's content; None if it is missing or unreadable. The latter is added as an error."""
     try:
         return path.read_bytes()
     except FileNotFoundError:
         return None
     except OSError as error:
-        draft.error(path, 0, "", f"cannot be read: {error.strerror}")
+        import_draft.error(path, 0, "", f"cannot be read: {error.strerror}")
         return None
 
 
@@ -70,68 +70,68 @@ _Convert = Callable[[Path, int, str, ImportDraft], str]
 
 def convert_file(path: Path, convert: _Convert, draft: ImportDraft, required: bool = True) -> Optional[bytes]:
     """Convert an OpenHA file to our syntax, line by line; return None if it cannot be read."""
-    content = read_or_report(path, draft)
-    if content is None:
+    file_bytes = read_or_report(path, draft)
+    if file_bytes is None:
         if required and not any(error.path == str(path) for error in draft.errors):
             draft.error(path, 0, "", "does not exist: OpenHA does not run without it")
         return None if required else b""
     try:
-        original = decode(content, str(path)).text
+        source_text = decode(file_bytes, str(path)).text
     except ConfigurationError as error:
         draft.errors.append(error)
         return None
     lines = []
-    for number, raw in enumerate(original.removesuffix("\n").split("\n") if original else [], start=1):
+    for lineno, raw in enumerate(source_text.removesuffix("\n").split("\n") if source_text else [], start=1):
         line = raw.rstrip()
         text = line.strip()
-        lines.append(line if not text or text.startswith("#") else convert(path, number, line, draft))
+        lines.append(line if not text or text.startswith("#") else convert(path, lineno, line, draft))
         if text.startswith("#"):
-            draft.note(path, number, "a comment: it stays one here; OpenHA takes it for an entry")
+            draft.note(path, lineno, "a comment: it stays one here; OpenHA takes it for an entry")
     return _encode("".join(f"{line}\n" for line in lines))
 
 
-def convert_node_line(path: Path, number: int, line: str, draft: ImportDraft) -> str:
+def convert_node_line(path: Path, line_number: int, line: str, import_draft: ImportDraft) -> str:
     """Return a line of `nodes`."""
-    name, *others = line.split()
-    if others:
-        draft.note(path, number, f"only the first column counts, as in OpenHA: {name}")
-    _must_be_lower_case(path, number, "node", name, draft)
+    name, *extra_columns = line.split()
+    if extra_columns:
+        import_draft.note(path, line_number, f"only the first column counts, as in OpenHA: {name}")
+    _must_be_lower_case(path, line_number, "node", name, import_draft)
     return name
 
 
-def _must_be_lower_case(path: Path, number: int, column: str, name: str, draft: ImportDraft) -> None:
+def _must_be_lower_case(path: Path, line_number: int, column: str, name: str, draft: ImportDraft) -> None:
     if name != name.lower():
         message = (
             f"{name} has capital letters: nodes are named in lower case here, and OpenHA on the other node "
             f"compares letter by letter: name the host {name.lower()} first, in all files of both nodes"
         )
-        draft.error(path, number, column, message)
+        draft.error(path, line_number, column, message)
 
 
-def convert_monitor_line(path: Path, number: int, line: str, draft: ImportDraft) -> str:
+def convert_monitor_line(path: Path, line_number: int, line: str, draft: ImportDraft) -> str:
     """Return a line of `monitor`."""
     columns = line.split()
     kind = columns[1] if len(columns) > 1 else ""
-    expected = _COLUMN_COUNTS.get(kind)
-    if expected is None:
-        draft.note(path, number, f"left out: OpenHA ignores a line of type '{kind}', too")
+    column_count = _COLUMN_COUNTS.get(kind)
+    if column_count is None:
+        draft.note(path, line_number, f"left out: OpenHA ignores a line of type '{kind}', too")
         return f"# left out by import: {line.strip()}"
-    _must_be_lower_case(path, number, "node", columns[0], draft)
-    if len(columns) > expected:
-        extra = " ".join(columns[expected:])
-        draft.note(path, number, f"'{extra}' is left out: OpenHA ignores what follows the timeout, too")
-    return " ".join(columns[:expected])
+    _must_be_lower_case(path, line_number, "node", columns[0], draft)
+    if len(columns) > column_count:
+        extra = " ".join(columns[column_count:])
+        draft.note(path, line_number, f"'{extra}' is left out: OpenHA ignores what follows the timeout, too")
+    return " ".join(columns[:column_count])
 
 
-def convert_service_line(path: Path, number: int, line: str, draft: ImportDraft) -> str:
+def convert_service_line(path: Path, lineno: int, line: str, draft: ImportDraft) -> str:
     """Return a line of `services`."""
     columns = line.split()
     if line[0] in " \t":
-        draft.note(path, number, f"begins with a blank: OpenHA reads no name there, here it is {columns[0]}")
-    for column, index in (("primary", 2), ("secondary", 3)):
+        draft.note(path, lineno, f"begins with a blank: OpenHA reads no name there, here it is {columns[0]}")
+    for column_name, index in (("primary", 2), ("secondary", 3)):
         if len(columns) > index:
-            _must_be_lower_case(path, number, column, columns[index], draft)
-    if len(columns) > len(COLUMNS):
-        extra = " ".join(columns[len(COLUMNS) :])
-        draft.note(path, number, f"'{extra}' is left out: OpenHA ignores what follows the check script, too")
-    return "\t".join(columns[: len(COLUMNS)])
+            _must_be_lower_case(path, lineno, column_name, columns[index], draft)
+    if len(columns) > len(COLUMN_NAMES):
+        extra = " ".join(columns[len(COLUMN_NAMES) :])
+        draft.note(path, lineno, f"'{extra}' is left out: OpenHA ignores what follows the check script, too")
+    return "\t".join(columns[: len(COLUMN_NAMES)])

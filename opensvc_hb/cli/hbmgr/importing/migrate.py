@@ -88,26 +88,26 @@ def migrate_from_openha(migration: Migration) -> tuple[str, ...]:
     """Migrate this node from OpenHA to our daemon; return the remaining manual steps, in order."""
     # Raises MigrationRefused or ConfigurationErrors if nothing was changed. Raises MigrateFailed otherwise;
     # its text says which daemon runs here, and what to type next.
-    running = migration.programs()
+    openha_processes = migration.programs()
     daemon_runs = is_locked(str(migration.root.lock))
-    plan = make_plan(migration.source, migration.root, migration.node, openha_runs=bool(running))
-    if running or not is_imported(migration.root) or any(map(is_executable, plan.programs)):
+    plan = make_plan(migration.source, migration.root, migration.node, openha_runs=bool(openha_processes))
+    if openha_processes or not is_imported(migration.root) or any(map(is_executable, plan.programs)):
         if daemon_runs:
             raise MigrationRefused("our daemon runs here already: hbmgr status")
-        _import(migration, plan, running)
+        _import_files(migration, plan, openha_processes)
     else:
-        _resume(migration, plan)
+        _resume_migration(migration, plan)
     try:
-        return _unfreeze(migration, plan)
+        return _unfreeze_services(migration, plan)
     except HbError as error:
         text = "opensvc-hb runs here now, and what it took over is frozen still. Next:"
         raise MigrateFailed(f"{error}\n{text} {migration.command}") from error
 
 
-def _import(job: Migration, plan: ImportPlan, running: Programs) -> None:
+def _import_files(job: Migration, plan: ImportPlan, openha_processes: Programs) -> None:
     """Replace OpenHA with our daemon; OpenHA may be running, or stopped by an earlier call."""
     if plan.errors:
-        if not running:  # the commands that the errors suggest need these programs
+        if not openha_processes:  # the commands that the errors suggest need these programs
             enable_openha(job.root, plan.programs)
         raise ConfigurationErrors(plan.errors)
     if not (job.root.hb / "key").exists():
@@ -117,20 +117,20 @@ def _import(job: Migration, plan: ImportPlan, running: Programs) -> None:
     if plan.freeze_commands:
         raise MigrationRefused("\n".join((FREEZE_FIRST, *plan.freeze_commands)))
     try:
-        if running:
-            stop_openha(running, job.programs)
+        if openha_processes:
+            stop_openha(openha_processes, job.programs)
             job.report("OpenHA's daemons have ended; the services run on")
         _take_over(job)
     except HbError as error:
         stop_daemon(job.root)
         enable_openha(job.root, plan.programs)
-        if not running:
+        if not openha_processes:
             raise MigrateFailed(_neither_runs_text(job, error)) from error
         start_openha(job.root, job.source.init)
         raise MigrateFailed(f"{error}\nso OpenHA runs here again, as before; then: {job.command}") from error
 
 
-def _resume(migration: Migration, plan: ImportPlan) -> None:
+def _resume_migration(migration: Migration, plan: ImportPlan) -> None:
     """Complete an import that may have been interrupted, and start our daemon."""
     disable_openha(migration.root, plan.programs)
     try:
@@ -140,26 +140,26 @@ def _resume(migration: Migration, plan: ImportPlan) -> None:
 
 
 def _neither_runs_text(job: Migration, error: HbError) -> str:
-    rollback = f"chmod a+x {job.source.programs}/*; {job.source.init} restart"
+    rollback_command = f"chmod a+x {job.source.programs}/*; {job.source.init} restart"
     return (
         f"{error}\nneither OpenHA nor opensvc-hb runs here now; the services run on. Next: {job.command}\n"
-        f"or back to OpenHA: {rollback}"
+        f"or back to OpenHA: {rollback_command}"
     )
 
 
-def stop_openha(remaining: Programs, programs: Callable[[], Programs]) -> None:
+def stop_openha(openha_processes: Programs, programs: Callable[[], Programs]) -> None:
     """End OpenHA's daemons, as its own `kill` does: no service ends with them."""
     # Raises MigrateFailed if a daemon does not exit.
     deadline = time.monotonic() + STOP_LIMIT_S
-    while remaining:
-        for pid, _ in remaining:
+    while openha_processes:
+        for pid, _ in openha_processes:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGTERM)
         if time.monotonic() >= deadline:
-            pid, name = remaining[0]
+            pid, name = openha_processes[0]
             raise MigrateFailed(f"OpenHA's {name} (process {pid}) does not end: see what it runs, then again")
         time.sleep(POLL_S)  # no event reports the exit of another parent's child
-        remaining = programs()
+        openha_processes = programs()
 
 
 def _take_over(job: Migration) -> None:
@@ -178,11 +178,11 @@ def _take_over(job: Migration) -> None:
 
 
 def start_daemon(migration: Migration) -> None:
-    """Start and enable our daemon, and wait for its phase `running`; raises an HbError."""
-    starter = DaemonStarter(migration.root)
+    """Start and enable our daemon, and wait for its phase `openha_processes`; raises an HbError."""
+    daemon_starter = DaemonStarter(migration.root)
     if not is_locked(str(migration.root.lock)):
-        starter()
-    await_daemon(starter, lambda message, _limit_s: migration.query(message))
+        daemon_starter()
+    await_daemon(daemon_starter, lambda message, _limit_s: migration.query(message))
     if has_unit(migration.root):
         subprocess.run(["systemctl", "enable", UNIT], capture_output=True, check=False)
     migration.report("opensvc-hb runs")
@@ -196,7 +196,7 @@ def stop_daemon(root: Root) -> None:
         end_daemon(root)
 
 
-def _unfreeze(migration: Migration, plan: ImportPlan) -> tuple[str, ...]:
+def _unfreeze_services(migration: Migration, plan: ImportPlan) -> tuple[str, ...]:
     """Wait until the peer is heard, then unfreeze the services that were not frozen in OpenHA."""
     nodes = (name for service in plan.services if service.is_ours for name in service.line.nodes)
     names = [name for name in dict.fromkeys(nodes) if name != migration.node]
@@ -205,10 +205,10 @@ def _unfreeze(migration: Migration, plan: ImportPlan) -> tuple[str, ...]:
             f"{' and '.join(names)}: not heard yet, so all is still frozen here: see hbmgr links",
             "then: hbmgr import --unfreeze",
         )
-    unfrozen = unfreeze_imported(migration.root, migration.query)
-    migration.report(f"unfrozen: {', '.join(unfrozen.unfrozen) or 'nothing'}")
+    unfreeze_result = unfreeze_imported(migration.root, migration.query)
+    migration.report(f"unfrozen: {', '.join(unfreeze_result.unfrozen) or 'nothing'}")
     status = migration.status()
-    frozen = [
+    peer_steps = [
         migration.peer_unfreeze_step(status, name, service.line.name)
         for service in plan.services
         if service.runs
@@ -216,7 +216,7 @@ def _unfreeze(migration: Migration, plan: ImportPlan) -> tuple[str, ...]:
         if name != migration.node
         and status["services"][service.line.name]["instances"][name]["state"] == "FROZEN_STOP"
     ]
-    steps = [*unfrozen.skipped, *frozen]
+    steps = [*unfreeze_result.skipped, *peer_steps]
     still_openha = [name for name in names if status["peers"][name]["runs_openha"]]
     steps += [f"on {name}: hbmgr migrate {migration.source.directory}" for name in still_openha]
     if not still_openha:

@@ -64,8 +64,8 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
         if job.node in service["nodes"]
     }
     _refuse_if_unsafe(job, status, local_states)
-    running = [name for name, state in local_states.items() if state in UP]
-    for name in running:
+    running_names = [name for name, state in local_states.items() if state in UP]
+    for name in running_names:
         if refusal := give_order(job.query, "freeze-start", [name], "this node goes back to OpenHA"):
             raise MigrationRefused(refusal)
     migrate.stop_daemon(job.root)
@@ -75,13 +75,13 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
     in_openha = _services_in_openha(job, status)
     try:
         for name in in_openha.intersection(local_states):
-            _write_state(job, name, State.STARTED if name in running else State.FROZEN_STOP)
+            _write_state(job, name, State.STARTED if name in running_names else State.FROZEN_STOP)
         heard_before = {name: _heard_at(job, status, name) for name in in_openha}
         enable_openha(job.root, directories_of_programs(job.source, job.root))
         start_openha(job.root, job.source.init)
         if not wait_until(lambda: MONITOR in (name for _, name in job.programs()), MONITOR_LIMIT_S):
-            restart = f"{job.source.init} restart"
-            raise MigrateFailed(f"OpenHA's {MONITOR} does not run after '{restart}': see syslog")
+            restart_command = f"{job.source.init} restart"
+            raise MigrateFailed(f"OpenHA's {MONITOR} does not run after '{restart_command}': see syslog")
     except (HbError, OSError) as error:
         _restore_our_daemon(job)
         text = "so our daemon runs here again, and what runs is frozen: hbmgr unfreeze SVC; or once more:"
@@ -89,9 +89,9 @@ def migrate_to_openha(job: Migration) -> tuple[str, ...]:
     if drop_in.has_systemd(job.root):  # somebody may have disabled OpenHA's unit
         subprocess.run(["systemctl", "enable", UNIT], capture_output=True, check=False)
     job.report("OpenHA runs")
-    stopped = [name for name, state in local_states.items() if state == "STOPPED" and name in in_openha]
-    steps = [job.peer_unfreeze_step(status, other_node(job, status, name), name) for name in running]
-    return (*steps, *_unfreeze(job, status, stopped, heard_before))
+    stopped_names = [name for name, state in local_states.items() if state == "STOPPED" and name in in_openha]
+    steps = [job.peer_unfreeze_step(status, other_node(job, status, name), name) for name in running_names]
+    return (*steps, *_unfreeze_services(job, status, stopped_names, heard_before))
 
 
 def _restore_our_daemon(migration: Migration) -> None:
@@ -123,8 +123,8 @@ def _remaining_steps(migration: Migration) -> tuple[str, ...]:
 
 def _services_in_openha(migration: Migration, status: NodeStatus) -> set[str]:
     """Return our multi-node services that the first column of OpenHA's services file also names."""
-    named = {line.split()[0] for line in _openha_service_lines(migration)}
-    return {name for name in named.intersection(status["services"]) if status["services"][name]["nodes"][1:]}
+    listed = {line.split()[0] for line in _openha_service_lines(migration)}
+    return {name for name in listed.intersection(status["services"]) if status["services"][name]["nodes"][1:]}
 
 
 def _openha_service_lines(migration: Migration) -> list[str]:
@@ -156,9 +156,9 @@ def _refuse_if_unsafe(job: Migration, status: NodeStatus, local_states: Mapping[
         elif name not in in_openha and state in UP:
             problems.append(f"{name} is not in {job.source.services}: add it there, or stop it here first")
         elif state in UP:
-            other = other_node(job, status, name)
-            if status["services"][name]["instances"][other]["state"] != "FROZEN_STOP":
-                freeze_steps.append(job.peer_command(status, other, "freeze-stop", name))
+            peer_node = other_node(job, status, name)
+            if status["services"][name]["instances"][peer_node]["state"] != "FROZEN_STOP":
+                freeze_steps.append(job.peer_command(status, peer_node, "freeze-stop", name))
     if problems:
         raise MigrationRefused("\n".join(problems))
     if freeze_steps:
@@ -177,22 +177,22 @@ def _heard_at(migration: Migration, status: NodeStatus, name: str) -> int:
     return path.stat().st_mtime_ns if path.exists() else 0
 
 
-def _unfreeze(
-    job: Migration, status: NodeStatus, stopped: Sequence[str], before: Mapping[str, int]
+def _unfreeze_services(
+    job: Migration, status: NodeStatus, stopped_names: Sequence[str], before: Mapping[str, int]
 ) -> tuple[str, ...]:
-    """Unfreeze the `stopped` services in OpenHA once the peer runs them; return the manual steps."""
+    """Unfreeze the `stopped_names` services in OpenHA once the peer runs them; return the manual steps."""
 
     def runs_there(name: str) -> bool:
         state = read_state(job.source, name, other_node(job, status, name))
         return _heard_at(job, status, name) != before[name] and state in (State.STARTED, State.START_READY)
 
-    wait_until(lambda: all(map(runs_there, stopped)), migrate.HEARD_LIMIT_S)
+    wait_until(lambda: all(map(runs_there, stopped_names)), migrate.HEARD_LIMIT_S)
     steps = []
-    for name in stopped:
+    for name in stopped_names:
         if runs_there(name):
             _write_state(job, name, State.STOPPED)
             job.report(f"{name}: unfrozen here")
         else:
-            other, command = other_node(job, status, name), f"{job.source.service_command} -A {name} unfreeze"
-            steps.append(f"{name} is frozen here, and not heard to run on {other}: look, then {command}")
+            peer, command = other_node(job, status, name), f"{job.source.service_command} -A {name} unfreeze"
+            steps.append(f"{name} is frozen here, and not heard to run on {peer}: look, then {command}")
     return tuple(steps)

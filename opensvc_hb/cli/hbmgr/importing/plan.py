@@ -70,120 +70,120 @@ def make_plan(source: OpenHaSetup, root: Root, node: str, openha_runs: bool = Fa
     """Return what importing an installation on this node would do."""
     draft = ImportDraft(source, root, node, openha_runs, list(source.errors), list(source.notes))
     _check_other_installations(source, root, draft)
-    contents = {
+    file_bytes = {
         "nodes": convert_file(source.nodes, convert.convert_node_line, draft),
         "monitor": convert_file(source.monitor, convert.convert_monitor_line, draft),
         "services": convert_file(source.services, convert.convert_service_line, draft, required=False),
         "hb.conf": convert.with_both_protocols(read_or_report(root.hb / "hb.conf", draft) or b""),
     }
-    lines = _validate_files(draft, contents)
-    agents = {declared.name: declared.svcname for declared in EmbeddedAgent(root, node).declare().services}
+    lines = _validate_files(draft, file_bytes)
+    agents = {service.name: service.svcname for service in EmbeddedAgent(root, node).declare().services}
     services = tuple(planned_service(draft, line, agents) for line in lines)
     _check_scripts(source, lines, draft)
     _note_tunables(source, draft)
     files = tuple(
-        PlannedFile(root.hb / name, content, read_or_report(root.hb / name, draft))
-        for name, content in contents.items()
-        if content is not None
+        PlannedFile(root.hb / name, data_bytes, read_or_report(root.hb / name, draft))
+        for name, data_bytes in file_bytes.items()
+        if data_bytes is not None
     )
     programs = directories_of_programs(source, root)
     return ImportPlan(source, files, services, programs, tuple(draft.notes), tuple(draft.errors))
 
 
-def directories_of_programs(source: OpenHaSetup, root: Root) -> tuple[Path, ...]:
-    own = (source.programs,) if (source.programs / MONITOR).exists() else ()
-    return tuple(dict.fromkeys((*own, *program_directories(root))))
+def directories_of_programs(openha: OpenHaSetup, root: Root) -> tuple[Path, ...]:
+    program_dirs = (openha.programs,) if (openha.programs / MONITOR).exists() else ()
+    return tuple(dict.fromkeys((*program_dirs, *program_directories(root))))
 
 
-def _check_scripts(source: OpenHaSetup, lines: Sequence[ServiceLine], draft: ImportDraft) -> None:
+def _check_scripts(openha: OpenHaSetup, lines: Sequence[ServiceLine], import_draft: ImportDraft) -> None:
     """Report each check script that may power the other node off, as OpenHA's guide suggests."""
     first_lines: dict[str, int] = {}
     for line in lines:
         first_lines.setdefault(line.check_script, line.line)
-    for script, number in first_lines.items():
+    for script, line_number in first_lines.items():
         if Path(script).name == "true":
             continue
         message = (
             f"{script} is called before each start, as by OpenHA; if it switches the other node off, better "
             "name that device in hb.conf: docs/fencing.md"
         )
-        draft.note(source.services, number, message)
+        import_draft.note(openha.services, line_number, message)
 
 
-def _check_other_installations(source: OpenHaSetup, root: Root, draft: ImportDraft) -> None:
+def _check_other_installations(openha: OpenHaSetup, root: Root, import_draft: ImportDraft) -> None:
     """Report other OpenHA installations; it is an error if one ran more recently than this one."""
-    for other in usual_sources(root):
-        if other.monitor == source.monitor or not other.monitor.exists():
+    for other_setup in usual_sources(root):
+        if other_setup.monitor == openha.monitor or not other_setup.monitor.exists():
             continue
-        own_at, other_at = last_written(source.states), last_written(other.states)
+        own_at, other_at = last_written(openha.states), last_written(other_setup.states)
         if other_at > own_at:
             message = (
                 f"the last state there is of {date_text(own_at) if own_at else 'no day at all'}, "
-                f"and that of another OpenHA, in {other.states}, of {date_text(other_at)}: "
-                f"that one ran: hbmgr import {other.directory}"
+                f"and that of another OpenHA, in {other_setup.states}, of {date_text(other_at)}: "
+                f"that one ran: hbmgr import {other_setup.directory}"
             )
-            draft.error(source.states, 0, "", message)
+            import_draft.error(openha.states, 0, "", message)
         else:
-            message = f"another OpenHA lies here, not read: {source.monitor.parent} is; name what ran"
-            draft.note(other.monitor.parent, 0, message)
+            message = f"another OpenHA lies here, not read: {openha.monitor.parent} is; name what ran"
+            import_draft.note(other_setup.monitor.parent, 0, message)
 
 
-def _validate_files(draft: ImportDraft, contents: Mapping[str, Optional[bytes]]) -> tuple[ServiceLine, ...]:
+def _validate_files(draft: ImportDraft, file_bytes: Mapping[str, Optional[bytes]]) -> tuple[ServiceLine, ...]:
     """Parse the planned files as the daemon will; return the valid lines of the services file."""
-    source, root, node = draft.source, draft.root, draft.node
+    openha, root, node = draft.source, draft.root, draft.node
     with tempfile.TemporaryDirectory(prefix="hbmgr-import-") as folder:
-        stage = Path(folder)
-        (stage / "conf.d").mkdir()
-        for name, content in contents.items():
-            if content is not None:
-                (stage / name).write_bytes(content)
-        for extra in sorted((root.hb / "conf.d").glob("*.conf")):
-            (stage / "conf.d" / extra.name).write_bytes(read_or_report(extra, draft) or b"")
-        paths = {"nodes": source.nodes, "monitor": source.monitor, "services": source.services}
-        originals = {str(stage / name): str(path) for name, path in paths.items()}
+        temp_dir = Path(folder)
+        (temp_dir / "conf.d").mkdir()
+        for name, data_bytes in file_bytes.items():
+            if data_bytes is not None:
+                (temp_dir / name).write_bytes(data_bytes)
+        for extra_file in sorted((root.hb / "conf.d").glob("*.conf")):
+            (temp_dir / "conf.d" / extra_file.name).write_bytes(read_or_report(extra_file, draft) or b"")
+        paths = {"nodes": openha.nodes, "monitor": openha.monitor, "services": openha.services}
+        source_paths = {str(temp_dir / name): str(path) for name, path in paths.items()}
 
-        def attempt(read: Callable[[], _T]) -> Optional[_T]:
+        def try_read(read_file: Callable[[], _T]) -> Optional[_T]:
             try:
-                return read()
+                return read_file()
             except ConfigurationErrors as error_list:
                 for error in error_list.errors:
-                    path = originals.get(error.path, error.path.replace(str(stage), str(root.hb)))
+                    path = source_paths.get(error.path, error.path.replace(str(temp_dir), str(root.hb)))
                     draft.errors.append(ConfigurationError(path, error.line, error.where, error.what))
                 return None
 
-        nodes = attempt(lambda: read_nodes(stage / "nodes")) if contents["nodes"] is not None else None
-        if nodes is not None and contents["monitor"] is not None:
-            links = attempt(lambda: read_monitor(stage / "monitor", nodes))
+        nodes = try_read(lambda: read_nodes(temp_dir / "nodes")) if file_bytes["nodes"] is not None else None
+        if nodes is not None and file_bytes["monitor"] is not None:
+            links = try_read(lambda: read_monitor(temp_dir / "monitor", nodes))
             if links is not None:
-                link_errors, notes = check_links(links, Protocol.BOTH, str(source.monitor))
+                link_errors, link_notes = check_links(links, Protocol.BOTH, str(openha.monitor))
                 draft.errors.extend(link_errors)
-                draft.notes.extend(notes)
+                draft.notes.extend(link_notes)
         if nodes is not None and node not in nodes:
-            draft.error(source.nodes, 0, "", f"this node, {node}, is not listed (have {', '.join(nodes)})")
-        lines = attempt(lambda: read_services(stage / "services")) or ()
-        settings = attempt(lambda: read_settings(stage, under_root=root.top != Path("/")))
+            draft.error(openha.nodes, 0, "", f"this node, {node}, is not listed (have {', '.join(nodes)})")
+        lines = try_read(lambda: read_services(temp_dir / "services")) or ()
+        settings = try_read(lambda: read_settings(temp_dir, under_root=root.top != Path("/")))
         if settings is not None and settings.protocol is not Protocol.BOTH:
             message = "is not both after all: remove it there, and import again"
             draft.error(root.hb / "conf.d", 0, "protocol", message)
     if len(lines) > SERVICES_MAX:
         message = f"{len(lines)} services: next to a node with OpenHA at most {SERVICES_MAX} are possible"
-        draft.error(source.services, 0, "", message)
+        draft.error(openha.services, 0, "", message)
     for line in lines:
-        unknown = [name for name in line.nodes if nodes is not None and name not in nodes]
-        if unknown and node in line.nodes:
-            message = f"{', '.join(unknown)} is not in {source.nodes}: add it there"
-            draft.error(source.services, line.line, "primary, secondary", message)
+        unknown_nodes = [name for name in line.nodes if nodes is not None and name not in nodes]
+        if unknown_nodes and node in line.nodes:
+            message = f"{', '.join(unknown_nodes)} is not in {openha.nodes}: add it there"
+            draft.error(openha.services, line.line, "primary, secondary", message)
     return lines
 
 
-def _note_tunables(source: OpenHaSetup, draft: ImportDraft) -> None:
+def _note_tunables(openha: OpenHaSetup, import_draft: ImportDraft) -> None:
     """Report the effect of each tunable."""
-    effects = {
+    tunable_effects = {
         "HEARTBEAT_TALK_DELAY_ON_START": "has no counterpart: wait_for_peer of hb.conf (90 s) is how long a "
         "node waits for a peer that it has not heard yet, and START_READY is offered, not slept",
         "FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START": "has no counterpart: an instance that is frozen stays "
         "frozen across boots (hbmgr freeze-stop), one that is not is free",
     }
-    for name, tunable in source.tunables.items():
-        if name in effects and source.tunables_path is not None:
-            draft.note(source.tunables_path, tunable.line, f"{name} {effects[name]}")
+    for name, tunable in openha.tunables.items():
+        if name in tunable_effects and openha.tunables_path is not None:
+            import_draft.note(openha.tunables_path, tunable.line, f"{name} {tunable_effects[name]}")

@@ -32,9 +32,9 @@ class PlannedService:
     """One service."""
 
     line: ServiceLine
-    agent: Optional[str]  # its svcname in the agent; None if only scripts drive it
+    agent: Optional[str]  # the service's svcname in the agent; None if only scripts drive the service
     is_ours: bool  # this node is its primary or secondary
-    state: Optional[State]  # its state in OpenHA on this node; None if not ours, or unknown
+    state: Optional[State]  # the service's OpenHA state here; None if unknown, or not this node's service
     runs: bool  # the service counts as running here
     competing_node: str = ""  # the node that would also start it once OpenHA ends here; "" for none
 
@@ -53,68 +53,68 @@ def planned_service(draft: ImportDraft, line: ServiceLine, agents: Mapping[str, 
     if agent is None:
         _check_scripts(draft, line)
     state = _own_state(draft, line)
-    runs = state in COUNTED_AS_RUNNING and not _is_of_an_earlier_boot(draft, line, agent)
-    rival = _competing_node(draft, line, state) if runs else ""
-    return PlannedService(line, agent, True, state, runs, rival)
+    is_running = state in COUNTED_AS_RUNNING and not _is_of_an_earlier_boot(draft, line, agent)
+    rival_node = _competing_node(draft, line, state) if is_running else ""
+    return PlannedService(line, agent, True, state, is_running, rival_node)
 
 
-def _is_of_an_earlier_boot(draft: ImportDraft, line: ServiceLine, agent: Optional[str]) -> bool:
+def _is_of_an_earlier_boot(import_draft: ImportDraft, line: ServiceLine, agent: Optional[str]) -> bool:
     """Tell whether a service's state file was written before this boot, and report it if so."""
-    path = draft.source.state_file(line.name, draft.node)
+    path = import_draft.source.state_file(line.name, import_draft.node)
     written_at = path.stat().st_mtime
     if written_at > booted_at() - CLOCK_SLACK_S:
         return False
-    since = f"{line.name} is said to run here since {date_text(written_at)}, before this node booted"
+    stale_text = f"{line.name} is said to run here since {date_text(written_at)}, before this node booted"
     if agent is None:
-        draft.error(path, 0, "", f"{since}: {_force_state_advice(draft, line)}")
+        import_draft.error(path, 0, "", f"{stale_text}: {_force_state_advice(import_draft, line)}")
     else:
-        draft.note(path, 0, f"{since}: what counts is what the agent finds")
+        import_draft.note(path, 0, f"{stale_text}: what counts is what the agent finds")
     return True
 
 
-def _competing_node(draft: ImportDraft, line: ServiceLine, own_state: Optional[State]) -> str:
+def _competing_node(import_draft: ImportDraft, line: ServiceLine, own_state: Optional[State]) -> str:
     """Return the node that runs the service, or would start it next; "" if there is none."""
     # While OpenHA runs here, there is still time to freeze the service there, so that is only a note.
-    source = draft.source
-    for other in line.nodes:
-        state = read_state(source, line.name, other) if other != draft.node else None
+    openha = import_draft.source
+    for peer_node in line.nodes:
+        state = read_state(openha, line.name, peer_node) if peer_node != import_draft.node else None
         if not isinstance(state, State):
             continue
         if state is not State.STOPPED and not (own_state is State.STARTED and state in _PEER_RUNNING_STATES):
             continue
-        path = source.state_file(line.name, other)
-        freeze = f"on {other}: {source.service_command} -A {line.name} freeze-stop"
-        danger = f"would start it as soon as it does not hear this node: before OpenHA ends here, {freeze}"
+        path = openha.state_file(line.name, peer_node)
+        fix_text = f"on {peer_node}: {openha.service_command} -A {line.name} freeze-stop"
+        warning = f"would start it as soon as it does not hear this node: before OpenHA ends here, {fix_text}"
         if state in _PEER_RUNNING_STATES:
-            danger = f"has it {state.name}: stop it on one of the two"
-        if draft.openha_runs:
-            draft.note(path, 0, f"{line.name} runs here, and {other} {danger}")
+            warning = f"has it {state.name}: stop it on one of the two"
+        if import_draft.openha_runs:
+            import_draft.note(path, 0, f"{line.name} runs here, and {peer_node} {warning}")
         else:
             message = (
-                f"{line.name} runs here, and was {state.name} on {other} as OpenHA ended, not frozen: it "
-                f"starts there, too. At once, here: {source.init} restart (which stops no service); "
-                f"{freeze}; then end OpenHA's daemons here, and import again"
+                f"{line.name} runs here, and was {state.name} on {peer_node} as OpenHA ended, not frozen: it "
+                f"starts there, too. At once, here: {openha.init} restart (which stops no service); "
+                f"{fix_text}; then end OpenHA's daemons here, and import again"
             )
-            draft.error(path, 0, "", message)
-        return other
+            import_draft.error(path, 0, "", message)
+        return peer_node
     return ""
 
 
-def _agent_svcname(draft: ImportDraft, line: ServiceLine, agents: Mapping[str, str]) -> Optional[str]:
+def _agent_svcname(import_draft: ImportDraft, line: ServiceLine, agents: Mapping[str, str]) -> Optional[str]:
     """Return a service's name in the agent; None if only scripts drive the service."""
-    root, linked = draft.root, linked_service(line.script)
-    name = linked or agents.get(line.name, line.name)
+    root, linked_svcname = import_draft.root, linked_service(line.script)
+    name = linked_svcname or agents.get(line.name, line.name)
     files = [path for path in (root.etc / f"{name}.env", root.etc / f"{name}.conf") if path.exists()]
-    if linked is not None and not files:
+    if linked_svcname is not None and not files:
         text = f"{line.script} leads to svcmgr, but there is no {root.etc / name}.env or .conf: put it there"
-        draft.error(draft.source.services, line.line, "script", text)
-    if linked is None and files:
+        import_draft.error(import_draft.source.services, line.line, "script", text)
+    if linked_svcname is None and files:
         text = (
             f"{line.name} has the file {files[0]}: it is the agent's service from now on, and {line.script} "
             "is no more called; to have it called, rename the file"
         )
-        draft.note(draft.source.services, line.line, text)
-    return name if files or linked else None
+        import_draft.note(import_draft.source.services, line.line, text)
+    return name if files or linked_svcname else None
 
 
 def _check_scripts(draft: ImportDraft, line: ServiceLine) -> None:
@@ -126,29 +126,29 @@ def _check_scripts(draft: ImportDraft, line: ServiceLine) -> None:
             draft.note(path, line.line, f"{script} is not executable: a start fails: chmod +x it")
 
 
-def _own_state(draft: ImportDraft, line: ServiceLine) -> Optional[State]:
-    state = read_state(draft.source, line.name, draft.node)
+def _own_state(import_draft: ImportDraft, line: ServiceLine) -> Optional[State]:
+    state = read_state(import_draft.source, line.name, import_draft.node)
     if isinstance(state, BadState):
-        draft.error(state.path, 0, "", f"{state.reason}; {_force_state_advice(draft, line)}")
+        import_draft.error(state.path, 0, "", f"{state.reason}; {_force_state_advice(import_draft, line)}")
         return None
-    path = draft.source.state_file(line.name, draft.node)
+    path = import_draft.source.state_file(line.name, import_draft.node)
     if state in AMBIGUOUS_STATES:
-        advice = f"wait until that has ended, or {_force_state_advice(draft, line)}"
-        draft.error(path, 0, "", f"{line.name} is {state.name}: {advice}")
+        advice_text = f"wait until that has ended, or {_force_state_advice(import_draft, line)}"
+        import_draft.error(path, 0, "", f"{line.name} is {state.name}: {advice_text}")
     elif state is State.START_READY:
-        advice = "it is counted as running: look, before you unfreeze it"
-        draft.note(path, 0, f"{line.name} is {_START_READY}; {advice}")
+        advice_text = "it is counted as running: look, before you unfreeze it"
+        import_draft.note(path, 0, f"{line.name} is {_START_READY}; {advice_text}")
     elif state in (State.START_FAILED, State.STOP_FAILED):
         message = (
             f"{line.name} is {state.name}: something of it may run, so it is counted as running and nobody "
             f"takes it over; once you have looked: hbmgr freeze-stop {line.name}"
         )
-        draft.note(path, 0, message)
+        import_draft.note(path, 0, message)
     return state
 
 
-def _force_state_advice(draft: ImportDraft, line: ServiceLine) -> str:
-    command = f"{draft.source.service_command} -A {line.name}"
+def _force_state_advice(import_draft: ImportDraft, line: ServiceLine) -> str:
+    command = f"{import_draft.source.service_command} -A {line.name}"
     return (
         f"say where it stands, with OpenHA's own {command} force-start (it runs) or "
         f"{command} force-stop (it does not), and import again"

@@ -92,42 +92,42 @@ def find_source(directory: Path, root: Root, environment: Mapping[str, str]) -> 
     # variables in the tunables come next, relative to the installation's root; for a legacy installation that
     # is `root`. Raises NotOpenHA if there is no installation.
     if any((directory / "conf" / name).exists() for name in ("nodes", "monitor", "services")):
-        layout, top = Layout.LEGACY, root.top
-        conf, var, programs = directory / "conf", directory, directory / "bin"
-        scripts = [directory / "ezha", directory / "ezha.init", top / "etc/init.d/ezha"]
+        layout, root_dir = Layout.LEGACY, root.top
+        conf_dir, var_dir, programs = directory / "conf", directory, directory / "bin"
+        init_scripts = [directory / "ezha", directory / "ezha.init", root_dir / "etc/init.d/ezha"]
     elif (directory / "etc/openha").is_dir():
-        layout, top = Layout.FHS, directory
-        conf, var = directory / "etc/openha", directory / "var/lib/openha"
+        layout, root_dir = Layout.FHS, directory
+        conf_dir, var_dir = directory / "etc/openha", directory / "var/lib/openha"
         programs = directory / "usr/lib/openha/bin"
-        scripts = [top / "usr/share/openha/init/openha.init", top / "etc/init.d/openha"]
+        init_scripts = [root_dir / "usr/share/openha/init/openha.init", root_dir / "etc/init.d/openha"]
     elif all(environment.get(name) for name in EZ_NAMES):
-        layout, top = Layout.NAMED, root.top
-        conf = var = programs = directory
-        scripts = [top / "etc/init.d/openha", top / "etc/init.d/ezha"]
+        layout, root_dir = Layout.NAMED, root.top
+        conf_dir = var_dir = programs = directory
+        init_scripts = [root_dir / "etc/init.d/openha", root_dir / "etc/init.d/ezha"]
     else:
         raise NotOpenHA(
             f"{directory}: no OpenHA here: neither conf/monitor (as in /usr/local/cluster) nor etc/openha; "
             "name the one, or the root of the other (/), or set EZ_NODES, EZ_MONITOR, EZ_SERVICES and EZ_VAR"
         )
-    path = next((top / name for name in TUNABLE_FILES if (top / name).is_file()), None)
+    path = next((root_dir / name for name in TUNABLE_FILES if (root_dir / name).is_file()), None)
     tunables, errors, notes = read_tunables(path) if path is not None else ({}, [], [])
 
-    def resolve(name: str, default: Path) -> Path:
+    def resolve_path(name: str, default_path: Path) -> Path:
         if environment.get(name):
             return Path(environment[name])
         if name in tunables and tunables[name].value.startswith("/"):
-            return top / tunables[name].value.lstrip("/")
-        return default
+            return root_dir / tunables[name].value.lstrip("/")
+        return default_path
 
     return OpenHaSetup(
         directory,
         layout,
-        resolve("EZ_NODES", conf / "nodes"),
-        resolve("EZ_MONITOR", conf / "monitor"),
-        resolve("EZ_SERVICES", conf / "services"),
-        resolve("EZ_VAR", var) / "services",
-        resolve("EZ_BIN", programs),
-        next((script for script in scripts if script.exists()), scripts[0]),
+        resolve_path("EZ_NODES", conf_dir / "nodes"),
+        resolve_path("EZ_MONITOR", conf_dir / "monitor"),
+        resolve_path("EZ_SERVICES", conf_dir / "services"),
+        resolve_path("EZ_VAR", var_dir) / "services",
+        resolve_path("EZ_BIN", programs),
+        next((script for script in init_scripts if script.exists()), init_scripts[0]),
         path,
         tunables,
         tuple(errors),
@@ -137,11 +137,11 @@ def find_source(directory: Path, root: Root, environment: Mapping[str, str]) -> 
 
 def usual_sources(root: Root) -> tuple[OpenHaSetup, ...]:
     """Return installations in the directories of OpenHA's packages."""
-    sources = []
+    installations = []
     for directory in (root.top, root.top / "usr/local/cluster"):
         with contextlib.suppress(NotOpenHA):
-            sources.append(find_source(directory, root, {}))
-    return tuple(sources)
+            installations.append(find_source(directory, root, {}))
+    return tuple(installations)
 
 
 def last_written(states: Path) -> float:
@@ -172,26 +172,26 @@ def read_tunables(path: Path) -> tuple[dict[str, Tunable], list[ConfigurationErr
     tunables: dict[str, Tunable] = {}
     errors: list[ConfigurationError] = []
     notes: list[str] = []
-    for number, raw in enumerate(text.splitlines(), start=1):
-        line = raw.strip()
+    for line_number, raw_line in enumerate(text.splitlines(), start=1):
+        line = raw_line.strip()
         if not line or line.startswith("#") or re.fullmatch(r"export(\s+\w+)*|set [-+]a", line):
             continue
-        assigned = parse_assignment(line)
-        if assigned:
-            tunables.update({name: Tunable(value, number) for name, value in assigned.items()})
+        assignment = parse_assignment(line)
+        if assignment:
+            tunables.update({name: Tunable(value, line_number) for name, value in assignment.items()})
         elif _NEEDED_VARIABLE.search(line):
             msg = f"{line!r} is not understood: write NAME=VALUE, without $, ` or commands, and import again"
-            errors.append(ConfigurationError(str(path), number, "", msg))
+            errors.append(ConfigurationError(str(path), line_number, "", msg))
         else:
-            notes.append(f"{path}:{number}: {line!r} is not read: it names no file of OpenHA's")
+            notes.append(f"{path}:{line_number}: {line!r} is not read: it names no file of OpenHA's")
     return tunables, errors, notes
 
 
-def read_state(source: OpenHaSetup, service: str, node: str) -> Union[State, BadState]:
+def read_state(openha: OpenHaSetup, service: str, node: str) -> Union[State, BadState]:
     """Return the state of a service on a node, as OpenHA reads its file."""
     # OpenHA creates a missing file as FROZEN_STOP when it reads it. `-` is a truncated negative number, which
     # OpenHA reads as STOPPED.
-    path = source.state_file(service, node)
+    path = openha.state_file(service, node)
     try:
         with path.open("rb") as file:
             first_byte = file.read(1)

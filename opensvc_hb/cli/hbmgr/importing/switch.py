@@ -42,7 +42,7 @@ def disable_openha(root: Root, directories: Sequence[Path]) -> None:
     """Disable OpenHA's programs in these directories by removing their execute permission."""
     # Raises ConfigurationError or WriteError if some programs can still be run.
     for directory in directories:
-        for program in _programs(directory):
+        for program in _program_files(directory):
             _set_mode(program, program.stat().st_mode & 0o666)
     if directories and _has_unit(root):
         drop_in.install(root, UNIT, _DROP_IN_TEXT.format(program=directories[0] / MONITOR))
@@ -52,9 +52,9 @@ def enable_openha(root: Root, directories: Sequence[Path]) -> None:
     """Enable OpenHA's programs again by restoring their execute permission."""
     # Raises ConfigurationError: a program still cannot be run.
     for directory in directories:
-        for program in _programs(directory):
-            mode = program.stat().st_mode & 0o777
-            _set_mode(program, mode | (mode & 0o444) >> 2)
+        for program in _program_files(directory):
+            file_mode = program.stat().st_mode & 0o777
+            _set_mode(program, file_mode | (file_mode & 0o444) >> 2)
     drop_in.remove(root, UNIT)
 
 
@@ -64,37 +64,37 @@ def start_openha(root: Root, script: Path) -> None:
     # script's `restart`. The daemons then belong to the unit, which stops the services at a halt, and a
     # failing script kills none of them. Raises ConfigurationError if the script fails.
     command = [str(script), "restart"]
-    is_unit = drop_in.has_systemd(root) and _has_unit(root)
-    if is_unit:
-        override = Path("/run/systemd/system") / f"{UNIT}.d" / "opensvc-hb.conf"
-        override.parent.mkdir(parents=True, exist_ok=True)
-        override.write_text(_ONE_TIME_DROP_IN.format(script=script))
+    uses_systemd = drop_in.has_systemd(root) and _has_unit(root)
+    if uses_systemd:
+        override_path = Path("/run/systemd/system") / f"{UNIT}.d" / "opensvc-hb.conf"
+        override_path.parent.mkdir(parents=True, exist_ok=True)
+        override_path.write_text(_ONE_TIME_DROP_IN.format(script=script))
         drop_in.reload_systemd(root)
         command = ["systemctl", "restart", UNIT]
     # OpenHA's daemons keep what they inherit: a pipe would block us for ever, and a terminal would end them.
     devnull = subprocess.DEVNULL
-    result = subprocess.run(
+    start_result = subprocess.run(
         command, stdin=devnull, stdout=devnull, stderr=devnull, start_new_session=True, check=False
     )
-    if is_unit:
-        override.unlink()
+    if uses_systemd:
+        override_path.unlink()
         drop_in.reload_systemd(root)
-    if result.returncode:
-        message = f"OpenHA does not start: '{' '.join(command)}' ended with {result.returncode}"
+    if start_result.returncode:
+        message = f"OpenHA does not start: '{' '.join(command)}' ended with {start_result.returncode}"
         raise ConfigurationError(str(script), 0, "", message)
 
 
-def _programs(directory: Path) -> Sequence[Path]:
+def _program_files(directory: Path) -> Sequence[Path]:
     """Return OpenHA's own programs, without scripts of services and links."""
     paths = [directory / name for name in ("hb", "service", *sorted(PROGRAMS))]
     return [path for path in paths if path.is_file() and not path.is_symlink()]
 
 
-def _set_mode(program: Path, mode: int) -> None:
+def _set_mode(program: Path, file_mode: int) -> None:
     try:
-        program.chmod(mode)
+        program.chmod(file_mode)
     except OSError as error:
-        message = f"its mode cannot be changed to {mode:o}: {error.strerror}"
+        message = f"its mode cannot be changed to {file_mode:o}: {error.strerror}"
         raise ConfigurationError(str(program), 0, "", message) from error
 
 

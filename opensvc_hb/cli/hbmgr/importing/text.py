@@ -12,15 +12,15 @@ from opensvc_hb.node.paths import Root
 
 def next_steps(plan: ImportPlan, root: Root) -> list[str]:
     """Return the manual steps that follow an import, in order."""
-    keygen = "once for the cluster: hbmgr keygen; copy /etc/opensvc/hb/key to the other node"
-    unfreeze = f"{plan.source.service_command} -A SVC unfreeze"
+    keygen_step = "once for the cluster: hbmgr keygen; copy /etc/opensvc/hb/key to the other node"
+    unfreeze_command = f"{plan.source.service_command} -A SVC unfreeze"
     return [
-        *([] if (root.hb / "key").exists() else [keygen]),
+        *([] if (root.hb / "key").exists() else [keygen_step]),
         "hbmgr check",
         "systemctl enable --now opensvc-hb",
         "hbmgr links: wait until the other node is heard",
         "hbmgr import --unfreeze",
-        f"on the other node: unfreeze what was frozen there for this ({unfreeze})",
+        f"on the other node: unfreeze what was frozen there for this ({unfreeze_command})",
     ]
 
 
@@ -43,19 +43,19 @@ def _shown_lines(file: PlannedFile) -> list[str]:
 
 def plan_document(plan: ImportPlan, root: Root, backup: Optional[Path], is_written: bool) -> dict[str, Any]:
     """Return what an import would do, or did, as JSON."""
-    source = plan.source
+    openha = plan.source
     return {
         "ok": not plan.errors,
         "written": is_written,
         "backup": None if backup is None else str(backup),
         "source": {
-            "directory": str(source.directory),
-            "layout": source.layout.name.lower(),
-            "nodes": str(source.nodes),
-            "monitor": str(source.monitor),
-            "services": str(source.services),
-            "states": str(source.states),
-            "tunables": None if source.tunables_path is None else str(source.tunables_path),
+            "directory": str(openha.directory),
+            "layout": openha.layout.name.lower(),
+            "nodes": str(openha.nodes),
+            "monitor": str(openha.monitor),
+            "services": str(openha.services),
+            "states": str(openha.states),
+            "tunables": None if openha.tunables_path is None else str(openha.tunables_path),
         },
         "files": [
             {"path": str(file.path), "change": file.change, "content": file.content.decode(errors="replace")}
@@ -80,23 +80,23 @@ def plan_document(plan: ImportPlan, root: Root, backup: Optional[Path], is_writt
     }
 
 
-def plan_text(plan: ImportPlan, root: Root, backup: Optional[Path], is_written: bool) -> str:
+def plan_text(plan: ImportPlan, root: Root, backup_dir: Optional[Path], is_written: bool) -> str:
     """Return the plan as text, without its errors, which are printed elsewhere."""
-    source = plan.source
-    lines = [f"reads {source.directory}, {source.layout.value}"]
-    lines += [f"    {path}" for path in (source.nodes, source.monitor, source.services, source.states)]
-    if source.tunables_path is not None:
-        lines.append(f"    {source.tunables_path}")
-    notes = [f"note: {note}" for note in plan.notes]
+    openha = plan.source
+    lines = [f"reads {openha.directory}, {openha.layout.value}"]
+    lines += [f"    {path}" for path in (openha.nodes, openha.monitor, openha.services, openha.states)]
+    if openha.tunables_path is not None:
+        lines.append(f"    {openha.tunables_path}")
+    note_lines = [f"note: {note}" for note in plan.notes]
     if plan.errors:
-        return "\n".join(lines + notes) + "\n"
+        return "\n".join(lines + note_lines) + "\n"
     for file in plan.files:
         verb = "wrote" if is_written and file.change != "unchanged" else "would write"
         lines.append(f"{verb} {file.path} ({file.change})")
         if file.change != "unchanged":
             lines += [f"    {line}" for line in _shown_lines(file)]
-    if backup is not None:
-        lines.append(f"backup of what was replaced: {backup}")
+    if backup_dir is not None:
+        lines.append(f"backup of what was replaced: {backup_dir}")
     for service in plan.services:
         line = service.line
         kind = f"script {line.script}" if service.agent is None else f"agent's service {service.agent}"
@@ -105,7 +105,7 @@ def plan_text(plan: ImportPlan, root: Root, backup: Optional[Path], is_written: 
     for directory in plan.programs:
         verb = "switched off" if is_written else "would switch off"
         lines.append(f"{verb} the programs of OpenHA in {directory}: on again by chmod a+x {directory}/*")
-    lines += notes
+    lines += note_lines
     lines.append("next:" if is_written else "nothing was written; without --dry-run, and then:")
     lines += [f"    {number}. {step}" for number, step in enumerate(next_steps(plan, root), start=1)]
     return "\n".join(lines) + "\n"

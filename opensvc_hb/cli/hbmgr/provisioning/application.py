@@ -43,16 +43,16 @@ class NewService:
         self.name: str = request["service"]
         self.text: str = request["text"]
         self.loader = Loader(root, node, write_log=lambda _lines: None)  # the service's log has the lines
-        choice = choose_agent(root)
-        self.agent = choice.active  # None for the embedded agent
-        suffix = SUFFIXES[0] if choice.agent is None else suffix_of(choice.agent)
+        agent_choice = choose_agent(root)
+        self.agent = agent_choice.active  # None for the embedded agent
+        suffix = SUFFIXES[0] if agent_choice.agent is None else suffix_of(agent_choice.agent)
         self.path = root.etc / f"{self.name}{suffix}"
         self.config = ResolvedConfig(parse(self.text, str(self.path), KEYS), self.name, node)
         self.service = None if self.agent else self.loader.check_text(self.name, self.path, self.text).service
 
-    def resources(self, *groups: str) -> list[Resource]:
+    def resources(self, *group_names: str) -> list[Resource]:
         """Return the resources of some groups; an installed agent's service has none of ours."""
-        return [m.resource for m in (self.service.members if self.service else ()) if m.group in groups]
+        return [m.resource for m in (self.service.members if self.service else ()) if m.group in group_names]
 
     @property
     def application(self) -> Optional[Resource]:
@@ -70,30 +70,30 @@ class NewService:
         """Return the keywords of its compose project; {} without one."""
         if value_of(self.config, "container#1", "type") != "compose" or self.application is None:
             return {}
-        texts = {entry.keyword: entry.value for entry in self.config.file.entries("container#1")}
-        return texts | {key: str(self.application.options.get(key) or "") for key in ("file", "directory")}
+        keywords = {entry.keyword: entry.value for entry in self.config.file.entries("container#1")}
+        return keywords | {key: str(self.application.options.get(key) or "") for key in ("file", "directory")}
 
     def data_places(self) -> dict[str, Any]:
         """Return the data that would not move, their size, and the directories that its units name."""
-        runtime = str(self.loader.root.run)
-        unit_apps = (belongings.Application((d,), has_section=False) for d in self.units)
-        unit_belongings = [belongings.Belongings(app, runtime, run) for app in unit_apps if self.agent]
+        run_dir = str(self.loader.root.run)
+        unit_apps = (belongings.Application((unit,), has_section=False) for unit in self.units)
+        unit_belongings = [belongings.Belongings(app, run_dir, run) for app in unit_apps if self.agent]
         agent_holdings = all_holdings(self._holds(), unit_belongings)
-        homes = inventory.data_directories(self.units)
+        data_dirs = inventory.data_directories(self.units)
         # A stopped unit has no processes that show its data, and a new project has no containers.
-        filled = [home for home in homes if home.startswith("/var/") and measure(home).files]
-        extra_places = [DataPlace(home, "its unit names it") for home in filled]
+        nonempty_dirs = [path for path in data_dirs if path.startswith("/var/") and measure(path).files]
+        extra_places = [DataPlace(path, "its unit names it") for path in nonempty_dirs]
         extra_places += containers.data_places(self.compose_section()) if self.compose_section() else []
         holdings = agent_holdings if self.service is None else all_holds_of(self.service)
-        local = unmoved_data(self.loader.root, self.config, holdings, extra_places)
-        needs_bytes = sum(measure(place.path).needs_bytes for place in local if not place.obstacle)
+        local_data = unmoved_data(self.loader.root, self.config, holdings, extra_places)
+        needs_bytes = sum(measure(place.path).needs_bytes for place in local_data if not place.obstacle)
         paths = guess_config_paths(units_of(holdings), own_pids(self.loader.root, self.name, holdings))
-        return {"places": local, "homes": homes, "needs_bytes": needs_bytes, "config_paths": paths}
+        return {"places": local_data, "homes": data_dirs, "needs_bytes": needs_bytes, "config_paths": paths}
 
     def address_conflicts(self) -> list[str]:
         """Ask the network whether another machine has one of its addresses."""
-        conflicts = [each.may_start() or "" for each in self.resources("ip")]
-        addresses = [each.name for each in self._holds() if self.agent and each.kind is HoldingKind.ADDRESS]
+        conflicts = [ip.may_start() or "" for ip in self.resources("ip")]
+        addresses = [ip.name for ip in self._holds() if self.agent and ip.kind is HoldingKind.ADDRESS]
         for address in addresses if shutil.which("ping") else ():
             if run(("ping", "-c", "1", "-W", "1", address), QUERY_LIMIT_S).status == 0:
                 conflicts.append(f"{address} is already up on another host")
@@ -107,18 +107,18 @@ class NewService:
         return is_up or bool(self._live_containers())
 
     def _live_containers(self) -> list[Any]:
-        existing = Containers([h for h in self._holds() if h.kind in CONTAINER_KINDS], run).existing()
-        return sorted((c for c in existing if c.is_alive), key=lambda c: c.started_at)
+        containers = Containers([h for h in self._holds() if h.kind in CONTAINER_KINDS], run).existing()
+        return sorted((ctr for ctr in containers if ctr.is_alive), key=lambda ctr: ctr.started_at)
 
     def restarts(self) -> list[Sequence[str]]:
         """Return the commands that bring back what runs now, after `stop`."""
         cmds: list[Sequence[str]] = [("systemctl", "start", unit) for unit in self.units]
         cmds += [(script, "start") for script, is_unit in installed.start_scripts(self.config) if not is_unit]
-        cmds += [(*VIRSH, "start", h.name) for h in self._holds() if h.kind is HoldingKind.MACHINE]
-        for each in self._live_containers():
-            has_policy = each.engine == "docker" and each.restart_policy != "no"
-            cmds += [("docker", "update", f"--restart={each.restart_policy}", each.id)] * has_policy
-            cmds.append((each.engine, "start", each.id))
+        cmds += [(*VIRSH, "start", held.name) for held in self._holds() if held.kind is HoldingKind.MACHINE]
+        for container in self._live_containers():
+            has_policy = container.engine == "docker" and container.restart_policy != "no"
+            cmds += [("docker", "update", f"--restart={container.restart_policy}", container.id)] * has_policy
+            cmds.append((container.engine, "start", container.id))
         return cmds
 
     def stop(self) -> None:
@@ -137,6 +137,6 @@ class NewService:
                 commands.append(("systemctl", "stop", script))
             elif not is_unit and Path(script).exists() and run((script, "status"), QUERY_LIMIT_S).status == 0:
                 commands.append((script, "stop"))
-        machines = [each.name for each in self._holds() if each.kind is HoldingKind.MACHINE]
-        commands += [(*VIRSH, "shutdown", name) for name in machines if name in inventory.running_machines()]
+        vm_names = [each.name for each in self._holds() if each.kind is HoldingKind.MACHINE]
+        commands += [(*VIRSH, "shutdown", name) for name in vm_names if name in inventory.running_machines()]
         return commands + [(each.engine, "stop", each.id) for each in self._live_containers()]

@@ -32,7 +32,7 @@ class Address(NamedTuple):
 class DiskInfo(NamedTuple):
     """A disk, a part of one, or a volume."""
 
-    names: tuple[str, ...]  # its persistent names, the best first
+    names: tuple[str, ...]  # the disk's persistent names, the best first
     size_bytes: int
     content: str  # the data on the disk, or its user; "" if it is free
 
@@ -85,43 +85,43 @@ class WantedCluster(NamedTuple):
     timeout_s: float = TIMEOUT_S
 
 
-def shared_nets(here: Sequence[Address], there: Sequence[Address]) -> list[SharedNet]:
+def shared_nets(local_addresses: Sequence[Address], peer_addresses: Sequence[Address]) -> list[SharedNet]:
     """Return the networks that both nodes share, each interface once."""
     # If both nodes have the same address, each has its own bridge, such as docker's.
-    nets: list[SharedNet] = []
-    for own in sorted(here, key=lambda own: ipaddress.ip_address(own.address).version):
-        for other in there:
-            taken = any(own.interface == a.interface or other.interface == b.interface for a, b in nets)
-            if not taken and own.address != other.address and _subnet(own) == _subnet(other):
-                nets.append(SharedNet(own, other))
-    order = list(dict.fromkeys(own.interface for own in here))
-    return sorted(nets, key=lambda network: order.index(network.here.interface))
+    networks: list[SharedNet] = []
+    for local in sorted(local_addresses, key=lambda local: ipaddress.ip_address(local.address).version):
+        for other in peer_addresses:
+            taken = any(local.interface == a.interface or other.interface == b.interface for a, b in networks)
+            if not taken and local.address != other.address and _subnet_of(local) == _subnet_of(other):
+                networks.append(SharedNet(local, other))
+    order = list(dict.fromkeys(local.interface for local in local_addresses))
+    return sorted(networks, key=lambda network: order.index(network.here.interface))
 
 
-def _subnet(address: Address) -> object:
+def _subnet_of(address: Address) -> object:
     return ipaddress.ip_network(f"{address.address}/{address.prefix_length}", strict=False)
 
 
-def shared_disks(here: Sequence[DiskInfo], there: Sequence[DiskInfo]) -> list[tuple[str, int]]:
+def shared_disks(local_disks: Sequence[DiskInfo], peer_disks: Sequence[DiskInfo]) -> list[tuple[str, int]]:
     """Return name and size of each empty disk that both nodes seem to see, the smallest first."""
-    others = {name: disk for disk in there if not disk.content for name in disk.names}
+    others = {name: disk for disk in peer_disks if not disk.content for name in disk.names}
     disks = []
-    for disk in here:
+    for disk in local_disks:
         name = next((n for n in disk.names if n in others and others[n].size_bytes == disk.size_bytes), None)
         if name is not None and not disk.content:
             disks.append((name, disk.size_bytes))
     return sorted(disks, key=lambda entry: entry[1])
 
 
-def cluster_files(spec: WantedCluster) -> list[File]:
+def cluster_files(cluster: WantedCluster) -> list[File]:
     """Return the cluster's files except keys and passwords; `monitor` is the last."""
-    nodes = ["# The nodes, as `uname -n` says there. The same file on all.", *_nodes(spec)]
+    nodes = ["# The nodes, as `uname -n` says there. The same file on all.", *_nodes(cluster)]
     files = [File("nodes", "\n".join(nodes) + "\n")]
-    if spec.etcd is not None and (spec.etcd.ca or spec.etcd.user):
-        files.append(File("conf.d/etcd.conf", _etcd_text(spec.etcd, spec.folder)))
-    if spec.bmcs is not None:
-        files.append(File("conf.d/fence.conf", _FENCE_DELAY + fence_sections(spec.bmcs, spec.folder)))
-    return [*files, File("monitor", _monitor_text(spec))]
+    if cluster.etcd is not None and (cluster.etcd.ca or cluster.etcd.user):
+        files.append(File("conf.d/etcd.conf", _etcd_text(cluster.etcd, cluster.folder)))
+    if cluster.bmcs is not None:
+        files.append(File("conf.d/fence.conf", _FENCE_DELAY + fence_sections(cluster.bmcs, cluster.folder)))
+    return [*files, File("monitor", _monitor_text(cluster))]
 
 
 def significant_lines(text: str) -> set[str]:
@@ -134,32 +134,32 @@ def _nodes(cluster: WantedCluster) -> list[str]:
     return sorted((cluster.here, cluster.there))
 
 
-def _monitor_text(spec: WantedCluster) -> str:
-    timeout = f"{spec.timeout_s:g}"
+def _monitor_text(cluster: WantedCluster) -> str:
+    timeout = f"{cluster.timeout_s:g}"
     lines = [
         "# The paths of the beats: on each line one node sends, and the other listens.",
         f"# Who is silent on all of them for {timeout} s, the last column, is taken for dead.",
     ]
-    for number, network in enumerate(spec.networks):
-        ends = {spec.here: network.here, spec.there: network.there}
-        names = " and ".join(dict.fromkeys(ends[node].interface for node in _nodes(spec)))
+    for number, network in enumerate(cluster.networks):
+        address_by_node = {cluster.here: network.here, cluster.there: network.there}
+        names = " and ".join(dict.fromkeys(address_by_node[node].interface for node in _nodes(cluster)))
         lines += ["", f"# Network {number + 1}, {names}: where the other one listens, and its address."]
-        pairs = zip(_nodes(spec), (ends[other] for other in reversed(_nodes(spec))))
-        lines += align([(n, "unicast", to.interface, to.address, str(PORT), timeout) for n, to in pairs])
-    if spec.disk:
+        routes = zip(_nodes(cluster), (address_by_node[peer] for peer in reversed(_nodes(cluster))))
+        lines += align([(n, "unicast", to.interface, to.address, str(PORT), timeout) for n, to in routes])
+    if cluster.disk:
         lines += [
             "",
             "# The disk that both see. Who reaches neither it nor the other node stops its",
             "# services before the other starts them. Behind the name: a place, in blocks.",
-            *align([(n, "dio", spec.disk, str(at), timeout) for n, at in zip(_nodes(spec), OFFSETS)]),
+            *align([(n, "dio", cluster.disk, str(at), timeout) for n, at in zip(_nodes(cluster), OFFSETS)]),
         ]
-    if spec.etcd is not None:
-        key, urls = spec.etcd.prefix.rstrip("/"), spec.etcd.urls
+    if cluster.etcd is not None:
+        key, urls = cluster.etcd.prefix.rstrip("/"), cluster.etcd.urls
         lines += [
             "",
             "# The etcd on a third machine. Who reaches neither it nor the other node stops",
             "# its services before the other starts them. Behind the URL: a key of its own.",
-            *align([(node, "etcd", urls, f"{key}/{node}", timeout) for node in _nodes(spec)]),
+            *align([(node, "etcd", urls, f"{key}/{node}", timeout) for node in _nodes(cluster)]),
         ]
     return "\n".join(lines) + "\n"
 
@@ -185,10 +185,10 @@ fence_delay = 10
 """
 
 
-def fence_sections(bmcs: Bmcs, folder: str) -> str:
+def fence_sections(bmc_config: Bmcs, folder: str) -> str:
     lines = []
-    for node, address in sorted(bmcs.addresses.items()):
+    for node, address in sorted(bmc_config.addresses.items()):
         lines += ["", f"[fence#{node}]", f"node = {node}", "agent = fence_ipmilan", f"ip = {address}"]
-        lines += ["lanplus = 1", f"username = {bmcs.user}"]
-        lines.append(f"password_script = /usr/bin/cat {folder}/{bmcs.password_file}")
+        lines += ["lanplus = 1", f"username = {bmc_config.user}"]
+        lines.append(f"password_script = /usr/bin/cat {folder}/{bmc_config.password_file}")
     return "\n".join(lines) + "\n"

@@ -35,15 +35,15 @@ class ContainersUnclear(HbError):
 
 def running_applications(kind: str) -> list[str]:
     """Return the first file of each running compose project, or the containers that nothing else manages."""
-    alive = [c for c in _containers() if c.is_alive]
+    live_containers = [ctr for ctr in _containers() if ctr.is_alive]
     if kind == "compose":
-        return sorted({path for c in alive for path in paths_of(c)[:1]})
+        return sorted({path for ctr in live_containers for path in paths_of(ctr)[:1]})
     in_units = set(_unit_containers())
-    names = [c.name for c in alive if PROJECT not in c.labels and c.name not in in_units]
+    names = [ctr.name for ctr in live_containers if PROJECT not in ctr.labels and ctr.name not in in_units]
     with parsing_docker_reply():
-        for c in json.loads(_podman("ps", "--format=json") or "[]"):
-            is_managed = {"PODMAN_SYSTEMD_UNIT", PROJECT}.intersection(c.get("Labels") or ())
-            names += [] if is_managed or c.get("IsInfra") else c["Names"][:1]
+        for ctr in json.loads(_podman("ps", "--format=json") or "[]"):
+            is_managed = {"PODMAN_SYSTEMD_UNIT", PROJECT}.intersection(ctr.get("Labels") or ())
+            names += [] if is_managed or ctr.get("IsInfra") else ctr["Names"][:1]
     return sorted(set(names))
 
 
@@ -61,13 +61,13 @@ def container_keywords(kind: str, name: str) -> dict[str, str]:
     with parsing_docker_reply():
         if kind == "compose":
             return _project_keywords(name)
-        inspected = json.loads(_podman("container", "inspect", name) or "[]")
+        inspect_output = json.loads(_podman("container", "inspect", name) or "[]")
         in_docker = next((candidate for candidate in _containers() if candidate.name == name), None)
-        if inspected and (in_docker is None or not in_docker.is_alive):
-            return podman_keywords(inspected[0])
+        if inspect_output and (in_docker is None or not in_docker.is_alive):
+            return podman_keywords(inspect_output[0])
         if in_docker is None:
             return {}
-        if inspected and inspected[0]["State"]["Running"]:
+        if inspect_output and inspect_output[0]["State"]["Running"]:
             raise ContainersUnclear(f"podman and docker each run a container {name}: rename one of them")
         if PROJECT in in_docker.labels:
             file = "".join(paths_of(in_docker)[:1]) or "FILE"
@@ -88,36 +88,36 @@ def _project_keywords(file: str) -> dict[str, str]:
         return {"project": names[0]} if names else {}
     compose = Compose(_run_as_daemon, file, socket=SYSTEM_SOCKET)
     if made:  # the youngest container tells how compose was last called
-        first, *others = paths_of(made[0])
+        main_file, *other_files = paths_of(made[0])
         folder, env_files = made[0].labels[f"{PROJECT}.working_dir"], paths_of(made[0], "environment_file")
-        directory = "" if Path(folder) == Path(first).parent else folder
-        compose = replace(compose, file=first, project=names[0], directory=directory, env_files=env_files)
-        compose = replace(compose, overrides=others or [NONE] * (len(compose.files) > 1))
+        directory = "" if Path(folder) == Path(main_file).parent else folder
+        compose = replace(compose, file=main_file, project=names[0], directory=directory, env_files=env_files)
+        compose = replace(compose, overrides=other_files or [NONE] * (len(compose.files) > 1))
     config = compose.config()
     # Files that compose would find by itself are named, so that a node which lacks one is noticed.
-    lists = {
+    list_settings = {
         "overrides": compose.overrides or compose.files[1:],
         "env_files": compose.env_files or [".env"] * (compose.folder / ".env").exists(),
-        "profiles": _profiles(compose, config, made),
+        "profiles": _needed_profiles(compose, config, made),
     }
     settings = {"file": compose.file, "project": config["name"], "directory": compose.directory}
-    for key, values in lists.items():
-        settings[key] = " ".join(word.removeprefix(f"{compose.folder}/") for word in values)
+    for key, values in list_settings.items():
+        settings[key] = " ".join(path.removeprefix(f"{compose.folder}/") for path in values)
     return {key: value for key, value in settings.items() if value}
 
 
-def _profiles(compose: Compose, config: Mapping[str, Any], made: Sequence[Container]) -> list[str]:
+def _needed_profiles(compose: Compose, config: Mapping[str, Any], created: Sequence[Container]) -> list[str]:
     """Return the profiles of which each service has a container; none if the project needs none."""
-    if {*map(service_of, made)} <= config["services"].keys():
+    if {*map(service_of, created)} <= config["services"].keys():
         return []
     services = compose.config(all_profiles=True)["services"]
-    project = [c for c in _containers() if c.labels.get(PROJECT) == compose.project]
+    project = [container for container in _containers() if container.labels.get(PROJECT) == compose.project]
 
     def profiles(names: Iterable[str]) -> set[str]:
         return {profile for name in names for profile in services.get(name, {}).get("profiles", ())}
 
-    needed = sorted(profiles(map(service_of, made)) - profiles(services.keys() - map(service_of, project)))
-    if needed and not made[0].is_alive:  # maybe a one-off job, such as a restore: no start may repeat it
+    needed = sorted(profiles(map(service_of, created)) - profiles(services.keys() - map(service_of, project)))
+    if needed and not created[0].is_alive:  # maybe a one-off job, such as a restore: no start may repeat it
         problem = f"{compose.project} is stopped, and has containers of the profile {needed[0]}"
         raise ContainersUnclear(f"{problem}: start the project as usual, then repeat this command")
     return needed
@@ -126,45 +126,45 @@ def _profiles(compose: Compose, config: Mapping[str, Any], made: Sequence[Contai
 def differences(section: Mapping[str, str]) -> list[str]:
     """Return a line for each way in which a start of a compose section would not give what runs now."""
     file, name = section["file"], section.get("project", "")
-    project = [c for c in _containers() if c.labels.get(PROJECT) == name]
-    alive = [c for c in project if c.is_alive]
-    if not alive:
-        others = sorted({c.labels[PROJECT] for c in _containers_from(file) if c.is_alive})
-        return [f"{file} runs as the project {other}: write project = {other}" for other in others]
+    containers = [ctr for ctr in _containers() if ctr.labels.get(PROJECT) == name]
+    live_ones = [ctr for ctr in containers if ctr.is_alive]
+    if not live_ones:
+        other_projects = sorted({ctr.labels[PROJECT] for ctr in _containers_from(file) if ctr.is_alive})
+        return [f"{file} runs as the project {other}: write project = {other}" for other in other_projects]
     compose = _compose_for(section)
     config = compose.config()
     lines: list[str] = []
-    for c in alive:
-        if service_of(c) in config["services"]:
-            lines += _mount_differences(config, c)
+    for ctr in live_ones:
+        if service_of(ctr) in config["services"]:
+            lines += _mount_differences(config, ctr)
         else:
-            lines.append(f"{c.name} runs, and would not be started: stop it, or name its profile or file")
-    for service, spec in config["services"].items():
-        count = spec.get("scale", (spec.get("deploy") or {}).get("replicas", 1))
-        running = sum(service_of(c) == service and not c.has_failed for c in project)
-        if running != count:
-            remedy = f"run as many, or write scale: {running} into the compose file"
-            lines.append(f"{service} has {running} running containers, and would have {count}: {remedy}")
+            lines.append(f"{ctr.name} runs, and would not be started: stop it, or name its profile or file")
+    for service, service_spec in config["services"].items():
+        replicas = service_spec.get("scale", (service_spec.get("deploy") or {}).get("replicas", 1))
+        n_alive = sum(service_of(ctr) == service and not ctr.has_failed for ctr in containers)
+        if n_alive != replicas:
+            remedy = f"run as many, or write scale: {n_alive} into the compose file"
+            lines.append(f"{service} has {n_alive} running containers, and would have {replicas}: {remedy}")
     remedy = f"write your shell's variables into {compose.folder}/.env, or apply the change first"
-    changed = _to_be_recreated(compose, [c for c in alive if service_of(c) in config["services"]])
-    return lines + [f"{c} would be replaced, as its settings or image differ: {remedy}" for c in changed]
+    outdated = _to_be_recreated(compose, [ctr for ctr in live_ones if service_of(ctr) in config["services"]])
+    return lines + [f"{ctr} would be replaced, as its settings or image differ: {remedy}" for ctr in outdated]
 
 
 def data_places(section: Mapping[str, str]) -> Iterator[DataPlace]:
     """Yield where a compose section's containers would keep data, also those that do not exist now."""
     if not Path(section["file"]).exists():
         return
-    config, finder = _compose_for(section).config(all_profiles=True), DataFinder(read_mounts(), ())
+    config, data_finder = _compose_for(section).config(all_profiles=True), DataFinder(read_mounts(), ())
     with parsing_docker_reply():
         docker_root = Conversation(SYSTEM_SOCKET, LIMIT_S).request("GET", "/info")["DockerRootDir"]
         for mount in (vol for service in config["services"].values() for vol in service.get("volumes", ())):
-            source = mount.get("source", "") if mount["type"] == "bind" else ""
+            bind_source = mount.get("source", "") if mount["type"] == "bind" else ""
             is_named = mount["type"] == "volume" and "source" in mount
             volume = config["volumes"][mount["source"]] if is_named else {}
             if volume and volume.get("driver", "local") == "local" and not volume.get("driver_opts"):
-                source = f"{docker_root}/volumes/{volume['name']}/_data"
-            if source and not mount.get("read_only"):
-                yield from finder.of_mount([os.path.realpath(source)], mount["target"])
+                bind_source = f"{docker_root}/volumes/{volume['name']}/_data"
+            if bind_source and not mount.get("read_only"):
+                yield from data_finder.of_mount([os.path.realpath(bind_source)], mount["target"])
 
 
 def _compose_for(section: Mapping[str, str]) -> Compose:
@@ -184,24 +184,24 @@ def _mount_differences(config: Mapping[str, Any], container: Container) -> Itera
             yield f"{container.name} has {actual or 'nothing'} at {mount['target']}, and would get {expected}"
 
 
-def _to_be_recreated(compose: Compose, alive: Sequence[Container]) -> list[str]:
+def _to_be_recreated(compose: Compose, live_containers: Sequence[Container]) -> list[str]:
     """Return the containers that compose would replace; since 2.18 its own digests do not tell that."""
     if not compose.is_v1 and "--dry-run" in compose.query("up", "--help").stdout:
-        result = compose.query("--dry-run", "up", "--no-start", "--pull=never", "--no-build")
-        recreated = re.findall(r"Container (\S+) +Recreate", result.stderr + result.stdout)
-        return [c.name for c in alive if c.name in recreated]
+        dry_run = compose.query("--dry-run", "up", "--no-start", "--pull=never", "--no-build")
+        recreated_names = re.findall(r"Container (\S+) +Recreate", dry_run.stderr + dry_run.stdout)
+        return [c.name for c in live_containers if c.name in recreated_names]
     digests = compose.query("config", "--hash=*").stdout.split()
-    return [c.name for c in alive if c.labels.get("com.docker.compose.config-hash") not in digests]
+    return [c.name for c in live_containers if c.labels.get("com.docker.compose.config-hash") not in digests]
 
 
 def _containers_from(file: str) -> list[Container]:
-    return [c for c in _containers() if os.path.realpath(file) in map(os.path.realpath, paths_of(c))]
+    return [ctr for ctr in _containers() if os.path.realpath(file) in map(os.path.realpath, paths_of(ctr))]
 
 
 def _containers() -> list[Container]:
     """Return docker's containers, the youngest first; none if docker does not run."""
     try:
-        return [c for c in Engine(SYSTEM_SOCKET).select(lambda *_: True) if not is_one_off(c)]
+        return [ctr for ctr in Engine(SYSTEM_SOCKET).select(lambda *_: True) if not is_one_off(ctr)]
     except EngineDownError:
         return []
 
@@ -212,5 +212,5 @@ def _podman(*arguments: str) -> str:
 
 def _run_as_daemon(argv: Sequence[str], limit_s: float) -> CommandResult:
     """Run a command without the variables of the operator's shell, which a start by the cluster lacks."""
-    variables = [f"{name}={os.environ[name]}" for name in ("PATH", "HOME") if name in os.environ]
-    return run(["env", "--ignore-environment", *variables, *argv], limit_s)
+    env_settings = [f"{name}={os.environ[name]}" for name in ("PATH", "HOME") if name in os.environ]
+    return run(["env", "--ignore-environment", *env_settings, *argv], limit_s)

@@ -48,36 +48,36 @@ def state_file(root: Root, service: str, kind: str) -> Path:
 
 def measure(folder: str) -> Contents:
     """Measure a directory; one that is missing is empty. Raises OSError."""
-    files, size, needs, newest, small = 0, 0, 0, 0.0, []
-    for entry in _entries(folder, IGNORED) if Path(folder).is_dir() else ():
+    files, size, disk_bytes, mtime, small = 0, 0, 0, 0.0, []
+    for entry in _walk_entries(folder, IGNORED) if Path(folder).is_dir() else ():
         try:
-            info = entry.stat(follow_symlinks=False)
+            lstat = entry.stat(follow_symlinks=False)
         except FileNotFoundError:  # the running application has deleted it
             continue
-        needs += info.st_blocks * 512 // (1 if stat.S_ISDIR(info.st_mode) else info.st_nlink or 1)
-        if stat.S_ISREG(info.st_mode) or stat.S_ISLNK(info.st_mode):
-            files, size, newest = files + 1, size + info.st_size, max(newest, info.st_mtime)
+        disk_bytes += lstat.st_blocks * 512 // (1 if stat.S_ISDIR(lstat.st_mode) else lstat.st_nlink or 1)
+        if stat.S_ISREG(lstat.st_mode) or stat.S_ISLNK(lstat.st_mode):
+            files, size, mtime = files + 1, size + lstat.st_size, max(mtime, lstat.st_mtime)
             small += [entry.path] * (size <= COMPARED_BYTES)
-    return Contents(files, size, needs, newest, _digest(folder, small) if size <= COMPARED_BYTES else "")
+    return Contents(files, size, disk_bytes, mtime, _digest(folder, small) if size <= COMPARED_BYTES else "")
 
 
-def _entries(folder: str, skipped: Sequence[str] = ()) -> Iterator[os.DirEntry[str]]:
+def _walk_entries(folder: str, skipped_names: Sequence[str] = ()) -> Iterator[os.DirEntry[str]]:
     try:
-        entries = [entry for entry in os.scandir(folder) if entry.name not in skipped]
+        entries = [entry for entry in os.scandir(folder) if entry.name not in skipped_names]
     except FileNotFoundError:
         return
     for entry in entries:
         yield entry
         if entry.is_dir(follow_symlinks=False):
-            yield from _entries(entry.path)
+            yield from _walk_entries(entry.path)
 
 
 def _digest(folder: str, files: Sequence[str]) -> str:
     digest = hashlib.sha256()
     try:
         for path in map(Path, sorted(files)):
-            data = os.fsencode(path.readlink()) if path.is_symlink() else path.read_bytes()
-            digest.update(os.fsencode(f"{path.relative_to(folder)}\0{len(data)}\0") + data)
+            file_bytes = os.fsencode(path.readlink()) if path.is_symlink() else path.read_bytes()
+            digest.update(os.fsencode(f"{path.relative_to(folder)}\0{len(file_bytes)}\0") + file_bytes)
     except FileNotFoundError:
         return ""
     return digest.hexdigest()
@@ -86,25 +86,25 @@ def _digest(folder: str, files: Sequence[str]) -> str:
 def set_aside(folder: str, suffix: str) -> bool:
     """Rename a directory that has files, and make an empty one like it; tell whether there is an old one."""
     path = Path(folder).resolve()
-    old = Path(f"{path}{suffix}")
-    if old.exists() and names_in(path) and not mounts_at(read_mounts(), str(path)):
+    renamed_path = Path(f"{path}{suffix}")
+    if renamed_path.exists() and names_in(path) and not mounts_at(read_mounts(), str(path)):
         return set_aside(folder, f"{suffix}.again")  # somebody has run the application on the empty directory
-    if not old.exists() and names_in(path) and not mounts_at(read_mounts(), str(path)):
-        path.rename(old)
-    if old.exists() and not path.exists():
+    if not renamed_path.exists() and names_in(path) and not mounts_at(read_mounts(), str(path)):
+        path.rename(renamed_path)
+    if renamed_path.exists() and not path.exists():
         path.mkdir(0o700)
-        os.chown(path, old.stat().st_uid, old.stat().st_gid)
-        shutil.copystat(old, path)
-    if old.exists():
-        run_ok("sync", "--file-system", str(old))
-    return old.exists()
+        os.chown(path, renamed_path.stat().st_uid, renamed_path.stat().st_gid)
+        shutil.copystat(renamed_path, path)
+    if renamed_path.exists():
+        run_ok("sync", "--file-system", str(renamed_path))
+    return renamed_path.exists()
 
 
 def put_back(folder: str, suffix: str) -> bool:
     """Undo `set_aside`; fails if the directory has files again."""
     path = Path(folder).resolve()
-    old = Path(f"{path}{suffix}")
-    return old.exists() and bool(old.rename(path))
+    renamed_path = Path(f"{path}{suffix}")
+    return renamed_path.exists() and bool(renamed_path.rename(path))
 
 
 def run_ok(*argv: str, on_progress: Callable[[], object] = bool) -> None:

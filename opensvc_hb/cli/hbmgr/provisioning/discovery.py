@@ -30,12 +30,12 @@ _MARKER_PREFIX = b"hbmgr setup: is this one disk? "
 
 def addresses_here() -> list[Address]:
     """Return the addresses by which other machines could reach this one, in the kernel's order."""
-    network = read_network()
-    usable = {nic.name for nic in network.interfaces if nic.is_up and not nic.is_loopback}
+    network_info = read_network()
+    usable_interfaces = {nic.name for nic in network_info.interfaces if nic.is_up and not nic.is_loopback}
     return [
         Address(address.interface, str(address.address), address.prefix_length, address.expires)
-        for address in sorted(network.addresses, key=lambda address: address.is_secondary)
-        if address.interface in usable and not address.address.is_link_local
+        for address in sorted(network_info.addresses, key=lambda address: address.is_secondary)
+        if address.interface in usable_interfaces and not address.address.is_link_local
     ]
 
 
@@ -50,11 +50,11 @@ def disks_here(folders: Sequence[Path] = STABLE_DIRS) -> list[DiskInfo]:
             if not isinstance(device, str) and device.size_bytes >= SLOT_EXTENT.end * BLOCK_BYTES:
                 names.setdefault(device.identity, []).append(str(path))
                 facts[device.identity] = device
-    free = [identity for identity, device in facts.items() if not device.in_use_by]
-    answers = run_forked([partial(disk_content, names[identity][0]) for identity in free], ANSWERS_WITHIN_S)
-    contents = {identity: answer.problem or answer.value for identity, answer in zip(free, answers)}
+    unused = [identity for identity, device in facts.items() if not device.in_use_by]
+    answers = run_forked([partial(disk_content, names[identity][0]) for identity in unused], ANSWERS_WITHIN_S)
+    content_by_id = {identity: answer.problem or answer.value for identity, answer in zip(unused, answers)}
     return [
-        DiskInfo(tuple(names[identity]), device.size_bytes, device.in_use_by or contents[identity])
+        DiskInfo(tuple(names[identity]), device.size_bytes, device.in_use_by or content_by_id[identity])
         for identity, device in facts.items()
     ]
 
@@ -67,8 +67,8 @@ def disk_content(path: str) -> str:
     try:
         with closing(DiskFile()) as file:
             file.open(path, os.O_RDONLY | os.O_DIRECT)
-            head = read_extent(file, DISK_HEAD)
-            if head.startswith(_MARKER_PREFIX) and not head[MARKER_BYTES:].strip(b"\0"):
+            head_bytes = read_extent(file, DISK_HEAD)
+            if head_bytes.startswith(_MARKER_PREFIX) and not head_bytes[MARKER_BYTES:].strip(b"\0"):
                 return facts.in_use_by  # left behind by a setup that was killed
             return facts.in_use_by or foreign_data_at(partial(read_extent, file), SLOT_EXTENT, (), "", b"")
     except OSError as error:
@@ -79,14 +79,14 @@ def read_extent(file: DiskFile, extent: Extent) -> bytes:
     return file.read(extent.start * BLOCK_BYTES, (extent.end - extent.start) * BLOCK_BYTES)
 
 
-def probe_disk(path: str, token: str, writes: bool, block: int = 0) -> bool:
+def probe_disk(path: str, token: str, should_write: bool, block_number: int = 0) -> bool:
     """Write a marker on a disk, or check for it; an empty token removes the marker."""
-    # `block`: any block of the sector to use. Returns whether the marker is there now. Raises OSError.
-    start = block * BLOCK_BYTES // MARKER_BYTES * MARKER_BYTES
+    # `block_number`: any block of the sector to use. Returns whether the marker is there now. Raises OSError.
+    start_offset = block_number * BLOCK_BYTES // MARKER_BYTES * MARKER_BYTES
     marker = (_MARKER_PREFIX + token.encode()).ljust(MARKER_BYTES, b"\0") if token else bytes(MARKER_BYTES)
     with closing(DiskFile()) as file:
-        file.open(path, (os.O_RDWR if writes else os.O_RDONLY) | os.O_DIRECT)
-        if writes:
-            file.write(start, marker)
+        file.open(path, (os.O_RDWR if should_write else os.O_RDONLY) | os.O_DIRECT)
+        if should_write:
+            file.write(start_offset, marker)
             file.sync()
-        return file.read(start, MARKER_BYTES) == marker
+        return file.read(start_offset, MARKER_BYTES) == marker

@@ -46,24 +46,24 @@ class NotCleared(HbError):
 def disk_obstacles(root: Root, files: ClusterFiles, node: str) -> list[str]:
     """Return which disks this node cannot write its beats to, one line each."""
     links = [link for link in files.links if link.type.is_disk and link.node == node]
-    answers = run_forked([partial(_write_refusal, files, link) for link in links], ANSWERS_WITHIN_S)
+    probe_answers = run_forked([partial(_write_refusal, files, link) for link in links], ANSWERS_WITHIN_S)
     return [
         str(ConfigurationError(str(root.hb / "monitor"), link.line, "device", answer.problem or answer.value))
-        for link, answer in zip(links, answers)
+        for link, answer in zip(links, probe_answers)
         if answer.problem or answer.value
     ]
 
 
 def _write_refusal(files: ClusterFiles, link: Link) -> str:
     """Return why the daemon would refuse to write to this link's disk, "" if it would write."""
-    shape = carrier_format(link, files.settings.protocol, files.links)
-    carrier = CARRIERS[link.type](link, files.keyring.cluster_tag, shape)
+    slot_format = carrier_format(link, files.settings.protocol, files.links)
+    link_carrier = CARRIERS[link.type](link, files.keyring.cluster_tag, slot_format)
     try:
-        carrier.open(LinkRole.SENDER)
+        link_carrier.open(LinkRole.SENDER)
     except OSError as error:
         return error_text(error)
     finally:
-        carrier.close()
+        link_carrier.close()
     return ""
 
 
@@ -75,28 +75,28 @@ def clear_disk(options: argparse.Namespace, root: Root) -> ExitCode:
         raise NotCleared(f"{device} is {facts.in_use_by}")
     if (root.hb / "monitor").exists():
         files = read_cluster_files(root, node_name(), with_machine=False)
-        links = [ln for ln in files.links if ln.type.is_disk and _identity(ln.device) == facts.identity]
+        links = [ln for ln in files.links if ln.type.is_disk and _device_id(ln.device) == facts.identity]
         if not links:
             raise ConfigurationError(str(root.hb / "monitor"), 0, "", f"no line has the disk {device}")
-        refusals = [refusal for link in links if (refusal := _write_refusal(files, link))]
-        extents = [slot_extent(link, files.settings.protocol, files.links) for link in links]
+        refusal_texts = [refusal for link in links if (refusal := _write_refusal(files, link))]
+        slot_extents = [slot_extent(link, files.settings.protocol, files.links) for link in links]
         node, tag = links[0].node, files.keyring.cluster_tag
         next_step = "the daemon of each node writes there within seconds"
     else:  # before `hbmgr setup`
-        refusals = [f"{device} holds {content}" for content in [disk_content(device)] if content]
-        extents, node, tag, next_step = [SLOT_EXTENT], "", b"", f"now: hbmgr setup NODE --disk {device}"
-    if refusals:
-        _confirm_loss(options, device, refusals[0].partition(": ")[0])
-        _clear(device, extents, node, tag)
+        refusal_texts = [f"{device} holds {content}" for content in [disk_content(device)] if content]
+        slot_extents, node, tag, next_step = [SLOT_EXTENT], "", b"", f"now: hbmgr setup NODE --disk {device}"
+    if refusal_texts:
+        _confirm_loss(options, device, refusal_texts[0].partition(": ")[0])
+        _erase_slots(device, slot_extents, node, tag)
         text = f"{device}: cleared; {next_step}"
     else:
         text = f"{device}: it holds nothing else, so nothing was cleared"
-    document = {"ok": True, "device": device, "cleared": bool(refusals), "text": text}
+    document = {"ok": True, "device": device, "cleared": bool(refusal_texts), "text": text}
     print_result(options, document, f"{text}\n")
     return ExitCode.DONE
 
 
-def _identity(path: str) -> str:
+def _device_id(path: str) -> str:
     facts = device_facts(path)
     return "" if isinstance(facts, str) else facts.identity
 
@@ -113,13 +113,13 @@ def _confirm_loss(options: argparse.Namespace, device: str, problem: str) -> Non
         raise NotCleared(f"{device}: nothing was cleared")
 
 
-def _clear(device: str, extents: Sequence[Extent], node: str, tag: bytes) -> None:
+def _erase_slots(device: str, slot_extents: Sequence[Extent], node: str, cluster_tag: bytes) -> None:
     """Erase foreign content, but not the slots, which other nodes may be writing."""
     try:
         with closing(DiskFile()) as file:
             file.open(device, os.O_RDWR | os.O_EXCL)
             file.drop_cache(0, 0)
-            for start, end in extents_to_erase(partial(read_extent, file), extents, node, tag):
+            for start, end in extents_to_erase(partial(read_extent, file), slot_extents, node, cluster_tag):
                 file.write(start * BLOCK_BYTES, bytes((end - start) * BLOCK_BYTES))
             file.sync()
     except OSError as error:

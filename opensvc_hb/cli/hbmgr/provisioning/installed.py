@@ -31,7 +31,7 @@ from opensvc_hb.parsing.ini import read
 _EMBEDDED_ONLY = ("unit", "ocf", "containers", "node_units", "untracked", "container_name")
 _CANNOT_RUN = {
     "1.5": ("compose", "podman", "docker"),
-    "1.6": ("compose", "podman", "docker"),  # its docker needs an engine of the service's own
+    "1.6": ("compose", "podman", "docker"),  # agent 1.6 needs a docker engine for each service
     "1.8": ("compose", "podman"),
     "2.1": ("compose",),
 }
@@ -54,25 +54,25 @@ def validation_errors(root: Root, agent: InstalledAgent, config: ResolvedConfig)
         for keyword in (item for item in _EMBEDDED_ONLY if config.file.own(section, item) is not None):
             yield f"{agent.name} does not know {section}.{keyword}: see docs/applications.md"
     holdings = set(holdings_of(config))
-    mounts = tuple(f"{item.name}/" for item in holdings if item.kind is HoldingKind.MOUNT_POINT)
+    mount_prefixes = tuple(f"{item.name}/" for item in holdings if item.kind is HoldingKind.MOUNT_POINT)
     units = {script for script, is_unit in start_scripts(config) if is_unit}
     for script, is_unit in start_scripts(config):
         if is_unit:
             Unit(script, run).require_loadable()
-        elif not script.startswith(mounts) and program_problem(script):
+        elif not script.startswith(mount_prefixes) and program_problem(script):
             yield f"{script} {program_problem(script)}"
     for svcname in (item for item in list_services(root) if item != config.svcname):
         with contextlib.suppress(HbError):  # a service with an invalid file cannot start anyway
-            other = ResolvedConfig(read(service_file(root, svcname), known=KEYS), svcname, config.node)
-            shared = units & {unit for _, item in applications_of(other) for unit in item.units}
-            shared |= {item.name for item in holdings.intersection(holdings_of(other))}
-            yield from (f"{name} belongs to the service {svcname}" for name in sorted(shared))
+            other_config = ResolvedConfig(read(service_file(root, svcname), known=KEYS), svcname, config.node)
+            shared_names = units & {unit for _, item in applications_of(other_config) for unit in item.units}
+            shared_names |= {item.name for item in holdings.intersection(holdings_of(other_config))}
+            yield from (f"{name} belongs to the service {svcname}" for name in sorted(shared_names))
 
 
-def start_scripts(conf: ResolvedConfig) -> list[tuple[str, bool]]:
+def start_scripts(config: ResolvedConfig) -> list[tuple[str, bool]]:
     """Return the start scripts' paths with False, and the units' names with True."""
-    folder = Path(conf.file.path).with_suffix(".d")
-    scripts = [value_of(conf, s, "script") for s in conf.file.sections if s.startswith("app#")]
+    folder = Path(config.file.path).with_suffix(".d")
+    scripts = [value_of(config, s, "script") for s in config.file.sections if s.startswith("app#")]
     return [
         (name, True) if "/" not in name and name.endswith(UNIT_SUFFIXES) else (str(folder / name), False)
         for name in scripts
@@ -82,43 +82,43 @@ def start_scripts(conf: ResolvedConfig) -> list[tuple[str, bool]]:
 
 def make_links(agent: InstalledAgent, config: ResolvedConfig) -> None:
     """Create the links by which the agent knows the service and its applications."""
-    links, stubs = _links(agent, config)
-    for link, target in links.items():
+    links, stub_scripts = _planned_links(agent, config)
+    for link, link_target in links.items():
         link.parent.resolve().mkdir(parents=True, exist_ok=True)
         if not os.path.lexists(link):
-            link.symlink_to(target)
-    for stub, text in stubs.items():
-        stub.parent.mkdir(exist_ok=True)
-        replace_file(stub, text.encode(), 0o755)
+            link.symlink_to(link_target)
+    for stub_path, text in stub_scripts.items():
+        stub_path.parent.mkdir(exist_ok=True)
+        replace_file(stub_path, text.encode(), 0o755)
 
 
 def remove_links(agent: InstalledAgent, config: ResolvedConfig) -> None:
     """Remove what `make_links` creates; a folder with other files stays."""
-    links, stubs = _links(agent, config)
+    links, stub_scripts = _planned_links(agent, config)
     folder = Path(config.file.path).with_suffix(".d")
     own = [link for link, target in links.items() if link.is_symlink() and str(link.readlink()) == target]
-    for path in (*stubs, *(link for link in own if link != folder)):
+    for path in (*stub_scripts, *(link for link in own if link != folder)):
         path.unlink(missing_ok=True)
     with contextlib.suppress(OSError):
-        for directory in (*(stub.parent for stub in stubs), folder.resolve()):
+        for directory in (*(stub_path.parent for stub_path in stub_scripts), folder.resolve()):
             directory.rmdir()
         folder.unlink()  # the link of agent 1.5
 
 
-def _links(agent: InstalledAgent, config: ResolvedConfig) -> tuple[dict[Path, str], dict[Path, str]]:
+def _planned_links(agent: InstalledAgent, config: ResolvedConfig) -> tuple[dict[Path, str], dict[Path, str]]:
     """Return the links with their targets, and the scripts with their texts."""
     name, folder = config.svcname, Path(config.file.path).with_suffix(".d")
     hbmgr = shutil.which("hbmgr") or "/usr/bin/hbmgr"
     links = {folder.with_name(name): str(agent.command)} if agent.family is Family.V1 else {}
     links.update({folder: f"{name}.dir"} if is_1_5(agent) else {})
-    stubs = {}
-    for number, (script, is_unit) in enumerate(start_scripts(config), 10):
+    stub_scripts = {}
+    for sequence_number, (script, is_unit) in enumerate(start_scripts(config), 10):
         if is_unit and agent.family is Family.V1:  # 1.x resolves links, which would hide the unit's name
             links[folder / script] = f"{script}.d/hbmgr"
             line = f'{LAUNCHER_VARIABLE}={shlex.quote(str(folder / script))} exec {shlex.quote(hbmgr)} "$@"'
-            stubs[folder / links[folder / script]] = f"#!/bin/sh\n{line}\n"
+            stub_scripts[folder / links[folder / script]] = f"#!/bin/sh\n{line}\n"
         elif is_unit:
             links[folder / script] = hbmgr
         for verb in "SKC" if is_1_5(agent) else "":  # agent 1.5 reads no [app#N]
-            links[folder / f"{verb}{number}{Path(script).name}"] = script
-    return links, stubs
+            links[folder / f"{verb}{sequence_number}{Path(script).name}"] = script
+    return links, stub_scripts

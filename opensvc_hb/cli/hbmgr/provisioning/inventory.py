@@ -45,10 +45,10 @@ def unmanaged_programs(root: Root, node: str) -> dict[str, list[str]]:
         **{kind: containers.running_applications(kind) for kind in ("container", "compose")},
         "vm": running_machines(),
     }
-    named = _named_by_services(root, node, *_APP_KEYWORDS)
-    taken = {value.removesuffix(".service") for value in named}
+    managed_names = _named_by_services(root, node, *_APP_KEYWORDS)
+    managed_units = {value.removesuffix(".service") for value in managed_names}
     return {
-        kind: [program for program in names if program.removesuffix(".service") not in taken]
+        kind: [program for program in names if program.removesuffix(".service") not in managed_units]
         for kind, names in by_kind.items()
     }
 
@@ -66,13 +66,13 @@ def former_service(root: Root, node: str, program: str) -> dict[str, Any]:
     """Return the disk and the compose keywords of the last removed service with this application; or {}."""
     for path in sorted(removed_directory(root).glob("*"), key=lambda path: -path.stat().st_ctime):
         with contextlib.suppress(HbError):  # an invalid file names nothing
-            conf = ResolvedConfig(read(path, known=KEYS), path.stem, node)
-            named = (value_of(conf, n, key) for n in conf.file.sections for key in _APP_KEYWORDS)
-            if program and program.removesuffix(".service") in (n.removesuffix(".service") for n in named):
-                is_compose = value_of(conf, "container#1", "type") == "compose"
-                entries = conf.file.entries("container#1") if is_compose else ()
+            config = ResolvedConfig(read(path, known=KEYS), path.stem, node)
+            programs = (value_of(config, n, key) for n in config.file.sections for key in _APP_KEYWORDS)
+            if program and program.removesuffix(".service") in (n.removesuffix(".service") for n in programs):
+                is_compose = value_of(config, "container#1", "type") == "compose"
+                entries = config.file.entries("container#1") if is_compose else ()
                 keywords = {entry.key: entry.value for entry in entries}
-                return {"path": str(path), "disk": value_of(conf, "fs#1", "dev"), "keywords": keywords}
+                return {"path": str(path), "disk": value_of(config, "fs#1", "dev"), "keywords": keywords}
     return {}
 
 
@@ -81,8 +81,8 @@ def existing_settings(kind: str, name: str) -> dict[str, str]:
     if kind == "image":
         return {"type": "docker"} if shutil.which("docker") and not shutil.which("podman") else {}
     if kind == "vm":
-        definition = stdout_of(*VIRSH, "dumpxml", "--inactive", name)
-        return {"definition": definition} if definition else {}
+        domain_xml = stdout_of(*VIRSH, "dumpxml", "--inactive", name)
+        return {"definition": domain_xml} if domain_xml else {}
     return containers.container_keywords(kind, name) if kind in ("compose", "container") else {}
 
 
@@ -97,15 +97,15 @@ def _unit_property(name: str, *units: str) -> str:
 
 def data_directories(units: Sequence[str]) -> list[str]:
     """Return the data directories that units name, such as by `StateDirectory=`."""
-    required = _unit_property("RequiresMountsFor", *units).split()
-    paths = [path for path in required if is_below(path, ("/var/lib", "/srv"))]
+    required_mounts = _unit_property("RequiresMountsFor", *units).split()
+    paths = [path for path in required_mounts if is_below(path, ("/var/lib", "/srv"))]
     return sorted({folder for path in paths if not is_node_folder(folder := data_folder(f"{path}/file"))})
 
 
 def device_of(disk: str) -> str:
     """Return the device that a path, or a tag such as UUID=..., stands for."""
-    tag, equals, value = disk.partition("=")
-    if equals and "/" not in tag:
+    tag, equals_sign, value = disk.partition("=")
+    if equals_sign and "/" not in tag:
         token = f"{tag.upper()}={value}"
         output = stdout_of("blkid", "--cache-file", os.devnull, "--output", "device", "--match-token", token)
         disk = next(iter(output.split()), disk)
@@ -130,12 +130,12 @@ def disk_facts(disk: str) -> dict[str, Any]:
 
 def free_disks(root: Root, node: str) -> dict[str, dict[str, Any]]:
     """Return the disks that nobody uses and no service names, each by one persistent name."""
-    taken = {device_of(device) for device in _named_by_services(root, node, "dev")}
+    used_devices = {device_of(device) for device in _named_by_services(root, node, "dev")}
     disks = {}
     for path in (str(path) for folder in STABLE_DIRS if folder.is_dir() for path in sorted(folder.iterdir())):
         facts = device_facts(path)
-        if not isinstance(facts, str) and not facts.in_use_by and device_of(path) not in taken:
-            taken.add(device_of(path))
+        if not isinstance(facts, str) and not facts.in_use_by and device_of(path) not in used_devices:
+            used_devices.add(device_of(path))
             disks[path] = disk_facts(path)
     return {name: facts for name, facts in disks.items() if not facts["problem"]}
 
@@ -151,6 +151,6 @@ def _named_by_services(root: Root, node: str, *keywords: str) -> Iterator[str]:
 def stdout_of(*argv: str) -> str:
     """Return the output of a program; "" if the program is missing, fails or hangs."""
     with contextlib.suppress(HbError):
-        result = run(argv, QUERY_LIMIT_S)
-        return result.stdout if result.status == 0 else ""
+        run_result = run(argv, QUERY_LIMIT_S)
+        return run_result.stdout if run_result.status == 0 else ""
     return ""

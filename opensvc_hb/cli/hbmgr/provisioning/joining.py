@@ -30,35 +30,35 @@ def parse_rows(monitor: str) -> list[Row]:
 
 
 def joined_files(
-    files: Mapping[str, str], model: str, new_node: str, addresses: Mapping[str, Sequence[Address]]
+    files: Mapping[str, str], model_node: str, new_node: str, addresses: Mapping[str, Sequence[Address]]
 ) -> list[File]:
-    """Return `nodes` and `monitor` with a new node, which is set up like `model`."""
-    # `files`: those of `model`, which are valid. `addresses`: those of all nodes, by name.
+    """Return `nodes` and `monitor` with a new node, which is set up like `model_node`."""
+    # `files`: those of `model_node`, which are valid. `addresses`: those of all nodes, by name.
     old_rows = parse_rows(files["monitor"])
     rows = list(old_rows)
     for node in sorted(set(addresses) - {new_node}):
-        pairs = list(_unicast_rows(old_rows, node, new_node, addresses))
-        if not pairs and {row[1] for row in old_rows if row[1] in NETWORK_TYPES} == {"unicast"}:
+        unicast_rows = list(_unicast_rows(old_rows, node, new_node, addresses))
+        if not unicast_rows and {row[1] for row in old_rows if row[1] in NETWORK_TYPES} == {"unicast"}:
             raise CannotJoin(
                 f"{new_node} has no address in a network in which {node} listens to heartbeats: nothing was "
                 "changed; see ip address on both"
             )
-        for row in pairs:
+        for row in unicast_rows:
             rows.append(_on_free_port(row, rows))
-    for row in ((new_node, *row[1:]) for row in old_rows if row[0] == model):
+    for row in ((new_node, *row[1:]) for row in old_rows if row[0] == model_node):
         if row[1] == "net":
             rows.append(_on_free_port(row, rows))
         elif row[1] in DISK_TYPES:
             rows.append((*row[:3], str(_free_offset(row[2], rows)), row[4]))
         elif row[1] == "etcd":
-            key = row[3].removesuffix(model) if row[3].endswith(model) else f"{row[3]}-"
+            key = row[3].removesuffix(model_node) if row[3].endswith(model_node) else f"{row[3]}-"
             rows.append((*row[:3], f"{key}{new_node}", row[4]))
     lines = ["", f"# The paths to and from {new_node}."]
-    for _, group in itertools.groupby(rows[len(old_rows) :], key=lambda row: row[1]):
-        lines += align(list(group))
+    for _, row_group in itertools.groupby(rows[len(old_rows) :], key=lambda row: row[1]):
+        lines += align(list(row_group))
     return [
-        File(name, "\n".join([files[name].rstrip("\n"), *added, ""]))
-        for name, added in (("nodes", [new_node]), ("monitor", lines))
+        File(name, "\n".join([files[name].rstrip("\n"), *added_lines, ""]))
+        for name, added_lines in (("nodes", [new_node]), ("monitor", lines))
     ]
 
 
@@ -66,21 +66,21 @@ def _unicast_rows(
     old_rows: list[Row], node: str, new_node: str, addresses: Mapping[str, Sequence[Address]]
 ) -> Iterator[Row]:
     """Yield a line in each direction for each network of the new node in which a node listens."""
-    listening = {row[3]: row for row in reversed(old_rows) if row[1] == "unicast"}
-    for net in shared_nets([a for a in addresses[node] if a.address in listening], addresses[new_node]):
-        for sender, end in ((new_node, net.here), (node, net.there)):
-            yield (sender, "unicast", end.interface, end.address, *listening[net.here.address][4:])
+    row_by_address = {row[3]: row for row in reversed(old_rows) if row[1] == "unicast"}
+    for net in shared_nets([a for a in addresses[node] if a.address in row_by_address], addresses[new_node]):
+        for sender_node, end in ((new_node, net.here), (node, net.there)):
+            yield (sender_node, "unicast", end.interface, end.address, *row_by_address[net.here.address][4:])
 
 
 def _on_free_port(row: Row, rows: Sequence[Row]) -> Row:
     """Return a line with the first port from its own on that no line to its address has."""
-    taken = {other[4] for other in rows if other[1] in NETWORK_TYPES and other[3] == row[3]}
+    used_ports = {other[4] for other in rows if other[1] in NETWORK_TYPES and other[3] == row[3]}
     ports = map(str, itertools.count(int(row[4]) if row[4].isdigit() else PORT))
-    return (*row[:4], next(port for port in ports if port not in taken), row[5])
+    return (*row[:4], next(port for port in ports if port not in used_ports), row[5])
 
 
 def _free_offset(disk: str, rows: Sequence[Row]) -> int:
     """Return the next offset on a disk; slots that are far apart may be OpenHA's, which are longer."""
-    taken = sorted(int(row[3]) for row in rows if row[1] in DISK_TYPES and row[2] == disk)
-    is_close = any(after - before <= SLOT_STEP for before, after in zip(taken, taken[1:]))
-    return (-(-taken[-1] // SLOT_STEP) + (1 if is_close else 2)) * SLOT_STEP
+    used_offsets = sorted(int(row[3]) for row in rows if row[1] in DISK_TYPES and row[2] == disk)
+    is_packed = any(after - offset <= SLOT_STEP for offset, after in zip(used_offsets, used_offsets[1:]))
+    return (-(-used_offsets[-1] // SLOT_STEP) + (1 if is_packed else 2)) * SLOT_STEP

@@ -81,12 +81,12 @@ def run_remote_step(root: Root, node: str) -> ExitCode:
     """Carry out the step that another node sends on standard input."""
     must_be_root()
     request = json.load(sys.stdin)
-    subject = str(request.get("service"))
+    service_name = str(request.get("service"))
     signal.signal(signal.SIGIO, _interrupt_if_abandoned)  # sent when the reader of the output closes it
     fcntl.fcntl(1, fcntl.F_SETOWN, os.getpid())
     fcntl.fcntl(1, fcntl.F_SETFL, fcntl.fcntl(1, fcntl.F_GETFL) | os.O_ASYNC)
     _interrupt_if_abandoned()
-    lock_name = f"{subject if is_service_name(subject) else 'hb'}.step"
+    lock_name = f"{service_name if is_service_name(service_name) else 'hb'}.step"
     try:
         with service_lock(root, lock_name, EARLIER_STEP_S, str(request["do"])):
             reply = run_step(root, node, request)
@@ -99,9 +99,9 @@ def run_remote_step(root: Root, node: str) -> ExitCode:
 
 def _interrupt_if_abandoned(*_signal: object) -> None:
     """Act as Ctrl-C does, once, if nobody would read the answer."""
-    poll = select.poll()
-    poll.register(1, 0)  # errors and hang-ups are always reported
-    if poll.poll(0):
+    poller = select.poll()
+    poller.register(1, 0)  # errors and hang-ups are always reported
+    if poller.poll(0):
         signal.signal(signal.SIGIO, signal.SIG_IGN)
         raise KeyboardInterrupt
 
@@ -116,8 +116,8 @@ def node_clients(root: Root) -> dict[str, Client]:
     """Return for each node of the cluster the function that sends it a request, this node first."""
     must_be_root()
     own_node = node_name()
-    others = [node for node in read_nodes(root.hb / "nodes") if node != own_node]
-    return {own_node: local_client(root, own_node), **{node: ssh_client(node) for node in others}}
+    peer_nodes = [node for node in read_nodes(root.hb / "nodes") if node != own_node]
+    return {own_node: local_client(root, own_node), **{node: ssh_client(node) for node in peer_nodes}}
 
 
 def local_client(root: Root, node: str) -> Client:
@@ -125,7 +125,7 @@ def local_client(root: Root, node: str) -> Client:
 
 
 def ssh_client(host: str) -> Client:
-    def send(request: Mapping[str, Any]) -> dict[str, Any]:
+    def send_request(request: Mapping[str, Any]) -> dict[str, Any]:
         argv = remote.ssh_argv(host, ("hbmgr", "setup", "--told"))
         limit_s = float(request.get("limit_s", ANSWERS_WITHIN_S))
         try:  # in a session of its own: a second Ctrl-C must not end the ssh that undoes a step
@@ -144,7 +144,7 @@ def ssh_client(host: str) -> Client:
         remedy = next(text for symptom, text in _REMEDIES if symptom in result.stderr).format(host)
         raise SetupRefused(f"{host} cannot be reached ({reason}): {remedy}; then run the command again")
 
-    return send
+    return send_request
 
 
 # The remedy for each error message of ssh.
@@ -175,7 +175,7 @@ _REPLY_KEYS: Mapping[str, Mapping[str, type]] = {
     "check": {"text": str, "is_right": bool},
     "start": {"started": bool},
 }
-_NODE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
+_NODE_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 
 
 def parse_reply(host: str, step: str, line: str) -> dict[str, Any]:
@@ -197,7 +197,7 @@ def parse_reply(host: str, step: str, line: str) -> dict[str, Any]:
 
 def _validated_facts(reply: Mapping[str, Any]) -> dict[str, Any]:
     """Validate the facts that another node reports; raises ValueError, TypeError, LookupError."""
-    if not _NODE.fullmatch(reply["node"]):
+    if not _NODE_PATTERN.fullmatch(reply["node"]):
         raise ValueError(f"{reply['node']!r} is no node's name")
     addresses = [Address(*fields) for fields in reply["addresses"]]
     for address in addresses:
@@ -205,15 +205,15 @@ def _validated_facts(reply: Mapping[str, Any]) -> dict[str, Any]:
         if printable(address.interface).split() != [address.interface]:
             raise ValueError(f"{address.interface!r} is no interface's name")
     disks = [
-        DiskInfo(tuple(map(_printable, names)), size + 0, _printable(content))
-        for names, size, content in reply["disks"]
+        DiskInfo(tuple(map(_printable_text, names)), size_bytes + 0, _printable_text(content))
+        for names, size_bytes, content in reply["disks"]
     ]
     for file in (File(name, text, reply["modes"][name]) for name, text in reply["files"].items()):
         _require_safe_name(file)
-    return {**reply, "folder": _printable(reply["folder"]), "addresses": addresses, "disks": disks}
+    return {**reply, "folder": _printable_text(reply["folder"]), "addresses": addresses, "disks": disks}
 
 
-def _printable(text: str) -> str:
+def _printable_text(text: str) -> str:
     if printable(text, len(text)) != text:
         raise ValueError(f"{text!r} is no plain text")
     return text
@@ -222,7 +222,7 @@ def _printable(text: str) -> str:
 def _require_safe_name(file: File) -> None:
     """Refuse a name outside the heartbeat's own directory and conf.d; raises ValueError."""
     name = file.name.removeprefix("conf.d/")
-    if _printable(name) in ("", ".", "..") or "/" in name:
+    if _printable_text(name) in ("", ".", "..") or "/" in name:
         raise ValueError(f"{file.name!r} is no file of the heartbeat's directory")
     if not 0 <= file.mode <= 0o777:
         raise ValueError(f"{file.name}: {file.mode!r} is no mode")
@@ -232,7 +232,7 @@ def _require_safe_name(file: File) -> None:
 # -- the steps ------------------------------------------------------------------------------
 
 
-def _discover(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+def _discover_node(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
     return {
         "node": node,
         "folder": str(root.hb),
@@ -275,34 +275,34 @@ def _probe_disk(_root: Root, _node: str, request: Mapping[str, Any]) -> dict[str
     return {"is_there": is_there}
 
 
-def _validate(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+def _validate_files(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
     """Check the new files as the daemon would, together with the existing ones."""
     files = {file.name: file for file in (*_files_in(root), *_request_files(request))}
     with tempfile.TemporaryDirectory(prefix="hbmgr-setup-") as folder:
-        stage = Root(Path(folder))
+        staging_root = Root(Path(folder))
         for file in files.values():
-            path = stage.hb / file.name
+            path = staging_root.hb / file.name
             path.parent.mkdir(parents=True, exist_ok=True)
             # the files refer to each other by their final paths
-            path.write_bytes(file.text.replace(f"{root.hb}/", f"{stage.hb}/").encode("latin-1"))
+            path.write_bytes(file.text.replace(f"{root.hb}/", f"{staging_root.hb}/").encode("latin-1"))
             path.chmod(file.mode)
         try:
-            errors = _obstacles(root, stage, node)
+            errors = _setup_obstacles(root, staging_root, node)
         except HbError as error:
             errors = error.each_line()
-        return {"errors": [line.replace(str(stage.hb), str(root.hb)) for line in errors]}
+        return {"errors": [line.replace(str(staging_root.hb), str(root.hb)) for line in errors]}
 
 
-def _obstacles(root: Root, stage: Root, node: str) -> list[str]:
+def _setup_obstacles(root: Root, staging_root: Root, node: str) -> list[str]:
     from opensvc_hb.cli.hbmgr.provisioning.heartbeat_disks import disk_obstacles
     from opensvc_hb.daemon.configuration.files import read_cluster_files
     from opensvc_hb.daemon.openha.beside import openha_warnings, running_programs
     from opensvc_hb.fencing.agent_metadata import config_errors
     from opensvc_hb.links.etcd.check import check_etcd, local_addresses
 
-    files = read_cluster_files(stage, node)
+    files = read_cluster_files(staging_root, node)
     obstacles = [alarm.line for alarm in openha_warnings(root, running_programs(), is_locked(str(root.lock)))]
-    obstacles += disk_obstacles(stage, files, node)
+    obstacles += disk_obstacles(staging_root, files, node)
     obstacles += check_etcd(files.links, node, files.settings.etcd, local_addresses()).obstacles
     return obstacles + [line for fence in files.settings.fences for line in config_errors(fence)]
 
@@ -310,9 +310,9 @@ def _obstacles(root: Root, stage: Root, node: str) -> list[str]:
 def _write(root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
     """Write files that do not exist yet, or still have the text in the request's `before`."""
     files = _request_files(request)
-    allowed = {(file.name, file.text) for file in (*files, *_request_files(request, "before"))}
+    allowed_files = {(file.name, file.text) for file in (*files, *_request_files(request, "before"))}
     for file in _files_in(root):
-        if (file.name, file.text) not in allowed and file.name in {name for name, _ in allowed}:
+        if (file.name, file.text) not in allowed_files and file.name in {name for name, _ in allowed_files}:
             problem = "is there already, and says something else: move it away"
             raise ConfigurationError(str(root.hb / file.name), 0, "", problem)
     _write_files(root, files)
@@ -327,18 +327,18 @@ def _write_files(root: Root, files: Sequence[File]) -> None:
 
 def _roll_back(root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
     """Undo a write in reverse order: `monitor`, which marks a node as set up, goes first."""
-    current = {file.name: file.text for file in _files_in(root)}
-    for file in reversed([file for file in _request_files(request) if current.get(file.name) == file.text]):
-        previous = [old for old in _request_files(request, "before") if old.name == file.name]
-        _write_files(root, previous)
-        if not previous:
+    on_disk = {file.name: file.text for file in _files_in(root)}
+    for file in reversed([file for file in _request_files(request) if on_disk.get(file.name) == file.text]):
+        previous_files = [old for old in _request_files(request, "before") if old.name == file.name]
+        _write_files(root, previous_files)
+        if not previous_files:
             (root.hb / file.name).unlink()
     return {}
 
 
-def _admit(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
+def _admit_node(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
     """Replace files by those with a new node, and have the daemon read them; undo that if it refuses."""
-    previous = _files_in(root)
+    previous_files = _files_in(root)
     try:
         _write_files(root, _request_files(request))
         query(root, {"request": "reload"}, ANSWERS_WITHIN_S)
@@ -346,19 +346,19 @@ def _admit(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
         pass  # the daemon reads the files when it starts
     except (HbError, OSError, KeyboardInterrupt) as error:
         if "the rest was read again" not in str(error):  # an error in a service's file keeps nothing back
-            _roll_back(root, node, {**request, "before": previous})
+            _roll_back(root, node, {**request, "before": previous_files})
             raise
     return {}
 
 
-def _check(root: Root, node: str, _request: Mapping[str, Any]) -> dict[str, Any]:
-    result = run_bounded(
+def _run_check(root: Root, node: str, _request: Mapping[str, Any]) -> dict[str, Any]:
+    check_result = run_bounded(
         [sys.executable, "-m", "opensvc_hb.cli.hbmgr", "check"],
         ANSWERS_WITHIN_S,
         env={**os.environ, "OSVC_ROOT": str(root.top), "OSVC_NODENAME": node},
         stderr=subprocess.STDOUT,
     )
-    return {"text": result.stdout, "is_right": result.returncode == 0}
+    return {"text": check_result.stdout, "is_right": check_result.returncode == 0}
 
 
 def _start(root: Root, _node: str, _request: Mapping[str, Any]) -> dict[str, Any]:
@@ -383,13 +383,13 @@ def _request_files(request: Mapping[str, Any], key: str = "files") -> list[File]
 
 
 _HANDLERS: Mapping[str, Callable[[Root, str, Mapping[str, Any]], dict[str, Any]]] = {
-    "look": _discover,
+    "look": _discover_node,
     "holds": _disk_content,
     "try disk": _probe_disk,
-    "judge": _validate,
+    "judge": _validate_files,
     "write": _write,
     "take back": _roll_back,
-    "admit": _admit,
-    "check": _check,
+    "admit": _admit_node,
+    "check": _run_check,
     "start": _start,
 }

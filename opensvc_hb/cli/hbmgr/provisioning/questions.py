@@ -15,7 +15,7 @@ from opensvc_hb.cli.hbmgr.provisioning.node_steps import SetupRefused
 
 Parsed = TypeVar("Parsed")
 
-GUARDS = (
+GUARD_CHOICES = (
     "a disk that both see; 1 MiB of it is enough",
     "an etcd on a third machine: docs/vote.md",
     "a management card (IPMI) in each node, which powers it off: docs/fencing.md",
@@ -24,18 +24,18 @@ GUARDS = (
 DISK, ETCD, BMCS, NOTHING = range(1, 5)
 
 
-def prompt(question: str, default: str, parse: Callable[[str], Parsed]) -> Parsed:
+def prompt(question: str, default_answer: str, parse_answer: Callable[[str], Parsed]) -> Parsed:
     """Repeat a question until the answer is valid."""
-    # `default`: the answer for an empty line, "" for none. `parse`: converts an answer; raises ValueError
-    # with the reason if it is invalid.
+    # `default`: the answer for an empty line, "" for none. `parse_answer`: converts an answer; raises
+    # ValueError with the reason if it is invalid.
     while True:
-        print(f"{question}{f' [{default}]' if default else ''}: ", end="", flush=True)
+        print(f"{question}{f' [{default_answer}]' if default_answer else ''}: ", end="", flush=True)
         line = sys.stdin.readline()
         if not line:
             print()
             raise SetupRefused("the question was not answered: nothing was changed")
         try:
-            return parse(line.strip() or default)
+            return parse_answer(line.strip() or default_answer)
         except ValueError as error:
             print(f"  {error}")
 
@@ -46,38 +46,38 @@ def word(answer: str) -> str:
     return answer
 
 
-def choose_one(texts: Sequence[str], question: str, default: int = 0) -> int:
+def choose_one(choice_texts: Sequence[str], question: str, default: int = 0) -> int:
     """Show a list, and return the number of the chosen item."""
 
     def parse_number(answer: str) -> int:
-        if not (answer.isascii() and answer.isdigit() and 1 <= int(answer) <= len(texts)):
-            raise ValueError(f"a number from 1 to {len(texts)} is needed")
+        if not (answer.isascii() and answer.isdigit() and 1 <= int(answer) <= len(choice_texts)):
+            raise ValueError(f"a number from 1 to {len(choice_texts)} is needed")
         return int(answer)
 
-    for position, text in enumerate(texts, 1):
-        print(f"  {position}  {text}")
+    for choice_number, text in enumerate(choice_texts, 1):
+        print(f"  {choice_number}  {text}")
     return prompt(question, str(default) if default else "", parse_number)
 
 
 def choose_nets(
-    here: str, there: str, shared: Sequence[SharedNet], choose: Callable[[str], list[SharedNet]]
+    own_node: str, peer_node: str, shared_nets: Sequence[SharedNet], choose: Callable[[str], list[SharedNet]]
 ) -> list[SharedNet]:
-    print(f"\n{here} and {there} are both in these networks:")
-    for net in shared:
+    print(f"\n{own_node} and {peer_node} are both in these networks:")
+    for net in shared_nets:
         print(f"  {net.here.interface:<15}  {net.here.address:<15}  {net.there.address}")
-    return prompt("Which may carry the beats?", ",".join(net.here.interface for net in shared), choose)
+    return prompt("Which may carry the beats?", ",".join(net.here.interface for net in shared_nets), choose)
 
 
 def choose_guard(has_disks: bool) -> int:
     """Ask which guard will distinguish a dead node from an isolated one."""
     print("\nWhat tells a node that is dead from one that is only unreachable?")
-    return choose_one(GUARDS, "Number", DISK if has_disks else 0)
+    return choose_one(GUARD_CHOICES, "Number", DISK if has_disks else 0)
 
 
 def choose_disk(disks: Sequence[tuple[str, int]]) -> str:
     if not disks:
-        examples = "/dev/mapper/... or /dev/disk/by-id/..."
-        print(f"\nNo empty disk has the same lasting name on both nodes: {examples}")
+        example_paths = "/dev/mapper/... or /dev/disk/by-id/..."
+        print(f"\nNo empty disk has the same lasting name on both nodes: {example_paths}")
         return prompt("Its name", "", word)
     print("\nThese are empty, and both nodes have one of that name. The heartbeat needs one for itself:")
     return disks[choose_one([f"{name}  {size_text(size)}" for name, size in disks], "Number", 1) - 1][0]
@@ -100,7 +100,7 @@ def confirm(question: str, default: str = "yes") -> bool:
 
 
 def size_text(size_bytes: int) -> str:
-    for unit, size in (("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20)):
-        if size_bytes >= size:
-            return f"{size_bytes / size:.3g} {unit}"
+    for unit, unit_bytes in (("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20)):
+        if size_bytes >= unit_bytes:
+            return f"{size_bytes / unit_bytes:.3g} {unit}"
     return f"{size_bytes >> 10} KiB"

@@ -23,9 +23,9 @@ _OPTION_TABLE = """
     PidsLimit=pids-limit OomScoreAdj=oom-score-adj Runtime=runtime VolumesFrom=volumes-from
 """
 _OPTIONS = dict(pair.split("=") for pair in _OPTION_TABLE.split())
-_DEFAULTS = {"NetworkMode": ["default", "bridge"], "IpcMode": ["private"], "Runtime": ["runc"]}
+_DOCKER_DEFAULTS = {"NetworkMode": ["default", "bridge"], "IpcMode": ["private"], "Runtime": ["runc"]}
 # Settings that the engine fills in, that the cluster decides, or that `docker_keywords` writes itself.
-_SKIPPED = re.compile(
+_SKIPPED_KEYS = re.compile(
     r"Attach.*|StdinOnce|Image|Cmd|Entrypoint|Tty|OpenStdin|ExposedPorts|ArgsEscaped|RestartPolicy|ConsoleSize"
     r"|CgroupnsMode|MaskedPaths|ReadonlyPaths|MacAddress|ContainerIDFile"
 )
@@ -39,40 +39,40 @@ class OptionsUnknown(HbError):
 
 
 def docker_keywords(container: Mapping[str, Any], image: Mapping[str, Any]) -> dict[str, str]:
-    config, inherited, name = container["Config"], image.get("Config") or {}, container["Name"].lstrip("/")
-    tags = [*(image.get("RepoTags") or ()), *(image.get("RepoDigests") or ())]
+    config, in_image, name = container["Config"], image.get("Config") or {}, container["Name"].lstrip("/")
+    image_tags = [*(image.get("RepoTags") or ()), *(image.get("RepoDigests") or ())]
     # If the tag has moved to another image, a start would replace the container.
-    is_tagged = any(f"/{_tagged(config['Image'])}".endswith(f"/{tag}") for tag in tags)
+    is_tagged = any(f"/{_with_tag(config['Image'])}".endswith(f"/{tag}") for tag in image_tags)
     image_name = config["Image"] if is_tagged else image["Id"].rpartition(":")[2][:12]
     terminal_options = {"Tty": "tty", "OpenStdin": "interactive"}
     args = [f"--{option}=false" for key, option in terminal_options.items() if not config[key]]
-    command = [] if config["Cmd"] == inherited.get("Cmd") else config["Cmd"] or []
-    if config["Entrypoint"] != inherited.get("Entrypoint"):
+    command = [] if config["Cmd"] == in_image.get("Cmd") else config["Cmd"] or []
+    if config["Entrypoint"] != in_image.get("Entrypoint"):
         program, *command = (config["Entrypoint"] or [""]) + (config["Cmd"] or [])
         args.append(f"--entrypoint={program}")
     networks = list(container["NetworkSettings"]["Networks"].values())
-    own = {name, container["Id"][:12]}
+    aliases = {name, container["Id"][:12]}
     for network in networks:
-        args += [f"--network-alias={alias}" for alias in network.get("Aliases") or () if alias not in own]
+        args += [f"--network-alias={alias}" for alias in network.get("Aliases") or () if alias not in aliases]
         addresses = network.get("IPAMConfig") or {}
         args += [f"--ip{'6' * ('6' in key)}={ip}" for key, ip in addresses.items() if ip]
     settings = {**config, **container["HostConfig"], "SecondNetwork": networks[1:]}
     if re.fullmatch("host|container:.*", settings["NetworkMode"]):  # the name is not the container's own
         settings["Hostname"] = ""
     for key, value in settings.items():
-        is_usual = value in (inherited.get(key), container["Id"][:12], 64 << 20 if key == "ShmSize" else None)
-        if value and not (is_usual or value in _DEFAULTS.get(key, ()) or _SKIPPED.fullmatch(key)):
+        is_usual = value in (in_image.get(key), container["Id"][:12], 64 << 20 if key == "ShmSize" else None)
+        if value and not (is_usual or value in _DOCKER_DEFAULTS.get(key, ()) or _SKIPPED_KEYS.fullmatch(key)):
             try:
-                args += _options_for(key, value, inherited.get(key) or ())
+                args += _options_for(key, value, in_image.get(key) or ())
             except KeyError:
                 raise OptionsUnknown(f"not all options of {name} are known ({key})", image_name) from None
     if "\n" in "".join((*args, *command)):
         raise OptionsUnknown(f"the options of {name} have a line break", image_name)
-    values = {"image": image_name, "run_args": shlex.join(args), "command": shlex.join(command)}
-    return {"type": "docker", "container_name": name, **{key: text for key, text in values.items() if text}}
+    keywords = {"image": image_name, "run_args": shlex.join(args), "command": shlex.join(command)}
+    return {"type": "docker", "container_name": name, **{key: text for key, text in keywords.items() if text}}
 
 
-def _options_for(key: str, value: Any, inherited: Any) -> Iterator[str]:
+def _options_for(key: str, value: Any, default: Any) -> Iterator[str]:
     """Yield the options for one setting of docker's; raises KeyError if there are none."""
     if key == "PortBindings":
         for port, entry in ((port, entry) for port, bindings in value.items() for entry in bindings or ()):
@@ -83,7 +83,7 @@ def _options_for(key: str, value: Any, inherited: Any) -> Iterator[str]:
         for mount in value:
             yield "--mount=" + ",".join(f"{names[field]}={item}" for field, item in mount.items() if item)
     elif key == "Volumes":
-        yield from (f"--volume={path}" for path in value if path not in inherited)
+        yield from (f"--volume={path}" for path in value if path not in default)
     elif key == "Tmpfs":
         yield from (f"--tmpfs={path}:{options}".rstrip(":") for path, options in value.items())
     elif key == "LogConfig":
@@ -96,12 +96,12 @@ def _options_for(key: str, value: Any, inherited: Any) -> Iterator[str]:
     elif key == "NanoCpus":
         yield f"--cpus={value / 1e9:g}"
     else:
-        yield from (f"--{_OPTIONS[key]}={entry}" for entry in _items(value) if entry not in _items(inherited))
+        yield from (f"--{_OPTIONS[key]}={entry}" for entry in _items(value) if entry not in _items(default))
 
 
 def _items(value: Any) -> list[Any]:
     if isinstance(value, dict):
-        return [f"{name}={each}" for name, each in value.items()]
+        return [f"{name}={item_value}" for name, item_value in value.items()]
     return value if isinstance(value, list) else [value]
 
 
@@ -110,14 +110,14 @@ def podman_keywords(container: Mapping[str, Any]) -> dict[str, str]:
     image, args = container["ImageName"], list(container["Config"].get("CreateCommand") or ())
     sources = {mount["Destination"].rstrip("/"): mount["Source"] for mount in container.get("Mounts") or ()}
     for i, arg in enumerate(args):
-        relative = re.search(r"(?:^|^-v|^--volume=|\b(?:src|source)=)(\.[^:,]*)[:,]?", arg)
+        rel_source = re.search(r"(?:^|^-v|^--volume=|\b(?:src|source)=)(\.[^:,]*)[:,]?", arg)
         target = re.search(r"(?::|\b(?:target|dst|destination)=)(/[^:,]*)", arg)
-        if relative and target and target[1].rstrip("/") in sources:
-            args[i] = arg[: relative.start(1)] + sources[target[1].rstrip("/")] + arg[relative.end(1) :]
-    values = parse_create_command(args, image)
-    if re.search(r"--(env|label)-file[= ]'?[^/']", values.get("run_args", "")):
+        if rel_source and target and target[1].rstrip("/") in sources:
+            args[i] = arg[: rel_source.start(1)] + sources[target[1].rstrip("/")] + arg[rel_source.end(1) :]
+    keywords = parse_create_command(args, image)
+    if re.search(r"--(env|label)-file[= ]'?[^/']", keywords.get("run_args", "")):
         raise OptionsUnknown("its options name a file by a relative path", image)
-    return values
+    return keywords
 
 
 def parse_create_command(command: Sequence[str], image: str) -> dict[str, str]:
@@ -127,13 +127,13 @@ def parse_create_command(command: Sequence[str], image: str) -> dict[str, str]:
         if option in args:
             del args[args.index(option) : args.index(option) + 2]
     args = [arg for arg in args if not arg.startswith(("--name=", "--restart=", "--replace"))]
-    positions = [i for i, arg in enumerate(args) if f"/{_tagged(image)}".endswith(f"/{_tagged(arg)}")]
-    first = next((i for i, arg in enumerate(args) if arg in ("run", "create")), len(args)) + 1
-    if len(positions) != 1 or positions[0] < first:
+    image_indexes = [i for i, arg in enumerate(args) if f"/{_with_tag(image)}".endswith(f"/{_with_tag(arg)}")]
+    first_arg = next((i for i, arg in enumerate(args) if arg in ("run", "create")), len(args)) + 1
+    if len(image_indexes) != 1 or image_indexes[0] < first_arg:
         raise OptionsUnknown("podman does not tell the container's options", image)
-    values = {"run_args": args[first : positions[0]], "command": args[positions[0] + 1 :]}
-    return {"image": image, **{key: shlex.join(parts) for key, parts in values.items() if parts}}
+    keywords = {"run_args": args[first_arg : image_indexes[0]], "command": args[image_indexes[0] + 1 :]}
+    return {"image": image, **{key: shlex.join(words) for key, words in keywords.items() if words}}
 
 
-def _tagged(image: str) -> str:
+def _with_tag(image: str) -> str:
     return image if ":" in image.rpartition("/")[2] else f"{image}:latest"

@@ -34,21 +34,21 @@ _SERVICE_SUFFIXES = (".dir", ".d", ".stonith", *SUFFIXES)  # the file comes last
 
 def services(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
     """Return all services of this node, and those that the node `for` may run."""
-    names, eligible = list_services(root), []
+    names, eligible_names = list_services(root), []
     for name in names:
         try:
             file = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node, request["nodes"])
-            eligible += [name] if request["for"] in (*file.nodes, *file.drpnodes) else []
-        except HbError:  # its nodes are unknown; `hbmgr check` reports the error on each node
-            eligible.append(name)
-    return {"all": names, "meant": eligible, "entries": names_in(root.etc)}
+            eligible_names += [name] if request["for"] in (*file.nodes, *file.drpnodes) else []
+        except HbError:  # the service's nodes are unknown; `hbmgr check` reports the error on each node
+            eligible_names.append(name)
+    return {"all": names, "meant": eligible_names, "entries": names_in(root.etc)}
 
 
 def pack(root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
-    parts = [name for name in _service_entries(request["service"]) if os.path.lexists(root.etc / name)]
-    with tempfile.NamedTemporaryFile(prefix="hbmgr-setup-") as archive:
-        _tar("--create", "--file", archive.name, "--directory", str(root.etc), "--", *parts)
-        return {"archive": base64.b64encode(archive.read()).decode()}
+    entry_names = [name for name in _service_entries(request["service"]) if os.path.lexists(root.etc / name)]
+    with tempfile.NamedTemporaryFile(prefix="hbmgr-setup-") as archive_file:
+        _run_tar("--create", "--file", archive_file.name, "--directory", str(root.etc), "--", *entry_names)
+        return {"archive": base64.b64encode(archive_file.read()).decode()}
 
 
 def unpack(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
@@ -57,10 +57,10 @@ def unpack(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
     root.etc.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".setup-", dir=root.etc) as folder:
         Path(folder, ".tar").write_bytes(base64.b64decode(request["archive"]))
-        _tar("--extract", "--file", f"{folder}/.tar", "--directory", folder)
-        for part in _service_entries(name):
-            if os.path.lexists(Path(folder, part)) and not os.path.lexists(root.etc / part):
-                Path(folder, part).rename(root.etc / part)
+        _run_tar("--extract", "--file", f"{folder}/.tar", "--directory", folder)
+        for entry in _service_entries(name):
+            if os.path.lexists(Path(folder, entry)) and not os.path.lexists(root.etc / entry):
+                Path(folder, entry).rename(root.etc / entry)
     if agent is None:
         link_command(root, name)
     else:
@@ -73,7 +73,7 @@ def unpack(root: Root, node: str, request: Mapping[str, Any]) -> dict[str, Any]:
 def discard(root: Root, _node: str, request: Mapping[str, Any]) -> dict[str, Any]:
     """Undo `unpack`; the entries in `but` were there before."""
     name = request["service"]
-    for path in (root.etc / part for part in (*reversed(_service_entries(name)), name, f"{name}.cluster")):
+    for path in (root.etc / entry for entry in (*reversed(_service_entries(name)), name, f"{name}.cluster")):
         if path.name not in request["but"] and os.path.lexists(path):
             (shutil.rmtree if path.is_dir() and not path.is_symlink() else os.unlink)(path)
     return {}
@@ -85,7 +85,7 @@ def _service_entries(name: str) -> list[str]:
     return [f"{name}{suffix}" for suffix in _SERVICE_SUFFIXES]
 
 
-def _tar(*arguments: str) -> None:
-    result = run_bounded(("tar", *arguments), ANSWER_LIMIT_S)
-    if result.returncode != 0:
-        raise HbError(reason_of(result.stderr, result.stdout, result.returncode))
+def _run_tar(*arguments: str) -> None:
+    tar_result = run_bounded(("tar", *arguments), ANSWER_LIMIT_S)
+    if tar_result.returncode != 0:
+        raise HbError(reason_of(tar_result.stderr, tar_result.stdout, tar_result.returncode))

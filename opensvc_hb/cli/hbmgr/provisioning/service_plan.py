@@ -23,11 +23,11 @@ class ProgramKind(NamedTuple):
     keywords: Mapping[str, str]  # the section's keywords; "{}" stands for the application
 
 
-_SEQUENCE = {"start": "10", "stop": "10", "check": "10"}
+_SEQUENCE_KEYWORDS = {"start": "10", "stop": "10", "check": "10"}
 # By the option that names the application.
 PROGRAMS: Mapping[str, ProgramKind] = {
     "unit": ProgramKind("systemd unit", "app#1", {"unit": "{}"}),
-    "script": ProgramKind("start script", "app#1", {"script": "{}", **_SEQUENCE}),
+    "script": ProgramKind("start script", "app#1", {"script": "{}", **_SEQUENCE_KEYWORDS}),
     "container": ProgramKind("container", "container#1", {"type": "podman", "name": "{}"}),
     "image": ProgramKind("image", "container#1", {"type": "podman", "image": "{}"}),
     "compose": ProgramKind("compose file", "container#1", {"type": "compose", "file": "{}"}),
@@ -59,34 +59,34 @@ def file_text(spec: ServiceSpec) -> str:
     # Later agents take the node's environment. Without an id, agent 2.1 would add another one on each node.
     headers = {"1.8": "", "2.1": f"id = {uuid.uuid4()}\n"}
     header = headers.get(spec.dialect, f"service_type = {spec.environment}\n")
-    limit = ""
+    limit_line = ""
     if spec.stop_limit_s and not spec.dialect:  # a program gets nine tenths of the service's limit
-        limit = f"\nstop_timeout = {math.ceil(spec.stop_limit_s / 0.9) + 20}"
+        limit_line = f"\nstop_timeout = {math.ceil(spec.stop_limit_s / 0.9) + 20}"
     monitor_lines = "\n".join(map(" = ".join, _MONITOR_KEYWORDS.items()))
-    parts = [
-        f"[DEFAULT]\n{header}nodes = {' '.join(spec.nodes)}{limit}",
+    blocks = [
+        f"[DEFAULT]\n{header}nodes = {' '.join(spec.nodes)}{limit_line}",
         f"[hb#0]\ntype = {'openha' if spec.dialect in headers else 'OpenHA'}",
     ]
     for number, (address, by_node) in enumerate(spec.interfaces.items(), 1):
-        parts.append(f"[ip#{number}]\nipname = {address}\n{_interface_lines(by_node)}\n{monitor_lines}")
+        blocks.append(f"[ip#{number}]\nipname = {address}\n{_interface_lines(by_node)}\n{monitor_lines}")
     if spec.disk:
-        parts.append(f"[fs#1]\ntype = {spec.fs_type}\ndev = {quoted(spec.disk)}\nmnt = {quoted(spec.mount)}")
+        blocks.append(f"[fs#1]\ntype = {spec.fs_type}\ndev = {quoted(spec.disk)}\nmnt = {quoted(spec.mount)}")
     for number, folder in enumerate(spec.extra_dirs, 2):
-        source = quoted(f"{spec.mount}/{OWN_DIR}{folder}")
-        parts.append(f"[fs#{number}]\ntype = bind\ndev = {source}\nmnt = {quoted(folder)}")
+        bind_source = quoted(f"{spec.mount}/{OWN_DIR}{folder}")
+        blocks.append(f"[fs#{number}]\ntype = bind\ndev = {bind_source}\nmnt = {quoted(folder)}")
     if spec.kind:
         program = PROGRAMS[spec.kind]
-        base = {key: text.format(quoted(spec.program)) for key, text in program.keywords.items()}
+        base_keywords = {key: text.format(quoted(spec.program)) for key, text in program.keywords.items()}
         if spec.dialect and spec.kind == "unit":  # a link in SVC.d
-            base = {"script": unit_name(spec.program), **_SEQUENCE}
+            base_keywords = {"script": unit_name(spec.program), **_SEQUENCE_KEYWORDS}
         elif spec.dialect == "1.8" and spec.kind == "image":
-            base = {"type": "docker", "run_image": spec.program}
-        keywords = {**base, **spec.keywords, **_MONITOR_KEYWORDS}
+            base_keywords = {"type": "docker", "run_image": spec.program}
+        keywords = {**base_keywords, **spec.keywords, **_MONITOR_KEYWORDS}
         if "container_name" in keywords:  # of docker; agent 2.1 has it in `name`
             del keywords["container_name" if spec.dialect == "2.1" else "name"]
         lines = map(" = ".join, keywords.items())
-        parts.append("\n".join([f"[{program.section}]", *lines]))
-    return "\n\n".join(parts) + "\n"
+        blocks.append("\n".join([f"[{program.section}]", *lines]))
+    return "\n\n".join(blocks) + "\n"
 
 
 def quoted(value: str) -> str:
@@ -104,9 +104,9 @@ def parse_mount(text: str) -> str:
 
 def _interface_lines(by_node: Mapping[str, str]) -> str:
     """Return the interface that most nodes have, and a line for each node with another one."""
-    usual = Counter(by_node.values()).most_common(1)[0][0]
-    others = [f"ipdev@{node} = {name}" for node, name in by_node.items() if name != usual]
-    return "\n".join([f"ipdev = {usual}", *others])
+    common_name = Counter(by_node.values()).most_common(1)[0][0]
+    scoped_lines = [f"ipdev@{node} = {name}" for node, name in by_node.items() if name != common_name]
+    return "\n".join([f"ipdev = {common_name}", *scoped_lines])
 
 
 def interfaces_of(text: str, node_facts: Mapping[str, Mapping[str, Any]]) -> tuple[str, dict[str, str]]:
@@ -121,8 +121,8 @@ def interfaces_of(text: str, node_facts: Mapping[str, Mapping[str, Any]]) -> tup
     interfaces: dict[str, str] = {}
     for node, facts in node_facts.items():
         networks: list[str] = []
-        for interface, own_address, length, *_ in facts["addresses"]:
-            network = ipaddress.ip_network(f"{own_address}/{length}", strict=False)
+        for interface, own_address, prefix_len, *_ in facts["addresses"]:
+            network = ipaddress.ip_network(f"{own_address}/{prefix_len}", strict=False)
             networks.append(f"{network} on {interface}")
             if address == ipaddress.ip_address(own_address):
                 raise ValueError(f"{address} is {node}'s own: the service needs a free one of {network}")
@@ -144,5 +144,5 @@ def shared_networks(node_facts: Mapping[str, Mapping[str, Any]]) -> str:
         for node in node_facts.values()
     ]
     # If all nodes have the same address, such as docker's bridge, each has a network of its own.
-    shared = [net for net in nets[0] if len({other.get(net) for other in nets} - {None}) == len(nets)]
-    return " or ".join(shared) or "no network: the nodes have none in common"
+    shared_nets = [net for net in nets[0] if len({other.get(net) for other in nets} - {None}) == len(nets)]
+    return " or ".join(shared_nets) or "no network: the nodes have none in common"

@@ -54,7 +54,7 @@ _ESSENTIAL_UNITS = re.compile(r"(sshd?|dbus(-broker)?|systemd-.*)(\.(service|soc
 
 def service_status(status: NodeStatus, name: str) -> ServiceStatus:
     """Return a service's part of the daemon's status; {} if the daemon does not know it."""
-    return next((it for key, it in status["services"].items() if name in (key, it["service"])), None) or {}
+    return next((svc for key, svc in status["services"].items() if name in (key, svc["service"])), None) or {}
 
 
 def _status_of(root: Root, name: str) -> ServiceStatus:
@@ -70,8 +70,8 @@ def is_at_rest(root: Root, name: str) -> bool:
     """Tell whether the cluster neither runs a service nor may start it; raises DaemonDown."""
     service = _status_of(root, name)
     states = set(states_of(service).values())
-    is_wanted = (service.get("wish") or {}).get("word") == "on"
-    return not is_wanted and states <= {"FROZEN_STOP", "STOP_FAILED", "UNKNOWN"}
+    should_run = (service.get("wish") or {}).get("word") == "on"
+    return not should_run and states <= {"FROZEN_STOP", "STOP_FAILED", "UNKNOWN"}
 
 
 def _file_of(root: Root, name: str) -> Optional[Path]:
@@ -83,30 +83,30 @@ def _file_of(root: Root, name: str) -> Optional[Path]:
 # -- queries --------------------------------------------------------------------------------
 
 
-def _discover(root: Root, node: str, request: Request) -> dict[str, Any]:
+def _discover_node(root: Root, node: str, request: Request) -> dict[str, Any]:
     """Return this node's addresses and, if requested, its running programs and its disks."""
     loader, kind, program = Loader(root, node), request["kind"], request["program"]
     file = _file_of(root, request["service"])
     if not (file and request.get("may_exist")):
         require_new(loader, request["service"])
-    choice = choose_agent(root)
-    if choice.driver is Driver.NONE:
-        raise StepFailed(f"no agent would run the service: {choice.reason}; see docs/agents.md")
+    agent_choice = choose_agent(root)
+    if agent_choice.driver is Driver.NONE:
+        raise StepFailed(f"no agent would run the service: {agent_choice.reason}; see docs/agents.md")
     if kind == "unit" and _ESSENTIAL_UNITS.fullmatch(program):
         raise StepFailed(f"{program} must run on each node: the cluster would stop it on all but one")
     disk = inventory.disk_facts(request["disk"]) if request["disk"] else {}
-    former = inventory.former_service(root, node, program)
+    former_service = inventory.former_service(root, node, program)
     settings = {} if file else inventory.existing_settings(kind, program)
-    if former and not Path(program).exists():  # the compose file is on the unmounted disk
-        settings = {**settings, **former["keywords"]}
-    old_disk, new_disk = former.get("disk"), request["disk"] or ""
+    if former_service and not Path(program).exists():  # the compose file is on the unmounted disk
+        settings = {**settings, **former_service["keywords"]}
+    old_disk, new_disk = former_service.get("disk"), request["disk"] or ""
     is_other_disk = old_disk and inventory.device_of(old_disk) != inventory.device_of(new_disk)
     return {
-        "former": former if is_other_disk else {},
+        "former": former_service if is_other_disk else {},
         "file": read_text(file).text if file else "",
         "addresses": addresses_here(),
         "environment": loader.node_configuration.environment,
-        "dialect": installed.dialect(choice.active) if choice.active is not None else "",
+        "dialect": installed.dialect(agent_choice.active) if agent_choice.active is not None else "",
         "programs": inventory.unmanaged_programs(root, node) if request["programs"] else {},
         "disks": inventory.free_disks(root, node) if request["programs"] else {},
         "known": settings,
@@ -118,57 +118,57 @@ def _discover(root: Root, node: str, request: Request) -> dict[str, Any]:
     }
 
 
-def _validate(root: Root, node: str, request: Request) -> dict[str, Any]:
+def _validate_service(root: Root, node: str, request: Request) -> dict[str, Any]:
     """Validate a new service's file here; return errors, warnings, and whether its application runs."""
-    new = NewService(root, node, request)
-    if new.agent is not None:
-        errors = list(installed.validation_errors(root, new.agent, new.config))
-        errors += map(str, relation_errors(new.loader, new.config))
+    svc = NewService(root, node, request)
+    if svc.agent is not None:
+        errors = list(installed.validation_errors(root, svc.agent, svc.config))
+        errors += map(str, relation_errors(svc.loader, svc.config))
         kvm_warning = "fails a start unless the guest answers to ping and to root's ssh, by its name"
-        is_kvm = value_of(new.config, "container#1", "type") == "kvm"
-        warnings = [f"{new.agent.name} {kvm_warning}"] if is_kvm else []
+        is_kvm = value_of(svc.config, "container#1", "type") == "kvm"
+        warnings = [f"{svc.agent.name} {kvm_warning}"] if is_kvm else []
     else:
         try:
-            change.require_valid(new.loader, new.name, new.path, new.text)
-        except RefusedTextError as refused:
-            return {"errors": [str(error) for error in refused.errors], "warnings": [], "runs": False}
-        errors, warnings = _findings(new, request)
-    runs = not (new.agent and errors) and new.is_running()
-    return {"errors": errors, "warnings": warnings, "runs": runs, "restarts": new.restarts() if runs else []}
+            change.require_valid(svc.loader, svc.name, svc.path, svc.text)
+        except RefusedTextError as refusal:
+            return {"errors": [str(error) for error in refusal.errors], "warnings": [], "runs": False}
+        errors, warnings = _errors_and_warnings(svc, request)
+    runs = not (svc.agent and errors) and svc.is_running()
+    return {"errors": errors, "warnings": warnings, "runs": runs, "restarts": svc.restarts() if runs else []}
 
 
-def _findings(new: NewService, request: Request) -> tuple[list[str], list[str]]:
+def _errors_and_warnings(svc: NewService, request: Request) -> tuple[list[str], list[str]]:
     """Return the errors and the warnings that the embedded agent's drivers have for a valid file."""
     # If the service `starts` on this node, its start disables whatever else would start the application;
     # podman's restart policies stay. A virtual machine has a `definition` if another node knows it, and sends
     # it later.
-    concerns = text_findings(new.loader, new.name, new.path, new.text)
+    concerns = text_findings(svc.loader, svc.name, svc.path, svc.text)
     concerns = tuple(it._replace(prevents=it.prevents and UNIT_NEEDS not in it.text) for it in concerns)
     errors = [finding.text for finding in concerns if finding.prevents]
-    warnings = [item.text for item in concerns if not (item.prevents or item.text.endswith(_DONE_BY_ADD))]
-    mount_points = [str(item.options.get("mnt")) for item in new.resources("fs")]
-    if not request["starts"] and is_below(new.compose_section().get("file", ""), mount_points):
+    warnings = [entry.text for entry in concerns if not (entry.prevents or entry.text.endswith(_DONE_BY_ADD))]
+    mount_points = [str(entry.options.get("mnt")) for entry in svc.resources("fs")]
+    if not request["starts"] and is_below(svc.compose_section().get("file", ""), mount_points):
         # The disk replaces that file.
         warnings = [line for line in warnings if "compose cannot use" not in line]
-    application = new.application
+    app = svc.application
     # Stopping the application on another node disables its autostart there too.
-    is_removed = application is not None and "podman" not in application.types
-    is_removed = is_removed and (request["starts"] or new.is_running())
+    is_removed = app is not None and "podman" not in app.types
+    is_removed = is_removed and (request["starts"] or svc.is_running())
     # Undeclared work prevents no start; it is an alarm until its line is written.
-    dangers = application.dangers() if application is not None else ()
-    errors = [line for line in errors if not (is_removed and line.endswith(dangers))]
-    undeclared = [text for text in dangers if UNDECLARED in text]
-    warnings += undeclared
-    errors = [line for line in errors if not line.endswith(tuple(undeclared))]
-    conflict = conflict_text(new.loader, new.service, new.config.file) if new.service is not None else ""
-    errors += [conflict.rpartition(": ")[0]] if conflict else []
-    if request["starts"] and new.compose_section():
-        errors += containers.differences(new.compose_section())
-    if application is not None and request["definition"]:
+    danger_texts = app.dangers() if app is not None else ()
+    errors = [line for line in errors if not (is_removed and line.endswith(danger_texts))]
+    undeclared_texts = [text for text in danger_texts if UNDECLARED in text]
+    warnings += undeclared_texts
+    errors = [line for line in errors if not line.endswith(tuple(undeclared_texts))]
+    conflict_msg = conflict_text(svc.loader, svc.service, svc.config.file) if svc.service is not None else ""
+    errors += [conflict_msg.rpartition(": ")[0]] if conflict_msg else []
+    if request["starts"] and svc.compose_section():
+        errors += containers.differences(svc.compose_section())
+    if app is not None and request["definition"]:
         if not request["starts"]:
-            errors = [line for line in errors if not line.endswith(application.lacks() or "\n")]
+            errors = [line for line in errors if not line.endswith(app.lacks() or "\n")]
         errors += [
-            f"{disk} does not exist: the disks of {application.label} must be where all nodes see them"
+            f"{disk} does not exist: the disks of {app.label} must be where all nodes see them"
             for disk in disk_files(request["definition"])
             if not Path(disk).exists() and not is_below(disk, mount_points)
         ]
@@ -190,28 +190,28 @@ def _disk_users(_root: Root, _node: str, request: Request) -> dict[str, Any]:
 
 def _measure_directories(root: Root, node: str, request: Request) -> dict[str, Any]:
     """Measure the directories that the disk is to replace; where it is mounted, the node has no files."""
-    own, contents = _disk_users(root, node, request)["mounted"], {}
+    own_mounts, dir_summaries = _disk_users(root, node, request)["mounted"], {}
     for folder in request["directories"]:
         real = os.path.realpath(folder)
-        for mount in (m for m in read_mounts() if is_below(m.mount_point, [real]) and real not in own):
+        for mount in (m for m in read_mounts() if is_below(m.mount_point, [real]) and real not in own_mounts):
             remedy = f"unmount it, or leave out {folder}"
             raise StepFailed(f"{mount.source} is mounted on {mount.mount_point}: {remedy}")
-        contents[folder] = Contents() if real in own else measure(folder)
-    return {"contents": contents}
+        dir_summaries[folder] = Contents() if real in own_mounts else measure(folder)
+    return {"contents": dir_summaries}
 
 
 def mount_commands(root: Root, node: str, name: str) -> list[tuple[str, str]]:
     """Return the command that mounts each file system of a service, with its mount point."""
-    mounts = []
+    commands = []
     with contextlib.suppress(HbError, ValueError):  # a missing or invalid file names nothing
         config = ResolvedConfig(read(service_file(root, name), known=KEYS), name, node)
         for section in (item for item in config.file.sections if item.startswith("fs#")):
             keywords = (scoped(item, "", kind=Kind.DEVICE) for item in ("type", "dev", "mnt"))
-            kind, dev, mnt = (config.value(section, keyword) for keyword in keywords)
-            if dev and mnt and kind != "tmpfs":
-                flags = ["--bind"] if kind in ("bind", "none") else ["-t", kind or "auto"]
-                mounts.append((shlex.join(["mount", *flags, dev, mnt]), mnt))
-    return mounts
+            kind, device, mount_point = (config.value(section, keyword) for keyword in keywords)
+            if device and mount_point and kind != "tmpfs":
+                mount_flags = ["--bind"] if kind in ("bind", "none") else ["-t", kind or "auto"]
+                commands.append((shlex.join(["mount", *mount_flags, device, mount_point]), mount_point))
+    return commands
 
 
 def _start_obstacles(root: Root, node: str, request: Request) -> dict[str, Any]:
@@ -243,37 +243,37 @@ def _service_parts(root: Root, node: str, request: Request) -> dict[str, Any]:
 # -- changes --------------------------------------------------------------------------------
 
 
-def _write(root: Root, node: str, request: Request) -> dict[str, Any]:
+def _write_service(root: Root, node: str, request: Request) -> dict[str, Any]:
     """Write the file with its links, and have the daemon read it."""
     from opensvc_hb.cli.configure import link_command
 
-    new, file = NewService(root, node, request), _file_of(root, request["service"])
+    svc, file = NewService(root, node, request), _file_of(root, request["service"])
     if request["definition"]:  # the first start here makes libvirt know the machine
-        machine = f"/etc/libvirt/qemu/{value_of(new.config, 'container#1', 'name')}.xml"
-        machine = new.application.files_to_push()[0] if new.application is not None else machine
-        replace_file(Path(machine), request["definition"].encode(), 0o600)
-    if new.agent is not None:
-        installed.make_links(new.agent, new.config)
+        vm_xml_path = f"/etc/libvirt/qemu/{value_of(svc.config, 'container#1', 'name')}.xml"
+        vm_xml_path = svc.application.files_to_push()[0] if svc.application is not None else vm_xml_path
+        replace_file(Path(vm_xml_path), request["definition"].encode(), 0o600)
+    if svc.agent is not None:
+        installed.make_links(svc.agent, svc.config)
         # Agent 2.1 may have fetched the file from a node that has it already, and then freezes the service.
-        replace_file(new.path, new.text.encode(), change.mode_for(new.text, new.path, change.NEW_FILE_MODE))
+        replace_file(svc.path, svc.text.encode(), change.mode_for(svc.text, svc.path, change.NEW_FILE_MODE))
     else:
-        if file is None or read_text(file).text != new.text:
-            create_file(new.loader, new.name, new.text, new.path.suffix)
-        link_command(root, new.name)
+        if file is None or read_text(file).text != svc.text:
+            create_file(svc.loader, svc.name, svc.text, svc.path.suffix)
+        link_command(root, svc.name)
     with contextlib.suppress(DaemonDown):
         # The answer is negative if any file has an error, also that of another service.
         answer = query_daemon(root, {"request": "reload"}, COMMAND_LIMIT_S)
-        if not answer.get("ok") and not _status_of(root, new.name):
+        if not answer.get("ok") and not _status_of(root, svc.name):
             reason = answer.get("error") or answer.get("text")
             raise StepFailed(f"the daemon does not take the service: {reason}")
-    if new.agent is not None:
-        new.agent.service_flag(new.name).unlink(missing_ok=True)
-    return {"path": str(new.path)}
+    if svc.agent is not None:
+        svc.agent.service_flag(svc.name).unlink(missing_ok=True)
+    return {"path": str(svc.path)}
 
 
-def _remove(root: Root, node: str, request: Request) -> dict[str, Any]:
+def _remove_service(root: Root, node: str, request: Request) -> dict[str, Any]:
     """Remove the file and the links to the command; data and logs stay."""
-    name, removed, agent = request["service"], [], choose_agent(root).active
+    name, removed_paths, agent = request["service"], [], choose_agent(root).active
     while (path := _file_of(root, name)) is not None:
         with contextlib.suppress(HbError):  # an invalid file names no links
             if agent is not None:
@@ -282,13 +282,13 @@ def _remove(root: Root, node: str, request: Request) -> dict[str, Any]:
             inventory.removed_directory(root).mkdir(0o700, parents=True, exist_ok=True)
             replace_file(inventory.removed_directory(root) / path.name, path.read_bytes(), 0o600)
         path.unlink()
-        removed.append(str(path))
+        removed_paths.append(str(path))
     for link in (root.etc / f"{name}{suffix}" for suffix in ("", CLUSTER_SUFFIX, ".stonith")):
         if link.is_symlink():
             link.unlink()
     with contextlib.suppress(DaemonDown):
         query_daemon(root, {"request": "reload", "removed": [name]}, COMMAND_LIMIT_S)
-    return {"removed": removed}
+    return {"removed": removed_paths}
 
 
 def _send_order(verb: str, reason: str, root: Root, _node: str, request: Request) -> dict[str, Any]:
@@ -310,14 +310,14 @@ def _delete_notes(root: Root, _node: str, request: Request) -> dict[str, Any]:
     return {}
 
 
-def _stop(root: Root, node: str, request: Request) -> dict[str, Any]:
+def _stop_program(root: Root, node: str, request: Request) -> dict[str, Any]:
     NewService(root, node, request).stop()
     if NewService(root, node, request).is_running():  # a new object: drivers cache their findings
         raise StepFailed("the application has not ended yet: repeat this command when it has")
     return {}
 
 
-def _restart(root: Root, node: str, request: Request) -> dict[str, Any]:
+def _restart_program(root: Root, node: str, request: Request) -> dict[str, Any]:
     """Undo a stop; a start script that was not stopped is not called."""
     is_running = NewService(root, node, request).is_running()
     for argv in request["commands"]:
@@ -331,22 +331,22 @@ def _rename(rename: Callable[[str, str], bool], _root: Root, _node: str, request
 
 
 STEPS: Mapping[str, Callable[[Root, str, Request], dict[str, Any]]] = {
-    "service look": _discover,
-    "service judge": _validate,
+    "service look": _discover_node,
+    "service judge": _validate_service,
     "service places": lambda *given: NewService(*given).data_places(),
     "service probe": lambda *given: {"errors": NewService(*given).address_conflicts()},
     "service data": _disk_users,
     "service contents": _measure_directories,
     "service parts": _service_parts,
     "service obstacles": _start_obstacles,
-    "service stop": _stop,
-    "service restart": _restart,
-    "service write": _write,
+    "service stop": _stop_program,
+    "service restart": _restart_program,
+    "service write": _write_service,
     "service set aside": partial(_rename, directories.set_aside),
     "service put back": partial(_rename, directories.put_back),
     "service forget": _delete_notes,
     "service off": partial(_send_order, "off", "hbmgr remove"),
     "service require mounts": _require_mounts,
-    "service remove": _remove,
+    "service remove": _remove_service,
     "service switch": partial(_send_order, "switch", "hbmgr drill"),  # for the drill of release 0.2.0
 }

@@ -24,7 +24,7 @@ def show_report(options: argparse.Namespace, root: Root) -> ExitCode:
     if options.format != "json" and sys.stdout.isatty():
         raise WrongInvocation("report: it is a page for a browser: hbmgr report >page.html")
     now = datetime.now().astimezone()
-    since = parse_since_option("report", options.since, now)
+    since_time = parse_since_option("report", options.since, now)
     status: NodeStatus = {}
     try:
         status = query(root, {"request": "status"})["status"]
@@ -38,8 +38,8 @@ def show_report(options: argparse.Namespace, root: Root) -> ExitCode:
         print(f"hbmgr: report: {line}", file=sys.stderr)
     if not any(journals.entries):
         raise NoEntry(f"report: there is no entry in {root.log}/hb.journal")
-    period = since.timestamp(), now.timestamp()
-    facts = build(journals.entries, _up_nodes(status), _links(root), *period, journals.missing)
+    time_range = since_time.timestamp(), now.timestamp()
+    facts = build(journals.entries, _up_nodes(status), _own_links(root), *time_range, journals.missing)
     if options.format == "json":
         print_json(facts.as_json())
     else:
@@ -51,7 +51,7 @@ def page_of_this_node(root: Root, status: NodeStatus, length_s: float) -> str:
     """Return the report page, of the last `length_s` seconds."""
     now_s = wall_s()
     entries, missing = read_journals(root.log / "hb.journal", (), status)
-    return page_text(build(entries, _up_nodes(status), _links(root), now_s - length_s, now_s, missing))
+    return page_text(build(entries, _up_nodes(status), _own_links(root), now_s - length_s, now_s, missing))
 
 
 def _up_nodes(status: NodeStatus) -> dict[str, str]:
@@ -59,7 +59,7 @@ def _up_nodes(status: NodeStatus) -> dict[str, str]:
     return {name: next(iter(runs_on(service)), "") for name, service in status.get("services", {}).items()}
 
 
-def _links(root: Root) -> tuple[Link, ...]:
+def _own_links(root: Root) -> tuple[Link, ...]:
     """Return the heartbeat paths; none if the cluster's files are wrong."""
     try:
         return read_monitor(root.hb / "monitor", read_nodes(root.hb / "nodes"))

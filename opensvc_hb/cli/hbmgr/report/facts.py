@@ -91,21 +91,21 @@ def build(
     remarks: Sequence[str] = (),  # about journals that are missing
 ) -> Report:
     """Build the report for a period from the journals."""
-    moments, clock_remarks = merge_journals([journal for journal in journals if journal])
-    if not moments:
+    records, clock_remarks = merge_journals([journal for journal in journals if journal])
+    if not records:
         return Report(since_s, now_s, (), (), (), (), tuple(remarks))
-    begin_s = min(max(since_s, moments[0].at_s), now_s)
-    by_service = build_histories(moments)
+    begin_s = min(max(since_s, records[0].at_s), now_s)
+    by_service = build_histories(records)
     return Report(
         begin_s,
         now_s,
-        tuple(sorted({moment.record.node for moment in moments} | {link.node for link in links})),
+        tuple(sorted({timed_record.record.node for timed_record in records} | {link.node for link in links})),
         tuple(
             _clip_history(by_service.get(name, History(name)), begin_s, now_s, services.get(name, ""))
             for name in sorted({*services, *(name for name in by_service if not by_service[name].is_removed)})
         ),
-        tuple(_SilenceFinder(links, begin_s).silences(moments, now_s)),
-        tuple(moment for moment in moments if moment.at_s >= begin_s and _is_order(moment.record)),
+        tuple(_SilenceFinder(links, begin_s).silences(records, now_s)),
+        tuple(moment for moment in records if moment.at_s >= begin_s and _is_order(moment.record)),
         (*clock_remarks, *remarks),
     )
 
@@ -117,19 +117,19 @@ def _is_order(record: JournalRecord) -> bool:
 
 def _clip_history(history: History, begin_s: float, now_s: float, running_on: str) -> History:
     """Return a service's history, cut to the report's period; a run still in progress ends now."""
-    end = Span(now_s, now_s, now_s)
-    runs = [run._replace(end=run.end or end) for run in history.runs]
-    if not runs and running_on:  # up since before the journals begin
-        runs = [Run(running_on, Span(begin_s, begin_s, begin_s), end)]
+    now_span = Span(now_s, now_s, now_s)
+    closed_runs = [run._replace(end=run.end or now_span) for run in history.runs]
+    if not closed_runs and running_on:  # up since before the journals begin
+        closed_runs = [Run(running_on, Span(begin_s, begin_s, begin_s), now_span)]
     return History(
         history.service,
         tuple(
             run._replace(begin=run.begin._replace(at_s=max(run.begin.at_s, begin_s)))
-            for run in runs
+            for run in closed_runs
             if run.end is not None and run.end.at_s > begin_s
         ),
         tuple(outage for outage in history.outages if outage.end is None or outage.end.at_s > begin_s),
-        tuple(double for double in history.split_brains if double[0] >= begin_s),
+        tuple(split_brain for split_brain in history.split_brains if split_brain[0] >= begin_s),
     )
 
 
@@ -153,7 +153,7 @@ class _SilenceFinder:
     def __init__(self, links: Sequence[Link], begin_s: float) -> None:
         self._begin_s = begin_s
         nodes = list(dict.fromkeys(link.node for link in links))
-        self._longest = {
+        self._longest_by_path = {
             (link.id, node): PathSilence(
                 link.id, f"{link.type.value} {link.device}", link.node, node, link.timeout_s
             )
@@ -163,18 +163,18 @@ class _SilenceFinder:
         }
         self._silent_since_s: dict[tuple[str, str], float] = {}
 
-    def silences(self, moments: Sequence[TimedRecord], now_s: float) -> list[PathSilence]:
+    def silences(self, timed_records: Sequence[TimedRecord], now_s: float) -> list[PathSilence]:
         """Return the silences of each path, in the order of the monitor file."""
-        for at_s, record in moments:
+        for at_s, record in timed_records:
             if record.kind == "link":
                 self._on_link_entry(at_s, record)
             elif record.kind == "peer" and record.facts.after == HEARD:
-                self._forget(record.facts.node, record.node)
+                self._forget_path(record.facts.node, record.node)
             elif record.kind == "node" and record.facts.life:
-                self._forget("", record.node)
+                self._forget_path("", record.node)
         for (link, listener), since_s in self._silent_since_s.items():
             self._record(link, listener, now_s - since_s, now_s, is_over=False)
-        return list(self._longest.values())
+        return list(self._longest_by_path.values())
 
     def _on_link_entry(self, at_s: float, record: JournalRecord) -> None:
         facts, key = record.facts, (record.facts.part, record.node)
@@ -185,17 +185,17 @@ class _SilenceFinder:
         elif not facts.after and facts.seconds is not None:
             self._record(*key, facts.seconds, at_s)
 
-    def _forget(self, sender: str, listener: str) -> None:
+    def _forget_path(self, sender: str, listener: str) -> None:
         """Drop open silences that no path caused: the sender was off, or the listener was not running."""
         for key in [key for key in self._silent_since_s if key[1] == listener]:
-            if not sender or (key in self._longest and self._longest[key].sender == sender):
+            if not sender or (key in self._longest_by_path and self._longest_by_path[key].sender == sender):
                 del self._silent_since_s[key]
 
     def _record(self, link: str, listener: str, silent_s: float, at_s: float, is_over: bool = True) -> None:
-        longest = self._longest.get((link, listener))
-        if longest is None or at_s < self._begin_s:
+        longest_gap = self._longest_by_path.get((link, listener))
+        if longest_gap is None or at_s < self._begin_s:
             return
-        too_long = longest.too_long + (silent_s > longest.timeout_s)
-        if longest.silent_s is None or silent_s > longest.silent_s:
-            longest = longest._replace(silent_s=round(silent_s, 1), at_s=at_s, is_over=is_over)
-        self._longest[link, listener] = longest._replace(too_long=too_long)
+        too_long = longest_gap.too_long + (silent_s > longest_gap.timeout_s)
+        if longest_gap.silent_s is None or silent_s > longest_gap.silent_s:
+            longest_gap = longest_gap._replace(silent_s=round(silent_s, 1), at_s=at_s, is_over=is_over)
+        self._longest_by_path[link, listener] = longest_gap._replace(too_long=too_long)

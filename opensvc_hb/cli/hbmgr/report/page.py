@@ -17,7 +17,7 @@ from opensvc_hb.core.reporting.history import History, Outage, Run
 from opensvc_hb.core.reporting.journal_merge import TimedRecord
 from opensvc_hb.parsing.printable import printable
 
-STYLE = Path(__file__).with_name("style.css").read_text(encoding="utf-8")
+PAGE_CSS = Path(__file__).with_name("style.css").read_text(encoding="utf-8")
 ROWS_MAX = 200  # a table shows only the newest so many rows: people read this page
 _TICK_STEPS_S = [60, 300, 900, *(3600 * hours for hours in (1, 3, 6, 12))]
 _TICK_STEPS_S += [86400 * days for days in (1, 2, 5, 10, 30, 90, 365)]
@@ -25,20 +25,20 @@ _TICKS_MAX = 8
 _DOUBLE_RUN_TEXT = "was up on two nodes, as far as the journals know; it ended on"
 # The page may load nothing, so the browser ignores whatever a reason or a name may try.
 CONTENT_POLICY = "default-src 'none'; style-src 'unsafe-inline'"
-_COLOURS = 4
+_COLOUR_COUNT = 4
 # A service's bar is at least this many characters wide; a node's name that does not fit is omitted.
 _BAR_LETTERS = 100
 
 
-def page_text(report: Report, zone: Optional[tzinfo] = None) -> str:
+def page_text(report: Report, time_zone: Optional[tzinfo] = None) -> str:
     """Return the report as HTML; the default time zone is the local one."""
-    return _Page(report, zone).text()
+    return _Page(report, time_zone).text()
 
 
 def _sort_key(history: History) -> tuple[bool, bool]:
     """Return a sort key: services with unplanned outages or double runs, then other outages, then none."""
-    was_well = not history.split_brains and all(outage.cause.is_planned for outage in history.outages)
-    return was_well, not history.outages
+    is_failure_free = not history.split_brains and all(outage.cause.is_planned for outage in history.outages)
+    return is_failure_free, not history.outages
 
 
 def _html(text: str) -> str:
@@ -51,9 +51,9 @@ def _plural(count: int, noun: str) -> str:
 
 
 class _Page:
-    def __init__(self, report: Report, zone: Optional[tzinfo]) -> None:
+    def __init__(self, report: Report, time_zone: Optional[tzinfo]) -> None:
         self._report = report
-        self._zone = zone
+        self._zone = time_zone
         self._length_s = max(report.end_s - report.begin_s, 1e-3)
 
     def text(self) -> str:
@@ -62,21 +62,21 @@ class _Page:
         nodes = _html(" and ".join(report.nodes)) or "no node"
         offset = f"{local_moment(report.end_s, self._zone):%z}"
         period = f"{self._date(report.begin_s)} to {self._date(report.end_s)}, UTC{offset[:3]}:{offset[3:]}"
-        parts = [
+        html_parts = [
             '<!DOCTYPE html>\n<html lang="en">\n<head>\n<meta charset="utf-8">',
             f'<meta http-equiv="Content-Security-Policy" content="{CONTENT_POLICY}">',
             '<meta name="viewport" content="width=device-width, initial-scale=1">',
-            f"<title>Services of {nodes}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>",
-            f'<h1>Services of {nodes}</h1>\n<p class="faint">{period}</p>\n{self._verdict()}',
+            f"<title>Services of {nodes}</title>\n<style>\n{PAGE_CSS}</style>\n</head>\n<body>",
+            f'<h1>Services of {nodes}</h1>\n<p class="faint">{period}</p>\n{self._verdict_html()}',
             *map(self._service, sorted(report.services, key=_sort_key)),
-            *self._silences(report.silences),
+            *self._silences_html(report.silences),
             *self._orders(report.orders),
             "<footer>",
             *(f"<p>{_html(remark)}</p>" for remark in report.remarks),
             "</footer>",
             "</body>\n</html>",
         ]
-        return "\n".join(parts) + "\n"
+        return "\n".join(html_parts) + "\n"
 
     def _date(self, at_s: float) -> str:
         return f"{local_moment(at_s, self._zone):%Y-%m-%d %H:%M:%S}"
@@ -85,126 +85,126 @@ class _Page:
         """Return the duration of an outage, counting only the part within the report's period."""
         return min(outage.away_s(self._report.end_s), self._end_s(outage) - self._report.begin_s)
 
-    def _end_s(self, span: Union[Run, Outage]) -> float:
-        return self._report.end_s if span.end is None else span.end.at_s
+    def _end_s(self, run_or_outage: Union[Run, Outage]) -> float:
+        return self._report.end_s if run_or_outage.end is None else run_or_outage.end.at_s
 
-    def _verdict(self) -> str:
+    def _verdict_html(self) -> str:
         outages = [o for svc in self._report.services for o in svc.outages if not o.cause.is_planned]
-        doubles = sum(len(svc.split_brains) for svc in self._report.services)
+        split_brain_count = sum(len(svc.split_brains) for svc in self._report.services)
         text = f"{_plural(len(self._report.services), 'service')}: "
         if outages:
-            away = duration_text(sum(map(self._duration_s, outages)))
+            downtime_text = duration_text(sum(map(self._duration_s, outages)))
             text += f"{_plural(len(self._report.unplanned_events), 'unplanned event')}; "
-            text += f"away {_plural(len(outages), 'time')} without an order, for {away} in all."
+            text += f"away {_plural(len(outages), 'time')} without an order, for {downtime_text} in all."
         else:
             text += "none was away without an order."
-        if doubles:
-            text += f" <b class=bad>Noted on two nodes at once: {_plural(doubles, 'time')}.</b>"
-        legend = '<b class="key bad"></b> away without an order <b class="key"></b> away by order'
-        return f'<p>{text}</p>\n<p class="faint">{legend}</p>'
+        if split_brain_count:
+            text += f" <b class=bad>Noted on two nodes at once: {_plural(split_brain_count, 'time')}.</b>"
+        legend_html = '<b class="key bad"></b> away without an order <b class="key"></b> away by order'
+        return f'<p>{text}</p>\n<p class="faint">{legend_html}</p>'
 
     # -- a service --------------------------------------------------------------------------
 
     def _service(self, history: History) -> str:
-        bars = "".join([*map(self._run_bar, history.runs), *map(self._outage_bar, history.outages)])
+        bars_html = "".join([*map(self._run_bar, history.runs), *map(self._outage_bar, history.outages)])
         lines = [
-            f"<h2>{_html(history.service)}</h2>\n<p>{self._summary(history)}</p>",
-            f'<div class="bar">{bars}</div>\n<div class="axis">{self._axis()}</div>',
-            *self._outages(history),
+            f"<h2>{_html(history.service)}</h2>\n<p>{self._summary_html(history)}</p>",
+            f'<div class="bar">{bars_html}</div>\n<div class="axis">{self._axis_html()}</div>',
+            *self._outages_html(history),
         ]
         for at_s, node in history.split_brains:
             lines.append(f'<p class="bad">{self._date(at_s)}: {_DOUBLE_RUN_TEXT} {_html(node)}</p>')
         return "\n".join(lines)
 
-    def _summary(self, history: History) -> str:
+    def _summary_html(self, history: History) -> str:
         if not history.runs:
             return "The journals know of no run."
-        is_away = any(outage.end is None and not outage.resource for outage in history.outages)
+        is_down = any(outage.end is None and not outage.resource for outage in history.outages)
         planned_s = sum(self._duration_s(outage) for outage in history.outages if outage.cause.is_planned)
         unplanned_s = sum(self._duration_s(each) for each in history.outages if not each.cause.is_planned)
-        phrases = ["Runs nowhere" if is_away else f"On {_html(max(history.runs, key=self._end_s).node)}"]
+        phrases = ["Runs nowhere" if is_down else f"On {_html(max(history.runs, key=self._end_s).node)}"]
         # rounded down, so that only a service that was never away has 100 %
-        share = int((1 - unplanned_s / self._length_s) * 100_000) / 1000
-        phrases.append(f"{share:g} % available" if unplanned_s else "never away without an order")
+        uptime_percent = int((1 - unplanned_s / self._length_s) * 100_000) / 1000
+        phrases.append(f"{uptime_percent:g} % available" if unplanned_s else "never away without an order")
         phrases += [f"away by order for {duration_text(planned_s)}"] if planned_s else []
         return ", ".join(phrases)
 
     def _span(self, begin_s: float, end_s: float) -> str:
-        left, right = ((at_s - self._report.begin_s) / self._length_s * 100 for at_s in (begin_s, end_s))
-        left = max(left, 0.0)
-        return f'style="left:{left:.3f}%;width:{max(right - left, 0):.3f}%"'
+        left_pct, right = ((at_s - self._report.begin_s) / self._length_s * 100 for at_s in (begin_s, end_s))
+        left_pct = max(left_pct, 0.0)
+        return f'style="left:{left_pct:.3f}%;width:{max(right - left_pct, 0):.3f}%"'
 
     def _run_bar(self, run: Run) -> str:
         nodes, node = self._report.nodes, run.node
         begin_s, end_s = run.begin.at_s, self._end_s(run)
-        colour = nodes.index(node) % _COLOURS if node in nodes else 0
+        colour_index = nodes.index(node) % _COLOUR_COUNT if node in nodes else 0
         title = f"{_html(node)}, {self._date(begin_s)} to {self._date(end_s)}"
         label = _html(node) if (end_s - begin_s) / self._length_s * _BAR_LETTERS > len(node) else ""
-        return f'<i class="n{colour}" {self._span(begin_s, end_s)} title="{title}">{label}</i>'
+        return f'<i class="n{colour_index}" {self._span(begin_s, end_s)} title="{title}">{label}</i>'
 
     def _outage_bar(self, outage: Outage) -> str:
         kind = "gap" if outage.cause.is_planned else "gap bad"
         title = f"away for {away_text(outage, self._report.end_s)}: {_html(cause_text(outage, self._zone))}"
         return f'<i class="{kind}" {self._span(outage.begin.at_s, self._end_s(outage))} title="{title}"></i>'
 
-    def _axis(self) -> str:
+    def _axis_html(self) -> str:
         step_s = next((s for s in _TICK_STEPS_S if self._length_s / s <= _TICKS_MAX), _TICK_STEPS_S[-1])
         time_format = "%-d %b" if step_s >= 86400 else "%H:%M"
         at = local_moment(self._report.begin_s, self._zone).replace(hour=0, minute=0, second=0, microsecond=0)
-        ticks: list[str] = []
+        tick_marks: list[str] = []
         while at.timestamp() < self._report.end_s:
             if at.timestamp() >= self._report.begin_s:
-                left = (at.timestamp() - self._report.begin_s) / self._length_s * 100
-                if left < 95:  # a label further right would overflow
-                    ticks.append(f'<span style="left:{left:.3f}%">{at:{time_format}}</span>')
+                left_percent = (at.timestamp() - self._report.begin_s) / self._length_s * 100
+                if left_percent < 95:  # a label further right would overflow
+                    tick_marks.append(f'<span style="left:{left_percent:.3f}%">{at:{time_format}}</span>')
             at += timedelta(seconds=step_s)
-        return "".join(ticks)
+        return "".join(tick_marks)
 
-    def _outages(self, history: History) -> Iterable[str]:
+    def _outages_html(self, history: History) -> Iterable[str]:
         rows = []
         for outage in history.outages:
-            duration = away_text(outage, self._report.end_s) or "not known"
-            ends = [_html(node) for node in (outage.source, outage.target) if node]
-            route = f"{ends[0]}, again" if len(set(ends)) < len(ends) else " → ".join(ends)
-            causes = [cause_text(outage, self._zone), *map(str, outage.failures[:1])]
-            causes = [_html(text) for text in causes if text]
-            more = len(outage.failures) - 1
-            causes += [f"and {more} more failures"] if more > 0 else []
+            duration_str = away_text(outage, self._report.end_s) or "not known"
+            nodes = [_html(node) for node in (outage.source, outage.target) if node]
+            route_html = f"{nodes[0]}, again" if len(set(nodes)) < len(nodes) else " → ".join(nodes)
+            cause_texts = [cause_text(outage, self._zone), *map(str, outage.failures[:1])]
+            cause_texts = [_html(text) for text in cause_texts if text]
+            extra_failures = len(outage.failures) - 1
+            cause_texts += [f"and {extra_failures} more failures"] if extra_failures > 0 else []
             kind = "" if outage.cause.is_planned else " bad"
             rows.append(
                 f'<tr><td class="n">{self._date(outage.begin.at_s)}</td>'
-                f'<td class="n{kind}">{duration}{" so far" if outage.end is None else ""}</td>'
-                f'<td class="n">{route}</td><td>{"<br>".join(causes) or "not known"}</td></tr>'
+                f'<td class="n{kind}">{duration_str}{" so far" if outage.end is None else ""}</td>'
+                f'<td class="n">{route_html}</td><td>{"<br>".join(cause_texts) or "not known"}</td></tr>'
             )
         return self._table(("away from", "for", "nodes", "why"), rows)
 
     # -- paths and people -------------------------------------------------------------------
 
-    def _silences(self, silences: Sequence[PathSilence]) -> Iterable[str]:
+    def _silences_html(self, silences: Sequence[PathSilence]) -> Iterable[str]:
         if not silences:
             return ()
         rows = []
-        for gap in silences:
-            route = f'<td title="{_html(gap.link)}">{_html(gap.path)}</td>'
-            route += f'<td class="n">{_html(gap.sender)} → {_html(gap.listener)}</td>'
-            if gap.silent_s is None:
-                text = f"never for half of its timeout of {gap.timeout_s:g} s"
-                rows.append(f'<tr>{route}<td colspan="3" class="faint">{text}</td></tr>')
+        for silence in silences:
+            route_html = f'<td title="{_html(silence.link)}">{_html(silence.path)}</td>'
+            route_html += f'<td class="n">{_html(silence.sender)} → {_html(silence.listener)}</td>'
+            if silence.silent_s is None:
+                text = f"never for half of its timeout of {silence.timeout_s:g} s"
+                rows.append(f'<tr>{route_html}<td colspan="3" class="faint">{text}</td></tr>')
                 continue
-            is_bad = gap.silent_s > gap.timeout_s
-            kind = ' class="bad"' if is_bad else ""
-            width = min(100.0, gap.silent_s / gap.timeout_s * 100)
-            repeats = f", {gap.too_long} times too long" if gap.too_long > 1 else ""
-            when = self._date(gap.at_s) if gap.is_over else "still silent"
-            duration = f"<span{kind}>{duration_text(gap.silent_s)}</span> of {gap.timeout_s:g} s"
+            is_too_long = silence.silent_s > silence.timeout_s
+            kind = ' class="bad"' if is_too_long else ""
+            width = min(100.0, silence.silent_s / silence.timeout_s * 100)
+            repeat_text = f", {silence.too_long} times too long" if silence.too_long > 1 else ""
+            end_text = self._date(silence.at_s) if silence.is_over else "still silent"
+            duration_str = f"<span{kind}>{duration_text(silence.silent_s)}</span> of {silence.timeout_s:g} s"
             rows.append(
-                f'<tr>{route}<td class="n">{duration}</td>'
+                f'<tr>{route_html}<td class="n">{duration_str}</td>'
                 f'<td><span class="share"><b{kind} style="width:{width:.0f}%"></b></span></td>'
-                f'<td class="n">{when}{repeats}</td></tr>'
+                f'<td class="n">{end_text}{repeat_text}</td></tr>'
             )
-        note = "A node that is silent on all paths for the timeout is taken for dead."
-        table = self._table(("path", "from, to", "silent for", "", "until"), rows)
-        return (f'<h2>Longest silence of each path</h2>\n<p class="faint">{note}</p>', *table)
+        footnote = "A node that is silent on all paths for the timeout is taken for dead."
+        table_html = self._table(("path", "from, to", "silent for", "", "until"), rows)
+        return (f'<h2>Longest silence of each path</h2>\n<p class="faint">{footnote}</p>', *table_html)
 
     def _orders(self, orders: Sequence[TimedRecord]) -> Iterable[str]:
         rows = [
@@ -218,7 +218,7 @@ class _Page:
     def _table(self, headers: Sequence[str], rows: Sequence[str]) -> Iterable[str]:
         if not rows:
             return ()
-        head = "".join(f"<th>{name}</th>" for name in headers)
-        earlier = len(rows) - ROWS_MAX
-        more = [f'<p class="faint">and {earlier} earlier ones</p>'] if earlier > 0 else []
-        return (f"<table>\n<tr>{head}</tr>", *rows[-ROWS_MAX:], "</table>", *more)
+        header_html = "".join(f"<th>{name}</th>" for name in headers)
+        hidden_count = len(rows) - ROWS_MAX
+        more_note = [f'<p class="faint">and {hidden_count} earlier ones</p>'] if hidden_count > 0 else []
+        return (f"<table>\n<tr>{header_html}</tr>", *rows[-ROWS_MAX:], "</table>", *more_note)

@@ -33,56 +33,56 @@ def can_prompt(options: argparse.Namespace) -> bool:
 
 
 def cluster_spec(
-    options: argparse.Namespace, here: Mapping[str, Any], there: Mapping[str, Any]
+    options: argparse.Namespace, local_facts: Mapping[str, Any], peer_facts: Mapping[str, Any]
 ) -> tuple[cluster_plan.WantedCluster, list[File]]:
     """Return the cluster that the options describe, and its files with passwords and certificates."""
-    interactive = can_prompt(options)
-    if not interactive and not any(getattr(options, name) for name in GUARD_OPTIONS):
+    is_interactive = can_prompt(options)
+    if not is_interactive and not any(getattr(options, name) for name in GUARD_OPTIONS):
         raise WrongInvocation(_NO_GUARD)
     if options.networks_alone and (options.disk or options.etcd or options.card):
         raise WrongInvocation("setup: --networks-alone goes with none of --disk, --etcd and --card")
-    networks = _choose_networks(options, here, there, interactive)
-    nodes = here["node"], there["node"]
-    cluster = cluster_plan.WantedCluster(*nodes, networks, here["folder"], timeout_s=options.timeout)
-    extra: dict[str, File] = {}
-    if not interactive:
-        etcd = _etcd(options, here, extra) if options.etcd else None
-        bmcs = _bmcs(options, set(nodes), extra) if options.card else None
-        return cluster._replace(disk=options.disk or "", etcd=etcd, bmcs=bmcs), list(extra.values())
-    disks = cluster_plan.shared_disks(_disks(here), _disks(there))
+    networks = _choose_networks(options, local_facts, peer_facts, is_interactive)
+    nodes = local_facts["node"], peer_facts["node"]
+    cluster = cluster_plan.WantedCluster(*nodes, networks, local_facts["folder"], timeout_s=options.timeout)
+    extra_files: dict[str, File] = {}
+    if not is_interactive:
+        etcd = _etcd(options, local_facts, extra_files) if options.etcd else None
+        bmcs = _bmc_config(options, set(nodes), extra_files) if options.card else None
+        return cluster._replace(disk=options.disk or "", etcd=etcd, bmcs=bmcs), list(extra_files.values())
+    disks = cluster_plan.shared_disks(_parse_disks(local_facts), _parse_disks(peer_facts))
     guard = questions.choose_guard(bool(disks))
     if guard == questions.DISK:
         cluster = cluster._replace(disk=questions.choose_disk(disks))
     elif guard == questions.ETCD:
         options.etcd = questions.prompt("Its URL, such as https://vote.example.com:2379", "", questions.word)
-        cluster = cluster._replace(etcd=_etcd(options, here, extra))
+        cluster = cluster._replace(etcd=_etcd(options, local_facts, extra_files))
     elif guard == questions.BMCS:
         for node in nodes:
             address = questions.prompt(f"Address of the card of {node}", "", questions.word)
             options.card.append(f"{node}={address}")
         options.card_user = questions.prompt("User of the cards", "", questions.word)
         password = questions.prompt_secret("Password")
-        extra[_CARD_PASSWORD] = File(_CARD_PASSWORD, f"{password}\n", SECRET_MODE)
-        cluster = cluster._replace(bmcs=_bmcs(options, set(nodes), extra))
-    return cluster, list(extra.values())
+        extra_files[_CARD_PASSWORD] = File(_CARD_PASSWORD, f"{password}\n", SECRET_MODE)
+        cluster = cluster._replace(bmcs=_bmc_config(options, set(nodes), extra_files))
+    return cluster, list(extra_files.values())
 
 
-def conflict(options: argparse.Namespace, here: Mapping[str, Any], files: Mapping[str, str]) -> str:
+def conflict(options: argparse.Namespace, local_facts: Mapping[str, Any], files: Mapping[str, str]) -> str:
     """Return the option that an existing cluster's files contradict; "" for none."""
     rows = parse_rows(files["monitor"])
-    slots = {row[2] for row in rows if row[1] not in NETWORK_TYPES}
-    own_addresses = {address[1] for address in here["addresses"]}
-    used = {row[2] for row in rows if row[1] == "net" or (row[1] == "unicast" and row[3] in own_addresses)}
+    slot_devices = {row[2] for row in rows if row[1] not in NETWORK_TYPES}
+    own_addresses = {address[1] for address in local_facts["addresses"]}
+    nics = {row[2] for row in rows if row[1] == "net" or (row[1] == "unicast" and row[3] in own_addresses)}
     timeouts = {row[-1] for row in rows}
-    conflicts = {
-        "--disk": options.disk and options.disk not in slots,
-        "--etcd": options.etcd and options.etcd not in slots,
-        "--networks-alone": options.networks_alone and (slots or _has_fences(files)),
-        "--networks": options.networks and used and set(re.split(r"[,\s]+", options.networks)) != used,
+    conflict_by_flag = {
+        "--disk": options.disk and options.disk not in slot_devices,
+        "--etcd": options.etcd and options.etcd not in slot_devices,
+        "--networks-alone": options.networks_alone and (slot_devices or _has_fences(files)),
+        "--networks": options.networks and nics and set(re.split(r"[,\s]+", options.networks)) != nics,
         "--timeout": options.timeout != cluster_plan.TIMEOUT_S and f"{options.timeout:g}" not in timeouts,
         "--card": options.card and not _has_fences(files),
     }
-    return next((option for option, is_wrong in conflicts.items() if is_wrong), "")
+    return next((option for option, differs in conflict_by_flag.items() if differs), "")
 
 
 def _has_fences(files: Mapping[str, str]) -> bool:
@@ -106,63 +106,63 @@ def fence_files(options: argparse.Namespace, new: Mapping[str, Any], model: Mapp
             f"--card-password-file FILE, or write [fence#{node}] into {new['folder']}/{names[1]} on {node}"
         )
     extra_files: dict[str, File] = {}
-    bmcs = _bmcs(options, {node}, extra_files)
-    text = cluster_plan.fence_sections(bmcs._replace(password_file=names[0]), model["folder"])
-    return [extra_files[bmcs.password_file]._replace(name=names[0]), File(names[1], text.lstrip())]
+    bmc_config = _bmc_config(options, {node}, extra_files)
+    text = cluster_plan.fence_sections(bmc_config._replace(password_file=names[0]), model["folder"])
+    return [extra_files[bmc_config.password_file]._replace(name=names[0]), File(names[1], text.lstrip())]
 
 
 _CARD_PASSWORD = "card.password"  # noqa: S105 - a file
 _CA, _ETCD_USER, _ETCD_PASSWORD = "vote.pem", "opensvc", "opensvc.password"  # as docs/vote.md has them
 
 
-def _disks(facts: Mapping[str, Any]) -> list[cluster_plan.DiskInfo]:
+def _parse_disks(facts: Mapping[str, Any]) -> list[cluster_plan.DiskInfo]:
     return [cluster_plan.DiskInfo(tuple(names), size, content) for names, size, content in facts["disks"]]
 
 
 def _choose_networks(
-    options: argparse.Namespace, here: Mapping[str, Any], there: Mapping[str, Any], interactive: bool
+    options: argparse.Namespace, local: Mapping[str, Any], remote: Mapping[str, Any], is_interactive: bool
 ) -> Sequence[SharedNet]:
-    own, other = here["node"], there["node"]
-    addresses = ([cluster_plan.Address(*fields) for fields in info["addresses"]] for info in (here, there))
-    nets = cluster_plan.shared_nets(*addresses)
-    if not nets:
-        raise WrongInvocation(f"setup: {own} and {other} have no network in common: see ip address on both")
+    node, peer = local["node"], remote["node"]
+    addresses = ([cluster_plan.Address(*fields) for fields in info["addresses"]] for info in (local, remote))
+    networks = cluster_plan.shared_nets(*addresses)
+    if not networks:
+        raise WrongInvocation(f"setup: {node} and {peer} have no network in common: see ip address on both")
 
     def parse_choice(text: str) -> list[SharedNet]:
         names = [name for name in re.split(r"[,\s]+", text) if name]
-        by_interface = {network.here.interface: network for network in nets}
-        unknown = [name for name in names if name not in by_interface]
-        if unknown or not names:
-            problem = f"{', '.join(unknown)}: {own} shares no network there with {other}"
-            raise ValueError(f"{problem if unknown else 'none named'} (have {', '.join(by_interface)})")
+        by_interface = {network.here.interface: network for network in networks}
+        unknown_nics = [name for name in names if name not in by_interface]
+        if unknown_nics or not names:
+            problem = f"{', '.join(unknown_nics)}: {node} shares no network there with {peer}"
+            raise ValueError(f"{problem if unknown_nics else 'none named'} (have {', '.join(by_interface)})")
         return [by_interface[name] for name in dict.fromkeys(names)]
 
     if options.networks is None:
-        return questions.choose_nets(own, other, nets, parse_choice) if interactive else nets
+        return questions.choose_nets(node, peer, networks, parse_choice) if is_interactive else networks
     try:
         return parse_choice(options.networks)
     except ValueError as error:
         raise WrongInvocation(f"setup --networks: {error}") from None
 
 
-def _etcd(options: argparse.Namespace, here: Mapping[str, Any], extra: dict[str, File]) -> Etcd:
+def _etcd(options: argparse.Namespace, local_facts: Mapping[str, Any], extra_files: dict[str, File]) -> Etcd:
     """Return the etcd settings; without options, use the CA and password files of docs/vote.md."""
-    exists = here["files"].__contains__
-    ca = _add_file(options.etcd_ca, extra) or (_CA if exists(_CA) else "")
-    password = _add_file(options.etcd_password_file, extra, SECRET_MODE)
-    password = password or (_ETCD_PASSWORD if exists(_ETCD_PASSWORD) else "")
-    for name in filter(None, (ca, password)):
-        mode = SECRET_MODE if name == password else 0o644
-        extra.setdefault(name, File(name, here["files"].get(name, ""), mode))
+    has_file = local_facts["files"].__contains__
+    ca_file = _add_file(options.etcd_ca, extra_files) or (_CA if has_file(_CA) else "")
+    password = _add_file(options.etcd_password_file, extra_files, SECRET_MODE)
+    password = password or (_ETCD_PASSWORD if has_file(_ETCD_PASSWORD) else "")
+    for name in filter(None, (ca_file, password)):
+        file_mode = SECRET_MODE if name == password else 0o644
+        extra_files.setdefault(name, File(name, local_facts["files"].get(name, ""), file_mode))
     user = options.etcd_user or (_ETCD_USER if password else "")
-    return Etcd(options.etcd, options.etcd_prefix, ca, user, password)
+    return Etcd(options.etcd, options.etcd_prefix, ca_file, user, password)
 
 
-def _bmcs(options: argparse.Namespace, nodes: set[str], extra_files: dict[str, File]) -> Bmcs:
+def _bmc_config(options: argparse.Namespace, nodes: set[str], extra_files: dict[str, File]) -> Bmcs:
     addresses = dict(text.partition("=")[::2] for text in options.card)
     if set(addresses) != nodes or not all(addresses.values()):
-        usage = " ".join(f"--card {node}=ADDRESS" for node in sorted(nodes))
-        raise WrongInvocation(f"setup: each node has a card of its own: {usage}")
+        usage_hint = " ".join(f"--card {node}=ADDRESS" for node in sorted(nodes))
+        raise WrongInvocation(f"setup: each node has a card of its own: {usage_hint}")
     password = _add_file(options.card_password_file, extra_files, SECRET_MODE)
     if not options.card_user or not (password or _CARD_PASSWORD in extra_files):
         raise WrongInvocation("setup: the cards want --card-user USER and --card-password-file FILE")
@@ -175,11 +175,11 @@ def _add_file(path: Optional[Path], extra_files: dict[str, File], mode: int = 0o
         return ""
     try:
         with path.open("rb") as file:
-            data = file.read(MAX_BYTES + 1)
+            file_bytes = file.read(MAX_BYTES + 1)
     except OSError as error:
         raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from error
-    if not data or len(data) > MAX_BYTES:
+    if not file_bytes or len(file_bytes) > MAX_BYTES:
         raise ConfigurationError(str(path), 0, "", "is empty, or too long for what it is to hold")
-    data = data.removeprefix(BOM_UTF8).replace(b"\r\n", b"\n")  # as Notepad saves it
-    extra_files[path.name] = File(path.name, data.decode("latin-1"), mode)
+    file_bytes = file_bytes.removeprefix(BOM_UTF8).replace(b"\r\n", b"\n")  # as Notepad saves it
+    extra_files[path.name] = File(path.name, file_bytes.decode("latin-1"), mode)
     return path.name

@@ -49,11 +49,11 @@ class Setup:
     """One run of the command."""
 
     def __init__(
-        self, options: argparse.Namespace, root: Root, local: Client, connect: Callable[[str], Client]
+        self, options: argparse.Namespace, root: Root, local_client: Client, connect: Callable[[str], Client]
     ) -> None:
         self._options = options
         self._root = root
-        self._local = local
+        self._local = local_client
         self._connect = connect
         self._clients: dict[str, Client] = {}  # this node, the named one, and others if needed
         self._facts: dict[str, dict[str, Any]] = {}
@@ -66,24 +66,24 @@ class Setup:
 
     def run(self) -> ExitCode:
         node_steps.must_be_root()
-        prompts = can_prompt(self._options)
-        if not self._options.node and not prompts:
+        can_ask = can_prompt(self._options)
+        if not self._options.node and not can_ask:
             raise WrongInvocation("setup: name the other node, as ssh reaches it")
         name = "Name of the other node, as ssh reaches it"
-        return self.set_up(self._options.node or questions.prompt(name, "", questions.word), prompts)
+        return self.set_up(self._options.node or questions.prompt(name, "", questions.word), can_ask)
 
     def set_up(self, host: str, interactive: bool) -> ExitCode:
         """Find out what is missing on each node, show it, and set it up."""
-        own, other = (self._discover(client, interactive) for client in (self._local, self._connect(host)))
-        if own == other:
+        own, peer = (self._discover(client, interactive) for client in (self._local, self._connect(host)))
+        if own == peer:
             raise SetupRefused(f"{host} says that it is {own}, as this node is: each needs a name of its own")
-        is_new = not any("monitor" in self._files(node) for node in (own, other))
-        steps = self._founding_steps(own, other) if is_new else self._completing_steps(own, other)
-        idle = [node for node in (other, own) if not self._facts[node]["runs"]]
-        started = [node for node in idle if self._facts[node].get("can_start", True)]
-        if steps or started:
-            steps.append(Step(f"check {own} and {other}", partial(self._check, own, other)))
-            for node in started:
+        is_new_cluster = not any("monitor" in self._node_files(node) for node in (own, peer))
+        steps = self._founding_steps(own, peer) if is_new_cluster else self._completing_steps(own, peer)
+        idle_nodes = [node for node in (peer, own) if not self._facts[node]["runs"]]
+        nodes_to_start = [node for node in idle_nodes if self._facts[node].get("can_start", True)]
+        if steps or nodes_to_start:
+            steps.append(Step(f"check {own} and {peer}", partial(self._check_nodes, own, peer)))
+            for node in nodes_to_start:
                 steps.append(Step(f"start the daemon on {node}", self._request(node, "start"), is_final=True))
             self.procedure.show_plan(steps)
             if self._options.dry_run or (interactive and not questions.confirm("Do that?")):
@@ -91,12 +91,12 @@ class Setup:
                 return ExitCode.DONE
             self.procedure.run_steps(steps)
         else:
-            self._report(f"{own} and {other} are set up already: nothing was changed")
-        if idle != started:
-            by_hand = " and ".join(sorted(set(idle) - set(started)))
+            self._report(f"{own} and {peer} are set up already: nothing was changed")
+        if idle_nodes != nodes_to_start:
+            by_hand = " and ".join(sorted(set(idle_nodes) - set(nodes_to_start)))
             self._report(f"now start the daemon on {by_hand}: hbmgr daemon")
-        elif self._await_links(own, other):
-            self._report(f"{own} and {other} hear each other on every path. {self._advice}")
+        elif self._await_links(own, peer):
+            self._report(f"{own} and {peer} hear each other on every path. {self._advice}")
         else:
             return ExitCode.FAILED
         return ExitCode.DONE if self._checks_passed else ExitCode.FAILED
@@ -110,32 +110,32 @@ class Setup:
     def _request(self, node: str, step: str, **arguments: object) -> Callable[[], dict[str, Any]]:
         return partial(self._clients[node], {"do": step, **arguments})
 
-    def _files(self, node: str) -> dict[str, str]:
+    def _node_files(self, node: str) -> dict[str, str]:
         return dict(self._facts[node]["files"])
 
     def _nodes(self, node: str) -> list[str]:
         """Return the nodes of a node's cluster; none if it is not set up."""
-        files = self._files(node)
+        files = self._node_files(node)
         return sorted(map(str.lower, significant_lines(files.get("nodes", "")))) if "monitor" in files else []
 
     # -- what is missing ------------------------------------------------------------------------
 
-    def _founding_steps(self, own: str, other: str) -> list[Step]:
+    def _founding_steps(self, own_node: str, peer_node: str) -> list[Step]:
         """Return the steps for two nodes of which neither is set up."""
-        cluster, new_files = cluster_spec(self._options, self._facts[own], self._facts[other])
-        key = self._files(own).get("key") or self._files(other).get("key")
+        cluster, new_files = cluster_spec(self._options, self._facts[own_node], self._facts[peer_node])
+        key = self._node_files(own_node).get("key") or self._node_files(peer_node).get("key")
         key = key or keyring.render(keyring.generate())
         new_files = [*new_files, File("key", key, SECRET_MODE), *cluster_plan.cluster_files(cluster)]
         if cluster.disk:
-            self._verify_shared_disk(cluster.disk, own, other)
-        missing = {node: self._missing_files(node, new_files) for node in (other, own)}
-        self._validate(missing)
+            self._verify_shared_disk(cluster.disk, own_node, peer_node)
+        missing_files = {node: self._missing_files(node, new_files) for node in (peer_node, own_node)}
+        self._validate_files(missing_files)
         self._show(new_files, ("nodes", "monitor", "conf.d"))
-        return [self._write_step(node, files) for node, files in missing.items()]
+        return [self._write_step(node, files) for node, files in missing_files.items()]
 
-    def _completing_steps(self, own: str, other: str) -> list[Step]:
+    def _completing_steps(self, own_node: str, peer_node: str) -> list[Step]:
         """Return the steps that give a node the cluster's files, and the cluster that node's lines."""
-        model, last = sorted((own, other), key=self._completeness, reverse=True)
+        model, last = sorted((own_node, peer_node), key=self._completeness, reverse=True)
         facts, members = self._facts[model], self._nodes(model)
         files = {name: File(name, text, facts["modes"][name]) for name, text in facts["files"].items()}
         if model not in members:
@@ -146,7 +146,7 @@ class Setup:
         if not is_unconfigured and model not in self._facts[last].get("knows", members):
             new = model
         self._require_same(last, model, files, may_lack=is_unconfigured or new == model)
-        flag = conflict(self._options, self._facts[own], facts["files"])
+        flag = conflict(self._options, self._facts[own_node], facts["files"])
         if flag:
             raise SetupRefused(
                 f"{model} is set up already, and otherwise than {flag} says: nothing was changed; leave the "
@@ -155,23 +155,23 @@ class Setup:
         if new or is_unconfigured:
             self._discover_others(members, new)
         if new == last:
-            self._validate({model: []})
+            self._validate_files({model: []})
             addresses = {node: [Address(*f) for f in info["addresses"]] for node, info in self._facts.items()}
             fence = fence_files(self._options, self._facts[new], facts)
             files.update((f.name, f) for f in (*fence, *joined_files(facts["files"], model, new, addresses)))
         absent = {last: self._missing_files(last, list(files.values()))} if is_unconfigured else {}
-        changed = [files[name] for name in (*fence_names(new), "nodes", "monitor") if name in files]
+        changed_files = [files[name] for name in (*fence_names(new), "nodes", "monitor") if name in files]
         to_update = [node for node in reversed(self._facts) if new and node != new]
         for node in to_update:
             self._require_same(node, model, files, may_lack=True)
-        self._validate({**absent, **dict.fromkeys(to_update, changed)})
+        self._validate_files({**absent, **dict.fromkeys(to_update, changed_files)})
         steps = []
         if is_unconfigured:
             self._verify_slots_visible(model, last)
             steps += [*self._send_steps(last, sorted({*members, last})), self._write_step(last, absent[last])]
         for node in to_update:
             text = f"add {new} to the files of {node}, and reload them there"
-            steps.append(Step(text, self._request(node, "admit", files=changed), is_final=True))
+            steps.append(Step(text, self._request(node, "admit", files=changed_files), is_final=True))
             self._advice = f"To let {new} run a service, add it to nodes in its file: docs/more-nodes.md"
         self._show([files[name] for name in _SHARED_FILES if name in files], ("nodes", "monitor"))
         return steps
@@ -181,83 +181,83 @@ class Setup:
         nodes = self._nodes(node)
         return node in nodes, len(nodes), len(self._facts[node].get("knows", nodes[1:]))
 
-    def _discover_others(self, members: Sequence[str], new: str) -> None:
+    def _discover_others(self, members: Sequence[str], new_node: str) -> None:
         """Collect the facts of the nodes that were not named; only a join needs all of them."""
         for node in [node for node in members if node not in self._facts]:
             try:
                 self._discover(self._connect(node))
             except SetupRefused as error:
-                if new:
-                    text = f"all nodes must learn of {new}, so nothing was changed: {error}"
+                if new_node:
+                    text = f"all nodes must learn of {new_node}, so nothing was changed: {error}"
                     raise SetupRefused(text) from error
                 self._report(f"no service's file is taken from {node}: {error}")
 
-    def _require_same(self, node: str, model: str, files: Mapping[str, File], may_lack: bool) -> None:
+    def _require_same(self, node: str, model_node: str, files: Mapping[str, File], may_lack: bool) -> None:
         """Refuse a node of another cluster."""
-        differ = []
-        for name, text in self._files(node).items():
+        mismatches = []
+        for name, text in self._node_files(node).items():
             if name in _SHARED_FILES and name in files:
                 own, wanted = significant_lines(text), significant_lines(files[name].text)
-                differ += [] if own == wanted or (own < wanted and may_lack and name != "key") else [name]
-        if differ:
+                mismatches += [] if own == wanted or (own < wanted and may_lack and name != "key") else [name]
+        if mismatches:
             raise SetupRefused(
-                f"{model} and {node} do not have the same {' and '.join(differ)} in "
+                f"{model_node} and {node} do not have the same {' and '.join(mismatches)} in "
                 f"{self._facts[node]['folder']}: nothing was changed; copy what is right to the other node, "
                 "then hbmgr reload there"
             )
 
     def _missing_files(self, node: str, files: Sequence[File]) -> list[File]:
         """Return the files to write on a node that is not set up; settings of its own stay."""
-        missing, existing = [], self._files(node)
+        missing_files, on_node = [], self._node_files(node)
         for file in sorted(files, key=lambda file: file.name == "monitor"):
-            actual, expected = significant_lines(existing.get(file.name, "")), significant_lines(file.text)
-            if file.name not in existing or actual < expected:  # the package's hb.conf sets nothing
-                missing.append(file)
+            actual, expected = significant_lines(on_node.get(file.name, "")), significant_lines(file.text)
+            if file.name not in on_node or actual < expected:  # the package's hb.conf sets nothing
+                missing_files.append(file)
             elif actual != expected and file.name in _SHARED_FILES:
                 path = f"{self._facts[node]['folder']}/{file.name}"
                 raise SetupRefused(f"{node} has another {path}: move it away")
             elif actual != expected:
                 self._report(f"{node} keeps its own {file.name}, which differs")
-        return missing
+        return missing_files
 
     def _write_step(self, node: str, files: Sequence[File]) -> Step:
-        old, modes = self._files(node), self._facts[node]["modes"]
-        before = [File(file.name, old[file.name], modes[file.name]) for file in files if file.name in old]
+        old, modes = self._node_files(node), self._facts[node]["modes"]
+        old_files = [File(file.name, old[file.name], modes[file.name]) for file in files if file.name in old]
 
-        def write() -> None:
-            self._written[node] = self._request(node, "write", files=files, before=before)()["written"]
+        def write_files() -> None:
+            self._written[node] = self._request(node, "write", files=files, before=old_files)()["written"]
 
-        def undo() -> None:
-            self._request(node, "take back", files=files, before=before)()
+        def undo_step() -> None:
+            self._request(node, "take back", files=files, before=old_files)()
             self._written.pop(node, None)
 
-        return Step(f"write {', '.join(file.name for file in files)} on {node}", write, undo)
+        return Step(f"write {', '.join(file.name for file in files)} on {node}", write_files, undo_step)
 
     def _send_steps(self, node: str, members: Sequence[str]) -> list[Step]:
         """Return a step for each service that a node may run, and whose file it lacks."""
-        listed = {
+        listing_by_node = {
             name: client({"do": "services", "for": node, "nodes": members})
             for name, client in self._clients.items()
         }
-        sources = {svc: name for name in reversed(listed) for svc in listed[name]["meant"]}
+        sources = {svc: name for name in reversed(listing_by_node) for svc in listing_by_node[name]["meant"]}
 
-        def send(service: str) -> None:
+        def send_service(service: str) -> None:
             archive = self._request(sources[service], "pack", service=service)()["archive"]
             self._request(node, "unpack", service=service, archive=archive)()
 
         steps = []
-        for svc in sorted(set(sources) - set(listed[node]["all"])):
-            undo = self._request(node, "discard", service=svc, but=listed[node]["entries"])
+        for svc in sorted(set(sources) - set(listing_by_node[node]["all"])):
+            undo_step = self._request(node, "discard", service=svc, but=listing_by_node[node]["entries"])
             text = f"send the files of {svc} from {sources[svc]} to {node}"
-            steps.append(Step(text, partial(send, svc), undo))
+            steps.append(Step(text, partial(send_service, svc), undo_step))
             self._advice = "If hbmgr status shows a service as frozen: hbmgr on SVC"
         return steps
 
-    def _show(self, files: Sequence[File], shown: Sequence[str]) -> None:
+    def _show(self, files: Sequence[File], shown_names: Sequence[str]) -> None:
         """Show the generated files; list other files only by name, as they may contain passwords."""
         folder = next(iter(self._facts.values()))["folder"]
         for file in files:
-            is_generated = file.name.partition("/")[0] in shown
+            is_generated = file.name.partition("/")[0] in shown_names
             self._report(f"\n--- {folder}/{file.name}{'' if is_generated else ' (not shown)'}")
             if is_generated:
                 self._report(file.text.rstrip("\n"))
@@ -265,66 +265,66 @@ class Setup:
 
     # -- checks ---------------------------------------------------------------------------------
 
-    def _verify_shared_disk(self, disk: str, own: str, other: str) -> None:
+    def _verify_shared_disk(self, disk: str, own_node: str, peer_node: str) -> None:
         """Verify that the disk's name refers to the same empty disk on both nodes."""
-        replies = [(node, self._request(node, "holds", disk=disk)()) for node in (own, other)]
+        replies = [(node, self._request(node, "holds", disk=disk)()) for node in (own_node, peer_node)]
         for node, reply in sorted(replies, key=lambda pair: bool(pair[1].get("is_unused"))):
             if reply["holds"]:
                 text = f"{node}: {disk}: {reply['holds']}; the heartbeat needs an empty disk, or part of one"
-                erase = f"; if that may be lost, on {node}: hbmgr clear-disk {disk}"
-                raise SetupRefused(text + erase if reply.get("is_unused") else text)
+                erase_hint = f"; if that may be lost, on {node}: hbmgr clear-disk {disk}"
+                raise SetupRefused(text + erase_hint if reply.get("is_unused") else text)
         if self._options.dry_run:
             return
-        probe = {"do": "try disk", "disk": disk, "word": secrets.token_hex(16), "writes": True}
+        probe_request = {"do": "try disk", "disk": disk, "word": secrets.token_hex(16), "writes": True}
         try:
-            self._local(probe)
-            is_shared = self._clients[other]({**probe, "writes": False})["is_there"]
+            self._local(probe_request)
+            peer_sees_disk = self._clients[peer_node]({**probe_request, "writes": False})["is_there"]
         finally:
-            self._local({**probe, "word": ""})
-        if not is_shared:
-            raise SetupRefused(f"{disk}: {own} and {other} {_NOT_SHARED}")
+            self._local({**probe_request, "word": ""})
+        if not peer_sees_disk:
+            raise SetupRefused(f"{disk}: {own_node} and {peer_node} {_NOT_SHARED}")
 
     def _verify_slots_visible(self, model: str, node: str) -> None:
         """Verify that a node sees the slots that `model` has written; its disk may only have their name."""
-        for row in parse_rows(self._files(model)["monitor"]):
+        for row in parse_rows(self._node_files(model)["monitor"]):
             if row[0] == model and row[1] in DISK_TYPES and row[3].isdigit():
                 request = {"do": "try disk", "disk": row[2], "word": "", "writes": False, "at": int(row[3])}
                 if self._clients[node](request)["is_there"] and not self._clients[model](request)["is_there"]:
                     raise SetupRefused(f"{row[2]}: {model} and {node} {_NOT_SHARED}")
 
-    def _validate(self, missing: FilesByNode) -> None:
+    def _validate_files(self, missing_files: FilesByNode) -> None:
         """Validate the planned files on each node."""
         errors = [
             f"{node}: {error}"
-            for node, files in missing.items()
+            for node, files in missing_files.items()
             for error in self._request(node, "judge", files=files)()["errors"]
         ]
         if errors:
             raise SetupRefused("\n".join([*errors, "nothing was written"]))
 
-    def _check(self, *nodes: str) -> None:
+    def _check_nodes(self, *nodes: str) -> None:
         for node in nodes:
             reply = self._request(node, "check")()
             self._checks_passed = self._checks_passed and reply["is_right"]
             self._report(f"{node}# hbmgr check\n{reply['text']}")
 
-    def _await_links(self, own: str, other: str) -> bool:
+    def _await_links(self, own: str, peer: str) -> bool:
         """Wait until the links of two nodes are up; report those that are not."""
         deadline = boottime() + self._options.timeout + FIRST_BEATS_S
-        down: list[str] = ["the daemon of this node does not answer: journalctl -u opensvc-hb"]
-        addresses = {address[1] for node in (own, other) for address in self._facts[node]["addresses"]}
+        down_texts: list[str] = ["the daemon of this node does not answer: journalctl -u opensvc-hb"]
+        addresses = {address[1] for node in (own, peer) for address in self._facts[node]["addresses"]}
         links = [
             link
             for link in read_monitor(self._root.hb / "monitor", cluster_nodes(self._root))
-            if link.node in (own, other) and (link.type is not LinkType.UNICAST or link.address in addresses)
+            if link.node in (own, peer) and (link.type is not LinkType.UNICAST or link.address in addresses)
         ]
-        while down and boottime() < deadline:
+        while down_texts and boottime() < deadline:
             with contextlib.suppress(HbError):
                 status: NodeStatus = query(self._root, {"request": "status"})["status"]
                 up = {link["id"] for link in status["links"] if link["status"] == "UP"}
                 advice = "is a firewall in between? See hbmgr links"
-                down = [f"{x.node} is not heard by {x.id}: {advice}" for x in links if x.id not in up]
-            time.sleep(POLL_S if down else 0.0)
-        for line in down:
+                down_texts = [f"{x.node} is not heard by {x.id}: {advice}" for x in links if x.id not in up]
+            time.sleep(POLL_S if down_texts else 0.0)
+        for line in down_texts:
             self._report(line)
-        return not down
+        return not down_texts

@@ -31,13 +31,13 @@ class NoSuchService(HbError):
 
 def show_status(options: argparse.Namespace, root: Root) -> ExitCode:
     """Show the state of the cluster as this node sees it, or of some services."""
-    requested = None if options.services is None else service_names(options)
+    requested_names = None if options.services is None else service_names(options)
     if options.watch:
-        return _watch(options, root, requested)
-    document = _query_status(root, requested)
+        return _watch(options, root, requested_names)
+    document = _query_status(root, requested_names)
     if options.format == "json":
         print_json(document)
-    elif requested is None:
+    elif requested_names is None:
         from opensvc_hb.cli.hbmgr.text import status_text
 
         print(status_text(document, use_colours(), shows_all=options.all), end="")
@@ -46,10 +46,10 @@ def show_status(options: argparse.Namespace, root: Root) -> ExitCode:
     return ExitCode.FAILED if options.exit_code and document["alarms"] else ExitCode.DONE
 
 
-def _query_status(root: Root, requested: Optional[Sequence[str]]) -> NodeStatus:
+def _query_status(root: Root, requested_names: Optional[Sequence[str]]) -> NodeStatus:
     document: NodeStatus = query(root, {"request": "status"})["status"]
-    if requested is not None:
-        document = _filter_services(document, requested)
+    if requested_names is not None:
+        document = _filter_services(document, requested_names)
     return document
 
 
@@ -58,42 +58,42 @@ def _service_page(document: NodeStatus, root: Root) -> str:
     from opensvc_hb.cli.hbmgr.history.origin import local_histories
     from opensvc_hb.cli.hbmgr.status.service_page import MAX_EVENTS, service_page
 
-    statuses = query_daemon(root, {"request": "statuses"}).get("services", {})
+    cached_statuses = query_daemon(root, {"request": "statuses"}).get("services", {})
     past = local_histories(root.log / "hb.journal", RECENT_JOURNAL_BYTES)
     events = {name: history_lines(past[name], MAX_EVENTS) for name in document["services"] if name in past}
-    return service_page(document, statuses, events, use_colours())
+    return service_page(document, cached_statuses, events, use_colours())
 
 
-def _watch(options: argparse.Namespace, root: Root, requested: Optional[Sequence[str]]) -> ExitCode:
+def _watch(options: argparse.Namespace, root: Root, requested_names: Optional[Sequence[str]]) -> ExitCode:
     from opensvc_hb.cli.hbmgr.status.live import watch
 
     if options.format == "json" or options.exit_code:
         raise WrongInvocation("status --watch: goes with neither --format json nor --exit-code")
     with contextlib.suppress(KeyboardInterrupt):
-        watch(lambda: _query_status(root, requested), options.interval, use_colours())
+        watch(lambda: _query_status(root, requested_names), options.interval, use_colours())
     print()
     return ExitCode.DONE
 
 
-def _filter_services(document: NodeStatus, requested: Sequence[str]) -> NodeStatus:
+def _filter_services(document: NodeStatus, requested_names: Sequence[str]) -> NodeStatus:
     """Reduce a status document to the wanted services, given by heartbeat name or service name."""
     services = document["services"]
     names = {name: name for name in services}
     names.update((service["service"], name) for name, service in services.items() if service.get("service"))
-    unknown = [name for name in requested if name not in names]
-    if unknown:
-        raise NoSuchService(f"{', '.join(unknown)}: no such service here (have {', '.join(sorted(names))})")
-    chosen = {names[name] for name in requested}
-    aliases = {name for name in names if names[name] in chosen}
+    bad_names = [name for name in requested_names if name not in names]
+    if bad_names:
+        raise NoSuchService(f"{', '.join(bad_names)}: no such service here (have {', '.join(sorted(names))})")
+    chosen_services = {names[name] for name in requested_names}
+    matching_names = {name for name in names if names[name] in chosen_services}
 
     def is_relevant(alarm: AlarmStatus) -> bool:
-        is_of_its_file = alarm.get("id") == "configuration-error" and alarm["subject"] in aliases
-        return alarm["service"] in chosen or is_of_its_file
+        is_of_its_file = alarm.get("id") == "configuration-error" and alarm["subject"] in matching_names
+        return alarm["service"] in chosen_services or is_of_its_file
 
     alarms = [alarm for alarm in document["alarms"] if is_relevant(alarm)]
     return {
         **document,
-        "services": {name: service for name, service in services.items() if name in chosen},
+        "services": {name: service for name, service in services.items() if name in chosen_services},
         "alarms": alarms,
         "other_alarms": len(document["alarms"]) - len(alarms),
     }
@@ -113,12 +113,12 @@ def show_metrics(options: argparse.Namespace, root: Root) -> ExitCode:
     from opensvc_hb.daemon.journal.format import wall_s
     from opensvc_hb.daemon.notifications.metrics import daemon_down_text, metrics_text
 
-    def show(text: str) -> None:
+    def show_text(text: str) -> None:
         print(json.dumps({"metrics": text}) + "\n" if options.format == "json" else text, end="", flush=True)
 
     try:
-        show(metrics_text(query(root, {"request": "status"})["status"], wall_s()))
+        show_text(metrics_text(query(root, {"request": "status"})["status"], wall_s()))
     except DaemonDown:
-        show(daemon_down_text())
+        show_text(daemon_down_text())
         raise
     return ExitCode.DONE

@@ -23,7 +23,7 @@ MAX_EVENTS = 5
 
 def service_page(
     document: NodeStatus,  # the daemon's status, reduced to these services
-    cached: Mapping[str, Any],  # by svcname: the last evaluation of its resources here, and its age
+    cached_status: Mapping[str, Any],  # by svcname: the last evaluation of its resources here, and its age
     events: Mapping[str, Sequence[str]],  # by service, the last lines of its history
     colours: bool = False,
     zone: Optional[tzinfo] = None,
@@ -34,21 +34,21 @@ def service_page(
         lines.append(f"other alarms on this node: {document['other_alarms']}, see hbmgr status")
     lines += ["", *services_lines(document, colours, zone)]
     for name, service in document["services"].items():
-        lines += _resource_lines(name, cached.get(service["service"]), colours)
+        lines += _resource_lines(name, cached_status.get(service["service"]), colours)
     for name, history in events.items():
         lines += ["", f"last changes of {name}" if len(events) > 1 else "last changes", *history]
-    down = [link for link in document["links"] if link["status"] != "UP"]
+    down_links = [link for link in document["links"] if link["status"] != "UP"]
     lines += ["", *node_lines(document)]
-    if down:
-        lines += ["", "links that are not up", *links_lines({"links": down}, colours)]
+    if down_links:
+        lines += ["", "links that are not up", *links_lines({"links": down_links}, colours)]
     return "\n".join(lines) + "\n"
 
 
-def _resource_lines(name: str, cached: Optional[Mapping[str, Any]], colours: bool) -> list[str]:
-    if cached is None:
+def _resource_lines(name: str, cached_status: Optional[Mapping[str, Any]], colours: bool) -> list[str]:
+    if cached_status is None:
         return []
-    document = escape_document(cached["status"])
-    lines = ["", f"resources of {name} here, {duration_text(cached['age_s'])} ago"]
+    document = escape_document(cached_status["status"])
+    lines = ["", f"resources of {name} here, {duration_text(cached_status['age_s'])} ago"]
     width = max((len(rid) for rid in document["resources"]), default=0)
     indent = width + 12
     for rid, resource in document["resources"].items():

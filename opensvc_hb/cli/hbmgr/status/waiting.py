@@ -37,29 +37,29 @@ def downtime_warnings(status: NodeStatus, verb: str, services: Optional[Sequence
     own_node, lines = status["node"], []
     for name, service in _selected(status, services):
         blockers = service.get("cannot_start", {})
-        others = [reason for node, reason in blockers.items() if node != own_node]
-        if service["instances"][own_node]["state"] not in _RUNNING_STATES or not all(others):
+        peer_blockers = [reason for node, reason in blockers.items() if node != own_node]
+        if service["instances"][own_node]["state"] not in _RUNNING_STATES or not all(peer_blockers):
             continue
         if verb != "stop" or blockers.get(own_node):
-            reason = "; ".join(others) or "no other node may run it"
+            reason = "; ".join(peer_blockers) or "no other node may run it"
             lines.append(f"{name}: it will be down, since nobody takes it: {reason}")
     return lines
 
 
 def waiting_text(status: NodeStatus, services: Optional[Sequence[str]]) -> str:
     """Return one line on the action or rule that these services wait for; None means all services."""
-    texts, rule_texts = [], []
+    wait_texts, rule_texts = [], []
     for name, service in _selected(status, services):
         if service["rule"]["id"]:
             rule_texts.append(f"{name}: {service['rule']['sentence']} (rule {service['rule']['id']})")
         for node, instance in service["instances"].items():
             if action := instance.get("action"):
-                texts.append(f"{name}: {_action_text(action)}")
+                wait_texts.append(f"{name}: {_action_text(action)}")
             elif node != status["node"] and instance["state"] in _CHANGING_STATES:
-                texts.append(f"{name}: {instance['state']} on {node}")
-    texts = texts or rule_texts
-    more = f" (and {len(texts) - 1} more)" if len(texts) > 1 else ""
-    return f"{texts[0]}{more}" if texts else ""
+                wait_texts.append(f"{name}: {instance['state']} on {node}")
+    wait_texts = wait_texts or rule_texts
+    more_note = f" (and {len(wait_texts) - 1} more)" if len(wait_texts) > 1 else ""
+    return f"{wait_texts[0]}{more_note}" if wait_texts else ""
 
 
 def _action_text(action: ActionStatus) -> str:
@@ -78,14 +78,14 @@ def show_progress(
     """Show the progress of these services on stderr while a command waits for the daemon."""
     on_terminal = is_terminal(sys.stderr, environment)
     write, columns = raw_writer(sys.stderr.fileno()), width_getter(sys.stderr.fileno())
-    done = threading.Event()
+    done_event = threading.Event()
 
     def report() -> None:
-        while not done.wait(REDRAW_S if on_terminal else LINE_EVERY_S):
+        while not done_event.wait(REDRAW_S if on_terminal else LINE_EVERY_S):
             with contextlib.suppress(HbError):  # the order itself reports a daemon's error
                 status = query_status()
                 text = waiting_text(status, services) if status else ""
-                if text and not done.is_set():
+                if text and not done_event.is_set():
                     write(f"{ERASE}{text[: max(columns() - 1, 0)]}" if on_terminal else f"waiting: {text}\n")
 
     thread = threading.Thread(target=report, name="waiting", daemon=True)
@@ -93,7 +93,7 @@ def show_progress(
     try:
         yield
     finally:
-        done.set()
+        done_event.set()
         thread.join()
         if on_terminal:
             write(ERASE)

@@ -31,7 +31,7 @@ JOURNAL_BYTES = 4 << 20  # the page reads only so much of each journal's end, so
 STATUS_CACHE_S = 2.0
 REPORT_CACHE_S = 300.0
 REPORT_PERIOD_S = 30 * 86400.0
-_ADDRESS = re.compile(r"(?:(?P<host>[^:\[\]]+|\[[0-9A-Fa-f:.]+\]):)?(?P<port>\d{1,5})")
+_ADDRESS_PATTERN = re.compile(r"(?:(?P<host>[^:\[\]]+|\[[0-9A-Fa-f:.]+\]):)?(?P<port>\d{1,5})")
 
 
 class CannotServe(HbError):
@@ -47,15 +47,15 @@ def serve(options: argparse.Namespace, root: Root) -> ExitCode:
             f"web --listen {options.listen}: other machines reach this address, "
             "so a password is needed: --password-file FILE"
         )
-    context = _tls_context(options.certificate, options.certificate_key)
+    tls_context = _tls_context(options.certificate, options.certificate_key)
     try:
-        server = WebServer(address, pages_of(root), password, context)
+        server = WebServer(address, pages_of(root), password, tls_context)
     except OSError as error:
         raise CannotServe(f"web --listen {options.listen}: {error.strerror or error}") from error
     _drop_root()
     host = f"[{address[0]}]" if ":" in address[0] else address[0]
-    print(f"http{'s' if context else ''}://{host}:{server.server_address[1]}/", flush=True)
-    if password and context is None and not is_loopback(address[0]):
+    print(f"http{'s' if tls_context else ''}://{host}:{server.server_address[1]}/", flush=True)
+    if password and tls_context is None and not is_loopback(address[0]):
         print("the network can read the password: --certificate FILE turns TLS on", flush=True)
     with contextlib.suppress(KeyboardInterrupt), server:
         server.serve_forever()
@@ -77,7 +77,7 @@ def pages_of(root: Root) -> dict[str, Page]:
 
 def parse_address(text: str) -> tuple[str, int]:
     """Return the host and the port of `--listen`."""
-    match = _ADDRESS.fullmatch(text)
+    match = _ADDRESS_PATTERN.fullmatch(text)
     if match is None or int(match["port"]) > 65535:
         raise WrongInvocation(f"web --listen {text}: write ADDRESS:PORT, such as 127.0.0.1:8480")
     return (match["host"] or "127.0.0.1").strip("[]"), int(match["port"])
@@ -87,11 +87,11 @@ def _read_password(path: Path) -> str:
     """Read a password from the first line of a file, which must be readable by its owner only."""
     try:
         with path.open("rb") as file:
-            mode = os.fstat(file.fileno()).st_mode
+            file_mode = os.fstat(file.fileno()).st_mode
             data = file.read(4 * PASSWORD_LENGTH_MAX + 8)  # a character has up to four bytes
     except OSError as error:
         raise ConfigurationError(str(path), 0, "", f"cannot be read: {error.strerror}") from error
-    if mode & 0o077:
+    if file_mode & 0o077:
         raise ConfigurationError(str(path), 0, "", f"others may read the password: chmod 600 {path}")
     encoding = "utf-16" if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) else "utf-8-sig"
     line = data.decode(encoding, "replace").partition("\n")[0].rstrip()
@@ -107,14 +107,14 @@ def _tls_context(certificate: Optional[Path], key: Optional[Path]) -> Optional[s
         if key is not None:
             raise WrongInvocation("web --certificate-key: it goes with --certificate")
         return None
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    context.minimum_version = ssl.TLSVersion.TLSv1_2
+    tls_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls_context.minimum_version = ssl.TLSVersion.TLSv1_2
     try:
-        context.load_cert_chain(certificate, key, password=lambda: "")
+        tls_context.load_cert_chain(certificate, key, password=lambda: "")
     except (OSError, ValueError) as error:  # SSLError is an OSError
         reason = getattr(error, "strerror", None) or "no certificate with its key, both as PEM"
         raise ConfigurationError(str(certificate), 0, "", f"cannot be used: {reason}") from error
-    return context
+    return tls_context
 
 
 def _drop_root() -> None:

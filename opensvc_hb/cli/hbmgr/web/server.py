@@ -90,13 +90,13 @@ class WebServer(ThreadingHTTPServer):
 
     def process_request_thread(self, request: Any, client_address: Any) -> None:
         """Serve a client within the time limit of a connection."""
-        timer = threading.Timer(CONNECTION_S, _hang_up, (request,))
-        timer.daemon = True
-        timer.start()
+        hangup_timer = threading.Timer(CONNECTION_S, _hang_up, (request,))
+        hangup_timer.daemon = True
+        hangup_timer.start()
         try:
             super().process_request_thread(request, client_address)
         finally:
-            timer.cancel()
+            hangup_timer.cancel()
             self._connection_slots.release()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
@@ -132,11 +132,11 @@ class _Handler(BaseHTTPRequestHandler):
     sys_version = ""
 
     def do_GET(self) -> None:
-        self._send(self._refusal() or self.server.answer(self.path.partition("?")[0]))
+        self._send(self._find_refusal() or self.server.answer(self.path.partition("?")[0]))
 
     do_HEAD = do_GET  # noqa: N815 - http.server calls it by this name
 
-    def _refusal(self) -> Optional[Answer]:
+    def _find_refusal(self) -> Optional[Answer]:
         if self.server.password:
             if _is_password(self.headers.get("Authorization", ""), self.server.password):
                 return None
@@ -172,14 +172,14 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 def _is_password(header: str, password: str) -> bool:
-    kind, _, sent = header.partition(" ")
+    kind, _, encoded = header.partition(" ")
     if kind.lower() != "basic":
         return False
     try:
-        given = base64.b64decode(sent, validate=True).partition(b":")[2]
+        given_password = base64.b64decode(encoded, validate=True).partition(b":")[2]
     except binascii.Error:
         return False
-    return hmac.compare_digest(given, password.encode())
+    return hmac.compare_digest(given_password, password.encode())
 
 
 def _host_of(header: str) -> str:

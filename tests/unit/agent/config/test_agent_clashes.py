@@ -42,7 +42,7 @@ def keep_ran(site, *svcnames):
 @pytest.mark.parametrize(
     "text", [BASE + HEARTBEAT + FS.format("a"), BASE + HEARTBEAT + APP, BASE + HEARTBEAT + "name = web\n"]
 )
-def test_neither_new_service_nor_its_copy_is_started(site, copy, text):
+def test_two_new_services_with_same_resources_are_both_refused(site, copy, text):
     """One line names both files, with the line of each."""
     site.service("web", text)
     site.service(copy, text)
@@ -57,7 +57,7 @@ def test_neither_new_service_nor_its_copy_is_started(site, copy, text):
 @pytest.mark.parametrize(
     "text", [BASE + HEARTBEAT + FS.format("a"), BASE + HEARTBEAT + APP, BASE + HEARTBEAT + "name = shop\n"]
 )
-def test_service_that_has_run_continues_despite_copy_of_its_file(site, copy, text):
+def test_running_service_continues_when_its_file_is_copied_under_another_name(site, copy, text):
     """The copy alone is refused, and told of: also one that has the same name in the heartbeat."""
     site.service("web", text)
     keep_ran(site, "web")
@@ -69,7 +69,7 @@ def test_service_that_has_run_continues_despite_copy_of_its_file(site, copy, tex
     assert conflict_text(site.loader, site.loader.service("web")) == ""
 
 
-def test_running_original_is_not_attributed_to_copy(site):
+def test_copied_service_file_does_not_report_original_service_as_its_own_instance(site):
     """Its file says the same, so its launcher tells that it is up: the daemon would take it for running."""
     launcher = site.top / "launcher"
     launcher.write_text("#!/bin/sh\n")
@@ -83,7 +83,7 @@ def test_running_original_is_not_attributed_to_copy(site):
     assert agent.verify("web-old").avail is Avail.DOWN
 
 
-def test_changed_service_yields_when_two_that_have_run_conflict(site):
+def test_edited_service_is_refused_when_it_conflicts_with_unedited_service(site):
     """Whichever begins with an earlier letter; a change that takes nothing from anybody costs nothing."""
     for changed, other in (("a", "b"), ("b", "a")):
         for name in ("a", "b"):
@@ -97,7 +97,7 @@ def test_changed_service_yields_when_two_that_have_run_conflict(site):
         assert declared(site)[0] == {changed: False, other: True}
 
 
-def test_each_copy_is_compared_with_service_that_has_run(site):
+def test_each_copied_service_file_conflicts_with_the_running_original(site):
     """Each is compared with the one that goes on, not with the first of them."""
     site.service("web", BASE + HEARTBEAT + FS.format("a"))
     keep_ran(site, "web")
@@ -108,14 +108,14 @@ def test_each_copy_is_compared_with_service_that_has_run(site):
     assert len(lines) == 2
 
 
-def test_services_sharing_only_launcher_do_not_conflict(site):
+def test_services_sharing_only_start_script_do_not_conflict(site):
     """It knows by its variables which of them it starts."""
     for name in ("a", "b"):
         site.service(name, BASE + HEARTBEAT + FS.format(name) + APP)
     assert declared(site) == ({"a": True, "b": True}, ())
 
 
-def test_conflict_with_manual_service_blocks_only_manual_service(site):
+def test_conflict_between_cluster_service_and_manual_service_blocks_only_manual_one(site):
     """The heartbeat's goes on; the other one is refused, by hand, too."""
     site.service("web", BASE + HEARTBEAT + FS.format("a"))
     site.service("repair", BASE + FS.format("a"))
@@ -126,7 +126,7 @@ def test_conflict_with_manual_service_blocks_only_manual_service(site):
     assert conflict_text(site.loader, site.loader.service("web")) == ""
 
 
-def test_disabled_or_other_node_resources_cause_no_conflict(site):
+def test_disabled_resources_and_those_of_other_nodes_cause_no_conflict(site):
     """So a file may hold two variants, and a copy can be kept."""
     site.service("web", BASE + HEARTBEAT + FS.format("a"))
     site.service("web.old", BASE + "disable = true\n" + HEARTBEAT + FS.format("a"))
@@ -134,7 +134,7 @@ def test_disabled_or_other_node_resources_cause_no_conflict(site):
     assert declared(site) == ({"web": True}, ())
 
 
-def test_file_that_only_resembles_service_file_is_reported(site):
+def test_misnamed_service_file_or_dangling_link_is_reported(site):
     """A name that ends otherwise, one that no service can have, a link that leads nowhere."""
     for name in ("web.env", "web.env.txt", "web.ENV", "we b.env", "node.conf", ".web.env.swp", "notes.txt"):
         (site.root.etc / name).write_text(BASE)
@@ -148,7 +148,7 @@ def test_file_that_only_resembles_service_file_is_reported(site):
     assert told["db.conf"].startswith("is a link that leads nowhere (/nowhere)")
 
 
-def test_second_file_does_not_disturb_service_that_has_run(site):
+def test_service_keeps_its_original_file_when_both_env_and_conf_file_exist(site):
     """`cp web.env web.conf`, or the other way round; where it has run from neither nobody is chosen."""
     for own, other in ((".env", ".conf"), (".conf", ".env")):
         name = f"web{own[1:]}"
@@ -165,7 +165,7 @@ def test_second_file_does_not_disturb_service_that_has_run(site):
     assert "new" not in declared(site)[0]
 
 
-def test_invalid_time_limit_keeps_service_managed(site):
+def test_invalid_start_timeout_blocks_start_but_keeps_service_managed(site):
     """It is not started again, and what runs of it goes on."""
     site.service("web", BASE + "start_timeout = 10s\n" + HEARTBEAT + FS.format("a"))
     services, (line,) = declared(site)
@@ -187,7 +187,7 @@ MACHINE = "[container#1]\ntype = kvm\nname = {}\n"
         (MACHINE, MACHINE, "virtual machine"),
     ],
 )
-def test_a_project_a_container_or_a_machine_has_one_owner(site, one, other, role):
+def test_two_services_using_same_compose_project_container_or_vm_conflict(site, one, other, role):
     """After one switch it would run on both nodes. A service with another one is no conflict."""
     site.service("shop", BASE + HEARTBEAT + one.format("shop"))
     site.service("wiki", BASE + HEARTBEAT + one.format("wiki"))

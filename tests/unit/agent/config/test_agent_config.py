@@ -9,7 +9,7 @@ from opensvc_hb.errors import ConfigurationErrors
 from opensvc_hb.parsing.ini import parse, read
 
 
-def test_sections_keys_comments_and_continuations_are_read():
+def test_parser_reads_sections_keys_comments_and_continuation_lines():
     """Both signs of assignment, both comment signs, lower-cased keys, continued values."""
     file = parse(
         "# top\n[DEFAULT]\nNodes = n1 n2\n; more\n[fs#1]\nmnt: /srv/a=b\nopt = a,\n   b\n\n  c\n# end\nx =\n",
@@ -23,7 +23,7 @@ def test_sections_keys_comments_and_continuations_are_read():
     assert file.section_lines == {"DEFAULT": 2, "fs#1": 5}
 
 
-def test_every_section_inherits_default():
+def test_every_section_inherits_keys_of_default_section():
     """A key of [DEFAULT] holds in each section that has none of its own."""
     file = parse("[DEFAULT]\ndisable = true\n[a#1]\n[b#1]\ndisable = false\n", "f")
     assert (file.value("a#1", "disable"), file.value("b#1", "disable")) == ("true", "false")
@@ -42,7 +42,7 @@ def test_repeated_section_is_merged_and_last_repeated_key_wins():
 @pytest.mark.parametrize(
     ("node", "expected"), [("n1", "node"), ("n2", "nodes"), ("n3", "drp"), ("n4", "plain")]
 )
-def test_most_specific_scope_wins(node, expected):
+def test_node_specific_value_overrides_node_group_and_plain_value(node, expected):
     """A node's own value before that of nodes, of drpnodes, and the plain one."""
     file = parse("[a#1]\nx = plain\nx@drpnodes = drp\nx@nodes = nodes\nx@N1 = node\n", "f")
     scopes = scopes_of(node, ("n1", "n2"), ("n3",))
@@ -50,7 +50,7 @@ def test_most_specific_scope_wins(node, expected):
     assert file.value("a#1", "x") == "plain"
 
 
-def test_every_wrong_line_is_named():
+def test_every_syntax_error_is_reported_with_its_line_number():
     """All complaints are kept, each with its line."""
     with pytest.raises(ConfigurationErrors) as refused:
         parse("x = 1\n[a#1\n[b#1] junk\n[c#1]\nno assignment\n= 1\n", "f")
@@ -63,7 +63,7 @@ def test_every_wrong_line_is_named():
     ]
 
 
-def test_bytes_that_are_no_text_are_refused_with_their_line(tmp_path):
+def test_non_utf8_config_file_is_refused_with_line_number(tmp_path):
     """A file that is not UTF-8 names the line where it stops being text."""
     path = tmp_path / "svc.env"
     path.write_bytes(b"[DEFAULT]\nx = \xff\n")
@@ -71,7 +71,7 @@ def test_bytes_that_are_no_text_are_refused_with_their_line(tmp_path):
         read(path)
 
 
-def test_a_file_that_cannot_be_read_is_refused(tmp_path):
+def test_unreadable_config_file_raises_configuration_error(tmp_path):
     """A missing file is a configuration error, not a crash."""
     with pytest.raises(ConfigurationErrors, match="cannot be read"):
         read(tmp_path / "none.env")

@@ -31,7 +31,7 @@ def fs(number, mnt, dev="none", kind="tmpfs", more=""):
     return f"[fs#{number}]\ntype = {kind}\ndev = {dev}\nmnt = {mnt}\n{more}"
 
 
-def test_autostart_node_with_enabled_hb_is_error(site):
+def test_autostart_node_keyword_with_enabled_heartbeat_is_an_error(site):
     """autostart_node beside an enabled hb is an error; without one, or with hb disabled, it is fine."""
     text = BASE + "autostart_node = n1\n"
     assert complaints(site, text) == ([], [])
@@ -46,7 +46,7 @@ def test_autostart_node_with_enabled_hb_is_error(site):
     )
 
 
-def test_conflicting_service_fails_validation_but_is_still_built(site):
+def test_service_with_conflicting_keywords_fails_validation_but_still_loads(site):
     """A service that runs is not refused its own stop by a rule that came later."""
     site.service("svc", BASE + "autostart_node = n1\n" + HEARTBEAT)
     judged = site.loader.check_file("svc")
@@ -80,19 +80,19 @@ def test_conflicting_service_fails_validation_but_is_still_built(site):
         ),
     ],
 )
-def test_exclusive_value_in_two_resources_is_error(site, text, error):
+def test_two_resources_with_same_mount_point_or_address_are_an_error(site, text, error):
     """The later line is complained of, and names the earlier."""
     assert complaints(site, BASE + text) == ([error], [])
 
 
-def test_shareable_value_may_appear_in_two_resources(site):
+def test_two_resources_may_share_pseudo_file_system_subvolume_or_nfs_export(site):
     """Pseudo file systems, subvolumes, exports of another machine; variants of which one is disabled."""
     bind = fs(3, "/c", "/data", "bind") + fs(4, "/d", "/data", "bind")
     variants = fs(5, "/e", more="disable@n1 = true\n") + fs(6, "/e", more="disable@n2 = true\n")
     assert complaints(site, BASE + fs(1, "/a") + fs(2, "/b") + bind + variants) == ([], [])
 
 
-def test_an_outer_file_system_is_not_mounted_over_an_inner_one(site):
+def test_mount_order_that_would_hide_inner_file_system_is_an_error(site):
     """Sets are mounted in the order of their names, a parallel one all at once."""
     inner, outer = fs(1, "/srv/web/data"), fs(2, "/srv/web")
     assert complaints(site, BASE + inner + outer) == ([], [])
@@ -109,7 +109,7 @@ def test_an_outer_file_system_is_not_mounted_over_an_inner_one(site):
     ]
 
 
-def test_image_file_must_not_be_on_file_system_mounted_later(site):
+def test_image_file_on_file_system_that_is_mounted_later_is_an_error(site):
     """A loop device comes before every file system, an image before those that sort behind it."""
     text = BASE + "[loop#1]\nfile = /srv/web/image\n" + fs(1, "/srv/web")
     assert complaints(site, text)[0] == [
@@ -122,7 +122,7 @@ def test_image_file_must_not_be_on_file_system_mounted_later(site):
     assert complaints(site, image.replace("/aaa", "/srv/web/inner")) == ([], [])
 
 
-def test_subset_without_members_gives_notice(site):
+def test_subset_section_without_resources_gives_notice(site):
     """Also when its name is nearly right; the later agents' names mean the same sets."""
     member = fs(1, "/a", more="subset = x\n")
     disk = "[disk#1]\ntype = loop\nfile = /f\nsubset = x\n"
@@ -147,7 +147,7 @@ def test_repeated_section_gives_notice(site):
     )
 
 
-def test_each_nodes_own_values_are_compared(site):
+def test_resource_conflicts_are_checked_with_values_of_each_node(site):
     """Two values that differ on one node may be the same on the other."""
     text = BASE + fs(1, "/a", more="mnt@n2 = /b\n") + fs(2, "/b")
     assert complaints(site, text)[0] == [
@@ -156,7 +156,7 @@ def test_each_nodes_own_values_are_compared(site):
 
 
 @pytest.mark.parametrize("name", ["registry.opensvc.com", "busybox.opensvc.com"])
-def test_the_tutorials_files_are_right_byte_for_byte(tmp_path, name):
+def test_service_files_of_tutorial_validate_as_expected(tmp_path, name):
     """As they are at first, with autostart_node; then as they are handed to the heartbeat."""
     site = Site(tmp_path, "deb1.opensvc.com")
     text = (TUTORIAL / f"{name}.env").read_text()
@@ -182,7 +182,7 @@ def test_all_errors_of_file_are_reported_together(site):
     ]
 
 
-def test_disabled_hb_stays_disabled_despite_other_errors(site):
+def test_disabled_heartbeat_section_stays_disabled_despite_other_errors_in_file(site):
     """The daemon keeps a service whose file cannot be read; this one can, and its hb is off."""
     text = BASE + HEARTBEAT + "disable = true\n" + fs(1, "/a") + fs(2, "/a")
     site.service("svc", text)
@@ -192,7 +192,7 @@ def test_disabled_hb_stays_disabled_despite_other_errors(site):
     assert ["is not a boolean" in error for error in adapter.declare().errors] == [True]
 
 
-def test_faulty_heartbeat_service_is_declared_with_its_errors(site):
+def test_service_with_invalid_file_is_passed_to_daemon_with_its_errors(site):
     """It is driven, it holds what it holds, and `hbmgr check` says what to fix."""
     site.service("svc", BASE + "autostart_node = n1\n" + HEARTBEAT + fs(1, "/a"))
     declared = EmbeddedAgent(site.root, site.node, site.loader).declare()

@@ -56,7 +56,7 @@ def test_recently_changed_file_is_reread_until_timestamps_are_reliable(tmp_path,
 
 
 @pytest.mark.parametrize("change", ["write", "replace", "remove"])
-def test_a_change_is_seen_at_once(tmp_path, clock, asked, change):
+def test_cache_notices_rewritten_replaced_or_removed_file_immediately(tmp_path, clock, asked, change):
     """Written in place, replaced by another file of the same size, or gone."""
     path = tmp_path / "file"
     path.write_text("a")
@@ -73,7 +73,7 @@ def test_a_change_is_seen_at_once(tmp_path, clock, asked, change):
     assert asked()[0] == {"write": "bc", "replace": "b", "remove": ""}[change]
 
 
-def test_missing_file_is_cached_too(tmp_path, clock, asked):
+def test_absence_of_file_is_cached_until_file_is_created(tmp_path, clock, asked):
     """Until there is one."""
     asked()
     clock.now += SETTLED_S

@@ -90,7 +90,7 @@ def is_refused(site, way):
 
 @pytest.mark.parametrize("way", ["syncnodes", "on", "monitor"])
 @pytest.mark.parametrize("has_files", [True, False])
-def test_a_second_disk_hides_no_file_of_a_running_service(tmp_path, way, has_files):
+def test_mount_over_files_of_running_service_is_refused(tmp_path, way, has_files):
     """No process has the file open, and the mount point is a link."""
     (tmp_path / "uploads/2014").mkdir(parents=True)
     (tmp_path / "link").symlink_to("uploads")
@@ -100,7 +100,7 @@ def test_a_second_disk_hides_no_file_of_a_running_service(tmp_path, way, has_fil
     assert is_refused(site, way) == has_files
 
 
-def test_old_data_prevent_mount_only_while_process_of_running_node_has_them_open(data, tmp_path):
+def test_hidden_files_block_mount_on_active_node_only_while_a_process_has_them_open(data, tmp_path):
     """The file system was unmounted under the running service."""
     folder, program = data
     mounted = MOUNTED.format(mnt=folder)
@@ -112,7 +112,7 @@ def test_old_data_prevent_mount_only_while_process_of_running_node_has_them_open
     assert not is_refused(running(tmp_path / "b", mounted, f"{mounted}restart = 1\n"), "monitor")
 
 
-def test_files_below_a_new_mount_point_prevent_no_takeover(data, tmp_path):
+def test_open_files_below_new_mount_point_do_not_prevent_takeover(data, tmp_path):
     """The start ends the process that has them open, and goes on."""
     site = running(tmp_path, "", MOUNTED.format(mnt=data[0]))
     started_flag.clear_started(site.root, "svc")

@@ -35,7 +35,7 @@ def agent_that_has_read(site):
     return agent
 
 
-def test_read_ahead_changes_nothing_and_serves_one_start(site, builds):
+def test_prefetching_service_changes_no_files_and_is_used_for_one_start_only(site, builds):
     """The resources of a start remember what they have seen, so the next start builds new ones."""
     files = set(site.top.rglob("*"))
     agent = agent_that_has_read(site)
@@ -45,7 +45,7 @@ def test_read_ahead_changes_nothing_and_serves_one_start(site, builds):
     assert (agent.start("svc"), builds) == (0, ["svc", "svc"])
 
 
-def test_a_start_obeys_a_file_that_has_changed_since(site, monkeypatch):
+def test_start_rereads_service_file_changed_after_prefetch(site, monkeypatch):
     """Even if its size and its coarse times are the same."""
     monkeypatch.setattr(prefetch, "file_stamp", os.path.exists)
     agent = agent_that_has_read(site)
@@ -63,7 +63,7 @@ def test_a_start_obeys_a_file_that_has_changed_since(site, monkeypatch):
         ("drivers/resource/app/notes.txt", ""),
     ],
 )
-def test_service_is_rebuilt_when_its_inputs_change(site, builds, name, text):
+def test_prefetched_service_is_rebuilt_when_its_inputs_change(site, builds, name, text):
     """A start behaves as in a new process."""
     agent = agent_that_has_read(site)
     path = site.root.etc / name
@@ -73,13 +73,13 @@ def test_service_is_rebuilt_when_its_inputs_change(site, builds, name, text):
     assert builds == ["svc", "svc"]
 
 
-def test_service_with_site_driver_is_not_cached(site, builds):
+def test_service_with_custom_driver_is_not_prefetched(site, builds):
     """So its service is not kept."""
     site.service("svc", BASE + "[fs#1]\ntype = fake\nfile = FILE:up\n")
     assert (agent_that_has_read(site).start("svc"), builds) == (0, ["svc", "svc"])
 
 
-def test_freeze_after_read_ahead_blocks_start(site):
+def test_freeze_after_prefetch_still_blocks_start(site):
     """Only the file is read in advance; all that may forbid a start is asked by the start."""
     agent = agent_that_has_read(site)
     site.root.var.mkdir(parents=True)

@@ -45,7 +45,7 @@ print(*ends, *looks, *(name for name in set(sys.modules) - known if "site_driver
 """
 
 
-def test_no_action_imports_anything(tmp_path):
+def test_actions_import_no_module_after_preload(tmp_path):
     """A worker that imported a module is not what it was before, and takes no other action."""
     site = Site(tmp_path)
     launcher = tmp_path / "launcher"
@@ -64,7 +64,7 @@ def test_no_action_imports_anything(tmp_path):
     assert ended.stdout.split() == ["0", "0", "0", "up", "up", "down"]
 
 
-def test_drivers_that_no_service_uses_are_left_out(tmp_path):
+def test_preload_skips_drivers_that_no_service_uses(tmp_path):
     """Those of containers alone take half a MiB; a service that is new finds its own all the same."""
     site = Site(tmp_path)
     site.service("svc", BASE + "[vg#1]\nname = data\n[ fs#2 ]\ntype = ext4\n")

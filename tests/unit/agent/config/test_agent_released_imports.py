@@ -50,13 +50,13 @@ def run(script, *arguments):
     return done.stdout.strip()
 
 
-def test_site_driver_with_released_imports_is_loaded(tmp_path):
+def test_custom_driver_using_module_names_of_previous_release_still_loads(tmp_path):
     """Old modules, old functions, a function that has moved, and an old method all work."""
     (tmp_path / "resource/fs").mkdir(parents=True)
     (tmp_path / "resource/fs/stamp.py").write_text(DRIVER)
     assert run(LOAD, tmp_path) == "(True, 1, 0, 'send_lines')"
 
 
-def test_every_name_in_the_table_exists_today():
+def test_every_old_name_in_compatibility_table_resolves_to_existing_code():
     """After a rename in `linux/`, this test names the line of the table that must follow."""
     assert run(RESOLVE_ALL) == "True"

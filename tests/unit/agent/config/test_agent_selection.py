@@ -6,7 +6,7 @@ import pytest
 from agent_site import BASE, Site
 
 from opensvc_hb.agent.actions.run import run_action
-from opensvc_hb.agent.actions.sequences import SEQUENCES, Options
+from opensvc_hb.agent.actions.sequences import ACTION_SEQUENCES, Options
 from opensvc_hb.agent.adapters.script_services import ScriptService
 from opensvc_hb.agent.resource import CommandResult
 from opensvc_hb.agent.support import frozen
@@ -47,7 +47,7 @@ TAGGED = (
 )
 
 
-def test_resource_with_any_given_tag_is_selected(site):
+def test_tags_option_selects_resources_with_any_of_the_given_tags(site):
     """In the order of the whole action; what is tagged noaction is never touched."""
     assert do(site, "start", TAGGED, tags=("data", "front")) == 0
     assert site.journal == ["start ip#1", "start fs#1"]
@@ -55,7 +55,7 @@ def test_resource_with_any_given_tag_is_selected(site):
     assert site.journal == ["stop fs#1"]
 
 
-def test_tags_and_rids_both_limit_an_action(site):
+def test_resource_must_match_both_tags_and_rid_options_to_be_selected(site):
     """A resource must be meant by both."""
     assert do(site, "start", TAGGED, tags=("front",), rids=("fs",)) == 0
     assert site.journal == ["start fs#1"]
@@ -84,7 +84,7 @@ def test_a_blocking_trigger_that_fails_stops_the_action(site):
     assert site.journal == ["start ip#1", "start fs#1", "stop fs#1", "stop ip#1"]
 
 
-def test_blocking_trigger_runs_last_and_only_its_exit_code_counts(site):
+def test_only_exit_code_of_blocking_trigger_affects_the_action(site):
     """The exit code of the other is ignored, as ever."""
     more = "pre_start = bad 1\nblocking_pre_start = good 2\n"
     assert do(site, "start", resource("fs#1", more)) == 0
@@ -92,7 +92,7 @@ def test_blocking_trigger_runs_last_and_only_its_exit_code_counts(site):
     assert site.journal == ["start fs#1"]
 
 
-def test_on_an_optional_resource_a_blocking_trigger_blocks_that_resource(site):
+def test_failed_blocking_trigger_of_optional_resource_skips_only_that_resource(site):
     """An error of an optional resource never stops the action."""
     text = resource("fs#1", "blocking_pre_start = bad\noptional = true\n") + resource("fs#2")
     assert do(site, "start", text) == 0
@@ -134,15 +134,15 @@ def test_dry_run_prints_steps_in_order_and_runs_none(site):
     assert not (site.root.run / "svc.started").exists()
 
 
-@pytest.mark.parametrize("action", [*SEQUENCES, "boot"])
-def test_no_action_does_anything_in_a_dry_run(site, action):
+@pytest.mark.parametrize("action", [*ACTION_SEQUENCES, "boot"])
+def test_dry_run_of_any_action_changes_nothing(site, action):
     """Whatever its name is, and on whatever it works."""
     text = "autostart_node = n1\n" + REHEARSED
     assert do(site, action, text, dry_run=True, force=True) == 0
     assert (site.journal, site.commands) == ([], [])
 
 
-def test_a_dry_run_passes_neither_the_safety_net_nor_a_veto(site):
+def test_dry_run_reports_same_refusals_as_real_start(site):
     """It says what would happen, and that is a refusal."""
     assert do(site, "start", resource("fs#1", "fails = veto\n"), dry_run=True) == 1
     assert site.log[-1] == "ERROR SVC start aborted due to resource fs#1 conflict"
@@ -150,7 +150,7 @@ def test_a_dry_run_passes_neither_the_safety_net_nor_a_veto(site):
     assert "--cluster option" in site.log[-1]
 
 
-def test_script_only_service_supports_dry_run(site):
+def test_dry_run_of_script_only_service_calls_no_script(site):
     """It says which scripts would be called, the check script before a start, and calls none."""
 
     def run(*_words):
@@ -167,7 +167,7 @@ def test_script_only_service_supports_dry_run(site):
     assert service.act("start", cluster=False, dry_run=True) == 1
 
 
-def test_freeze_and_thaw_support_dry_run(site):
+def test_dry_run_of_freeze_or_thaw_leaves_frozen_flag_unchanged(site):
     """The flag stays as it is."""
     site.service("svc", BASE)
     for words, before in ((["freeze"], False), (["thaw"], True)):

@@ -28,7 +28,7 @@ def complaints(site, text, suffix=".env"):
     return [str(e).replace(folder, "") for e in errors], [str(n).replace(folder, "") for n in notices]
 
 
-def test_a_file_alone_makes_a_service(site):
+def test_service_is_defined_by_its_file_without_needing_a_symlink(site):
     """No link is needed; other files of the folder are no services."""
     site.service("b", BASE)
     site.service("a", BASE, ".conf")
@@ -38,7 +38,7 @@ def test_a_file_alone_makes_a_service(site):
     assert service_file(site.root, "a").name == "a.conf"
 
 
-def test_an_unknown_service_and_one_with_two_files_are_refused(site):
+def test_unknown_service_and_service_with_two_config_files_are_refused(site):
     """The reason names the service, or the file that is one too many."""
     with pytest.raises(NoSuchServiceError, match=r"^nosuch: service does not exist$"):
         site.loader.service("nosuch")
@@ -58,13 +58,13 @@ def test_an_unknown_service_and_one_with_two_files_are_refused(site):
         ("web.example.com.cluster", ("web.example.com", True)),
     ],
 )
-def test_a_link_names_the_service_and_may_mean_cluster(command, expected):
+def test_symlink_name_selects_service_and_cluster_suffix_implies_cluster_option(command, expected):
     """Called through SVC it acts on SVC, through SVC.cluster with --cluster."""
     called = parse_command_name(command)
     assert (called and (called.svcname, called.cluster)) == expected
 
 
-def test_a_service_of_other_nodes_is_not_managed_here(site):
+def test_service_whose_node_list_lacks_this_node_is_not_managed(site):
     """Neither is one whose list of nodes is empty."""
     for text in (BASE.replace("n1 n2", "n3 n4"), BASE.replace("n1 n2", "")):
         site.service("svc", text)
@@ -117,7 +117,7 @@ type = OpenHA
         ("n3", {"fs#1": ("ondrp", ""), "fs#2": ("ondrp2", "O"), "fs#3": ("f3", "")}),
     ],
 )
-def test_scoped_keywords_and_node_lists_apply_to_their_nodes(tmp_path, node, expected):
+def test_per_node_keywords_apply_only_on_their_nodes(tmp_path, node, expected):
     """Values by node, nodes, drpnodes; standby, disabled, optional and monitored by node lists."""
     site = Site(tmp_path, node)
     site.service("svc", SCOPED)
@@ -130,7 +130,7 @@ def test_scoped_keywords_and_node_lists_apply_to_their_nodes(tmp_path, node, exp
     assert found == expected
 
 
-def test_implicit_syncs_exist_with_two_nodes_and_with_drpnodes(site):
+def test_implicit_sync_resources_are_added_for_peer_and_disaster_recovery_nodes(site):
     """sync#i0 needs two nodes, sync#i1 a disaster recovery node; the same label always."""
     site.service("one", BASE.replace("n1 n2", "n1"))
     site.service("two", BASE)
@@ -141,7 +141,7 @@ def test_implicit_syncs_exist_with_two_nodes_and_with_drpnodes(site):
     assert labels == ["rsync svc config to drpnodes, nodes", "rsync system files to drpnodes"]
 
 
-def test_each_complaint_names_file_line_section_and_keyword(site):
+def test_each_config_error_names_file_line_section_and_keyword(site):
     """A bad service is refused as a whole, with one line for each thing that is wrong."""
     errors, _ = complaints(
         site,
@@ -181,7 +181,7 @@ def test_each_complaint_names_file_line_section_and_keyword(site):
     assert len(refused.value.errors) == len(known)
 
 
-def test_file_is_validated_for_each_of_its_nodes(site):
+def test_service_file_is_validated_for_each_of_its_nodes(site):
     """A keyword that is missing on another node only is an error here too."""
     errors, _ = complaints(site, BASE + "[fs#1]\ntype = fake\nfile@n1 = /a\n")
     assert errors == ["svc.env:4: fs#1.file: file must be set in section fs#1 (on n2)"]
@@ -200,7 +200,7 @@ def test_keyword_without_effect_is_accepted_with_notice(site):
     ]
 
 
-def test_unused_reservation_keyword_gives_notice(site):
+def test_scsi_reservation_keyword_without_disk_resource_gives_notice(site):
     """Where no resource is on disks; one that is has a resource beside it that reserves them."""
     said = "svc.env:4: DEFAULT.scsireserv: no resource of this service is on disks: nothing is reserved"
     assert complaints(site, BASE + "scsireserv = true\n") == ([], [said])
@@ -209,14 +209,14 @@ def test_unused_reservation_keyword_gives_notice(site):
     assert "vg#1pr" in [member.rid for member in site.loader.service("svc").members]
 
 
-def test_a_type_that_cannot_be_read_is_refused(site):
+def test_unparsable_resource_type_gives_error_without_traceback(site):
     """As any other value; nobody is shown a traceback."""
     errors, _ = complaints(site, BASE + '[fs#1]\ntype = "ext4\ndev = /dev/a\nmnt = /a\n')
     assert len(errors) == 1
     assert "fs#1.type: '\"ext4': a quote is missing" in errors[0]
 
 
-def test_a_resource_of_a_guest_is_refused(site):
+def test_resource_tagged_encap_for_guest_is_refused(site):
     """Without guests it would be started on the host."""
     errors, _ = complaints(site, BASE + "[fs#1]\ntype = fake\nfile = /a\ntags = encap\n")
     assert errors == ["svc.env:4: fs#1.tags: guests (encap) are not available"]
@@ -233,7 +233,7 @@ def test_service_type_is_required_only_in_env_file(site):
     assert site.loader.service("svc").service_type == "UAT"
 
 
-def test_a_resource_inherits_keywords_of_default(site):
+def test_resource_inherits_keywords_of_default_section(site):
     """Common keywords and the driver's own alike; a key that nobody inherits is unknown."""
     site.service("svc", BASE + "monitor = true\nfile = FILE:a\n[fs#1]\ntype = fake\n")
     member = site.loader.service("svc").of_group("fs")[0]
@@ -251,7 +251,7 @@ def test_a_driver_that_cannot_be_imported_is_reported(site):
     ]
 
 
-def test_every_driver_of_ours_is_found_and_loads(site):
+def test_every_builtin_driver_is_found_and_imports(site):
     """The folder holds no file that cannot be imported."""
     from opensvc_hb.agent.drivers import NoDriver
 

@@ -55,7 +55,7 @@ def test_example_driver_is_up_while_service_runs(flag):
         assert (flag.status(), flag.held()) == (Status.DOWN, ())
 
 
-def test_the_first_driver_of_a_site_is_found_while_the_daemon_runs(tmp_path):
+def test_custom_driver_added_while_daemon_runs_is_found(tmp_path):
     """Its folder was not there when the daemon began."""
     finder = DriverFinder(tmp_path / "drivers")
     assert isinstance(finder.choose("fs", "flag"), NoDriver)
@@ -65,7 +65,7 @@ def test_the_first_driver_of_a_site_is_found_while_the_daemon_runs(tmp_path):
     assert finder.choose("fs", "flag").types == ("flag",)
 
 
-def test_a_broken_driver_is_not_taken_for_absent(tmp_path):
+def test_custom_driver_that_fails_to_import_is_error_and_has_no_fallback(tmp_path):
     """Launchers need no type: such a service would run one in place of what its file asks for."""
     place = tmp_path / "resource/app"
     place.mkdir(parents=True)
@@ -137,7 +137,7 @@ def test_faulty_driver_affects_only_its_own_service(site, mistake, monkeypatch):
 
 
 @pytest.mark.parametrize("holds", ["1 + ''", "['/data']", "sys.exit()", "os._exit(0)"])
-def test_driver_that_fails_to_list_holdings_is_named(site, holds):
+def test_driver_that_cannot_list_active_resources_is_reported_in_an_error(site, holds):
     """Its service goes on as before: the others are asked all the same."""
     declared = declare(site(f"import os, sys\nFsFlag.holds = lambda self: {holds}\n"))
     assert [(one.svcname, one.obstacle) for one in declared.services] == [("good", ""), ("site", "")]
@@ -153,19 +153,19 @@ def test_check_covers_other_services_despite_broken_driver(site):
     assert any("site.env" in text and "KeyError: 'colour'" in text for text in found)
 
 
-def test_a_driver_that_exits_is_a_failed_start(site):
+def test_driver_calling_sys_exit_fails_start_and_triggers_rollback(site):
     """What was started before it is stopped again, as behind any failure."""
     loader = site("import sys\nFsFlag.start = lambda self: sys.exit(0)\n")
     assert run_action(loader, loader.service("site"), "start", Options(cluster=True)) == 1
 
 
-def test_the_runner_imports_no_driver_of_the_site(site, tmp_path):
+def test_action_runner_does_not_import_custom_drivers(site, tmp_path):
     """Every service needs that process."""
     site("import os\nos._exit(7)\n")
     assert warm_agent(Root(tmp_path), "n1") is not None
 
 
-def test_addresses_of_running_service_are_announced_at_each_probe(site, tmp_path):
+def test_ip_addresses_of_running_service_are_announced_at_each_status_check(site, tmp_path):
     """With each look of the daemon's, and not of a service that does not run."""
     told = tmp_path / "told"
     loader = site(f"from pathlib import Path\nFsFlag.remind = lambda self: Path({str(told)!r}).touch()\n")

@@ -46,12 +46,12 @@ def checked(top, version, text):
     ("version", "named"),
     [("1.5", OF_CLUSTERS + OF_AGENTS), ("1.8", OF_CLUSTERS), ("2.1", OF_CLUSTERS)],
 )
-def test_check_names_the_lines_that_an_installed_agent_does_not_obey(tmp_path, version, named):
+def test_check_reports_keywords_that_installed_opensvc_agent_ignores(tmp_path, version, named):
     """Limits, rollback, keys and name servers are the work of later agents."""
     assert checked(tmp_path, version, FILE)[1] == named
 
 
-def test_the_embedded_agent_names_each_line_once(tmp_path):
+def test_builtin_agent_reports_each_ignored_keyword_only_once(tmp_path):
     """Some of them are errors already."""
     found, named = checked(tmp_path, "", FILE)
     assert named == OF_CLUSTERS[2:] + OF_AGENTS
@@ -68,12 +68,12 @@ def test_the_embedded_agent_names_each_line_once(tmp_path):
         ("2.1", FILE.partition("[hb#0]")[0]),
     ],
 )
-def test_lines_that_are_obeyed_are_not_named(tmp_path, version, text):
+def test_check_does_not_report_keywords_that_agent_honours(tmp_path, version, text):
     """They ask for the usual; or the service has no heartbeat, and the agent's own daemon manages it."""
     assert checked(tmp_path, version, text)[1] == []
 
 
-def test_agent_3_over_2_1_is_an_alarm_until_a_script_drives_the_service(tmp_path):
+def test_upgrade_to_opensvc_agent_3_raises_alarm_until_script_drives_service(tmp_path):
     """For the daemon that ran during the upgrade, and for the next one."""
     root = Root(make_tree(tmp_path, "2.1"))
     (root.etc / "web.conf").write_text(FILE)

@@ -28,7 +28,7 @@ def launcher(tmp_path):
     return path
 
 
-def test_launcher_writable_only_by_root_gives_no_warning(launcher):
+def test_start_script_writable_only_by_root_gives_no_warning(launcher):
     """Nor one in a folder such as /tmp, where everybody writes but nobody moves what is root's."""
     assert writable_warning(str(launcher)) == ""
     launcher.parent.chmod(0o1777)
@@ -37,7 +37,7 @@ def test_launcher_writable_only_by_root_gives_no_warning(launcher):
 
 
 @as_root
-def test_each_way_to_exchange_a_launcher_is_found(launcher):
+def test_start_script_replaceable_through_parent_directory_or_symlink_gives_warning(launcher):
     """The program, the folders above it, and where links on its way lead."""
     folder, top = launcher.parent, launcher.parents[2]
     (top / "link").symlink_to("srv/web/../web/launcher")
@@ -59,14 +59,14 @@ def test_each_way_to_exchange_a_launcher_is_found(launcher):
         assert writable_warning(str(launcher)) == ""
 
 
-def test_symlink_loop_terminates(tmp_path):
+def test_permission_check_terminates_on_symlink_loop(tmp_path):
     """Such a program is not there, which others tell."""
     (tmp_path / "a").symlink_to("b")
     (tmp_path / "b").symlink_to("a")
     assert writable_warning(str(tmp_path / "a")) == ""
 
 
-def test_the_check_of_a_service_names_launcher_trigger_and_file(tmp_path):
+def test_service_check_warns_of_writable_start_script_trigger_and_service_file(tmp_path):
     """By file, line and keyword; `validate config` ends with 0 all the same, since a site may want it so."""
     site = Site(tmp_path)
     program = site.top / "launcher"
@@ -149,7 +149,7 @@ FENCE = "[fence#1]\nnode = n2\nagent = fence_card\n"
         ("[etcd]\nuser = u\npassword_script = PATH\n", "hb.conf: etcd.password_script: "),
     ],
 )
-def test_programs_in_hb_conf_are_checked_like_launchers(exposed, open_folder, conf, where):
+def test_writable_program_in_cluster_config_gives_warning(exposed, open_folder, conf, where):
     """By hb.conf alone: whoever can write it acts as root."""
     program = open_folder / "program"
     (told,) = exposed(conf, program, 0o757)
@@ -159,7 +159,7 @@ def test_programs_in_hb_conf_are_checked_like_launchers(exposed, open_folder, co
 
 
 @pytest.mark.parametrize("name", ["hb/hb.conf", "hb/monitor", "drivers/resource/app/mine.py"])
-def test_cluster_files_and_site_drivers_are_checked_too(exposed, open_folder, name):
+def test_world_writable_cluster_file_or_custom_driver_gives_warning(exposed, open_folder, name):
     """The cluster's files, and drivers of the site."""
     path = open_folder / "etc/opensvc" / name
     (told,) = exposed("[hb]\n", path, 0o666)
@@ -177,7 +177,9 @@ def test_cluster_files_and_site_drivers_are_checked_too(exposed, open_folder, na
     ],
 )
 @pytest.mark.parametrize(("owner", "group", "who"), [(0, 0, ""), (NOBODY, 0, "user"), (0, NOBODY, "group")])
-def test_every_kind_of_readable_secret_is_reported(exposed, open_folder, conf, name, owner, group, who):
+def test_secret_file_readable_by_group_or_others_is_reported(
+    exposed, open_folder, conf, name, owner, group, who
+):
     """A group's members are others, too."""
     path = open_folder / name
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -198,7 +200,7 @@ def test_every_kind_of_readable_secret_is_reported(exposed, open_folder, conf, n
         ("[app#1]\nscript = -x\nstart = 1", "app#1.script", "-x"),
     ],
 )
-def test_a_name_that_a_command_would_take_for_an_option_is_refused(tmp_path, section, keyword, name):
+def test_config_value_that_looks_like_command_option_is_refused(tmp_path, section, keyword, name):
     """With the keyword, also where a reference brings it in."""
     site = Site(tmp_path)
     site.service("svc", f"{BASE}{section}\n")

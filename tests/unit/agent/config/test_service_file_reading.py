@@ -44,7 +44,7 @@ def value(text, section, name, kind=Kind.PATH):
     )
 
 
-def test_an_accent_in_a_description_refuses_no_service(site):
+def test_latin_1_text_is_accepted_in_description_but_refused_in_mount_options(site):
     """Old files are in Latin-1, and the agents before read them; what something depends on stays refused."""
     old = "comment = Base de données"
     (site.root.etc / "web.env").write_bytes(f"{BASE}{old}\n{FS}".encode("latin-1"))
@@ -56,7 +56,7 @@ def test_an_accent_in_a_description_refuses_no_service(site):
     assert "fs#1.mnt_opt: is not UTF-8 text" in str(errors[0])
 
 
-def test_references_are_expanded():
+def test_references_in_braces_are_expanded_in_config_values():
     """Of words, of the writer's own section, of other resources; items, numbers and sums."""
     assert value(SAYS, "fs#data", "mnt") == "/srv/web"
     assert value(SAYS, "fs#data", "dev") == "/dev/n2.2"
@@ -64,7 +64,7 @@ def test_references_are_expanded():
     assert value(SAYS, "app#1", "script") == "/srv/web/run"
 
 
-def test_dangling_reference_is_refused_except_in_commands():
+def test_unknown_reference_is_refused_except_in_command_lines():
     """Nothing is ever mounted on a folder that is called {svcname}; awk keeps its braces."""
     with pytest.raises(ValueError, match=r"^\{env.nowhere\} cannot be put in: \[env\] has no"):
         value(SAYS, "fs#data", "bad")
@@ -84,7 +84,7 @@ def test_dangling_reference_is_refused_except_in_commands():
         ("[DEFAULT]\nnodes =\n", ()),
     ],
 )
-def test_heartbeat_service_defaults_to_all_cluster_nodes(text, nodes):
+def test_cluster_service_without_node_list_defaults_to_all_nodes(text, nodes):
     """All of the cluster where the heartbeat drives it and none are named: no node is alone with it."""
     assert ResolvedConfig(parse(text, "f", KEYS), "web", "n1", ("n1", "n2")).nodes == nodes
 
@@ -107,7 +107,7 @@ def test_indented_keyword_is_recognised(lines, mnt, opt):
     assert (file.value("fs#1", "mnt"), file.value("fs#1", "mnt_opt")) == (mnt, opt)
 
 
-def test_section_header_may_be_indented_and_in_other_case():
+def test_section_header_may_be_indented_and_in_any_letter_case():
     """A list of days in JSON is none."""
     text = '[DEFAULT]\nsync_days = ["monday",\n  "friday"]\n  [FS#1]\n  mnt = /a\n'
     file = parse(text, "f", KEYS)
@@ -126,20 +126,20 @@ def test_section_header_may_be_indented_and_in_other_case():
         ("standby = true", "only agents after 1.8 know it: with that agent installed, it runs the service"),
     ],
 )
-def test_misspelt_keyword_is_error(site, line, says):
+def test_misspelt_keyword_gives_error_with_suggestion(site, line, says):
     """A typing error is named with the keyword that it is near to."""
     site.service("svc", f"{BASE}{FS}{line}\n")
     errors, _ = site.loader.validate("svc")
     assert [says in str(error) for error in errors] == [True]
 
 
-def test_a_service_that_runs_takes_the_rest_of_a_file_with_a_typing_error(site):
+def test_running_service_still_loads_all_resources_despite_misspelt_keyword(site):
     """It is an error for who judges the file, and an alarm; never is a resource left out."""
     site.service("svc", f"{BASE}{HEARTBEAT}{FS}nosuch = 1\n")
     assert [member.rid for member in site.loader.service("svc").members] == ["fs#1", "hb#0", "sync#i0"]
 
 
-def test_provisioning_keywords_have_no_effect(site):
+def test_provisioning_keywords_are_accepted_and_ignored_with_notice(site):
     """As `create --provision` of the agents writes them; a notice says so."""
     site.service(
         "svc", f"{BASE}orchestrate = ha\ntopology = failover\n{FS}vg = data\nsize = 10g\nmkfs_opt = -q\n"
@@ -163,7 +163,7 @@ def test_provisioning_keywords_have_no_effect(site):
         ("[task#1]\ncommand = a\n", "unit = NAME.timer"),
     ],
 )
-def test_section_without_driver_refuses_service(site, section, says):
+def test_service_with_section_that_has_no_driver_is_refused(site, section, says):
     """By name: nobody takes it for a typing error, and nothing runs without it."""
     site.service("svc", BASE + section)
     assert any(says in str(error) for error in site.loader.validate("svc")[0])
@@ -171,7 +171,7 @@ def test_section_without_driver_refuses_service(site, section, says):
         site.loader.service("svc")
 
 
-def test_nodes_of_the_heartbeat_are_nodes_of_the_cluster(site):
+def test_service_node_missing_from_cluster_node_list_is_an_error(site):
     """One that hb/nodes does not have is an error, with the name that it has there."""
     site.root.hb.mkdir(parents=True, exist_ok=True)
     (site.root.hb / "nodes").write_text("n1\nn2\n")
@@ -222,14 +222,14 @@ def test_two_resources_in_one_section_are_refused(site, second, says):
         ("LANG=C /bin/date", ("/bin/sh", "-c", "LANG=C /bin/date")),
     ],
 )
-def test_a_trigger_is_a_command_line(site, text, argv):
+def test_trigger_is_split_into_arguments_or_passed_to_shell_when_needed(site, text, argv):
     """Quotes hold words together; what only a shell understands, a shell runs."""
     site.service("web", f"{BASE}[app#1]\nscript = /srv/a\npre_start = {text}\n")
     member = next(member for member in site.loader.service("web").members if member.rid == "app#1")
     assert member.triggers["pre_start"] == argv
 
 
-def test_node_outside_service_gives_notice(site):
+def test_keyword_for_node_outside_service_gives_notice(site):
     """What is to hold there changes nothing; a service without a heartbeat may have nodes of its own."""
     (site.root.etc / "hb").mkdir(exist_ok=True)
     (site.root.etc / "hb/nodes").write_text("n1\nn2\n")
@@ -242,7 +242,7 @@ def test_node_outside_service_gives_notice(site):
     assert "DEFAULT.nodes: 'n9' is not in /etc/opensvc/hb/nodes" in " ".join(notices)
 
 
-def test_a_reference_to_itself_is_named_once():
+def test_self_referencing_value_is_reported_in_one_error():
     """However deep it goes."""
     file = parse("[fs#1]\nmnt = {fs#2.mnt}/a\n[fs#2]\nmnt = {fs#1.mnt}/b\n", "f")
     with pytest.raises(
@@ -252,7 +252,7 @@ def test_a_reference_to_itself_is_named_once():
 
 
 @pytest.mark.parametrize("section", ["[pool#1]\npoolname = tank\n", "[disk#1]\ntype = zpool\nname = tank\n"])
-def test_a_pool_is_written_as_in_any_of_the_agents(site, section):
+def test_zfs_pool_is_accepted_in_syntax_of_every_opensvc_version(site, section):
     """The older ones have a family of its own."""
     site.service("web", BASE + section)
     assert "pool tank" in [member.resource.label for member in site.loader.service("web").members]
@@ -272,7 +272,7 @@ def test_invalid_arithmetic_is_left_unexpanded(text):
     assert value(f"[fs#1]\nsize = $({text})\n", "fs#1", "size", Kind.NUMBER) == f"$({text})"
 
 
-def test_an_odd_file_is_refused_in_time():
+def test_pathological_service_file_is_refused_within_time_limit():
     """The files of other services wait for it."""
     with pytest.raises(ConfigurationErrors, match="has more than 20000 lines"):
         parse("x\n" * 30_000, "f", KEYS)

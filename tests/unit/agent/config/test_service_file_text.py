@@ -48,18 +48,18 @@ dev = x
         ("DEFAULT", "comment", "x", "nodes = n1 n2\n", "nodes = n1 n2\ncomment = x\n"),
     ],
 )
-def test_set_changes_line_that_is_in_effect(section, key, value, old, new):
+def test_set_changes_only_the_effective_line_of_a_keyword(section, key, value, old, new):
     """The last of several lines, or a new one behind the last of the section; nothing else moves."""
     assert set_value(TEXT, section, key, value) == TEXT.replace(old, new)
 
 
-def test_continuation_lines_of_the_old_value_go_and_comments_stay():
+def test_set_removes_old_continuation_lines_and_keeps_comments():
     """What belonged to the old value must not be read as part of the new one."""
     text = "[fs#1]\nmnt = a\n   b\n   # why\n   c\ndev = d\n"
     assert set_value(text, "fs#1", "mnt", "z") == "[fs#1]\nmnt = z\n   # why\ndev = d\n"
 
 
-def test_missing_final_newline_and_foreign_line_ends_are_kept():
+def test_set_handles_missing_final_newline_and_keeps_line_ending_style():
     """A new line begins on a line of its own, and ends as the others do."""
     assert set_value("[a]\nb = c", "a", "d", "e") == "[a]\nb = c\nd = e\n"
     assert set_value("[a]\r\nb = c\r\n", "a", "b", "e") == "[a]\r\nb = e\r\n"
@@ -67,7 +67,7 @@ def test_missing_final_newline_and_foreign_line_ends_are_kept():
     assert set_value("", "b", "d", "e", may_add_section=True) == "[b]\nd = e\n"
 
 
-def test_a_section_that_does_not_exist_is_made_on_demand_only():
+def test_set_creates_missing_section_only_when_allowed():
     """A misspelt name is refused."""
     with pytest.raises(MissingSectionError, match=r"^section 'fs#9' not found$"):
         set_value(TEXT, "fs#9", "dev", "x")
@@ -87,13 +87,13 @@ def test_a_section_that_does_not_exist_is_made_on_demand_only():
         ("x\n[y", "dev", "a"),
     ],
 )
-def test_unrepresentable_value_is_refused(section, key, value):
+def test_set_refuses_value_that_would_be_read_back_differently(section, key, value):
     """Nothing is written that would be read back as something else."""
     with pytest.raises(UnwritableError):
         set_value(TEXT, section, key, value, may_add_section=True)
 
 
-def test_a_keyword_is_removed_wherever_it_stands():
+def test_unset_removes_every_occurrence_of_keyword():
     """All its lines go, so that no earlier one holds from now on."""
     gone = TEXT.replace("mnt : /srv\n   old\n", "").replace("   older\nmnt\t=\t/srv/web\n", "")
     assert unset(TEXT, "fs#1", "mnt") == gone
@@ -103,7 +103,7 @@ def test_a_keyword_is_removed_wherever_it_stands():
         unset(TEXT, "fs#9", "x")
 
 
-def test_a_section_is_removed_with_its_blank_line_and_no_comment_outside():
+def test_deleting_section_keeps_comments_of_other_sections():
     """What was written above another section stays there."""
     begin = TEXT.index("[fs#1]")
     end = TEXT.index("# second")
@@ -126,12 +126,12 @@ def test_a_section_is_removed_with_its_blank_line_and_no_comment_outside():
         (".dev", ("", "dev")),
     ],
 )
-def test_a_parameter_is_section_and_keyword(parameter, expected):
+def test_parameter_name_is_split_into_section_and_keyword(parameter, expected):
     """Dots of a section's name and of a scope's node are none between the two."""
     assert split_parameter(parameter) == expected
 
 
-def test_service_names_are_validated():
+def test_invalid_and_reserved_service_names_are_rejected():
     """A name is a file's, a link's and a lock's; some are taken."""
     assert all(is_service_name(name) for name in ("web", "web.example.com", "9to5", "a_b-c"))
     bad = ("", ".web", "-s", "a/b", "a b", "node", "auth", "web.env", "web.cluster", "web.d", "wéb", "a\nb")

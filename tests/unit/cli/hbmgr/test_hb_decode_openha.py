@@ -34,7 +34,7 @@ def test_decode_prints_every_capture_as_json(name, tmp_path, monkeypatch, capsys
     assert document["kind"] == ("beat" if document["bytes"] == PACKET_BYTES else "slot")
 
 
-def test_decode_prints_text(tmp_path):
+def test_decode_prints_openha_packet_as_text(tmp_path):
     """One line for each thing; the clock also as a date, the hostid as it is usually written."""
     text = decoded_text(decode_file(BEAT, tmp_path / "key"))
     assert text == (
@@ -57,7 +57,7 @@ def test_decode_finds_every_slot_of_disk(tmp_path):
     assert "slot\n  block 40\n  kind slot\n" in decoded_text(document)
 
 
-def test_decode_shows_both_formats_of_one_datagram(tmp_path):
+def test_decode_shows_openha_and_native_heartbeat_of_combined_datagram(tmp_path):
     """The structure is the document, the native beat behind it stands in it; likewise in a slot."""
     structure = BEAT.read_bytes()
     path, key_path = tmp_path / "captured", tmp_path / "key"

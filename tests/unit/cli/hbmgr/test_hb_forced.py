@@ -49,7 +49,7 @@ def marks(root):
     return [name for name in ("one", "two", "web") if started_flag.is_started(root, name)]
 
 
-def test_started_flag_follows_forced_state(root, daemon):
+def test_force_start_sets_and_force_stop_clears_started_flag(root, daemon):
     """STARTED sets it, STOPPED takes it away, for the services named and no service of the agent."""
     daemon.update(one="STARTED", two="STARTED", web="STARTED")
     persist_forced_state(root, "force-start", ["one", "web"])
@@ -61,7 +61,7 @@ def test_started_flag_follows_forced_state(root, daemon):
     assert marks(root) == ["two"]
 
 
-def test_other_verbs_and_running_actions_leave_flag_alone(root, daemon):
+def test_started_flag_is_untouched_by_other_commands_and_running_actions(root, daemon):
     """An action leaves the mark that is right; no other verb declares anything."""
     daemon.update(one="STARTED")
     persist_forced_state(root, "start", None)

@@ -34,7 +34,7 @@ def told(state, answer):
     return step(state, ResourcesReported("svc1", Avail.MIXED, (report,)), NOW)[0]
 
 
-def test_a_resource_that_is_down_is_an_alarm_with_the_row_that_holds_it():
+def test_down_resource_raises_alarm_and_shows_rule_that_prevents_move():
     """What, why, and what to do; below the service the row's id."""
     state = node(make_instance(State.STARTED))
     for _ in range(2):
@@ -48,7 +48,7 @@ def test_a_resource_that_is_down_is_an_alarm_with_the_row_that_holds_it():
     )
 
 
-def test_a_resource_that_is_up_is_not_mentioned():
+def test_status_page_omits_monitored_resource_that_is_up():
     """The page is about what is wrong."""
     state = told(node(make_instance(State.STARTED)), ProbeStatus.UP)
     assert "app#1" not in page_of(state)
@@ -56,7 +56,7 @@ def test_a_resource_that_is_up_is_not_mentioned():
     assert (resource["rid"], resource["answer"], resource["rule"]["id"]) == ("app#1", "up", "M1")
 
 
-def test_side_frozen_by_resource_monitor_shows_reason():
+def test_status_shows_reason_when_resource_monitor_froze_service():
     """Until an operator has repaired it and unfrozen it."""
     frozen = make_instance(State.FROZEN_STOP, freeze=Freeze(BY_MONITOR, "app#1 was down here", ""))
     page = page_of(node(frozen, State.STARTED))

@@ -72,7 +72,7 @@ def test_an_upgrade_of_the_agent_keeps_our_driver_and_its_removal_leaves_nothing
 
 
 @pytest.mark.patient
-def test_the_upgrade_from_1_8_to_2_1_leaves_nothing_of_the_earlier_driver(tmp_path, monkeypatch):
+def test_agent_upgrade_from_1_8_to_2_1_removes_our_old_driver_files(tmp_path, monkeypatch):
     """The later agent has another place for ours, and its package removes what the earlier one had."""
     venv.create(tmp_path / "python", symlinks=True)
     python = str(tmp_path / "python/bin/python")
@@ -95,7 +95,7 @@ def test_the_upgrade_from_1_8_to_2_1_leaves_nothing_of_the_earlier_driver(tmp_pa
 
 @pytest.mark.patient
 @pytest.mark.parametrize("has_service", [False, True])
-def test_services_below_opt_are_found(tmp_path, monkeypatch, has_service):
+def test_agent_install_finds_services_under_opt(tmp_path, monkeypatch, has_service):
     """Our package has made /etc/opensvc before; a service in it is left where somebody put it."""
     monkeypatch.setenv("OSVC_ROOT", str(make_tree(tmp_path, "1.5", sys.executable)))
     etc = tmp_path / "etc/opensvc"
@@ -109,7 +109,7 @@ def test_services_below_opt_are_found(tmp_path, monkeypatch, has_service):
     assert (etc / "hb/key").read_text() == "key"
 
 
-def test_an_agent_that_is_not_known_is_refused(tmp_path, monkeypatch):
+def test_unknown_agent_version_is_refused(tmp_path, monkeypatch):
     """Nothing of it is changed."""
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     (tmp_path / "usr/share/opensvc/lib").mkdir(parents=True)
@@ -118,7 +118,7 @@ def test_an_agent_that_is_not_known_is_refused(tmp_path, monkeypatch):
         run(["agent", "install"])
 
 
-def test_the_embedded_commands_touch_nothing_where_another_agent_drives(root, capsys):
+def test_builtin_commands_refuse_to_act_when_another_agent_manages_services(root, capsys):
     """They say whose services these are."""
     from opensvc_hb.cli import mass_command, svcmgr, svcmon
 

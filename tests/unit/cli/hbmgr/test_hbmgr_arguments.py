@@ -87,7 +87,7 @@ def test_service_named_twice_gives_one_request(root):
     assert seen == [["web", "db"]]
 
 
-def test_output_that_cannot_be_written_is_one_line(root):
+def test_unwritable_output_gives_one_line_error(root):
     """A full disk under a redirection gives no traceback."""
     with Path("/dev/full").open("w") as full:
         ended = hbmgr(root, "config", "check", "--format", "json", stdout=full)
@@ -139,7 +139,7 @@ def test_reload_reports_configuration_in_force(root):
     assert (ended.returncode, ended.stdout) == (0, "read again: 2 links and 1 service are in force\n")
 
 
-def test_reload_names_settings_that_need_restart(root):
+def test_reload_lists_settings_that_need_daemon_restart(root):
     """A keyword that was changed and is not in force is not passed over."""
     with daemon(root, reloading(waiting=("max_parallel", "control_group"))):
         ended = hbmgr(root, "reload")
@@ -192,7 +192,7 @@ def write_ring(root, steps):
         (2, knowing([2, 1], heard_with=1), "n2 has not taken the last step: copy"),
     ],
 )
-def test_a_step_is_refused_while_a_node_has_missed_the_one_before(root, steps, known, said):
+def test_key_rotation_step_is_refused_while_a_node_missed_previous_step(root, steps, known, said):
     """Its beats would be rejected: taken for dead, it would be taken over while it lives."""
     write_ring(root, steps)
     before = (root.hb / "key").read_bytes()
@@ -204,7 +204,7 @@ def test_a_step_is_refused_while_a_node_has_missed_the_one_before(root, steps, k
 
 
 @pytest.mark.parametrize(("steps", "key_ids", "heard_with"), [(0, [1], 1), (1, [1, 2], 1), (2, [2, 1], 2)])
-def test_each_key_rotation_step_names_itself(root, steps, key_ids, heard_with):
+def test_each_key_rotation_step_prints_its_number(root, steps, key_ids, heard_with):
     """Three steps, each after the one before has reached every node."""
     write_ring(root, steps)
     with daemon(root, knowing(key_ids, heard_with=heard_with)):

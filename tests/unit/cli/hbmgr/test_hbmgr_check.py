@@ -43,7 +43,7 @@ def found(site):
 
 
 @pytest.mark.parametrize(("heartbeat", "prevents"), [(HEARTBEAT, True), ("", False)])
-def test_driver_concern_is_shown_with_its_severity(site, heartbeat, prevents):
+def test_driver_warning_is_shown_with_its_severity(site, heartbeat, prevents):
     """What cannot be taken over anyway is advice."""
     driver = site.root.etc / "drivers/resource/fs/fake.py"
     driver.write_text(
@@ -67,7 +67,7 @@ MISSING = {
 
 
 @pytest.mark.parametrize("section", MISSING.values(), ids=MISSING)
-def test_start_that_would_fail_is_error_not_advice(site, section):
+def test_check_reports_problem_that_would_fail_start_as_error(site, section):
     """The usual ones: forgotten on the second node, where nobody starts the service before the night."""
     site.service("svc", BASE + HEARTBEAT + section)
     assert [text for text, prevents in found(site) if prevents]
@@ -75,13 +75,13 @@ def test_start_that_would_fail_is_error_not_advice(site, section):
     assert not [text for text, prevents in found(site) if prevents]
 
 
-def test_a_launcher_that_is_not_called_prevents_no_start(site):
+def test_missing_script_without_start_keyword_is_only_a_warning(site):
     """Without `start` in its section it is only asked."""
     site.service("svc", BASE + HEARTBEAT + "[app#1]\nscript = /nowhere/run\ncheck = 1\n")
     assert [prevents for _text, prevents in found(site)] == [False]
 
 
-def test_missing_commands_are_reported(site):
+def test_check_reports_missing_trigger_and_monitor_commands(site):
     """The failure of a blocking trigger is the start's; the others' is a line in a log."""
     (site.top / "plain").touch()
     triggers = (
@@ -129,7 +129,7 @@ def test_service_unknown_to_peer_is_reported():
     assert list(takeover_obstacles({})) == []
 
 
-def test_service_whose_files_name_only_own_node_is_reported():
+def test_check_reports_service_that_each_node_lists_only_for_itself():
     """That alarm is an error of the check; an alarm that prevents no takeover only changes the verdict."""
     document = status("STARTED", "STOPPED")
     document["alarms"] = [
@@ -163,7 +163,7 @@ def test_service_without_takeover_candidate_is_reported_in_advance(
     assert bool(caveats(document)) is is_noted
 
 
-def test_without_a_daemon_not_all_is_well_but_the_exit_code_stays(capsys):
+def test_check_adds_note_but_exits_0_when_daemon_is_not_running(capsys):
     """The files may be right, and yet this node takes nothing over."""
     notes = tuple(caveats({}))
     findings = Findings((), notes, "n1", hints=notes, caveats=notes)
@@ -187,7 +187,7 @@ def test_the_exit_code_says_whether_a_takeover_would_fail(errors, obstacles, cod
     assert told == {"ok": code == 0, "errors": [*errors, *obstacles], "notes": ["advice"], "warnings": []}
 
 
-def test_on_a_terminal_a_long_line_is_folded_behind_its_first_column():
+def test_long_line_is_wrapped_with_indent_on_terminal():
     """As `hbmgr status` does it; a pipe gets each line whole."""
     text = f"note: {'word ' * 20}\n  one network  stays: {'beat ' * 15}over eth2"
     lines = wrap_text(text).split("\n")

@@ -12,7 +12,7 @@ ELSEWHERE = {name: run.args for name, run in HANDLERS.items() if isinstance(run,
 
 
 @pytest.mark.parametrize(("module", "function"), ELSEWHERE.values(), ids=ELSEWHERE)
-def test_every_command_in_table_resolves_to_function(module, function):
+def test_every_subcommand_resolves_to_handler_function(module, function):
     """Its name is text until it is typed, so no type checker sees it."""
     carries_out = getattr(import_module(f"opensvc_hb.cli.hbmgr.{module}"), function)
     assert list(inspect.signature(carries_out).parameters) == ["options", "root"]

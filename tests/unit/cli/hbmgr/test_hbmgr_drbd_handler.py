@@ -66,7 +66,7 @@ def node(state=State.STARTED, theirs=State.STOPPED, mark="", told=None, **peer):
         (node(State.STOPPED), 1),
     ],
 )
-def test_each_answer_has_its_status(knows, status):
+def test_handler_maps_each_daemon_reply_to_its_drbd_exit_code(knows, status):
     """A daemon that does not know yet, or restarts, is asked again."""
     silent = node(liveness=Liveness.UNKNOWN)
     assert Daemon(silent, None, silent, knows).fence_peer() == status
@@ -79,7 +79,7 @@ def test_handler_gives_up_on_unknown_disk_or_dead_daemon():
     assert (stranger.now, gone.now) == (NOW + UNKNOWN_DISK_LIMIT_S, NOW + NO_DAEMON_LIMIT_S)
 
 
-def test_split_brain_recovery_steps_keep_replica_of_owner():
+def test_split_brain_recovery_advice_keeps_replica_of_active_node():
     """First what saves; the copy of the node that has the service stays, whoever is asked."""
     split = ReplicaReported("svc1", "apart", is_cut=True, is_split=True)
     here, there = node(told=split), node(State.STOPPED, State.STARTED, told=split)

@@ -18,7 +18,7 @@ def shown(*devices, ok=None, text="", asked_s_ago=5.0):
     return device_lines(known_devices(devices, "n1", {"peers": {"n2": {}}, "fences": answers}))
 
 
-def test_each_node_has_its_devices_and_their_last_answer():
+def test_fence_status_lists_devices_of_each_node_with_last_result():
     """The other node first: it is what this one may have to switch off."""
     devices = [device("n1", "fence#a"), device("n2", "fence#c", 2), device("n2", "fence#b")]
     assert shown(*devices, ok=True, text="fence#b (fence_strip) says that it is on") == [
@@ -36,12 +36,12 @@ def test_unresponsive_device_is_listed_with_command_to_retest():
     assert line == "n2: fence#b (fence_strip): no route, 5.0 s ago; again: hbmgr fence test n2"
 
 
-def test_a_node_without_a_device_is_named():
+def test_fence_status_reports_node_without_fence_device():
     """Its silence is no proof; where there is a lease that is enough."""
     assert shown(device("n1", "fence#a"))[0] == "n2: no device powers it off: docs/fencing.md"
 
 
-def test_misspelt_agent_is_distinguished_from_missing_one(tmp_path):
+def test_misspelt_fence_agent_is_distinguished_from_uninstalled_one(tmp_path):
     """Nobody has to install what is there."""
     with pytest.raises(AgentError, match="fence_virsh is not installed: apt install fence-agents"):
         agent_path("fence_virsh", [str(tmp_path)])

@@ -90,7 +90,7 @@ def node(tmp_path, monkeypatch, capsys):
     return Node(tmp_path, monkeypatch, capsys)
 
 
-def test_pair_without_any_guard_is_reported_once(node):
+def test_cluster_without_lease_or_fencing_is_reported_once(node):
     """In plain words, with the page; nothing is in order then."""
     code, out = node.test()
     assert code == 1
@@ -103,7 +103,7 @@ def test_pair_without_any_guard_is_reported_once(node):
     assert (code, list(found)) == (1, ["daemon"])
 
 
-def test_claimable_lease_passes_and_nothing_is_changed(node):
+def test_lease_check_passes_without_writing_anything(node):
     """Both slots are read, and nothing below the root is another than before."""
     node.share_a_disk(*NODES)
     before = node.files()
@@ -116,7 +116,7 @@ def test_claimable_lease_passes_and_nothing_is_changed(node):
     assert node.files() == before
 
 
-def test_a_slot_that_was_never_written_proves_nothing(node):
+def test_lease_check_is_inconclusive_if_disk_slot_was_never_written(node):
     """Nor does a disk that is not there, or has become read-only."""
     node.share_a_disk("n1")
     code, found = node.guards()
@@ -128,7 +128,7 @@ def test_a_slot_that_was_never_written_proves_nothing(node):
     assert (code, found["lease"]["text"]) == (1, f"{node.disk} cannot be opened: No such file or directory")
 
 
-def test_own_slot_is_judged_by_last_write_of_daemon(node, monkeypatch):
+def test_own_disk_slot_is_judged_by_last_write_of_daemon(node, monkeypatch):
     """It alone writes the slot: when it did so last, or why it cannot."""
     node.share_a_disk(*NODES)
     ids = [link.id for link in read_monitor(node.root.hb / "monitor", NODES) if link.type.is_disk]
@@ -152,7 +152,7 @@ def test_own_slot_is_judged_by_last_write_of_daemon(node, monkeypatch):
     assert elsewhere["next"] == ["hbmgr guard test, on n2"]
 
 
-def test_a_disk_that_hangs_is_left_alone_after_its_time(node, monkeypatch):
+def test_lease_check_gives_up_on_hung_disk_after_timeout(node, monkeypatch):
     """As a claim would: the other guards are asked all the same."""
     node.share_a_disk(*NODES)
     monkeypatch.setattr(guards, "SLACK_S", 0.1)
@@ -180,7 +180,9 @@ def test_a_disk_that_hangs_is_left_alone_after_its_time(node, monkeypatch):
         (PowerState(False, "PLACE: fence#1: ip is missing", is_known=False), True, "FAILS", "ip is missing"),
     ],
 )
-def test_device_that_reports_heard_node_as_off_fails(node, monkeypatch, power, is_heard, verdict, text):
+def test_fence_device_that_reports_live_node_as_off_fails_check(
+    node, monkeypatch, power, is_heard, verdict, text
+):
     """One that says `off` of a node that is heard has another one's plug."""
     node.conf("[fence#1]\nnode = n2\nagent = fence_card\nwithin = 7\n[fence#2]\nnode = n1\ncommand = /off\n")
     asked = []
@@ -198,7 +200,7 @@ def test_device_that_reports_heard_node_as_off_fails(node, monkeypatch, power, i
     assert bool(found["device"]["next"]) is (verdict == "FAILS")
 
 
-def test_site_fence_command_is_neither_run_nor_suggested(node, monkeypatch):
+def test_guard_test_neither_runs_nor_suggests_custom_fence_command(node, monkeypatch):
     """It can only switch off. Whoever types what a test shows must not end a node by it."""
     monkeypatch.setattr(guards, "ask_daemon", lambda *_words: {"ok": True, "status": {"peers": {}}})
     ran = node.root.top / "ran"
@@ -212,7 +214,7 @@ def test_site_fence_command_is_neither_run_nor_suggested(node, monkeypatch):
     assert not ran.exists()
 
 
-def test_check_script_is_located_but_not_run(node):
+def test_guard_test_finds_check_script_but_does_not_run_it(node):
     """OpenHA's: it may refuse a start, and may be what switches the other node off."""
     ran, script = node.root.top / "ran", node.root.top / "ask"
     script.write_text(f"#!/bin/sh\ntouch {ran}\n")
@@ -230,7 +232,7 @@ def test_check_script_is_located_but_not_run(node):
     assert not ran.exists()
 
 
-def test_invalid_arguments_and_files_give_one_line(node, capsys):
+def test_invalid_arguments_and_files_give_one_line_error(node, capsys):
     """A service that is not there, and a section that is wrong."""
     with pytest.raises(guards.NoSuchService, match=r"web: no such service here \(have none\)"):
         run(["guard", "test", "web"])
@@ -268,7 +270,7 @@ class Reserving:
         (Reserving(status=Status.NA), (False, "none of them is found here")),
     ],
 )
-def test_reserved_disks_are_queried_for_holder(resource, shown):
+def test_scsi_reservation_check_reports_holder_of_each_disk(resource, shown):
     """And whether they could be reserved; what hinders that is what to fix."""
     service = SimpleNamespace(reservations=[SimpleNamespace(resource=resource)])
     found = guards.check_disks(SimpleNamespace(service=lambda _name: service), "web")
@@ -287,7 +289,7 @@ def test_reserved_disks_are_queried_for_holder(resource, shown):
         (Facts(min_timeout_s=30), None, False, False, "too long for a timeout of 10 s"),
     ],
 )
-def test_the_watchdog_is_not_opened(facts, holder, runs_here, is_well, said):
+def test_watchdog_check_does_not_open_watchdog_device(facts, holder, runs_here, is_well, said):
     """The kernel's files say what it can do, and the list of processes who has it."""
     ask = (lambda _path: facts, lambda _path: holder)
     shown = check_watchdog("/dev/watchdog", 10.0, Root(Path("/")), *ask, runs_here)
@@ -305,7 +307,7 @@ def test_process_holding_device_open_is_found(tmp_path):
     assert found is not None
 
 
-def test_a_line_fits_a_narrow_screen():
+def test_result_line_is_wrapped_to_fit_narrow_screen():
     """What to do stands below, and the time is not torn apart."""
     guard = GuardStep("device", "fence#n2 (fence_ipmilan)", lambda: None, 60.0)
     look = GuardResult(

@@ -73,7 +73,7 @@ def test_non_empty_disk_is_reported_and_cleared_on_demand(root, disk, capsys):
     assert "nothing was cleared" in capsys.readouterr().out
 
 
-def test_only_a_disk_of_the_monitor_file_is_cleared(root, tmp_path):
+def test_only_configured_heartbeat_disk_can_be_cleared(root, tmp_path):
     """A mistyped name may be anybody's disk."""
     other = tmp_path / "other"
     other.write_bytes(b"data")

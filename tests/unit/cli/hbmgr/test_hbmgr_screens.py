@@ -39,7 +39,7 @@ ZONE = timezone(timedelta(hours=2))
         ("", ""),
     ],
 )
-def test_options_may_stand_on_both_sides_of_the_command(words, taken):
+def test_options_are_accepted_before_and_after_subcommand(words, taken):
     """Whoever is woken does not remember where they belong."""
     assert reorder_arguments(words.split(), COMMANDS) == taken.split()
 
@@ -61,10 +61,10 @@ def test_unknown_command_gets_suggestion(words, meant):
         reorder_arguments(words.split(), COMMANDS)
 
 
-def test_times_are_local_with_their_offset():
+def test_times_are_printed_in_local_zone_with_utc_offset():
     """What tells no moment stays as it is."""
     assert local_text("2026-06-19T23:32:07.123Z", ZONE) == "2026-06-20 01:32:07 +02:00"
-    assert local_text("2026-06-19T23:32:07.123Z", ZONE, exact=True) == "2026-06-20 01:32:07.123 +02:00"
+    assert local_text("2026-06-19T23:32:07.123Z", ZONE, is_exact=True) == "2026-06-20 01:32:07.123 +02:00"
     assert local_text("today", ZONE) == "today"
 
 
@@ -107,7 +107,7 @@ def origin_of(folder, *entries):
     return origin and tuple(origin.values())[1:]
 
 
-def test_a_takeover_a_switch_and_a_first_start_have_different_origins(tmp_path):
+def test_status_distinguishes_takeover_switch_and_first_start(tmp_path):
     """By what the journal says was heard of the other node."""
     there, silent = ("peer state", "n2: STOPPED -> STARTED"), (("n2", "unknown"), ("n2 state", "STARTED"))
     lost = ("state", "STOPPED -> STARTING", *silent, ("last beat net", "0.0 s"))
@@ -119,7 +119,7 @@ def test_a_takeover_a_switch_and_a_first_start_have_different_origins(tmp_path):
     assert origin_of(tmp_path, there, lost, up, ("state", "STARTED -> STOPPING")) is None
 
 
-def test_the_origin_is_read_from_the_journal_where_something_runs(tmp_path):
+def test_reason_for_running_here_is_read_from_journal(tmp_path):
     """A restart of the daemon has not forgotten it; each entry is read once, and a boot ends the run."""
     writer = JournalWriter(tmp_path / "hb.journal", "n1")
     for states in (("STOPPED", "STARTING"), ("STARTING", "STARTED")):
@@ -138,7 +138,7 @@ def test_the_origin_is_read_from_the_journal_where_something_runs(tmp_path):
     assert origins.by_service == {}
 
 
-def test_the_journal_is_followed_over_its_rotation(tmp_path):
+def test_following_journal_continues_across_log_rotation(tmp_path):
     """Each entry once, whether it was written before the first look, during it, or later."""
     path = tmp_path / "hb.journal"
     writer = JournalWriter(path, "n1", rotate_bytes=400)
@@ -173,7 +173,7 @@ def test_alarm_shared_by_many_services_is_shown_once():
     assert [line.strip() for line in alarm_lines(moved)[1:]] == ["hbmgr events web", "hbmgr events db"]
 
 
-def test_missing_files_are_reported_once():
+def test_missing_service_files_are_merged_into_one_alarm():
     """Such an alarm is of the configuration, and has the service as its subject."""
     alarms = [
         {
@@ -188,7 +188,7 @@ def test_missing_files_are_reported_once():
     assert told == ["ALARM web, db: its file is gone: put it back"]
 
 
-def test_alarms_that_differ_stay_apart():
+def test_alarms_with_different_reasons_are_not_merged():
     """Each has its own reason and its own command; a name is no part of a longer one."""
     alarms = [
         {"service": "web", "text": "/srv/web is full; look: df -h /srv/web", "command": "df -h /srv/web"},
@@ -206,7 +206,7 @@ def test_alarms_that_differ_stay_apart():
     ]
 
 
-def test_links_keep_colours_and_foreign_escape_codes_are_neutralised():
+def test_link_listing_keeps_own_colours_and_escapes_foreign_control_codes():
     """What a device is called, or an error says, is shown as text; the colours are ours."""
     link = {
         **dict.fromkeys(("device", "address", "last_error", "note"), "\x1b[2J"),
@@ -226,7 +226,7 @@ def test_links_keep_colours_and_foreign_escape_codes_are_neutralised():
     assert "\\x1b[2J" in text
 
 
-def test_nodes_not_hearing_link_are_readable_on_narrow_screen():
+def test_one_way_link_details_are_wrapped_on_narrow_screen():
     """It stands below the link, where the terminal would have broken the line."""
     link = {
         "type": "net",
@@ -246,7 +246,7 @@ def test_nodes_not_hearing_link_are_readable_on_narrow_screen():
     ]
 
 
-def test_the_columns_of_nodes_do_not_follow_the_first_service():
+def test_node_column_order_does_not_depend_on_first_service():
     """Somebody who compares both nodes' screens reads a state in the wrong column."""
     services = {
         name: {"nodes": nodes, "instances": {node: {"state": node.upper()} for node in nodes}}
@@ -274,7 +274,7 @@ web     n/a       up         warn       False
 """
 
 
-def test_a_table_is_folded_to_the_screen_between_its_columns():
+def test_wide_table_is_wrapped_between_columns():
     """Each part has the names; one that fits stays as it is."""
     assert folded(TABLE, 80) == TABLE
     assert folded(TABLE, 30) == (
@@ -308,7 +308,7 @@ def test_events_since_filters_by_time_and_rejects_invalid_time(tmp_path):
 
 
 @pytest.mark.parametrize("text", ["99999999d", "9" * 400 + "s", "0001-01-01T00:00:00+14:00"])
-def test_a_time_outside_the_calendar_is_refused_with_examples(text):
+def test_out_of_range_date_is_refused_with_examples(text):
     """Not with a traceback."""
     with pytest.raises(ValueError, match="is outside the calendar: write 2h"):
         parse_since(text, NOW)

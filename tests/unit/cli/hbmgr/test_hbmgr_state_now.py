@@ -22,7 +22,7 @@ def lines(document, target="n2"):
     )
 
 
-def test_missing_takeover_is_reported_before_older_move():
+def test_explain_reports_pending_takeover_before_older_move():
     """Somebody who reads the old one alone believes that it runs here."""
     alarm = {"service": "web", "text": WHY, "command": "hbmgr confirm-dead n1"}
     other = {"service": "db", "text": "its file is gone"}
@@ -36,7 +36,7 @@ def test_missing_takeover_is_reported_before_older_move():
     ]
 
 
-def test_without_an_alarm_the_rule_tells_why():
+def test_explain_shows_blocking_rule_when_there_is_no_alarm():
     """Also where no journal tells of a move, so there is no story."""
     assert lines(status("UNKNOWN", "STOPPED"), target=None) == [
         "now: web is STOPPED on n2, UNKNOWN on n1",
@@ -45,7 +45,7 @@ def test_without_an_alarm_the_rule_tells_why():
     ]
 
 
-def test_explanation_that_matches_present_state_stands_alone():
+def test_explain_adds_no_current_state_when_last_move_still_applies():
     """So does one that no daemon can add to; where it runs elsewhere now is told."""
     assert lines(status("UNKNOWN", "STARTED")) == []
     assert lines(status("STOPPED", "STARTING")) == []

@@ -27,7 +27,7 @@ def heard(state, at, **peer):
     return replace(state, peers={"deb2": replace(known, links=links, **peer)})
 
 
-def test_the_worst_silence_of_each_hour_is_noted(tmp_path):
+def test_longest_heartbeat_gap_of_each_hour_is_recorded(tmp_path):
     """Of a node that lives: not of one that restarts, was lost, or slept."""
     now, written = [7200.0], []
     silences = Silences(tmp_path / "s", lambda _path, worst: written.append(worst), lambda: now[0])
@@ -47,7 +47,7 @@ def test_the_worst_silence_of_each_hour_is_noted(tmp_path):
     assert written == [Silence(2, pytest.approx(0.4), "deb2")]
 
 
-def test_disk_proof_time_counts_towards_timeout_advice(tmp_path):
+def test_disk_renewal_latency_counts_towards_timeout_advice(tmp_path):
     """Two proofs must fit into the part of the timeout behind which a node ends its services."""
     now, written = [7200.0], []
     silences = Silences(tmp_path / "s", lambda _path, worst: written.append(worst), lambda: now[0])
@@ -65,7 +65,7 @@ def test_disk_proof_time_counts_towards_timeout_advice(tmp_path):
     assert "With 7 s in monitor" in line
 
 
-def test_silence_history_is_kept_for_month(tmp_path):
+def test_heartbeat_gap_history_is_kept_for_one_month(tmp_path):
     """A line that somebody has spoilt is left out."""
     path = tmp_path / "s"
     path.write_text("".join(f"{hour} 0.1 n2\n" for hour in range(KEPT_HOURS)) + "half a li")
@@ -74,7 +74,7 @@ def test_silence_history_is_kept_for_month(tmp_path):
     assert (len(found), found[0].hour, found[-1]) == (KEPT_HOURS, 1, Silence(KEPT_HOURS, 0.25, "n2"))
 
 
-def test_unwritable_hour_is_skipped(tmp_path):
+def test_unwritable_heartbeat_gap_history_is_ignored(tmp_path):
     """Its thread would leave a traceback in the log."""
     add_silence(tmp_path / "no-such-folder" / "s", Silence(1, 0.25, "n2"))
     assert read_silences(tmp_path / "no-such-folder" / "s") == []
@@ -92,7 +92,7 @@ def test_unwritable_hour_is_skipped(tmp_path):
         (5.0, 24, 2.0, "a timeout of 5 s is short for these machines: n2 was silent for 2.0 s"),
     ],
 )
-def test_timeout_is_compared_with_observed_silences(tmp_path, timeout_s, hours, worst_s, said):
+def test_advice_compares_timeout_with_observed_heartbeat_gaps(tmp_path, timeout_s, hours, worst_s, said):
     """Three times the longest silence, and never less than 2 s; 5 s before a week has been seen."""
     root = Root(tmp_path)
     silences_path(root).parent.mkdir(parents=True)

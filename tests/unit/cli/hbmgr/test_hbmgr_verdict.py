@@ -22,7 +22,7 @@ def document(*states, target="on", phase="running", why=None, names=("web",)):
         document("FROZEN_STOP", "FROZEN_STOP", target="off"),
     ],
 )
-def test_all_is_well_with_one_ready_standby_or_if_no_takeover_is_wanted(status):
+def test_summary_is_healthy_with_one_ready_passive_node_or_no_need_for_takeover(status):
     """A service of one node, and a service that is off, need no standby."""
     assert verdict(status) == ("all is well", [])
 
@@ -41,7 +41,7 @@ def test_all_is_well_with_one_ready_standby_or_if_no_takeover_is_wanted(status):
         (document("FROZEN_STOP", "STARTED", names=("db", "web")), "db, web: no node could take it over"),
     ],
 )
-def test_a_service_without_a_takeover_changes_the_verdict(status, note):
+def test_summary_warns_when_a_service_has_no_takeover_node(status, note):
     """Both nodes say so, and services with the same cause share one note."""
     words, [line] = verdict(status)
     assert words == "no alarm, but not every service is protected"

@@ -34,7 +34,7 @@ def status(own="STARTING", theirs="STOPPED", action=ACTION, held_by="", against=
     }
 
 
-def test_progress_line_names_awaited_services():
+def test_progress_line_lists_services_being_waited_for():
     """Of the services named, by either name; nothing where nothing is under way."""
     assert waiting.waiting_text(status(), ["web"]) == f"web: {WORDS}"
     assert waiting.waiting_text(status(), ["web.svc"]) == f"web: {WORDS}"
@@ -42,12 +42,12 @@ def test_progress_line_names_awaited_services():
     assert waiting.waiting_text(status("STARTED", action=None), None) == ""
 
 
-def test_a_switch_waits_for_the_other_node():
+def test_progress_of_switch_shows_start_on_other_node():
     """What that does is all that is known here."""
     assert waiting.waiting_text(status("STOPPED", "STARTING", None), ["web"]) == "web: STARTING on n2"
 
 
-def test_idle_service_shows_its_rule_as_reason_for_wait():
+def test_progress_line_shows_blocking_rule_when_no_action_runs():
     """An order never waits without a reason that can be read."""
     waits = status("STOPPED", "STOPPED", None, held_by="W1")
     assert waiting.waiting_text(waits, ["web"]) == "web: the peer goes first (rule W1)"
@@ -63,7 +63,7 @@ def test_idle_service_shows_its_rule_as_reason_for_wait():
         ("leave", "its file is gone", "", False),
     ],
 )
-def test_services_that_command_leaves_down_are_reported_first(verb, here, there, is_down):
+def test_command_warns_in_advance_about_services_it_will_leave_down(verb, here, there, is_down):
     """A node that only stops it may start it again."""
     lines = waiting.downtime_warnings(status("STARTED", against={"n1": here, "n2": there}), verb, ["web"])
     assert lines == (["web: it will be down, since nobody takes it: n2 has left"] if is_down else [])
@@ -88,7 +88,7 @@ def test_without_terminal_progress_is_printed_periodically(monkeypatch, capfd):
     assert capfd.readouterr().err.startswith(f"waiting: web: {WORDS}\n")
 
 
-def test_the_line_is_rewritten_and_gone_at_the_end(monkeypatch):
+def test_progress_line_is_redrawn_and_erased_at_end(monkeypatch):
     """It stands on a terminal only, which is as it was when the order has ended."""
     monkeypatch.setattr(waiting, "REDRAW_S", 0.01)
     terminal, end = pty.openpty()
@@ -109,7 +109,7 @@ def test_the_line_is_rewritten_and_gone_at_the_end(monkeypatch):
     assert rest.endswith(waiting.ERASE)
 
 
-def test_progress_is_not_queried_without_terminal(capfd):
+def test_short_wait_prints_no_progress_without_terminal(capfd):
     """A script sees the answer alone."""
     with waiting.show_progress(lambda: 1 / 0, None, {"TERM": "xterm"}):
         pass

@@ -85,7 +85,7 @@ def test_configured_password_is_required(serve, monkeypatch):
     assert waited == [web_server.WRONG_PASSWORD_DELAY_S] * 3
 
 
-def test_without_a_password_only_this_machine_is_served(serve):
+def test_without_password_only_localhost_host_header_is_accepted(serve):
     """A page from elsewhere that has its name lead here gets nothing."""
     ask = serve()
     assert [ask(host=name)[0] for name in ("localhost:8480", "[::1]:1", "127.0.0.1")] == [200] * 3
@@ -136,7 +136,7 @@ def test_a_file_that_cannot_be_read_gives_an_answer(serve, tmp_path):
     assert ask("/closed")[0] == 503
 
 
-def test_one_client_too_many_is_sent_away(serve, monkeypatch):
+def test_client_beyond_connection_limit_is_disconnected(serve, monkeypatch):
     """The others are served."""
     monkeypatch.setattr(web_server, "CONNECTIONS_MAX", 1)
     ask = serve()
@@ -148,7 +148,7 @@ def test_one_client_too_many_is_sent_away(serve, monkeypatch):
         assert first.recv(100).startswith(b"HTTP/1.0 200")
 
 
-def test_an_address_is_read_or_refused():
+def test_listen_address_is_parsed_or_refused():
     """With what may be written."""
     assert parse_address("8480") == ("127.0.0.1", 8480)
     assert parse_address("[::1]:80") == ("::1", 80)
@@ -168,7 +168,7 @@ def test_an_address_is_read_or_refused():
         (("--certificate-key", "{folder}/open"), "it goes with --certificate"),
     ],
 )
-def test_startup_refusal_is_one_line(tmp_path, monkeypatch, words, said):
+def test_web_server_startup_error_is_one_line(tmp_path, monkeypatch, words, said):
     """Nothing listens then."""
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     (tmp_path / "open").write_text("sesame\n")
@@ -179,7 +179,7 @@ def test_startup_refusal_is_one_line(tmp_path, monkeypatch, words, said):
     assert "\n" not in str(refused.value)
 
 
-def test_a_password_file_from_notepad_is_read_or_refused_with_the_remedy(tmp_path):
+def test_password_file_with_byte_order_mark_is_read_or_refused_with_remedy(tmp_path):
     """A byte order mark and trailing blanks are no part of the password."""
     path = tmp_path / "password"
     path.touch(0o600)

@@ -18,7 +18,7 @@ def root(tmp_path):
     return Root(tmp_path)
 
 
-def test_the_link_is_made_to_the_same_program_once(root):
+def test_cluster_symlink_is_created_once_with_same_target_as_service_symlink(root):
     """Beside the link SVC, SVC.cluster points where it points; another action changes nothing."""
     (root.etc / "web").symlink_to(PROGRAM)
     make_heartbeat_command(root, "web")
@@ -26,7 +26,7 @@ def test_the_link_is_made_to_the_same_program_once(root):
     assert (root.etc / "web.cluster").readlink() == Path(PROGRAM)
 
 
-def test_a_service_without_a_command_of_its_own_gets_none(root):
+def test_no_cluster_symlink_is_created_for_service_without_symlink(root):
     """A site that does without the links is left without."""
     make_heartbeat_command(root, "web")
     assert list(root.etc.iterdir()) == []

@@ -46,7 +46,7 @@ def daemon_with(**states):
 
 
 @pytest.mark.parametrize("action", Action)
-def test_an_action_may_begin_in_the_states_of_openhas_table_and_no_other(action):
+def test_action_is_allowed_only_in_states_where_openha_allows_it(action):
     """All hundred pairs of states for each of the seven actions."""
     for own, peer in itertools.product(ALL, ALL):
         service = ServiceView("svc", "svc", "n1", "n2", (own, peer), is_ours=True)
@@ -56,7 +56,7 @@ def test_an_action_may_begin_in_the_states_of_openhas_table_and_no_other(action)
             assert own.name in wrong
 
 
-def test_frozen_start_is_shown_as_in_openha_and_can_be_unfrozen(tmp_path):
+def test_service_in_maintenance_is_shown_as_in_openha_and_can_be_unfrozen(tmp_path):
     """FROZEN_START is OpenHA's START_READY: unfreeze leaves it, start and stop are refused."""
     daemon = daemon_with(svc=("FROZEN_START", "STOPPED"))
     service, stream = command(tmp_path, daemon)
@@ -69,7 +69,7 @@ def test_frozen_start_is_shown_as_in_openha_and_can_be_unfrozen(tmp_path):
     ]
 
 
-def test_an_offer_to_start_cannot_be_unfrozen(tmp_path):
+def test_unfreeze_is_refused_while_service_is_about_to_start(tmp_path):
     """OpenHA would write STARTED although nothing runs."""
     service, stream = command(tmp_path, daemon_with(svc=("START_READY", "STOPPED")))
     assert service.run(["-A", "svc", "unfreeze"]) == 255
@@ -152,7 +152,7 @@ def test_script_exit_is_reported_in_openha_wording(detail, words):
 
 
 @pytest.mark.parametrize("failing", ["/c.sh", "/s.sh"])
-def test_failed_check_is_distinguished_from_failed_start(tmp_path, failing):
+def test_failed_check_script_is_distinguished_from_failed_start_script(tmp_path, failing):
     """By the script that failed; the check of a service that starts anyway was OK."""
     daemon = daemon_with(svc=("STOPPED", "STOPPED"))
     daemon.start_fails, daemon.detail = True, f"exit status 7: SVC {failing} exited with 7"
@@ -166,7 +166,7 @@ def test_failed_check_is_distinguished_from_failed_start(tmp_path, failing):
     assert stream.getvalue().splitlines()[1:] == said
 
 
-def test_an_action_on_all_services_exits_0_when_all_are_done(tmp_path):
+def test_action_on_all_services_exits_0_when_all_succeed(tmp_path):
     """OpenHA exits 255 always; a service of other nodes is not ours to act on."""
     daemon = daemon_with(one=("STOPPED", "STARTED"), two=("STOPPED", "STARTED"))
     others = "alien /s.sh a b /bin/true\n"
@@ -188,7 +188,7 @@ def test_an_action_on_all_services_goes_on_when_the_daemon_fails_on_one(tmp_path
     assert "two: n2 is alive: use --force (hbmgr force-start" in stream.getvalue()
 
 
-def test_a_service_of_the_agent_is_not_forced_and_a_foreign_one_is(tmp_path):
+def test_force_stop_skips_resource_check_only_for_script_services(tmp_path):
     """OpenHA's force-stop looks at no resources: there is nobody to ask about a foreign service's."""
     daemon = daemon_with(own=("STARTED", "STOPPED"), foreign=("STARTED", "STOPPED"))
     service, _ = command(tmp_path, daemon, services="foreign /s.sh n1 n2 /bin/true\n")
@@ -198,7 +198,7 @@ def test_a_service_of_the_agent_is_not_forced_and_a_foreign_one_is(tmp_path):
     assert forced == {"own": False, "foreign": True}
 
 
-def test_a_line_whose_script_is_a_link_to_svcmgr_is_no_foreign_service(tmp_path):
+def test_service_whose_script_links_to_svcmgr_is_treated_as_agent_service(tmp_path):
     """Its svcname's own file tells what it is, and the agent cares for it."""
     script = tmp_path / "web.cluster"
     script.symlink_to("/usr/bin/svcmgr")
@@ -218,7 +218,7 @@ def test_daemon_refusal_is_printed_even_without_terminal(tmp_path):
     assert stream.getvalue() == f"{why} (hbmgr force-stop svc --force)\n"
 
 
-def test_rollback_is_failure_for_freeze_start_but_not_for_start(tmp_path):
+def test_rolled_back_start_fails_freeze_start_command_but_not_start_command(tmp_path):
     """OpenHA calls the service frozen started although it is stopped."""
     for word, code in (("start", 0), ("freeze-start", 255)):
         daemon = daemon_with(svc=("STOPPED", "STOPPED"))
@@ -229,7 +229,7 @@ def test_rollback_is_failure_for_freeze_start_but_not_for_start(tmp_path):
         assert ("is not frozen" in stream.getvalue()) == (word == "freeze-start")
 
 
-def test_start_held_by_rules_is_reported(tmp_path):
+def test_start_blocked_by_cluster_rules_is_reported(tmp_path):
     """Nothing moved on either node: that is no rollback."""
     daemon = daemon_with(svc=("STOPPED", "STOPPED"))
     daemon.answers["start"] = {"ok": False, "code": 5, "error": "svc: not started: the peer may be alive"}
@@ -238,7 +238,7 @@ def test_start_held_by_rules_is_reported(tmp_path):
     assert stream.getvalue().splitlines()[-1] == "svc: not started: the peer may be alive"
 
 
-def test_the_agents_name_of_a_service_is_understood(tmp_path):
+def test_service_can_be_addressed_by_its_agent_name(tmp_path):
     """OpenHA knows one name alone; both are unique here."""
     daemon = daemon_with(web=("STARTED", "STOPPED"))
     daemon.services["web"].svcname = "web.example.com"

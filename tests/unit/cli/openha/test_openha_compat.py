@@ -88,7 +88,7 @@ def daemon(place, fake):
         server.stop()
 
 
-def test_the_tree_has_openhas_layout_and_leads_to_our_files(place, prefix):
+def test_compat_tree_has_openha_layout_and_links_to_our_config_files(place, prefix):
     """conf is links, so that a script that edits conf/monitor edits ours."""
     install(place)
     assert {path.name for path in prefix.iterdir()} == ENTRIES
@@ -110,7 +110,7 @@ def test_compat_tree_is_registered_with_daemon(place, prefix):
     assert read_settings(place.hb).openha_tree is None
 
 
-def test_removing_leaves_everything_as_it_was(place, prefix):
+def test_removing_compat_tree_restores_previous_state(place, prefix):
     """State files that the daemon wrote meanwhile go, too."""
     before = everything(place.top)
     install(place)
@@ -133,7 +133,7 @@ def test_reinstall_only_restores_missing_files(place, prefix):
     assert remove(place, disable_tree(place)) == []
 
 
-def test_openha_itself_is_not_overwritten(place, prefix):
+def test_compat_install_does_not_overwrite_real_openha(place, prefix):
     """Its nmond tells; nothing is made."""
     (prefix / "bin").mkdir(parents=True)
     (prefix / "bin/nmond").touch()
@@ -146,7 +146,7 @@ def test_openha_itself_is_not_overwritten(place, prefix):
 @pytest.mark.parametrize(
     "name", ["env.sh", "bin/hb", "conf/monitor", "log", "services/registry/STATE.n1", "doc/x"]
 )
-def test_foreign_file_is_not_overwritten(place, prefix, name):
+def test_compat_install_does_not_overwrite_unrelated_file(place, prefix, name):
     """One file in the way is enough; nothing is changed."""
     path = prefix / name
     path.parent.mkdir(parents=True)
@@ -158,7 +158,7 @@ def test_foreign_file_is_not_overwritten(place, prefix, name):
     assert read_record(place) is None
 
 
-def test_files_of_others_beside_the_tree_stay(place, prefix):
+def test_removing_compat_tree_keeps_unrelated_files(place, prefix):
     """A directory that was there before is not ours to remove."""
     prefix.mkdir(parents=True)
     (prefix / "notes").write_text("somebody's")
@@ -168,7 +168,7 @@ def test_files_of_others_beside_the_tree_stay(place, prefix):
     assert [path.name for path in prefix.iterdir()] == ["notes"]
 
 
-def test_modified_file_is_kept_and_named(place, prefix):
+def test_removing_compat_tree_keeps_and_reports_modified_file(place, prefix):
     """Also by the next installation, which must not undo somebody's work."""
     install(place)
     env = prefix / "env.sh"
@@ -189,7 +189,7 @@ def test_only_one_compat_tree_may_exist(place, prefix):
         disable_tree(place, place.top / "other")
 
 
-def test_remove_without_tree_is_reported(place):
+def test_removing_absent_compat_tree_gives_error(place):
     """And so is a record that nobody can read."""
     with pytest.raises(CompatError, match="no tree"):
         disable_tree(place)
@@ -228,7 +228,7 @@ def test_openhas_shell_environment_works_without_expanding_aliases(place, prefix
     ]
 
 
-def test_launchers_pass_on_arguments_and_exit_codes(place, prefix):
+def test_wrapper_scripts_pass_on_arguments_and_exit_codes(place, prefix):
     """Usage texts are those of the legacy layout, with the path by which the command was called."""
     install(place)
     script = f"{prefix}/bin/service; echo $?; {prefix}/ezha; echo $?; {prefix}/bin/openha nothing; echo $?"
@@ -239,7 +239,7 @@ def test_launchers_pass_on_arguments_and_exit_codes(place, prefix):
 
 
 @pytest.mark.parametrize("word", ["service", "hb"])
-def test_the_later_layouts_command_has_its_own_usage(place, prefix, word):
+def test_openha_command_prints_usage_under_its_own_name(place, prefix, word):
     """`openha service` came with that layout: the old one's path is no word of it."""
     install(place)
     assert f"Usage: openha {word} [options]\n" in shell(place, f"{prefix}/bin/openha {word}").stderr

@@ -46,14 +46,14 @@ class Site:
 NEW = "-a -n n2 -t dio -i /dev/vdb -d 40 -T 10"
 
 
-def test_new_line_is_appended_and_daemon_reloads(hb):
+def test_adding_link_appends_line_and_reloads_daemon(hb):
     """Comments and blanks stay."""
     assert hb(NEW) == (0, "heartbeat added.\n")
     assert hb.monitor == MONITOR + "n2\tdio\t/dev/vdb\t40\t10\n"
     assert hb.daemon.asked == [{"request": "reload"}]
 
 
-def test_a_line_of_etcd_is_added_and_removed_like_any_other(hb):
+def test_etcd_link_can_be_added_and_removed(hb):
     """OpenHA knows no such type; what it names is no file of this machine."""
     words = "-n n2 -t etcd -i https://vote:2379 -d /web/n2"
     assert hb(f"-a {words} -T 10") == (0, "heartbeat added.\n")
@@ -65,21 +65,21 @@ def test_a_line_of_etcd_is_added_and_removed_like_any_other(hb):
     assert "'vote:2379' is not one, such as https://vote.example.com:2379" in said
 
 
-def test_a_file_without_a_last_line_end_gets_one(hb):
+def test_adding_link_handles_file_without_final_newline(hb):
     """Else the new line would become part of the last."""
     hb.path.write_text(MONITOR.rstrip("\n"))
     assert hb(NEW)[0] == 0
     assert hb.monitor.splitlines()[-2:] == ["n1 dio /dev/vdb 0 10", "n2\tdio\t/dev/vdb\t40\t10"]
 
 
-def test_the_first_line_of_all_can_be_added(hb):
+def test_first_link_can_be_added_to_empty_config(hb):
     """The other nodes get theirs by the next commands."""
     hb.path.unlink()
     assert hb(NEW)[0] == 0
     assert hb.monitor == "n2\tdio\t/dev/vdb\t40\t10\n"
 
 
-def test_the_same_line_in_other_blanks_is_the_same_link(hb):
+def test_duplicate_link_is_detected_despite_different_whitespace(hb):
     """OpenHA compares columns, too."""
     code, said = hb("-a -n n1 -t dio -i /dev/vdb -d 0 -T 30")
     assert (code, said) == (255, "Error: HeartBeat link already defined.\nheartbeat add failed.\nUsage\n")
@@ -116,7 +116,7 @@ def test_node_and_type_are_written_normalised(hb):
     assert hb.monitor.splitlines()[-1].split() == ["n1", "net", "eth1", "239.131.50.20", "5020", "10"]
 
 
-def test_a_link_is_removed_and_nothing_else(hb):
+def test_removing_link_keeps_all_other_lines(hb):
     """OpenHA's own never removes any."""
     assert hb("-r -n n2 -t net -i eth1 -d 239.131.50.12 -p 5012") == (0, "heartbeat removed.\n")
     assert hb.monitor == MONITOR.replace("n2 net eth1 239.131.50.12 5012 10   # and of n2\n", "")
@@ -133,7 +133,7 @@ def test_a_link_is_removed_and_nothing_else(hb):
         "-r",
     ],
 )
-def test_a_link_that_is_not_there_or_not_named_in_full_is_not_removed(hb, words):
+def test_unknown_or_partly_specified_link_is_not_removed(hb, words):
     """Half a name must not remove a path of somebody's heartbeat."""
     code, said = hb(words)
     assert code == 255
@@ -142,7 +142,7 @@ def test_a_link_that_is_not_there_or_not_named_in_full_is_not_removed(hb, words)
     assert hb.monitor == MONITOR
 
 
-def test_a_monitor_file_that_is_a_link_stays_one(hb):
+def test_symlinked_monitor_file_stays_symlink_after_edit(hb):
     """The compatible tree's conf/monitor is a link to it, and some sites have it the other way round."""
     real = hb.top / "monitor.real"
     hb.path.rename(real)
@@ -163,7 +163,7 @@ def test_status_always_exits_0_and_reports_missing_parts(hb):
     assert "is not running" in said
 
 
-def test_this_machine_knows_its_interfaces_and_devices(tmp_path):
+def test_existence_of_local_interfaces_and_devices_is_checked(tmp_path):
     """The loopback interface has an IPv4 address everywhere; a made-up one does not exist."""
     machine = THIS_MACHINE
     assert machine.interface_problem("lo") == ""

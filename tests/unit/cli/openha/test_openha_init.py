@@ -63,7 +63,7 @@ def test_start_returns_when_daemon_answers(site):
     assert site.screen.read_text() == "Starting EZ-HA heartbeat process\n"
 
 
-def test_a_daemon_that_ends_at_once_is_no_start(site):
+def test_start_fails_if_daemon_exits_immediately(site):
     """OpenHA's script exits 0 whatever its daemons do."""
     site.starter.daemon = None
     site.starter.ended = "etc/opensvc/hb/monitor:3: port: is taken"
@@ -72,7 +72,7 @@ def test_a_daemon_that_ends_at_once_is_no_start(site):
 
 
 @pytest.mark.parametrize("name", ["nodes", "monitor"])
-def test_a_missing_file_is_named(site, name):
+def test_start_reports_missing_config_file(site, name):
     """OpenHA's script exits 1 and says nothing."""
     path = site.top / "etc/opensvc/hb" / name
     path.unlink()
@@ -86,7 +86,7 @@ def test_unknown_arguments_show_usage(site, words):
     assert site.run(*words) == (1, "Usage: /etc/init.d/ezha {start|stop|kill|restart}\n")
 
 
-def test_stop_makes_node_leave(site):
+def test_stop_makes_node_leave_cluster(site):
     """The services end first, and the other node is told."""
     site.daemon.is_up = True
     assert site.run("stop") == (0, "")
@@ -94,14 +94,14 @@ def test_stop_makes_node_leave(site):
     assert site.screen.read_text() == "Stopping EZ-HA heartbeat\n"
 
 
-def test_a_stop_that_fails_is_a_failure(site):
+def test_stop_exits_1_if_a_service_fails_to_stop(site):
     """A service that does not stop keeps its node's daemon."""
     site.daemon.is_up = True
     site.daemon.answers["leave"] = {"ok": False, "code": 1, "error": "svc: STOP_FAILED"}
     assert site.run("stop") == (1, "svc: STOP_FAILED\n")
 
 
-def test_a_stop_without_a_daemon_is_done(site):
+def test_stop_succeeds_when_daemon_is_not_running(site):
     """As for every init script."""
     code, said = site.run("stop")
     assert code == 0
@@ -115,7 +115,7 @@ def test_a_stop_without_a_daemon_is_done(site):
         (OPENHA, "Killing OpenHA daemons", "Stopping OpenHA daemons"),
     ],
 )
-def test_kill_and_restart_stop_only_daemon(tmp_path, texts, kill, stops):
+def test_kill_and_restart_stop_daemon_but_not_services(tmp_path, texts, kill, stops):
     """Both layouts' words; the services run on."""
     site = Site(tmp_path, texts)
     assert site.run("kill") == (0, f"{kill}\n")
@@ -129,7 +129,7 @@ def test_kill_and_restart_stop_only_daemon(tmp_path, texts, kill, stops):
     assert (site.ended, site.starter.started) == (2, 1)
 
 
-def test_tunable_freezes_services_whose_primary_is_elsewhere(tmp_path):
+def test_start_can_freeze_services_whose_primary_is_another_node(tmp_path):
     """What runs here, or failed, is an operator's matter."""
     site = Site(tmp_path, tunables={FREEZE_TUNABLE: "yes"})
     site.daemon.services = {
@@ -144,7 +144,7 @@ def test_tunable_freezes_services_whose_primary_is_elsewhere(tmp_path):
     assert orders == [("freeze-stop", ["theirs"])]
 
 
-def test_tunables_are_assignments_and_nothing_is_run(tmp_path):
+def test_tunables_file_is_parsed_as_variable_assignments_and_never_executed(tmp_path):
     """The later file wins; a line that is anything else is not ours to run."""
     for name in ("default", "sysconfig"):
         (tmp_path / "etc" / name).mkdir(parents=True)

@@ -48,7 +48,7 @@ THREADS = (
 )
 
 
-def test_each_link_has_line_and_event_loop_comes_last():
+def test_process_listing_shows_each_link_then_event_loop():
     """Threads that are no links are left out; two of one name are told apart by their order."""
     found = [(one.thread_id, words) for one, words in named_threads(THREADS, 100, LINKS)]
     assert found == [
@@ -60,12 +60,12 @@ def test_each_link_has_line_and_event_loop_comes_last():
     ]
 
 
-def test_thread_name_is_used_when_daemon_does_not_answer():
+def test_process_listing_uses_thread_names_when_daemon_does_not_answer():
     """A daemon that hangs is still seen."""
     assert [words for _, words in named_threads(THREADS, 100, ())][:2] == ["net>eth1", "net>eth1"]
 
 
-def test_both_columns_are_those_of_ps():
+def test_process_listing_matches_both_ps_output_formats():
     """Thread ids, the daemon's parent, processor time in the two spellings of ps."""
     daemon = DaemonFacts(100, 1, "root", "?", 35.0, 4096 * 1024, 8192 * 1024, 0.1, THREADS[:3])
     full, user = full_lines(daemon, LINKS, "/bin/of/openha"), user_lines(daemon, LINKS, "/bin/of/openha")
@@ -75,7 +75,7 @@ def test_both_columns_are_those_of_ps():
     assert user[-1].endswith(" 0:03 /bin/of/openha/nmond")
 
 
-def test_the_kernel_tells_threads_names_and_times():
+def test_thread_names_and_cpu_times_are_read_from_kernel():
     """A thread named as a link's is found in this very process."""
     done, named = threading.Event(), threading.Event()
 
@@ -102,7 +102,7 @@ def test_the_kernel_tells_threads_names_and_times():
     assert facts.age_s > 0
 
 
-def test_a_process_that_has_ended_has_no_facts():
+def test_exited_daemon_process_yields_no_process_information():
     """It may end between two looks."""
     child = os.fork()
     if child == 0:
@@ -111,7 +111,7 @@ def test_a_process_that_has_ended_has_no_facts():
     assert daemon_facts(child) is None
 
 
-def test_the_daemon_is_the_holder_of_the_lock(tmp_path):
+def test_daemon_pid_is_trusted_only_while_pid_file_is_locked(tmp_path):
     """A pid in a file that nobody has locked is a dead daemon's."""
     place = Root(tmp_path)
     place.run.mkdir(parents=True)
@@ -125,7 +125,7 @@ def test_the_daemon_is_the_holder_of_the_lock(tmp_path):
         assert daemon_pid(place) is None
 
 
-def test_programs_are_shown_below_ez_bin():
+def test_process_listing_shows_programs_under_openha_bin_directory():
     """Scripts look for them there."""
     assert binaries_directory({"EZ_BIN": "/usr/local/cluster/bin"}) == "/usr/local/cluster/bin"
     assert binaries_directory({}) == "/usr/lib/openha/bin"

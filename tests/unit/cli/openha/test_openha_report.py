@@ -57,7 +57,7 @@ def test_openha_peer_shows_pid_from_its_packet():
     ("liveness", "expected"),
     [(Liveness.ALIVE, State.STOPPED), (Liveness.LEFT, State.STOPPED), (Liveness.UNKNOWN, State.UNKNOWN)],
 )
-def test_state_file_matches_status(liveness, expected):
+def test_openha_state_file_matches_status_output(liveness, expected):
     """One function for both, so that they cannot differ."""
     state = node(liveness)
     instance = state.instances["svc1"]

@@ -53,7 +53,7 @@ def test_services_are_listed_in_file_order_with_agent_services_last(site):
     assert [line.split()[0] for line in shown.splitlines()] == ["service", "two", "one", "agents"]
 
 
-def test_a_long_name_pushes_its_columns(site):
+def test_long_service_name_shifts_columns_instead_of_being_cut(site):
     """Nothing is cut, and a blank stays between."""
     name = "a-name-longer-than-its-column"
     site.daemon.services[name] = FakeService(["n1", "n2"], {"n1": "STARTED", "n2": "START_FAILED"})
@@ -61,7 +61,7 @@ def test_a_long_name_pushes_its_columns(site):
     assert f"{name} n1               STARTED        n2               START_FAILED  \n" in shown
 
 
-def test_a_service_of_one_node_shows_a_dash_for_the_other(site):
+def test_single_node_service_shows_dash_in_peer_column(site):
     """The column stays in its place for scripts that split at blanks."""
     site.daemon.services = {"alone": FakeService(["n1"], {"n1": "STARTED"})}
     (site.hb / "services").unlink()
@@ -78,7 +78,7 @@ def test_without_daemon_status_prints_reason_instead_of_table(site, has_terminal
     assert "is not running" in shown
 
 
-def test_without_a_daemon_no_action_is_taken(site):
+def test_service_actions_are_refused_when_daemon_is_not_running(site):
     """OpenHA would act on its state files; a service that nobody names is still told from the others."""
     site.daemon.is_up = False
     assert site.run("-A", "nosuch", "start") == (255, "service nosuch not found\n")
@@ -92,7 +92,7 @@ def test_invalid_arguments_show_usage(site):
         assert site.run(*words) == (255, "Usage: it\n")
 
 
-def test_adding_a_service_makes_its_state_files_and_has_the_daemon_read_it(site):
+def test_adding_service_creates_state_files_and_reloads_daemon(site):
     """OpenHA's daemon finds out by itself, or not; ours is told."""
     code, shown = site.add("new")
     files = [site.top / f"tree/services/new/STATE.{node}" for node in ("n1", "n2")]
@@ -102,13 +102,13 @@ def test_adding_a_service_makes_its_state_files_and_has_the_daemon_read_it(site)
     assert (site.hb / "services").read_text().splitlines()[-1].split("\t")[0] == "new"
 
 
-def test_without_a_tree_adding_makes_no_state_files(site):
+def test_adding_service_creates_no_state_files_without_compat_tree(site):
     """There is no place for them, and nothing claims that there is."""
     (site.hb / "conf.d/tree.conf").unlink()
     assert site.add("new") == (0, "Creating service new :\nDone.\n")
 
 
-def test_daemon_objection_is_printed_and_line_is_kept(site):
+def test_reload_error_after_adding_service_is_printed_and_service_is_kept(site):
     """The line is good; something else in the configuration is not."""
     site.daemon.answers["reload"] = {"ok": False, "code": 6, "error": "hb.conf:3: no"}
     code, shown = site.add("new", has_terminal=False)
@@ -116,7 +116,7 @@ def test_daemon_objection_is_printed_and_line_is_kept(site):
     assert "goes on with what it read before:\nhb.conf:3: no" in shown
 
 
-def test_too_long_name_gives_only_its_error(site):
+def test_too_long_service_name_prints_only_the_length_error(site):
     """That check comes before `Creating service`."""
     assert site.add("x" * 64) == (255, "Error : service name is too long. 64 out of 63\n")
 
@@ -139,7 +139,7 @@ def test_removing_a_service_removes_its_state_files(site):
     assert "new" not in (site.hb / "services").read_text()
 
 
-def test_a_service_of_the_agent_is_removed_in_its_own_file(site):
+def test_removing_agent_service_is_refused_with_pointer_to_its_file(site):
     """The services file does not name it, so there is nothing to remove there."""
     code, shown = site.run("-r", "agents")
     assert code == 255

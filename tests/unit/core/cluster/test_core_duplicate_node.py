@@ -95,7 +95,7 @@ def rule(state):
     return matching_rule(state, state.instances["svc1"], state.step_at).id
 
 
-def test_booted_node_sends_no_beat_for_one_timeout():
+def test_booted_node_sends_no_heartbeat_for_one_timeout():
     """A beat of a clone would be newer than its original's, and say that nothing runs."""
     state, effects = begun()
     state, more = run(state, TIMEOUT_S - 0.1)
@@ -106,7 +106,7 @@ def test_booted_node_sends_no_beat_for_one_timeout():
     assert rule(state) != "T2"
 
 
-def test_node_sends_calls_on_networks_during_duplicate_check():
+def test_node_announces_its_name_on_networks_during_duplicate_check():
     """So that others hear that there is one more machine of this name."""
     state, _ = begun()
     state, effects = run(state, TIMEOUT_S - 0.1)
@@ -125,7 +125,7 @@ def test_node_sends_calls_on_networks_during_duplicate_check():
     ],
     ids=["restarted", "guarded", "with the C program", "new"],
 )
-def test_node_exempt_from_duplicate_check_beats_at_once(event):
+def test_node_exempt_from_duplicate_check_sends_heartbeats_at_once(event):
     """What runs would be taken over, or ended, for want of beats; those of a new node are older than all."""
     state, _ = begun(**event)
     _, effects = run(state, 1.1)
@@ -141,7 +141,7 @@ def test_running_service_shortens_duplicate_check():
     assert only(effects, fx.SendNow)
 
 
-def test_peer_acks_for_unsent_beats_reveal_duplicate_node():
+def test_peer_acks_for_heartbeats_we_never_sent_reveal_duplicate_node():
     """The peer acknowledges newer and newer beats in our name, and we have not said a word."""
     state, _ = begun()
     state, _ = tell(state, 0.5, 100)
@@ -154,7 +154,7 @@ def test_peer_acks_for_unsent_beats_reveal_duplicate_node():
     assert any(text.startswith("another machine uses the name deb1 (deb2 hears it)") for text in texts)
 
 
-def test_node_replaces_duplicate_that_is_silent_for_timeout():
+def test_node_takes_over_its_name_once_duplicate_is_silent_for_timeout():
     """Above all that was said in this name."""
     state, _ = begun()
     for at, number in ((0.5, 100), (1.0, 101)):
@@ -166,7 +166,7 @@ def test_node_replaces_duplicate_that_is_silent_for_timeout():
     assert only(effects, fx.Persist)[-1].stored.incarnation == BEFORE + 4
 
 
-def test_check_continues_while_peer_hears_or_awaits_our_name():
+def test_duplicate_check_continues_while_peer_still_hears_or_awaits_our_name():
     """Our own last beats stand still there until they are too old, and so does a promise to be back."""
     state, _ = begun()
     for tenth in range(1, 80):
@@ -176,7 +176,7 @@ def test_check_continues_while_peer_hears_or_awaits_our_name():
     assert only(effects, fx.SendNow)
 
 
-def test_check_ends_when_peer_has_timed_out_our_name():
+def test_duplicate_check_ends_when_peer_has_timed_out_our_name():
     """Its present daemon heard us, and does not for the timeout: a booting node adds next to nothing."""
     state, _ = begun()
     state, _ = tell(state, 0.5, 100, hears=False)
@@ -184,7 +184,7 @@ def test_check_ends_when_peer_has_timed_out_our_name():
     assert only(effects, fx.SendNow)
 
 
-def test_a_peer_that_never_heard_our_name_proves_nothing():
+def test_peer_that_never_heard_our_name_does_not_end_duplicate_check():
     """It has just begun as well: another machine may stand still for a moment."""
     state, _ = begun()
     state, _ = tell(state, 0.5, 0, hears=False, holds=b"")
@@ -192,7 +192,7 @@ def test_a_peer_that_never_heard_our_name_proves_nothing():
     assert only(effects, fx.SendNow) == []
 
 
-def test_check_time_of_link_counts_from_when_listener_is_up():
+def test_duplicate_check_on_link_counts_from_when_listener_is_up():
     """A network that comes later than the daemon has told nothing yet."""
     state, _ = begun(wait_for_peer_s=90.0)
     line = state.config.links_from("deb1")[0].id
@@ -206,7 +206,7 @@ def test_check_time_of_link_counts_from_when_listener_is_up():
     assert only(effects, fx.SendNow)
 
 
-def test_a_node_without_any_network_is_not_held_for_ever():
+def test_duplicate_check_ends_eventually_without_any_network():
     """It waits as long as it would for a peer."""
     state, _ = begun(wait_for_peer_s=20.0)
     state, _ = step(
@@ -216,7 +216,7 @@ def test_a_node_without_any_network_is_not_held_for_ever():
     assert only(effects, fx.SendNow)
 
 
-def test_foreign_write_to_our_slot_reveals_duplicate_node():
+def test_foreign_write_to_our_disk_slot_reveals_duplicate_node():
     """It runs services, though no network reaches it."""
     state, _ = begun(links=("net", "dio"))
     slot = state.config.lease_links["deb1"].id
@@ -225,7 +225,7 @@ def test_foreign_write_to_our_slot_reveals_duplicate_node():
     assert rule(state) == "T1"
 
 
-def test_a_promise_in_our_slot_is_waited_for():
+def test_duplicate_check_waits_out_restart_grace_period_found_in_own_disk_slot():
     """The original's daemon restarts: its services run on, and nobody beats."""
     state, _ = begun(links=("net", "dio"))
     slot = state.config.lease_links["deb1"].id
@@ -252,7 +252,7 @@ def original(own=State.STARTED, **peer):
     return make_node(config, [make_instance(own)], make_peer(config, [make_entry(State.STOPPED)], **peer))
 
 
-def test_original_learns_of_duplicate_from_peer_and_continues():
+def test_original_node_learns_of_duplicate_from_peer_and_keeps_running():
     """What runs there stays, and the operator learns why there is an alarm."""
     state = original()
     after, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], sees_duplicate=True))
@@ -270,7 +270,7 @@ def test_original_learns_of_duplicate_from_peer_and_continues():
     )
 
 
-def test_call_between_beats_of_one_incarnation_reveals_duplicate_node():
+def test_name_query_between_heartbeats_of_running_peer_reveals_duplicate_node():
     """A peer that was switched on calls, too: its next beat is of another life."""
     state = original()
     link = state.config.links_from("deb2")[0].id
@@ -284,7 +284,7 @@ def test_call_between_beats_of_one_incarnation_reveals_duplicate_node():
     assert (anew.peers["deb2"].duplicate_at, anew.peers["deb2"].name_queries.last_at) == (None, None)
 
 
-def test_a_call_is_a_sign_of_life_of_a_peer_that_was_never_heard():
+def test_name_query_counts_as_sign_of_life_of_peer_never_heard_before():
     """Both boot: the one that is done first must not take the other for dead. A call may be sent again."""
     link = make_config().links_from("deb2")[0].id
     for heard, since in ((False, NOW), (True, 0.0)):
@@ -292,7 +292,7 @@ def test_a_call_is_a_sign_of_life_of_a_peer_that_was_never_heard():
         assert state.peers["deb2"].silent_from == since
 
 
-def test_replayed_calls_delay_takeover_only_briefly():
+def test_replayed_name_queries_delay_takeover_only_briefly():
     """A peer that was never heard and only ever calls is not about to speak."""
     state = original(own=State.STOPPED, heard=False, liveness=Liveness.UNPROVEN, silent_from=NOW)
     link = state.config.links_from("deb2")[0].id
@@ -308,7 +308,7 @@ def test_replayed_calls_delay_takeover_only_briefly():
 
 
 @pytest.mark.parametrize(("own", "is_silent"), [(State.STOPPED, True), (State.STARTED, False)])
-def test_superseded_duplicate_without_services_falls_silent(own, is_silent):
+def test_outdated_duplicate_node_without_services_stops_sending(own, is_silent):
     """The peer had acknowledged us in this life: no store was lost."""
     state = original(own, ack=PeerAck(150))
     after, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], us=9, acked=3))
@@ -318,7 +318,7 @@ def test_superseded_duplicate_without_services_falls_silent(own, is_silent):
 
 
 @pytest.mark.parametrize("purpose", [Purpose.FORCE_STOP, Purpose.PROBE])
-def test_pending_probe_does_not_make_duplicate_the_original(purpose):
+def test_duplicate_node_stops_sending_even_while_status_probe_is_pending(purpose):
     """A copy whose check hangs for a minute would speak on, and outdo the machine that runs the services."""
     look = RunningAction(41, ActionVerb.VERIFY, purpose, State.STOPPED, NOW)
     state = original(State.START_FAILED, ack=PeerAck(150))
@@ -328,7 +328,7 @@ def test_pending_probe_does_not_make_duplicate_the_original(purpose):
     assert only(effects, fx.SendNow) == []
 
 
-def test_an_overwritten_slot_is_an_alarm_where_something_runs():
+def test_overwritten_disk_slot_raises_alarm_on_node_that_runs_services():
     """Both write there: whoever runs nothing gives way."""
     config = make_config(links=("net", "dio"))
     slot = config.lease_links["deb1"].id
@@ -342,7 +342,7 @@ def test_an_overwritten_slot_is_an_alarm_where_something_runs():
         )
 
 
-def test_node_replaced_during_stall_stays_silent():
+def test_node_replaced_by_duplicate_during_stall_sends_no_heartbeats():
     """Its lease has expired, so its services end. Its STOPPED would let the peer start them once more."""
     config = make_config(links=("net", "dio"))
     peer = make_peer(config, [make_entry(State.STOPPED)])
@@ -366,7 +366,9 @@ WRITTEN = SlotWrite(sequence=3, began_at=NOW - 0.2, verified_at=NOW - 0.1)
     ("looked_at", "written", "listens"),
     [(NOW - 0.1, WRITTEN, True), (NOW - 60.0, WRITTEN, False), (NOW - 60.0, None, True), (None, None, False)],
 )
-def test_higher_number_in_own_slot_right_after_check_suggests_duplicate(looked_at, written, listens):
+def test_higher_sequence_in_own_slot_right_after_boot_check_suggests_duplicate_node(
+    looked_at, written, listens
+):
     """A copy began to speak as the look ended: both would start services. Later it was a lost store.
 
     Unless the disk has taken none of our words yet: then the copy could not hear them.

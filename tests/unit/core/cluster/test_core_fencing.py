@@ -96,13 +96,13 @@ def test_two_live_nodes_agree_which_fences_first(name, theirs, is_first):
 
 
 @pytest.mark.parametrize("told", [State.STARTED, State.STOPPED])
-def test_fencing_precedence_uses_states_announced_to_peer(told):
+def test_order_of_fencing_depends_on_service_states_announced_to_peer(told):
     """A service was started or stopped here since the cut: the other node knows nothing of that."""
     _state, effects = tick(node(name="deb2", theirs=State.STOPPED, last_sent_table=(make_entry(told),)))
     assert bool(asked(effects)) is (told is State.STARTED)
 
 
-def test_unverified_service_gives_no_fencing_precedence():
+def test_unverified_service_gives_node_no_priority_in_fence_race():
     """A daemon that has just begun announces nothing of it, so the other node does not know."""
     state = node(State.STARTED, State.STOPPED, "deb2")
     state = replace(state, instances={"svc1": make_instance(State.STARTED, verified=False)})
@@ -110,7 +110,7 @@ def test_unverified_service_gives_no_fencing_precedence():
     assert asked(effects) == []
 
 
-def test_service_owner_also_fences_silent_peer():
+def test_node_running_the_service_also_fences_silent_peer():
     """Else that one, which let it go first, would do the same to it."""
     state, effects = tick(node(ours=State.STARTED, theirs=State.STOPPED))
     (question,) = asked(effects)
@@ -122,7 +122,7 @@ def test_service_owner_also_fences_silent_peer():
 @pytest.mark.parametrize(
     "goodbye", [{"left_until": NOW - 50.0}, {"promise": RestartPromise(60.0, NOW - 1.0)}]
 )
-def test_owner_does_not_fence_peer_whose_daemon_stopped_cleanly(goodbye):
+def test_active_node_does_not_fence_peer_whose_daemon_stopped_cleanly(goodbye):
     """It is being halted, or an administrator is at work on it."""
     _state, effects = tick(node(ours=State.STARTED, theirs=State.STOPPED, **goodbye), DELAY_S)
     assert asked(effects) == []
@@ -158,7 +158,7 @@ def test_node_that_never_heard_peer_only_queries_its_power_state():
     assert started(effects) == [], "an answer that nobody waits for proves nothing"
 
 
-def test_a_node_that_is_off_is_not_waited_for_after_a_boot():
+def test_booting_node_starts_service_at_once_if_peer_is_powered_off():
     """One of two is back after a power cut: its device says at once that the other one is not."""
     config = make_config(policies=Policies(wait_for_peer_s=90.0))
     config = replace(config, fenced=frozenset({"deb2"}))
@@ -183,7 +183,7 @@ def test_node_heard_again_is_not_fenced():
     assert asked(effects) == [], "it may fall silent again: then it goes first again"
 
 
-def test_fence_order_is_cancelled_when_node_is_heard_again():
+def test_fence_request_is_cancelled_when_node_is_heard_again():
     """It has booted, and a slow device would switch it off once more; what is done already is said."""
     state, question = wait_for_question(node())
     state, effects = receive(state, make_beat(state.config, [make_entry(State.STARTED)]))
@@ -198,7 +198,7 @@ def test_fence_order_is_cancelled_when_node_is_heard_again():
     assert "fence#n2 (fence_card) had the order" in entry.reason
 
 
-def test_fence_order_is_cancelled_by_local_stall():
+def test_fence_request_is_cancelled_by_local_stall():
     """What arrived meanwhile has not been read: nobody says that the other one was heard."""
     state, question = wait_for_question(node())
     _state, effects = step(state, Ticked(), state.step_at + TIMEOUT_S)
@@ -207,7 +207,7 @@ def test_fence_order_is_cancelled_by_local_stall():
     assert entry.reason == "its silence is counted from zero"
 
 
-def test_fence_reply_from_during_stall_starts_nothing():
+def test_fence_result_received_during_local_stall_starts_nothing():
     """The other one was off then, and may have been booted since."""
     state, question = wait_for_question(node())
     answer = FenceResult(question.token, "deb2", True, "off")
@@ -216,7 +216,7 @@ def test_fence_reply_from_during_stall_starts_nothing():
     assert not state.peers["deb2"].confirmed_dead
 
 
-def test_fence_order_is_cancelled_by_confirm_dead():
+def test_fence_request_is_cancelled_by_confirm_dead_command():
     """He has pulled its plug, and will put it back."""
     state, question = wait_for_question(node())
     vouched = PeerConfirmedDead(1, "deb2", "root", "I pulled its plug")
@@ -224,7 +224,7 @@ def test_fence_order_is_cancelled_by_confirm_dead():
     assert only(effects, fx.CancelFencing) == [fx.CancelFencing(question.token, "deb2")]
 
 
-def test_completed_fence_order_is_not_cancelled():
+def test_completed_fence_request_is_not_cancelled():
     """Its answer ends it."""
     state, question = wait_for_question(node())
     _state, effects = told(state, question, is_off=True)
@@ -243,7 +243,7 @@ def test_confirm_dead_needs_no_fence_device():
 @pytest.mark.parametrize(
     ("still_s", "first_s", "second_s"), [(0.0, 0.0, 7.0), (10.0, 4.0, 11.0), (30.0, 0.0, 7.0)]
 )
-def test_stalled_node_fences_second(still_s, first_s, second_s):
+def test_stalled_node_waits_longer_before_fencing_than_its_peer(still_s, first_s, second_s):
     """It cannot know what the other one is about to do, and both would be off."""
     for theirs, wait_s in ((State.STOPPED, first_s), (State.STARTED, second_s)):
         state = node(theirs=theirs)
@@ -256,7 +256,7 @@ def test_stalled_node_fences_second(still_s, first_s, second_s):
 @pytest.mark.parametrize(
     ("deaf_s", "first_s", "second_s"), [(1.0, 0.0, 7.0), (6.0, 8.0, 8.0), (20.0, 0.0, 7.0)]
 )
-def test_node_unheard_by_its_peer_fences_second(deaf_s, first_s, second_s, is_reborn):
+def test_node_not_heard_by_peer_waits_longer_before_fencing(deaf_s, first_s, second_s, is_reborn):
     """The peer has counted its silence for longer, and acts a `fence_delay` behind its timeout at most."""
     for theirs, wait_s in ((State.STOPPED, first_s), (State.STARTED, second_s)):
         state = node(theirs=theirs)

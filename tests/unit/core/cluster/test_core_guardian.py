@@ -62,7 +62,7 @@ def test_node_is_reset_unless_all_resources_are_provably_gone(seen, deeds):
     assert deeds_while(*seen) == deeds
 
 
-def test_stalled_guardian_only_kills_and_runs_no_stop():
+def test_late_guardian_only_kills_processes_and_runs_no_stop_script():
     """The peer may have started the service: a stop would touch what both share."""
     watch, deeds, _ = next_actions(apply_order(GuardianMemory(), ORDER), {"web": RUNS}, ORDER.at(1.5))
     assert deeds == (CUT,)

@@ -44,7 +44,7 @@ def test_outage_of_move_lasts_from_stop_to_end_of_start():
     assert told(first, second) == told(first) == expected
 
 
-def test_a_switch_that_was_refused_is_no_outage():
+def test_refused_switch_is_not_counted_as_outage():
     """The service was STOPPING, but nothing was stopped."""
     records = [
         change("n1", 10, "STARTING", "STARTED"),
@@ -54,7 +54,7 @@ def test_a_switch_that_was_refused_is_no_outage():
     assert told(records) == ([("n1", 10, None)], [])
 
 
-def test_power_cut_ends_run_between_last_journal_entry_and_boot():
+def test_power_cut_is_dated_between_last_journal_entry_and_next_boot():
     """The node writes every minute that it lives."""
     records = [
         change("n1", 10, "STARTING", "STARTED"),
@@ -89,7 +89,7 @@ def test_nodes_failing_in_turn_are_not_reported_as_split_brain(rule, life, nodes
     assert (" ".join(run.node for run in web.runs), len(web.split_brains)) == (nodes, doubles)
 
 
-def test_end_of_run_on_peer_is_uncertain_after_both_reboot():
+def test_service_end_time_on_peer_is_a_range_after_both_nodes_reboot():
     """That n2 is heard again does not prove that the service ran there until then."""
     records = [
         heard(10, "STARTING", "STARTED"),
@@ -104,7 +104,7 @@ def test_end_of_run_on_peer_is_uncertain_after_both_reboot():
     assert outage.duration_range(0.0) == (3, 45)
 
 
-def test_stop_on_peer_counts_as_requested_if_target_is_off():
+def test_stop_on_peer_counts_as_planned_if_service_was_turned_off():
     """That node's journal has the reason, but the order is in this one as well."""
     order = entry("n1", 20, "wish", Facts(part="off", who="root"), "web", reason="off by root on n1")
     records = [heard(10, "STARTING", "STARTED"), order, heard(21, "STARTED", "STOPPING")]
@@ -112,7 +112,7 @@ def test_stop_on_peer_counts_as_requested_if_target_is_off():
     assert (outage.cause.why, outage.cause.is_planned) == ("off by root on n1", True)
 
 
-def test_clock_skew_is_derived_from_beats():
+def test_clock_skew_between_nodes_is_derived_from_heartbeats():
     """The wall clock of n2 is 40 s ahead; a beat of n1 says what the clock of n1 showed as it was sent."""
     first = [
         entry("n1", 0, "node", Facts(after=BOOTED, life=1)),

@@ -102,7 +102,7 @@ def drained(state, slot, now, effects):
 # -- ours ---------------------------------------------------------------------------------------
 
 
-def test_a_slot_written_and_read_back_renews_the_lease_from_before_the_write():
+def test_verified_disk_write_renews_lease_from_start_of_write():
     """The age counts from before the write; the guardian hears of it."""
     state, effects = step(running(), SlotWritten(OWN_SLOT, 7, 200, NOW + 0.9), NOW + 1.0)
     assert state.lease.until == NOW + 0.9 + HOLD_S
@@ -118,13 +118,13 @@ def test_a_slot_written_and_read_back_renews_the_lease_from_before_the_write():
     ],
     ids=["another slot", "an earlier life", "another disk"],
 )
-def test_only_own_slot_of_this_incarnation_on_lease_disk_renews_lease(event):
+def test_only_write_to_own_lease_slot_by_current_daemon_renews_lease(event):
     """Anything else says nothing of our lease."""
     state, _ = step(running(), event, NOW + 1.0)
     assert state.lease.until == NOW + HOLD_S
 
 
-def test_an_acknowledged_beat_renews_the_lease_from_its_sending():
+def test_acknowledged_heartbeat_renews_lease_from_its_send_time():
     """Not from when the acknowledgement came."""
     state = running(
         peer_liveness=Liveness.ALIVE, sent_beats=(Sent(198, NOW - 1.5), Sent(200, NOW)), sequence=200
@@ -166,7 +166,7 @@ def test_no_stop_begins_after_guardian_stop_deadline(share, verb):
 
 @pytest.mark.parametrize(("share", "verb"), [(0.86, ActionVerb.STOP), (0.88, ActionVerb.VERIFY)])
 @pytest.mark.parametrize("typed", [Verb.STOP, Verb.FREEZE_STOP])
-def test_operator_stop_typed_during_stall_does_not_begin(typed, share, verb):
+def test_operator_stop_after_guardian_stop_deadline_only_probes_service(typed, share, verb):
     """The daemon reads his command before it looks at its lease."""
     state, _ = step(running(), Ticked(), NOW)
     _state, effects = command(state, typed, NOW + share * TIMEOUT_S)
@@ -202,7 +202,7 @@ def test_expired_lease_is_renewed_only_after_services_stopped():
     assert state.lease.until == NOW + HOLD_S + 0.6 + HOLD_S
 
 
-def test_writes_during_stop_renew_lease_once_services_stopped():
+def test_disk_writes_during_stop_renew_lease_once_services_stopped():
     """The next turn may start the service again: a lease of long ago would end it at once, for ever."""
     now = NOW + HOLD_S
     state, effects = step(running(), Ticked(), now)
@@ -268,7 +268,7 @@ def test_stop_killed_by_guardian_succeeds_if_resources_are_down():
     ("avail", "state"),
     [(Avail.DOWN, State.STOPPED), (Avail.UP, State.STOP_FAILED), (Avail.UNKNOWN, State.STOP_FAILED)],
 )
-def test_stop_killed_by_guardian_is_verified(avail, state):
+def test_stop_killed_by_guardian_is_followed_by_status_probe(avail, state):
     """The guardian stops the instance itself: a verify waits for that, and says what is true."""
     ending, _ = step(running(), Ticked(), NOW + HOLD_S)
     killed = ActionFinished(
@@ -328,7 +328,7 @@ def test_start_killed_by_guardian_is_retried(after_s, state, verified):
     assert after.instances["svc1"].state is state
 
 
-def test_failed_operator_stop_is_left_to_operator():
+def test_failed_operator_stop_is_not_retried_automatically():
     """Whoever looks after it decides what becomes of it; it needs no lease when nothing of it is held."""
     state = stop_failed(Purpose.OPERATOR)
     assert guarded_services(state)
@@ -354,7 +354,7 @@ def test_lease_expiry_cancels_start_in_flight_and_stops_service():
     assert state.instances["svc1"].action.purpose is Purpose.LEASE
 
 
-def test_without_a_disk_the_deadline_follows_the_beats_made():
+def test_without_lease_disk_guardian_deadline_follows_sent_heartbeats():
     """The guardian then watches that this daemon lives, and nothing else."""
     made = make_config()
     instance = make_instance(State.STARTED)
@@ -366,7 +366,7 @@ def test_without_a_disk_the_deadline_follows_the_beats_made():
     assert announced(effects) is State.STOPPING
 
 
-def test_service_stopped_by_guardian_is_not_running_despite_late_renewal():
+def test_service_stopped_by_guardian_becomes_stopped_despite_late_lease_renewal():
     """It acted on a renewal that came late: nobody would start the service again."""
     state = running(NOW + 2 * HOLD_S)
     acted = GuardianActed(("svc1",), "not renewed for 0.2 s of 0.3 s: the guardian stops svc1")
@@ -399,7 +399,7 @@ def test_completed_guardian_stop_action_is_only_journaled():
     assert not only(effects, fx.RunAction)
 
 
-def test_against_peers_confirmed_dead_the_beats_renew_the_lease():
+def test_heartbeats_renew_lease_when_all_peers_are_confirmed_dead():
     """An operator vouched: no disk is needed, but the guardian watches that this daemon lives."""
     state = running()
     peer = replace(state.peers["deb2"], confirmed_dead=True)
@@ -409,7 +409,7 @@ def test_against_peers_confirmed_dead_the_beats_renew_the_lease():
     assert only(effects, fx.ArmGuardian)[0].until == NOW + 1.0 + HOLD_S
 
 
-def test_a_start_against_a_peer_confirmed_dead_is_not_ended_by_an_old_lease():
+def test_start_after_confirm_dead_is_not_cancelled_by_old_lease_expiry():
     """The disk hangs here, which is why an operator was asked: the word itself renews it."""
     state = replace(idle(), lease=Lease(NOW - 100.0, NOW - 103.0, "its slot"))
     state, effects = step(state, PeerConfirmedDead(1, "deb2", "root", "seen dead"), NOW + 0.1)
@@ -417,13 +417,13 @@ def test_a_start_against_a_peer_confirmed_dead_is_not_ended_by_an_old_lease():
     assert only(effects, fx.CancelAction) == []
 
 
-def test_lease_no_disables_lease():
+def test_lease_can_be_disabled_in_config():
     """Networks and disks then carry beats only."""
     assert config(lease=LeasePolicy.NO).lease_links == {}
     assert set(config().lease_links) == {"deb1", "deb2"}
 
 
-def test_without_lease_guardian_deadline_is_extended_after_beat_is_sent():
+def test_without_lease_guardian_deadline_is_extended_after_heartbeat_is_sent():
     """A daemon that stands still between the two has been silent since its beat before."""
     services = ("svc1", "svc2")
     made = make_config(services=services)
@@ -450,7 +450,7 @@ def with_timeout(state, timeout_s, now):
     return step(state, ConfigurationChanged(make_config(links=LINKS, timeout_s=timeout_s)), now)
 
 
-def test_shorter_timeout_shortens_lease_before_it_is_announced():
+def test_reduced_timeout_shortens_lease_before_it_is_announced():
     """Who hears of it counts with it from then on; the guardian hears of it before the beat goes out."""
     state, effects = with_timeout(running(), 1.0, NOW + 0.1)
     assert state.lease.until == pytest.approx(NOW + 0.1 + END_SHARE * 1.0)
@@ -461,7 +461,7 @@ def test_shorter_timeout_shortens_lease_before_it_is_announced():
 
 
 @pytest.mark.parametrize("by", ["acknowledgement", "slot"])
-def test_longer_timeout_counts_from_first_beat_that_announces_it(by):
+def test_longer_timeout_applies_from_first_heartbeat_that_announces_it(by):
     """A contender that has not read it counts with the one before, the guardian too."""
     state, effects = with_timeout(running(peer_liveness=Liveness.ALIVE), 50.0, NOW + 0.1)
     (order,) = only(effects, fx.ArmGuardian) or [state.guarded]
@@ -479,7 +479,7 @@ def test_longer_timeout_counts_from_first_beat_that_announces_it(by):
     assert only(effects, fx.ArmGuardian)[-1].timeout_s == 50.0
 
 
-def test_a_new_daemon_goes_on_with_the_timeout_of_the_deadline_that_it_inherits():
+def test_restarted_daemon_keeps_timeout_of_inherited_guardian_deadline():
     """It was made longer meanwhile, and nobody has heard of that yet."""
     made = make_config(links=LINKS, timeout_s=50.0)
     stored = Stored(6, {"svc1": StoredInstance(State.STARTED, 9, 3, 3)})
@@ -489,7 +489,7 @@ def test_a_new_daemon_goes_on_with_the_timeout_of_the_deadline_that_it_inherits(
     assert (order.until, order.timeout_s) == (NOW + 1.0, TIMEOUT_S)
 
 
-def test_restarted_contender_keeps_timeout_it_had_acknowledged():
+def test_restarted_node_waits_peer_timeout_it_had_acknowledged_before_claiming_lease():
     """The other's slot may be older than that: its disk hangs."""
     state = idle(peer=make_peer(config(), [make_entry(State.STARTED, 3)]))
     beat = make_beat(state.config, [make_entry(State.STARTED, 3)], longest_timeout_s=50.0)
@@ -520,7 +520,7 @@ def acknowledging(made, sequence, digest):
     return replace(beat, acks=tuple(replace(each, table_digest=digest) for each in beat.acks))
 
 
-def test_maintenance_that_every_peer_acknowledged_outlives_the_lease():
+def test_service_in_maintenance_acknowledged_by_all_peers_survives_lease_expiry():
     """It was stored before: a daemon that is killed then leaves it alone, too."""
     state = frozen(freeze_seq=199)
     beat = acknowledging(state.config, 199, table_digest(make_beat_table(State.FROZEN_START)))
@@ -531,7 +531,7 @@ def test_maintenance_that_every_peer_acknowledged_outlives_the_lease():
     assert state.instances["svc1"].state is State.FROZEN_START
 
 
-def test_ack_of_older_table_does_not_exempt_maintenance_from_lease():
+def test_ack_of_older_service_table_does_not_exempt_maintenance_from_lease():
     """While the store fails a beat repeats what was announced before, with the newest sequence."""
     before = running(peer_liveness=Liveness.ALIVE)
     before, effects = step(before, Ticked(), NOW + 1.0)
@@ -558,7 +558,7 @@ def test_unacknowledged_maintenance_is_stopped_at_lease_expiry_and_stays_frozen(
     assert state.instances["svc1"].action.success_state is State.FROZEN_STOP
 
 
-def test_takeover_frozen_disables_maintenance_exemption():
+def test_maintenance_does_not_survive_lease_expiry_if_peers_take_over_frozen_services():
     """The peer would take over what is frozen, too."""
     state = frozen(lease_exempt=True)
     state = replace(state, config=config(takeover_frozen=True))
@@ -600,7 +600,7 @@ def test_a_new_daemon_inherits_the_guardians_deadline():
 
 
 @pytest.mark.parametrize("until", [None, NOW - 0.1], ids=["unknown", "past"])
-def test_unknown_or_expired_inherited_lease_stops_services(until):
+def test_restarted_daemon_stops_services_if_inherited_lease_is_unknown_or_expired(until):
     """The peer may have taken over; no write of ours makes that undone."""
     state, effects = begin(until)
     state, _ = step(state, SlotWritten(OWN_SLOT, 7, 1, NOW + 0.05), NOW + 0.06)
@@ -608,20 +608,20 @@ def test_unknown_or_expired_inherited_lease_stops_services(until):
     assert announced(effects) is State.STOPPING
 
 
-def test_the_first_beat_of_a_new_daemon_ends_the_promise_of_the_old():
+def test_first_heartbeat_of_new_daemon_ends_restart_grace_period():
     """From the first beat on, silence is silence: the peer drops the promise, too."""
     state, _ = begin(NOW + 50.0)
     assert state.lease.until == NOW + HOLD_S
 
 
-def test_without_disk_restarted_daemon_adopts_running_services():
+def test_restarted_daemon_without_lease_disk_adopts_running_services():
     """There is nothing better to go by; a double start heals."""
     state, effects = begin(None, links=("net",))
     state, _ = verified(state, effects, NOW + 0.1)
     assert state.instances["svc1"].state is State.STARTED
 
 
-def test_exempt_maintenance_survives_restart_without_deadline():
+def test_acknowledged_maintenance_stays_exempt_from_lease_after_daemon_restart():
     """The record says that every peer knew of it."""
     state, effects = begin(None, State.FROZEN_START, lease_exempt=True)
     state, _ = verified(state, effects, NOW + 0.1)
@@ -629,7 +629,7 @@ def test_exempt_maintenance_survives_restart_without_deadline():
     assert state.instances["svc1"].lease_exempt
 
 
-def test_unrecorded_running_service_gets_time_for_lease_renewal():
+def test_running_service_unknown_to_stored_state_is_not_stopped_before_first_renewal():
     """A service that is new here: how fast the agent answers must not decide whether it is ended."""
     state, effects = begin(None, State.FROZEN_STOP)
     state, effects = verified(state, effects, NOW + 0.05)
@@ -641,7 +641,7 @@ def test_unrecorded_running_service_gets_time_for_lease_renewal():
     assert renewed.lease.until == NOW + 0.1 + HOLD_S
 
 
-def test_service_stays_guarded_while_agent_cannot_list_services():
+def test_guardian_keeps_watching_service_while_agent_cannot_list_services():
     """This daemon lives and renews the lease: the guardian must not end what runs."""
     made = make_config(links=LINKS, services=())
     guarded = (("svc1", "svc1"),)
@@ -655,7 +655,7 @@ def test_service_stays_guarded_while_agent_cannot_list_services():
     assert state.lease.is_expired
 
 
-def test_service_stays_guarded_while_its_file_is_unreadable():
+def test_guardian_keeps_watching_service_while_its_file_is_unreadable():
     """A typing error in one of two files, then a restart: the guardian keeps its deadline for both.
 
     The record of the one that cannot be read stays in the store, and it is taken up again with it.
@@ -693,7 +693,7 @@ def test_service_stays_guarded_while_its_file_is_unreadable():
     assert set(only(effects, fx.Persist)[-1].stored.instances) == {"db"}
 
 
-def test_service_stays_guarded_until_verified_after_store_loss():
+def test_guardian_watches_service_until_verified_after_stored_state_is_lost():
     """No record says that it runs; a deadline that has passed ends it as soon as it is seen."""
     made = make_config(links=LINKS)
     event = DaemonStarted(made, Stored(), False, NOW + 2.0, TIMEOUT_S, (("svc1", "svc1"), ("gone", "gone")))
@@ -716,7 +716,7 @@ def restarting(before):
     return state, only(effects, fx.SendNow)[0].beat
 
 
-def test_acknowledged_beat_carries_promise_even_if_store_fails():
+def test_final_heartbeat_announces_restart_grace_period_even_if_storing_fails():
     """The peer would take over long before the guardian ends what runs here."""
     before, effects = step(running(peer_liveness=Liveness.ALIVE), Ticked(), NOW + 1.0)
     state, farewell = restarting(before)
@@ -725,7 +725,7 @@ def test_acknowledged_beat_carries_promise_even_if_store_fails():
     assert said.restarting_for_s == farewell.restarting_for_s > 0
 
 
-def test_changed_promise_sends_new_final_heartbeat():
+def test_changed_restart_grace_period_sends_new_final_heartbeat():
     """The configuration changed while the first one was on its way: that one was of another time."""
     state, first = restarting(running(peer_liveness=Liveness.ALIVE))
     longer = Policies(wait_for_peer_s=0.0, restart_within_s=600.0)
@@ -741,7 +741,7 @@ def test_changed_promise_sends_new_final_heartbeat():
 # -- a silent peer's ------------------------------------------------------------------------------
 
 
-def test_claim_reads_slot_writes_rereads_and_starts():
+def test_lease_claim_reads_peer_slot_writes_claim_rereads_then_starts_service():
     """The whole claim: nothing is asked twice, nothing waits."""
     state, effects = step(idle(slot=seen(NOW - 0.1)), Ticked(), NOW)
     assert only(effects, fx.SendNow)[0].beat.claimed_node == "deb2"
@@ -765,7 +765,7 @@ def written(began_at, known_at, sequence=200):
     return replace(idle(slot=seen(NOW - 0.1)), last_write=SlotWrite(sequence, began_at, known_at))
 
 
-def test_claim_needs_one_read_after_ordinary_write():
+def test_lease_claim_needs_only_one_read_after_regular_heartbeat_write():
     """Each beat is a write: the peer, if it lives, sees our slot change. A takeover waits for one look."""
     _, effects = step(written(NOW - 0.5, NOW - 0.4), Ticked(), NOW)
     assert announced(effects) is State.STARTING
@@ -778,7 +778,7 @@ def test_claim_needs_one_read_after_ordinary_write():
     [(50, 0.005, True), (0, 0.005, False), (51, 0.005, False), (50, 0.5, False)],
     ids=["the same beat", "of an earlier release", "a beat that no network brought", "much later"],
 )
-def test_a_slot_is_as_old_as_the_beat_in_it(sequence, seen_s, is_one):
+def test_peer_lease_expiry_is_counted_from_heartbeat_in_its_slot(sequence, seen_s, is_one):
     """It shows the last beat a little later than the network: the lease counts from before both."""
     made = config()
     peer = make_peer(made, [make_entry(State.STARTED, 3)], now=NOW - TIMEOUT_S)
@@ -791,7 +791,7 @@ def test_a_slot_is_as_old_as_the_beat_in_it(sequence, seen_s, is_one):
 
 
 @pytest.mark.parametrize("digest", [b"other", None], ids=["it lives", "it is silent"])
-def test_slot_is_read_again_if_own_write_is_newer_than_read(digest):
+def test_peer_slot_is_read_again_if_own_write_is_newer_than_last_read(digest):
     """Two nodes that both look first and write then would both see nothing change. No claim is written."""
     state, effects = step(written(NOW - 0.5, NOW - 0.05), Ticked(), NOW)
     assert rule_of(state) == "U11"
@@ -801,14 +801,14 @@ def test_slot_is_read_again_if_own_write_is_newer_than_read(digest):
     assert announced(effects) is (State.STARTING if digest is None else None)
 
 
-def test_stale_own_write_requires_claim_write():
+def test_lease_claim_writes_again_if_own_last_write_is_stale():
     """A start inherits the age of the write, and must have begun before that is as old as a lease may be."""
     state, effects = step(written(NOW - 0.31 * TIMEOUT_S, NOW - 0.4), Ticked(), NOW)
     assert rule_of(state) == "U11"
     assert only(effects, fx.SendNow)[0].beat.claimed_node == "deb2"
 
 
-def test_ordinary_write_serves_as_claim_when_read_follows():
+def test_regular_heartbeat_write_serves_as_lease_claim_when_a_read_follows():
     """The look that follows is behind it: nothing more is asked, and nothing written."""
     before = replace(written(NOW - 0.5, NOW - 0.4), peers=idle(slot=seen(NOW - TIMEOUT_S)).peers)
     state, effects = step(before, Ticked(), NOW)
@@ -817,13 +817,13 @@ def test_ordinary_write_serves_as_claim_when_read_follows():
     assert announced(effects) is State.STARTING
 
 
-def test_write_with_shorter_timeout_is_not_a_claim():
+def test_write_with_shorter_timeout_does_not_count_as_lease_claim():
     """The peer would count our lease with that one."""
     _, effects = step(replace(written(NOW - 0.5, NOW - 0.4), longer_t_sequence=201), Ticked(), NOW)
     assert only(effects, fx.RunAction) == []
 
 
-def test_a_write_from_before_the_claim_proves_nothing():
+def test_write_from_before_lease_claim_does_not_complete_it():
     """Only the claim's own write, or a later one, carries it."""
     state, effects = step(idle(slot=seen(NOW - 0.1)), Ticked(), NOW)
     sequence = only(effects, fx.SendNow)[0].beat.sequence
@@ -831,7 +831,7 @@ def test_a_write_from_before_the_claim_proves_nothing():
     assert not only(effects, fx.DrainLinks)
 
 
-def test_claim_reads_slot_first_without_fresh_view():
+def test_lease_claim_rereads_peer_slot_if_last_read_is_stale():
     """What was seen long ago is asked for again."""
     state, effects = step(idle(slot=seen(NOW - TIMEOUT_S)), Ticked(), NOW)
     assert not any(beat.beat.claims for beat in only(effects, fx.SendNow))
@@ -856,7 +856,7 @@ def claimed():
     ],
     ids=["other content", "seen anew", "torn", "unreadable"],
 )
-def test_a_slot_that_changed_or_cannot_be_read_refuses_the_claim(slot, word):
+def test_lease_claim_fails_if_peer_slot_changed_or_is_unreadable(slot, word):
     """Nothing is started; the reason is said once, and it is tried again."""
     state, effects = claimed()
     state, effects = drained(state, slot, NOW + 0.04, effects)
@@ -869,7 +869,7 @@ def test_a_slot_that_changed_or_cannot_be_read_refuses_the_claim(slot, word):
 
 
 @pytest.mark.parametrize("heard", [True, False], ids=["heard", "known from an earlier daemon"])
-def test_slot_unchanged_while_its_node_was_heard_proves_no_death(heard):
+def test_peer_slot_that_never_changed_while_peer_was_alive_permits_no_takeover(heard):
     """The node writes to another disk of the same name. One that moved in its last life is its last word."""
     life = 4
     for written_in, rule in ((life - 1, "U13"), (life, "U11")):
@@ -887,7 +887,7 @@ def test_slot_unchanged_while_its_node_was_heard_proves_no_death(heard):
     assert state.instances["svc1"].state is State.STOPPED
 
 
-def test_peer_beat_cancels_claim():
+def test_peer_heartbeat_cancels_lease_claim():
     """It lives, on whatever link it is heard; rule 3 decides then."""
     state, effects = claimed()
     beat = make_beat(state.config, [make_entry(State.STARTED, 3)])
@@ -897,7 +897,7 @@ def test_peer_beat_cancels_claim():
     assert state.instances["svc1"].state is State.STOPPED
 
 
-def test_stall_cancels_claim():
+def test_local_stall_cancels_lease_claim():
     """What was seen before it says nothing of now."""
     state, _ = claimed()
     state, _ = step(state, Ticked(), NOW + 3.0)
@@ -905,7 +905,7 @@ def test_stall_cancels_claim():
     assert rule_of(state, NOW + 3.0) in ("U1", "U9")
 
 
-def test_a_disk_that_does_not_answer_refuses_the_claim():
+def test_lease_claim_fails_if_disk_does_not_answer():
     """It is given up after half the timeout, with the reason."""
     state, _ = claimed()
     for tenth in range(1, 40):
@@ -921,7 +921,7 @@ def test_a_disk_that_does_not_answer_refuses_the_claim():
     [seen(NOW - 0.1, unchanged_since=NOW - 3.0), seen(NOW - 0.1, unchanged_since=NOW - 7.0, timeout_s=9.0)],
     ids=["changed lately", "its own T is larger"],
 )
-def test_a_lease_that_may_not_have_run_out_is_waited_for(peer_slot):
+def test_takeover_waits_until_peer_lease_has_surely_expired(peer_slot):
     """A timer is set for the moment at which it has."""
     state, effects = step(idle(slot=peer_slot), Ticked(), NOW)
     assert rule_of(state) == "U9"
@@ -929,7 +929,7 @@ def test_a_lease_that_may_not_have_run_out_is_waited_for(peer_slot):
     assert only(effects, fx.ArmTimer)[0].at <= until
 
 
-def test_an_acknowledged_maintenance_is_never_claimed():
+def test_service_in_maintenance_on_silent_peer_is_not_taken_over():
     """The peer froze it started and has not said otherwise: an operator must vouch."""
     made = config()
     peer = make_peer(made, [], Liveness.UNKNOWN, maintenance=frozenset({"svc1"}), slot=seen(NOW - 0.1))
@@ -938,13 +938,13 @@ def test_an_acknowledged_maintenance_is_never_claimed():
     assert not any(beat.beat.claims for beat in only(effects, fx.SendNow))
 
 
-def test_confirm_dead_bypasses_lease():
+def test_confirm_dead_allows_takeover_without_claiming_lease():
     """The one audited way."""
     _, effects = step(idle(), PeerConfirmedDead(99, "deb2", "root", "seen dead"), NOW)
     assert announced(effects) is State.STARTING
 
 
-def test_an_operators_takeover_is_claimed_first():
+def test_operator_requested_takeover_still_claims_lease_first():
     """takeover = ask: the command begins a claim, and is answered with its outcome."""
     state = idle(slot=seen(NOW - 0.1), takeover=TakeoverPolicy.ASK)
     assert rule_of(state) == "U7"
@@ -959,7 +959,7 @@ def test_an_operators_takeover_is_claimed_first():
     assert announced(effects) is State.STARTING
 
 
-def test_lease_ends_wait_for_peer_early_after_lone_boot():
+def test_node_booting_alone_stops_waiting_for_peer_once_peer_lease_expires():
     """The slot has not changed for T since the first look: nobody lives there."""
     made = make_config(links=LINKS, policies=Policies(wait_for_peer_s=90.0))
     peer = make_peer(made, [], Liveness.WAITING, heard=False, incarnation=0, silent_from=NOW - 6.0)
@@ -975,7 +975,7 @@ def test_lease_ends_wait_for_peer_early_after_lone_boot():
         (LINKS[:1], "waiting for it for another 84 s"),
     ],
 )
-def test_lone_boot_reports_that_it_waits_for_lease(links, end):
+def test_node_booting_alone_reports_that_it_waits_for_peer_lease(links, end):
     """With a lease it is not wait_for_peer."""
     made = make_config(links=links, policies=Policies(wait_for_peer_s=90.0))
     peer = make_peer(made, [], Liveness.WAITING, heard=False, incarnation=0, silent_from=NOW - 6.0)

@@ -85,7 +85,7 @@ def liveness(state):
 # -- silence ---------------------------------------------------------------------------------
 
 
-def test_a_peer_is_unknown_after_its_links_were_silent_for_the_timeout():
+def test_peer_state_becomes_unknown_after_all_links_are_silent_for_timeout():
     """Not before, and exactly then."""
     state, _, _ = wait(node(), TIMEOUT_S - 0.01)
     assert liveness(state) is Liveness.ALIVE
@@ -94,7 +94,7 @@ def test_a_peer_is_unknown_after_its_links_were_silent_for_the_timeout():
 
 
 @pytest.mark.parametrize("living", range(3))
-def test_a_peer_lives_while_one_link_is_heard(living):
+def test_peer_is_alive_while_one_link_delivers_heartbeats(living):
     """Any one of three is enough, for however long the others are silent."""
     state, now, sequence = node(LINKS), NOW, 60
     for _ in range(30):
@@ -119,7 +119,7 @@ def test_each_link_has_its_own_timeout():
     assert liveness(wait(state, 1.0, NOW + 4.0)[0]) is Liveness.UNKNOWN
 
 
-def test_near_timeout_silence_is_logged_daily_or_when_longer():
+def test_heartbeat_gap_near_timeout_is_logged_daily_or_when_longer_than_before():
     """So the journal has what the timeout must be compared with, and a bad line does not fill it."""
     state, now, told = node(), NOW, []
     for sequence, silent_s in enumerate((2.0, 3.0, 2.9, 3.5, 3.0), 60):
@@ -130,7 +130,7 @@ def test_near_timeout_silence_is_logged_daily_or_when_longer():
     assert [text for text in told if text] == ["silent for 3.0 s", "silent for 3.5 s"]
 
 
-def test_listeners_are_drained_before_peer_becomes_unknown():
+def test_queued_heartbeats_are_read_before_peer_is_declared_silent():
     """Silence counts only when everything already received has been processed, on all links."""
     state = node(("net", "dio"))
     now = NOW + TIMEOUT_S
@@ -171,7 +171,7 @@ def test_peer_times_out_after_longest_timeout_whichever_link_was_last(told_s):
     ],
     ids=["moments apart", "the lease a moment later", "a slow disk", "the lease much later"],
 )
-def test_links_expiring_together_cause_one_turn_and_one_drain(later_s, slot_timeout_s, turns_s):
+def test_links_expiring_together_are_handled_in_one_step(later_s, slot_timeout_s, turns_s):
     """A disk brings a beat a little later than a network, and a lease counts with the longest timeout."""
     state = node(("net", "dio"))
     peer = state.peers["deb2"]
@@ -190,7 +190,7 @@ def test_links_expiring_together_cause_one_turn_and_one_drain(later_s, slot_time
     assert now - NOW - TIMEOUT_S == pytest.approx(later_s)
 
 
-def test_queued_beat_cancels_silence():
+def test_heartbeat_found_in_queue_keeps_peer_alive():
     """What a listener hands over when asked counts like any other beat."""
     state = node()
     now = NOW + TIMEOUT_S
@@ -200,7 +200,7 @@ def test_queued_beat_cancels_silence():
     assert only(effects, fx.RunAction) == []
 
 
-def test_unresponsive_listener_counts_as_silent():
+def test_unresponsive_link_listener_counts_as_silent_link():
     """A hung disk delays a takeover by a quarter of a second at most."""
     state = node()
     now = NOW + TIMEOUT_S
@@ -210,7 +210,7 @@ def test_unresponsive_listener_counts_as_silent():
     assert liveness(state) is Liveness.UNKNOWN
 
 
-def test_reply_to_earlier_drain_request_is_ignored():
+def test_stale_reply_to_earlier_queue_flush_does_not_mark_peer_silent():
     """Each silence is asked about anew."""
     state = node()
     now = NOW + TIMEOUT_S
@@ -226,7 +226,7 @@ def test_reply_to_earlier_drain_request_is_ignored():
     [(None, 0.0), (-0.015, -0.015), (-3600.0, -0.02), (3600.0, 0.0)],
     ids=["not known", "a moment ago", "the clock was set back", "the clock was set forward"],
 )
-def test_silence_counts_from_the_arrival_of_a_beat(said_s, counts_s):
+def test_peer_timeout_counts_from_arrival_of_heartbeat(said_s, counts_s):
     """Not from when a busy node got to it; what its listener says is believed within bounds."""
     state, now = node(), NOW + 1.0
     link = state.config.links_from("deb2")[0]
@@ -235,7 +235,7 @@ def test_silence_counts_from_the_arrival_of_a_beat(said_s, counts_s):
     assert state.peers["deb2"].links[link.id].heard_at == pytest.approx(now + counts_s)
 
 
-def test_failed_link_counts_as_silence():
+def test_link_error_counts_as_peer_silence_after_timeout():
     """An error is noted for people; the age of the last beat decides as before."""
     state = node()
     link = state.config.links_from("deb2")[0]
@@ -246,7 +246,7 @@ def test_failed_link_counts_as_silence():
     assert liveness(wait(after, TIMEOUT_S)[0]) is Liveness.NOT_LISTENED
 
 
-def test_missing_link_leaves_liveness_to_remaining_link():
+def test_peer_liveness_is_decided_by_remaining_link_when_one_is_missing():
     """What is not there brings nothing: the peer is silent on the link that was listened to."""
     state = node(("net", "unicast"))
     link = state.config.links_from("deb2")[0]
@@ -254,7 +254,7 @@ def test_missing_link_leaves_liveness_to_remaining_link():
     assert liveness(wait(state, TIMEOUT_S)[0]) is Liveness.UNKNOWN
 
 
-def test_port_in_use_by_another_program_is_not_silence():
+def test_peer_is_not_declared_silent_while_another_program_holds_our_port():
     """Beats may arrive there, whatever the other link does: silence counts from when somebody listens."""
     state = node(("net", "unicast"))
     link = state.config.links_from("deb2")[1]
@@ -282,7 +282,7 @@ def refuse(state, now, seconds, link=0, hears=False):
 
 
 @pytest.mark.parametrize("heard", [False, True])
-def test_beats_that_no_key_opens_are_a_sign_of_life(heard):
+def test_undecryptable_heartbeats_count_as_sign_of_life(heard):
     """Whether it was understood before, and has another key since, or never: nothing of it starts here."""
     state, now = refuse(node(heard=heard), NOW, 3 * TIMEOUT_S)
     assert liveness(state) is Liveness.NOT_UNDERSTOOD
@@ -299,7 +299,7 @@ def test_beats_that_no_key_opens_are_a_sign_of_life(heard):
     assert liveness(wait(state, 1.5 * TIMEOUT_S, now)[0]) is Liveness.UNKNOWN, "nothing arrives any more"
 
 
-def test_undecryptable_beats_next_to_valid_beats_are_not_from_peer():
+def test_undecryptable_heartbeats_among_valid_ones_are_not_attributed_to_peer():
     """A copy of the cluster with a key of its own, on the same address, holds no takeover."""
     state, now = refuse(node(), NOW, 2 * TIMEOUT_S, hears=True)
     assert liveness(state) is Liveness.ALIVE
@@ -309,7 +309,7 @@ def test_undecryptable_beats_next_to_valid_beats_are_not_from_peer():
     assert liveness(state) is Liveness.NOT_UNDERSTOOD, "among the others are those of a peer with another key"
 
 
-def test_peer_with_key_briefly_restored_is_still_recognised_as_mismatched():
+def test_key_mismatch_is_detected_again_after_briefly_valid_heartbeats():
     """What came before beats that are understood was its own, and so is what comes after them."""
     state, now = refuse(node(), NOW, 2 * TIMEOUT_S)
     beat = make_beat(state.config, [make_entry(State.STARTED)], state.peers["deb2"].sequence + 1)
@@ -319,12 +319,12 @@ def test_peer_with_key_briefly_restored_is_still_recognised_as_mismatched():
 
 
 @pytest.mark.parametrize(("link", "seen"), [(0, Liveness.UNKNOWN), (1, Liveness.NOT_UNDERSTOOD)])
-def test_with_lease_slot_decides_liveness_despite_undecryptable_beats(link, seen):
+def test_lease_disk_decides_liveness_despite_undecryptable_network_heartbeats(link, seen):
     """Anybody can send on a network."""
     assert liveness(refuse(node(("net", "dio")), NOW, 2 * TIMEOUT_S, link)[0]) is seen
 
 
-def test_beats_that_an_earlier_daemon_has_read_are_no_sign_of_life():
+def test_replayed_heartbeats_from_before_daemon_restart_are_no_sign_of_life():
     """Who recorded them may send them again; a peer whose store was lost is told that its numbers are old."""
     state = booted(0.0, Stored(peers={"deb2": StoredPeer(3, sequence=60)}))
     old = make_beat(state.config, [make_entry(State.STARTED)], sequence=60, us=state.incarnation)
@@ -336,7 +336,7 @@ def test_beats_that_an_earlier_daemon_has_read_are_no_sign_of_life():
     assert liveness(state) is Liveness.ALIVE
 
 
-def test_a_beat_of_a_stranger_is_ignored():
+def test_heartbeat_from_unknown_node_is_ignored():
     """Unknown senders, and links that are not theirs, change nothing."""
     state = node()
     beat = make_beat(state.config, [make_entry(State.STOPPED)])
@@ -353,7 +353,7 @@ def test_a_beat_of_a_stranger_is_ignored():
 # -- what a beat says ------------------------------------------------------------------------
 
 
-def test_older_beat_on_another_link_proves_liveness_but_updates_nothing():
+def test_older_heartbeat_on_another_link_proves_liveness_but_updates_nothing():
     """Beats overtake each other between links: the newest table stands."""
     state = node(("net", "dio"))
     state, _ = receive(state, make_beat(state.config, [make_entry(State.STOPPING, sequence=3)], 62), link=0)
@@ -365,7 +365,7 @@ def test_older_beat_on_another_link_proves_liveness_but_updates_nothing():
 
 
 @pytest.mark.parametrize("links", [(0, 1), (1, 0)], ids=["the network first", "the slot first"])
-def test_a_beat_on_two_links_is_one_sign_of_life(links):
+def test_same_heartbeat_on_two_links_counts_from_first_arrival(links):
     """A disk brings the same beat a little later: the silence of both counts from its first arrival."""
     state = node(("net", "dio"))
     beat = make_beat(state.config, [make_entry(State.STARTED)], 62)
@@ -374,7 +374,7 @@ def test_a_beat_on_two_links_is_one_sign_of_life(links):
     assert [link.heard_at for link in state.peers["deb2"].links.values()] == [NOW, NOW]
 
 
-def test_a_new_table_is_acknowledged_at_once():
+def test_changed_service_table_of_peer_is_acknowledged_at_once():
     """Nobody waits for a period: the acknowledgement goes out in the same step."""
     state = node()
     _, effects = receive(state, make_beat(state.config, [make_entry(State.STOPPING, sequence=2)]))
@@ -383,14 +383,14 @@ def test_a_new_table_is_acknowledged_at_once():
     assert (hearing.incarnation, hearing.sequence) == (3, 60)
 
 
-def test_a_steady_beat_is_not_answered():
+def test_unchanged_heartbeat_triggers_no_immediate_reply():
     """Two nodes at rest send one beat an interval each, and nothing more."""
     state = node()
     _, effects = receive(state, make_beat(state.config, [make_entry(State.STARTED)]))
     assert only(effects, fx.SendNow) == []
 
 
-def test_a_beat_whose_table_is_not_held_is_not_acknowledged():
+def test_heartbeat_is_not_acknowledged_until_its_service_table_is_received():
     """An acknowledgement means processed, states included."""
     state = node()
     beat = make_beat(state.config, [make_entry(State.STOPPED, sequence=2)])
@@ -402,7 +402,7 @@ def test_a_beat_whose_table_is_not_held_is_not_acknowledged():
     assert (peer.settled_sequence, peer.table_current) == (60, True)
 
 
-def test_a_beat_names_the_links_on_which_the_peer_is_heard():
+def test_heartbeat_lists_links_on_which_peer_is_heard():
     """One-way links are shown as such on the other side."""
     state = node(LINKS)
     state, _ = receive(state, make_beat(state.config, [make_entry(State.STOPPED, sequence=9)]), NOW + 4.0, 2)
@@ -413,7 +413,7 @@ def test_a_beat_names_the_links_on_which_the_peer_is_heard():
     ]
 
 
-def test_epochs_seen_in_a_table_are_stored_before_they_are_acknowledged():
+def test_service_epochs_from_peer_are_stored_before_they_are_acknowledged():
     """The highest epoch seen, not only held, is persisted."""
     state = node()
     entry = make_entry(State.STARTED, epoch=4, sequence=2, highest_epoch=9)
@@ -432,7 +432,7 @@ def test_configuration_mismatch_is_reported_once():
     assert only(effects, fx.Journal) == []
 
 
-def test_table_is_sent_until_peer_acknowledges_it():
+def test_service_table_is_resent_until_peer_acknowledges_it():
     """A steady beat carries a digest only to a peer that knows the table."""
     state = node()
     state, effects, _ = wait(state, 2.2)
@@ -456,7 +456,7 @@ def test_table_is_sent_until_peer_acknowledges_it():
         {"confirmed": False},
     ],
 )
-def test_every_field_of_a_table_counts_in_its_digest(change):
+def test_every_field_of_service_table_affects_its_digest(change):
     """A change that the digest did not show would never be sent."""
     entry = Entry("svc1", State.STOPPED, 1, 0)
     assert table_digest((entry,)) != table_digest((replace(entry, **change),))
@@ -483,7 +483,7 @@ def test_peer_that_does_not_hear_us_counts_as_alive():
     assert ("alarm", "S7") in [(j.kind, j.rule) for j in only(effects, fx.Journal)]
 
 
-def test_one_lost_beat_does_not_make_link_one_way():
+def test_one_lost_heartbeat_does_not_mark_link_as_one_way():
     """The peer must have missed us for our own timeout."""
     state, _ = deaf_peer(node(), 4)
     assert liveness(state) is Liveness.ALIVE
@@ -501,7 +501,7 @@ def test_a_peer_heard_again_after_a_cut_is_alive_at_once():
 # -- permissions age -------------------------------------------------------------------------
 
 
-def test_a_permission_counts_from_the_sending_of_our_beat():
+def test_start_permission_ages_from_send_time_of_our_acknowledged_heartbeat():
     """0.6 of the timeout after the beat of ours that the peer last heard on a link."""
     state = replace(node(), sent_beats=(Sent(190, NOW - 2.0), Sent(200, NOW - 1.0)))
     beat = make_beat(state.config, [make_entry(State.STARTED)], acked=195)
@@ -509,7 +509,7 @@ def test_a_permission_counts_from_the_sending_of_our_beat():
     assert after.peers["deb2"].trusted_until == pytest.approx(NOW - 2.0 + 0.6 * TIMEOUT_S)
 
 
-def test_a_permission_ages_by_the_peers_timeout_where_that_is_shorter():
+def test_start_permission_expires_by_peer_timeout_if_that_is_shorter():
     """Its monitor file was changed first: it counts us out sooner than ours would have it."""
     state = replace(node(), sent_beats=(Sent(190, NOW - 1.0), Sent(200, NOW - 0.5)))
     beat = make_beat(state.config, [make_entry(State.STARTED)], acked=195)
@@ -517,13 +517,13 @@ def test_a_permission_ages_by_the_peers_timeout_where_that_is_shorter():
     assert after.peers["deb2"].trusted_until == pytest.approx(NOW - 1.0 + 0.6 * 2.0)
 
 
-def test_recorded_send_time_of_beat_is_never_too_late():
+def test_recorded_heartbeat_send_time_is_never_later_than_real_one():
     """Times are kept coarsely: a look-up errs to the safe side."""
     state = replace(node(), sent_beats=(Sent(10, 1.0), Sent(20, 2.0)))
     assert [sent_at(state, sequence) for sequence in (9, 10, 19, 20, 99)] == [None, 1.0, 1.0, 2.0, 2.0]
 
 
-def test_an_acknowledgement_without_links_gives_no_trust():
+def test_ack_that_lists_no_working_link_grants_no_start_permission():
     """A peer that hears us on no link may count us out already."""
     state = node()
     after, _ = receive(state, make_beat(state.config, [make_entry(State.STARTED)], acked=200, hears=False))
@@ -543,7 +543,7 @@ def test_a_peers_new_incarnation_is_stored_before_it_is_acknowledged():
     assert (peer.incarnation, peer.sequence, peer.table["svc1"].state) == (4, 1, State.STOPPED)
 
 
-def test_a_node_that_lost_its_store_takes_the_incarnation_heard_plus_one():
+def test_node_that_lost_stored_state_uses_incarnation_above_that_seen_by_peer():
     """A peer accepted beats that this life never sent: they must not be sent again."""
     state = node()
     said = make_beat(state.config, [make_entry(State.STARTED)], us=12, acked=7, hears=False)
@@ -553,7 +553,7 @@ def test_a_node_that_lost_its_store_takes_the_incarnation_heard_plus_one():
     assert only(effects, fx.SendNow)[0].beat.incarnation == 13
 
 
-def test_duplicate_node_raises_alarm_without_incarnation_flood():
+def test_duplicate_node_raises_alarm_without_repeated_incarnation_increases():
     """Two that outdo each other's incarnations would fill journals and stores within minutes."""
     state = node(own=State.STARTED, peer_state=State.STOPPED)
     state, _ = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], us=12, acked=7))
@@ -575,7 +575,7 @@ def test_duplicate_node_raises_alarm_without_incarnation_flood():
     )
 
 
-def test_node_takes_incarnation_above_that_in_its_slot():
+def test_node_raises_incarnation_above_that_found_in_own_disk_slot():
     """With disks alone no peer may be able to say what was accepted: the slot itself does."""
     state = node()
     after, effects = step(state, SlotFound(OWN_SLOT, 12, 900), NOW)
@@ -586,7 +586,7 @@ def test_node_takes_incarnation_above_that_in_its_slot():
     assert (entry.kind, entry.reason) == ("node", f"its slot {OWN_SLOT} held 12: its store was lost")
 
 
-def test_own_slot_ahead_in_same_incarnation_forces_new_incarnation():
+def test_higher_sequence_in_own_disk_slot_forces_new_incarnation():
     """Both lives began with 1, and the first was longer: its numbers must not be sent again."""
     state = node()
     after, _ = step(state, SlotFound(OWN_SLOT, 7, state.sequence + 1), NOW)
@@ -594,7 +594,7 @@ def test_own_slot_ahead_in_same_incarnation_forces_new_incarnation():
 
 
 @pytest.mark.parametrize("found", [(7, 0), (7, 50), (6, 9999), (1, 1)])
-def test_own_slot_with_current_or_older_numbers_changes_nothing(found):
+def test_own_disk_slot_with_current_or_older_sequence_changes_nothing(found):
     """A sender that begins anew after a reload finds our own words."""
     state = node()
     assert state.sequence >= 50
@@ -607,7 +607,7 @@ def test_own_slot_with_current_or_older_numbers_changes_nothing(found):
     assert not any(isinstance(effect, (fx.Persist, fx.Journal)) for effect in effects)
 
 
-def test_own_slot_content_is_not_treated_as_peer_beat():
+def test_own_slot_content_is_not_treated_as_peer_heartbeat():
     """It acknowledges nothing, renews no lease, makes nobody alive; what was acknowledged is void."""
     config = make_config(links=("net", "dio"))
     peer = make_peer(config, [make_entry(State.STOPPED)], Liveness.UNKNOWN)
@@ -627,7 +627,7 @@ def test_own_slot_content_is_not_treated_as_peer_beat():
     assert after.lease == state.lease
 
 
-def test_slot_written_by_duplicate_node_raises_alarm_without_flood():
+def test_disk_slot_written_by_duplicate_node_raises_one_alarm():
     """As over a network: once it is a store that was lost, twice it is another machine."""
     state = node()
     state, _ = step(state, SlotFound(OWN_SLOT, 12, 1), NOW)
@@ -662,7 +662,7 @@ def test_final_heartbeat_needs_new_ack_in_new_incarnation(phase):
     assert (after.last_seq, after.unconfirmed_from, after.sequence) == (1, 1, 1)
 
 
-def test_maintenance_is_announced_again_in_new_incarnation():
+def test_maintenance_state_is_announced_again_after_incarnation_change():
     """What peers know of a frozen instance counts from a beat that they can acknowledge."""
     config = make_config()
     frozen = make_instance(State.FROZEN_START, freeze_seq=50)
@@ -678,7 +678,7 @@ def test_own_slot_is_ignored_before_daemon_has_started():
     assert after.incarnation == 0
 
 
-def test_node_that_lost_its_store_repeats_its_offer():
+def test_node_that_lost_stored_state_repeats_its_offer_to_start_service():
     """The old stamp would be settled by acknowledgements of another life."""
     config = make_config()
     state = make_node(
@@ -702,21 +702,21 @@ def booted(wait_for_peer_s, stored=None):
     return state
 
 
-def test_no_peer_is_unknown_before_listeners_ran_for_timeout():
+def test_peer_is_not_declared_silent_until_one_timeout_after_daemon_start():
     """Whatever was stored: nothing is known at boot."""
     state, _, _ = wait(booted(0.0), TIMEOUT_S - 0.01)
     assert liveness(state) is Liveness.UNPROVEN
     assert liveness(wait(booted(0.0), TIMEOUT_S)[0]) is Liveness.UNKNOWN
 
 
-def test_a_peer_not_heard_since_the_start_is_waited_for():
+def test_peer_not_heard_since_daemon_start_gets_longer_startup_wait():
     """wait_for_peer counts from the daemon's start."""
     state, _, now = wait(booted(90.0), 89.9)
     assert liveness(state) is Liveness.WAITING
     assert liveness(wait(state, 0.1, now)[0]) is Liveness.UNKNOWN
 
 
-def test_a_peer_heard_since_the_start_is_not_waited_for_again():
+def test_peer_heard_since_daemon_start_gets_only_normal_timeout():
     """Heard once, its silence is judged by the timeout."""
     state = booted(90.0)
     beat = make_beat(state.config, [], sequence=1, incarnation=1, us=0)
@@ -734,7 +734,7 @@ def promised(within_s=30.0):
     return receive(state, beat)
 
 
-def test_a_promise_is_stored_before_it_is_acknowledged():
+def test_peer_restart_grace_period_is_stored_before_it_is_acknowledged():
     """A duration, counted from its receipt."""
     state, effects = promised()
     assert effects[0].stored.peers["deb2"].restarting_for_s == 30.0
@@ -742,14 +742,14 @@ def test_a_promise_is_stored_before_it_is_acknowledged():
     assert state.peers["deb2"].promise.until == NOW + 30.0
 
 
-def test_a_silent_peer_that_promised_is_waited_for_until_the_promise_runs_out():
+def test_silent_peer_is_waited_for_until_its_restart_grace_period_ends():
     """Neither earlier nor later."""
     state, _, now = wait(promised()[0], 29.9)
     assert liveness(state) is Liveness.RESTARTING
     assert liveness(wait(state, 0.1, now)[0]) is Liveness.UNKNOWN
 
 
-def test_a_promise_is_used_up_by_the_first_ordinary_beat():
+def test_restart_grace_period_ends_with_first_regular_heartbeat():
     """The daemon is back: its next silence counts from its beats."""
     state, _ = promised()
     beat = make_beat(state.config, [make_entry(State.STARTED)], sequence=1, incarnation=4)
@@ -758,7 +758,7 @@ def test_a_promise_is_used_up_by_the_first_ordinary_beat():
     assert liveness(wait(state, TIMEOUT_S, NOW + 2.0)[0]) is Liveness.UNKNOWN
 
 
-def test_restarted_node_counts_stored_promise_from_beginning():
+def test_stored_restart_grace_period_of_peer_begins_anew_after_own_restart():
     """It does not know how much of it was used up."""
     state = booted(0.0, Stored(peers={"deb2": StoredPeer(3, 30.0)}))
     state, _, now = wait(state, 29.9)
@@ -769,7 +769,7 @@ def test_restarted_node_counts_stored_promise_from_beginning():
 # -- maintenance -----------------------------------------------------------------------------
 
 
-def test_a_peers_freeze_start_is_stored_before_it_is_acknowledged():
+def test_peer_maintenance_state_is_stored_before_it_is_acknowledged():
     """So that the promise survives a restart of this node's daemon."""
     state = node()
     after, effects = receive(state, make_beat(state.config, [make_entry(State.FROZEN_START, sequence=2)]))
@@ -779,7 +779,7 @@ def test_a_peers_freeze_start_is_stored_before_it_is_acknowledged():
     assert again.peers["deb2"].maintenance == frozenset()
 
 
-def test_a_stored_maintenance_holds_after_a_restart():
+def test_stored_peer_maintenance_state_survives_daemon_restart():
     """The peer is not heard: what it said last, as stored, stands."""
     state = booted(0.0, Stored(peers={"deb2": StoredPeer(3, 0.0, ("svc1",))}))
     assert state.peers["deb2"].maintenance == frozenset({"svc1"})
@@ -802,14 +802,14 @@ def test_final_heartbeat_with_fresh_ack_permits_start_at_once():
     assert len(only(effects, fx.SendNow)) == 1
 
 
-def test_final_heartbeat_with_old_ack_counts_as_silence():
+def test_final_heartbeat_of_peer_with_old_ack_does_not_shorten_timeout():
     """Found in a slot, or taken from a queue after a pause: full timeout."""
     state, _ = last_word(replace(node(), step_at=NOW + 3.0), NOW + 3.0, acked=200)
     assert liveness(state) is Liveness.ALIVE
     assert state.instances["svc1"].state is State.START_READY
 
 
-def test_permit_from_final_heartbeat_expires():
+def test_start_permission_from_final_heartbeat_of_peer_expires():
     """After 0.6 of the timeout it permits nothing any more, and silence is not yet proven."""
     config = make_config(services=())
     state = make_node(config, [], make_peer(config))
@@ -820,7 +820,7 @@ def test_permit_from_final_heartbeat_expires():
     assert liveness(wait(state, 2.0, now)[0]) is Liveness.UNKNOWN
 
 
-def test_permit_from_final_heartbeat_lasts_while_services_keep_starting():
+def test_start_permission_from_final_heartbeat_lasts_while_services_keep_starting():
     """Some wait behind others for minutes, and the node that left starts nothing unasked in its next life."""
     state, effects = last_word(node(), acked=200)
     [action] = only(effects, fx.RunAction)
@@ -860,7 +860,7 @@ def test_failed_stop_of_leaving_node_is_distinguished_from_freeze():
 # -- stalls ----------------------------------------------------------------------------------
 
 
-def test_gap_between_steps_is_stall_and_restarts_silence_count():
+def test_long_gap_between_steps_counts_as_stall_and_restarts_peer_timeout():
     """This node did not run: what it did not hear meanwhile is no silence of the peer."""
     state, effects = step(node(), Ticked(), NOW + 100.0)
     assert "stall" in [j.kind for j in only(effects, fx.Journal)]
@@ -870,13 +870,13 @@ def test_gap_between_steps_is_stall_and_restarts_silence_count():
     assert liveness(state) is Liveness.UNKNOWN
 
 
-def test_a_stall_that_the_shell_detects_counts_too():
+def test_stall_reported_by_event_loop_restarts_peer_timeout():
     """The process ran late although its timer was in time."""
     state, _ = step(node(), StallDetected(7.0), NOW)
     assert liveness(wait(state, TIMEOUT_S - 0.1)[0]) is not Liveness.UNKNOWN
 
 
-def test_after_waking_states_are_unconfirmed_until_a_beat_sent_since_is_acknowledged():
+def test_after_stall_states_are_unconfirmed_until_new_heartbeat_is_acknowledged():
     """The daemon keeps announcing the true state, marked."""
     state = node(own=State.STARTED, peer_state=State.STOPPED)
     state, effects = step(state, Ticked(), NOW + 100.0)
@@ -890,7 +890,7 @@ def test_after_waking_states_are_unconfirmed_until_a_beat_sent_since_is_acknowle
     assert [e.confirmed for e in only(effects, fx.SendNow)[0].beat.table] == [True]
 
 
-def test_final_heartbeat_read_before_stall_counts_as_silence_after_it():
+def test_final_heartbeat_of_peer_read_before_stall_permits_no_start_after_it():
     """A permission does not keep while a node sleeps."""
     state = node(peer_state=State.STOP_FAILED)
     beat = make_beat(state.config, [make_entry(State.STOP_FAILED)], left=True, acked=200)
@@ -906,7 +906,7 @@ def test_final_heartbeat_read_before_stall_counts_as_silence_after_it():
 @pytest.mark.parametrize(
     ("timeout_s", "beats"), [(60.0, 60.5), (10.0, 10.5), (9.0, 9.5), (4.0, 9.5), (2.0, 9.5), (0.2, 9.5)]
 )
-def test_a_beat_is_due_half_an_interval_before_it_is_missed(timeout_s, beats):
+def test_timer_is_set_for_next_heartbeat_interval(timeout_s, beats):
     """The timer that core arms is the next beat's, or an earlier change."""
     config = make_config(timeout_s=timeout_s)
     interval_s = timeout_s / beats
@@ -918,7 +918,7 @@ def test_a_beat_is_due_half_an_interval_before_it_is_missed(timeout_s, beats):
 
 
 @pytest.mark.parametrize(("timeouts_s", "beats"), [((2.0, 10.0), 45.5), ((4.0, 4.5), 10.5), ((), None)])
-def test_longest_timeout_expires_between_two_beats(timeouts_s, beats):
+def test_heartbeat_interval_is_chosen_so_longest_timeout_expires_between_two_heartbeats(timeouts_s, beats):
     """The shortest says how many beats there are at least, the longest when the node is dead."""
     interval_s = beat_interval_for(timeouts_s)
     if beats is None:
@@ -928,7 +928,7 @@ def test_longest_timeout_expires_between_two_beats(timeouts_s, beats):
     assert interval_s <= min(timeouts_s) / 9
 
 
-def test_idle_node_answers_peer_beat_at_once():
+def test_idle_node_answers_peer_heartbeat_at_once():
     """So that the acknowledgement, and the lease that it renews, is as young as it can be."""
     config = make_config(timeout_s=10.0)
     peer = make_peer(config, [make_entry(State.STARTED)])
@@ -948,7 +948,7 @@ def test_idle_node_answers_peer_beat_at_once():
     assert not only(effects, fx.SendNow), "its own last beat was too short a time ago"
 
 
-def test_node_with_services_keeps_its_own_beat_interval():
+def test_node_with_services_keeps_its_own_heartbeat_interval():
     """Its beats are those that are answered; two that answered each other would only make noise."""
     config = make_config(timeout_s=10.0)
     state = make_node(config, [make_instance(State.STARTED)], make_peer(config, [make_entry(State.STOPPED)]))
@@ -968,7 +968,7 @@ def test_acks_of_old_peer_incarnation_are_not_sent_to_new_one():
     assert [heard.sequence for heard in hearing.links] == [1, 0]
 
 
-def test_maintenance_is_kept_while_a_restarted_peer_does_not_name_the_service_yet():
+def test_peer_maintenance_state_is_kept_until_restarted_peer_reports_the_service():
     """A daemon that still asks its agent has not said otherwise."""
     world = World((make_config(NODES[0]), make_config(NODES[1])))
     for name in NODES:

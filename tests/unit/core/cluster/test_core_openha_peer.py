@@ -87,7 +87,7 @@ def test_openha_peer_is_alive_while_heard():
     assert state.peers["deb2"].liveness is Liveness.ALIVE
 
 
-def test_repeated_packet_is_no_sign_of_life():
+def test_repeated_openha_packet_is_no_sign_of_life():
     """Delivered twice, or replayed: neither clock nor process nor a state has moved."""
     state, _ = hear(fresh(), State.STOPPED, elapsed=5)
     state, _ = hear(state, State.STOPPED, NOW + 1.0, elapsed=5)
@@ -96,14 +96,14 @@ def test_repeated_packet_is_no_sign_of_life():
     assert state.peers["deb2"].links[NET].heard_at == NOW + 1.0
 
 
-def test_a_change_within_the_second_is_seen():
+def test_openha_state_change_within_same_second_is_noticed():
     """The sender's clock has whole seconds; ours sends every change at once."""
     state, _ = hear(fresh(), State.STOPPED, elapsed=5)
     state, _ = hear(state, State.STARTING, NOW + 0.3, elapsed=5)
     assert state.peers["deb2"].table["svc1"].state is State.STARTING
 
 
-def test_openha_packets_do_not_set_our_beat_pace():
+def test_openha_packets_do_not_change_our_heartbeat_interval():
     """It acknowledges nothing and keeps no lease: nobody follows it, and it gets our beats at our pace."""
     state, _ = hear(fresh(State.FROZEN_STOP), State.STARTED)
     state, effects = step(state, Ticked(), NOW + 1.0)
@@ -113,7 +113,7 @@ def test_openha_packets_do_not_set_our_beat_pace():
     assert not only(effects, fx.SendNow)
 
 
-def test_unconfigured_services_and_nodes_are_ignored():
+def test_unknown_services_and_nodes_in_openha_packet_are_ignored():
     """Nothing from the wire makes a service."""
     state, _ = hear(fresh(), State.STARTED, service="unheard-of")
     assert dict(state.peers["deb2"].table) == {}
@@ -124,7 +124,7 @@ def test_unconfigured_services_and_nodes_are_ignored():
     assert after.peers == before.peers
 
 
-def test_our_offer_stands_five_seconds_and_becomes_a_start():
+def test_with_openha_peer_service_starts_five_seconds_after_start_is_offered():
     """As in C, without an acknowledgement."""
     state, effects = hear(fresh(), State.STOPPED)
     assert rule_of(state) == "N2"
@@ -133,7 +133,7 @@ def test_our_offer_stands_five_seconds_and_becomes_a_start():
     assert begun == [(ActionVerb.START, NOW + OFFER_S)]
 
 
-def test_a_timer_is_set_for_the_end_of_the_five_seconds():
+def test_timer_is_set_for_end_of_five_second_start_delay():
     """Nobody needs to beat for it."""
     state, _ = hear(fresh(), State.STOPPED)
     state, effects = hear(replace(state, next_beat_at=NOW + 100.0), State.STOPPED, NOW + OFFER_S - 0.3)
@@ -141,7 +141,7 @@ def test_a_timer_is_set_for_the_end_of_the_five_seconds():
 
 
 @pytest.mark.parametrize("said", [State.STARTING, State.STARTED, State.STOPPING, State.START_FAILED])
-def test_an_offer_is_taken_back_when_the_peer_moves(said):
+def test_start_offer_is_withdrawn_when_openha_peer_changes_state(said):
     """It goes first, or it failed: not ours to start."""
     state, _ = hear(fresh(), State.STOPPED)
     state, begun = listen(state, State.STOPPED, NOW, 3.0)
@@ -150,7 +150,7 @@ def test_an_offer_is_taken_back_when_the_peer_moves(said):
     assert begun == []
 
 
-def test_five_seconds_count_from_the_peers_last_change():
+def test_five_second_start_delay_restarts_at_each_peer_state_change():
     """A rollback, or a freeze: the C program's monitor may be about to begin again."""
     state, _ = hear(fresh(), State.STOPPED)
     state, begun = listen(state, State.STOPPED, NOW, 3.0)
@@ -159,20 +159,20 @@ def test_five_seconds_count_from_the_peers_last_change():
     assert begun == [(ActionVerb.START, NOW + 3.5 + OFFER_S)]
 
 
-def test_offer_waits_extra_timeout_when_only_disk_link_is_left():
+def test_start_offer_waits_extra_timeout_when_only_disk_link_is_left():
     """Its disk listeners look once in a timeout."""
     state, _ = hear(fresh(links=("net", "dio")), State.STOPPED, link_id=DIO)
     state, begun = listen(state, State.STOPPED, NOW, OFFER_S + TIMEOUT_S + 1.0, DIO)
     assert begun == [(ActionVerb.START, NOW + OFFER_S + TIMEOUT_S)]
 
 
-def test_peer_state_unknown_permits_no_start():
+def test_unknown_service_state_on_openha_peer_permits_no_start():
     """OpenHA starts against it; what does not say where it stands is no leave for us."""
     state, _ = hear(fresh(), State.UNKNOWN)
     assert rule_of(state) == "S6"
 
 
-def test_frozen_start_is_distinguished_from_offer():
+def test_maintenance_on_openha_peer_is_distinguished_from_its_start_offer():
     """One number for both: after STARTED it is a freeze, and so it is when it stands too long."""
     state, _ = hear(fresh(), State.STARTED)
     state, _ = hear(state, State.START_READY, NOW + 1.0)
@@ -193,7 +193,7 @@ def test_openha_packet_never_stops_local_service():
         assert not only(effects, fx.RunAction)
 
 
-def test_openha_packets_are_ignored_while_peer_sends_native_beats():
+def test_openha_packets_are_ignored_while_peer_sends_native_heartbeats():
     """A node that was moved to our daemon; nobody can talk it back by forging structures."""
     state, _ = hear(fresh(), State.STARTED)
     beat = make_beat(state.config, [make_entry(State.STOPPED)], us=7, acked=0)
@@ -204,7 +204,7 @@ def test_openha_packets_are_ignored_while_peer_sends_native_beats():
     assert state.peers["deb2"].table["svc1"].state is State.STOPPED
 
 
-def test_peer_reverting_to_c_program_is_not_declared_dead():
+def test_peer_switching_back_to_openha_is_not_declared_dead():
     """Its structures were heard while its native beats fell silent: they count at that very moment."""
     made = config()
     state = make_node(made, [make_instance(State.FROZEN_STOP)], make_peer(made, [make_entry(State.STOPPED)]))
@@ -229,7 +229,7 @@ def test_silent_openha_peer_is_taken_over_at_timeout():
     assert asked or only(effects, fx.RunAction)
 
 
-def test_freeze_start_of_silent_openha_peer_blocks_takeover():
+def test_service_in_maintenance_on_silent_openha_peer_is_not_taken_over():
     """Its operator's maintenance, as on a native node; the C program itself would take it over."""
     state, _ = hear(fresh(), State.STARTED)
     state, _ = hear(state, State.START_READY, NOW + 1.0)
@@ -239,7 +239,7 @@ def test_freeze_start_of_silent_openha_peer_blocks_takeover():
     assert rule_of(state) == "U6"
 
 
-def test_native_freeze_ends_when_openha_packet_reports_other_state():
+def test_peer_maintenance_ends_when_its_openha_packet_reports_other_state():
     """It was frozen started, moved to the C program and unfrozen there: its silence is a takeover."""
     state = fresh()
     peer = replace(state.peers["deb2"], maintenance=frozenset({"svc1", "other"}))
@@ -251,7 +251,7 @@ def test_native_freeze_ends_when_openha_packet_reports_other_state():
     assert rule_of(state) != "U6"
 
 
-def test_there_is_no_lease_where_a_node_may_run_the_c_program():
+def test_lease_is_disabled_when_a_peer_may_run_openha():
     """It knows none: a claim would prove nothing."""
     assert not config(("net", "dio")).lease_links
     assert make_config(links=("net", "dio")).lease_links
@@ -265,7 +265,7 @@ def test_restart_does_not_wait_for_ack_from_openha_peer():
     assert "the C program on another node answers nothing" in end.reason
 
 
-def test_stalled_node_is_confirmed_by_hearing_openha_peer():
+def test_stalled_node_confirms_its_states_on_hearing_openha_peer():
     """Nobody is there who could acknowledge a beat sent after waking."""
     state, _ = hear(fresh(State.STARTED), State.STOPPED)
     state, _ = step(state, StallDetected(1.0), NOW + 1.0)
@@ -287,7 +287,7 @@ def guarded(effects):
     return only(effects, fx.ArmGuardian)[-1].services
 
 
-def test_service_frozen_on_both_nodes_outlives_daemon():
+def test_service_frozen_on_both_nodes_keeps_running_without_daemon():
     """The C program acknowledges nothing, and never starts what is frozen there."""
     state, effects = frozen_against(State.FROZEN_STOP)
     assert guarded(effects) == ()
@@ -296,7 +296,7 @@ def test_service_frozen_on_both_nodes_outlives_daemon():
     assert not any(order.services for order in only(effects, fx.ArmGuardian))
 
 
-def test_freeze_ignored_by_c_program_warns_and_stays_guarded():
+def test_maintenance_that_openha_peer_would_ignore_warns_and_keeps_guardian_armed():
     """It takes over at its timeout: two would run."""
     state, _ = frozen_against(State.STOPPED)
     assert not state.instances["svc1"].lease_exempt
@@ -308,7 +308,7 @@ def test_freeze_ignored_by_c_program_warns_and_stays_guarded():
     assert "openha service -A svc1 freeze-stop" in reply.text
 
 
-def test_service_unfrozen_by_c_program_is_guarded_again():
+def test_guardian_watches_service_again_once_openha_peer_unfreezes_it():
     """From then on it would start it."""
     state, _ = frozen_against(State.FROZEN_STOP)
     state, effects = hear(state, State.STOPPED, NOW + 1.0)

@@ -60,7 +60,7 @@ def started(effects):
 
 
 @pytest.mark.parametrize("there", [State.STARTED, State.FROZEN_START, State.STARTING, State.STOPPING])
-def test_service_running_on_node_missing_from_local_file_is_not_started(there):
+def test_service_running_on_node_not_in_local_node_list_is_not_started(there):
     """Its file was edited on one node before the other: that is no stop."""
     state, effects = node([make_entry(there, 4)])
     assert state.instances["svc1"].state is State.STOPPED
@@ -75,7 +75,7 @@ def test_service_that_ran_on_unlisted_node_waits_for_proof_of_death(liveness):
     assert not started(effects)
 
 
-def test_two_nodes_whose_files_name_only_themselves_negotiate():
+def test_two_nodes_each_configured_as_only_node_negotiate_before_starting_service():
     """One of the two offers, and starts by the other's leave."""
     state, effects = node([make_entry(State.STOPPED)])
     assert state.instances["svc1"].state is State.START_READY
@@ -110,7 +110,7 @@ def begun(links=LEASED, record=None):
     return step(state, event, NOW + 0.1)
 
 
-def test_peer_unheard_since_daemon_start_counts_as_possible_owner():
+def test_peer_not_heard_since_daemon_start_may_be_running_any_service():
     """Which services that node has was known to the daemon before, and may have changed since."""
     state, effects = begun()
     assert state.phase is Phase.RUNNING
@@ -125,7 +125,7 @@ def test_service_starts_once_peer_reports_not_having_it():
     assert started(effects)
 
 
-def test_incomplete_table_of_starting_peer_permits_no_start():
+def test_incomplete_service_table_of_starting_peer_permits_no_start():
     """Its table lacks what its agent was not asked about yet."""
     state, _ = begun()
     looking = make_beat(state.config, us=state.incarnation, partial=True)
@@ -136,7 +136,7 @@ def test_incomplete_table_of_starting_peer_permits_no_start():
     assert started(effects)
 
 
-def test_daemon_announces_incomplete_table_while_querying_agent():
+def test_daemon_marks_service_table_incomplete_while_querying_agent():
     """And no longer."""
     config = make_config()
     state, _ = step(new_node(config), DaemonStarted(config, Stored(6, {}), False), NOW)
@@ -144,7 +144,7 @@ def test_daemon_announces_incomplete_table_while_querying_agent():
     assert not make_our_beat(begun()[0]).partial
 
 
-def test_node_whose_daemon_never_ran_owns_no_service():
+def test_node_whose_daemon_never_ran_does_not_block_service_start():
     """It was added to the cluster, and is still being installed: what runs elsewhere does not wait for it."""
     state, _ = begun()
     blank = SlotView(NOW + 9.0, NOW + 9.0, b"", "never written", is_blank=True)
@@ -166,7 +166,7 @@ def copied_here(liveness=Liveness.UNKNOWN):
     return step(state, ConfigurationChanged(alone(config)), NOW)[0]
 
 
-def test_a_lease_proves_nothing_of_a_node_that_runs_it_without_one():
+def test_lease_does_not_permit_takeover_from_node_running_service_without_lease():
     """It does not know that another node has its service, and goes on when all paths are lost."""
     state = copied_here()
     instance = replace(state.instances["svc1"], verified=True, action=None, state=State.STOPPED, freeze=None)
@@ -178,7 +178,7 @@ def test_a_lease_proves_nothing_of_a_node_that_runs_it_without_one():
     )
 
 
-def test_lease_proves_nothing_of_node_unheard_since_daemon_start():
+def test_lease_does_not_permit_takeover_from_node_not_heard_since_daemon_start():
     """It may have the service alone, and nobody here remembers that: no earlier daemon had it."""
     config = alone(make_config(links=LEASED))
     state, _ = step(new_node(config), DaemonStarted(config, Stored(6, {}), False), NOW)
@@ -186,7 +186,7 @@ def test_lease_proves_nothing_of_node_unheard_since_daemon_start():
     assert begun()[0].instances["svc1"].uninformed == frozenset(), "an earlier daemon had it"
 
 
-def test_unleased_owner_is_remembered_until_it_learns_of_second_node():
+def test_peer_running_service_without_lease_is_remembered_until_it_learns_of_second_node():
     """From then on that one has it under its lease."""
     state, _ = begun(record=StoredInstance(State.STOPPED, 3, 2, 2, uninformed_peers=("deb2",)))
     assert state.instances["svc1"].uninformed == frozenset({"deb2"})
@@ -198,7 +198,7 @@ def test_unleased_owner_is_remembered_until_it_learns_of_second_node():
     assert only(effects, fx.Persist)[0].stored.instances["svc1"].uninformed_peers == ()
 
 
-def test_node_whose_file_names_both_nodes_runs_service_under_lease():
+def test_peer_whose_file_lists_both_nodes_is_assumed_to_use_lease():
     """A file that comes late to the second of its nodes holds nobody up."""
     config = make_config(links=LEASED)
     peer = make_peer(config, [make_entry(State.STARTED, 4)], Liveness.UNKNOWN, config_digest=config.digest)
@@ -226,7 +226,7 @@ def test_running_service_stays_managed_if_file_is_gone_at_daemon_start(is_final)
     assert ("svc1" in state.instances) is not is_final
 
 
-def test_stopped_service_is_forgotten_with_its_file():
+def test_stopped_service_is_forgotten_when_its_file_is_removed():
     """Nor is anything kept that a boot has ended."""
     config = make_config(services=("svc2",))
     for record, booted in ((State.STOPPED, False), (State.STARTED, True)):
@@ -235,7 +235,7 @@ def test_stopped_service_is_forgotten_with_its_file():
         assert set(state.instances) == {"svc2"}
 
 
-def test_service_forgotten_while_running_is_not_announced_as_elsewhere():
+def test_forgetting_running_service_marks_announced_service_table_incomplete():
     """The other node, whose file may name it alone, does not start it for that."""
     config = make_config(services=("svc2",))
     state = make_node(config, [make_instance(State.STOPPED, "svc2")], make_peer(config))

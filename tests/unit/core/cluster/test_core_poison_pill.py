@@ -107,7 +107,7 @@ def taking_over(problem="", life=THEIR_LIFE):
     return state, effects
 
 
-def test_pill_is_sent_until_acknowledged():
+def test_poison_pill_is_resent_until_acknowledged():
     """From the beat on that announces the start; an acknowledgement of an earlier one is none."""
     state, effects = taking_over()
     assert state.instances["svc1"].state is State.STARTING
@@ -125,7 +125,7 @@ def test_pill_is_sent_until_acknowledged():
     assert True not in says_so(effects)
 
 
-def test_unacquired_lease_sends_no_pill():
+def test_no_poison_pill_is_sent_without_acquiring_peer_lease():
     """Asking for it is no word that it was had."""
     state, effects = taking_over(problem="torn")
     assert state.instances["svc1"].state is State.STOPPED
@@ -133,13 +133,13 @@ def test_unacquired_lease_sends_no_pill():
     assert True not in says_so(effects)
 
 
-def test_pill_targets_incarnation_in_slot_even_if_no_beat_was_read():
+def test_poison_pill_targets_peer_incarnation_found_in_disk_slot():
     """A daemon that began after the other node had fallen silent knows it from the slot alone."""
     state, _ = taking_over(life=THEIR_LIFE + 2)
     assert state.peers["deb2"].acquired.incarnation == THEIR_LIFE + 2
 
 
-def test_repeated_beat_also_carries_pill():
+def test_repeated_heartbeat_also_carries_poison_pill():
     """While the store is slow, old states go out with new numbers: who acknowledges them has read it."""
     made = make_beat(config(), sequence=70)
     newest = replace(made, sequence=71, acks=(replace(made.acks[0], lease_acquired=True),))
@@ -147,7 +147,7 @@ def test_repeated_beat_also_carries_pill():
 
 
 @pytest.mark.parametrize("is_read", [True, False])
-def test_restarted_daemon_sends_pill_once_peer_has_been_silent(is_read):
+def test_restarted_daemon_sends_stored_poison_pill_only_after_peer_silence(is_read):
     """One that lives is heard by then, and the record was old. After a boot nothing of what ran then runs.
 
     A slot that cannot be read shows no silence: the other node may have lived, and taken over, meanwhile.
@@ -172,7 +172,7 @@ def test_restarted_daemon_sends_pill_once_peer_has_been_silent(is_read):
     assert {*said} == {False, is_read}
 
 
-def test_outdated_stored_pill_is_never_sent():
+def test_outdated_stored_poison_pill_is_never_sent():
     """The store had failed since: the other node lives, and is heard before it has been silent for long."""
     stored = Stored(5, {}, {"deb2": StoredPeer(THEIR_LIFE, acquired_incarnation=THEIR_LIFE)})
     made = config()
@@ -186,7 +186,7 @@ def test_outdated_stored_pill_is_never_sent():
     assert True not in said
 
 
-def test_resumed_node_gets_pill_from_restarted_daemon():
+def test_node_resuming_from_suspend_gets_poison_pill_from_restarted_peer_daemon():
     """It wakes before it has been silent for the timeout since: its numbers say that it has not lived."""
     stored = Stored(5, {}, {"deb2": StoredPeer(THEIR_LIFE, acquired_incarnation=THEIR_LIFE, sequence=60)})
     made = config()
@@ -200,7 +200,7 @@ def test_resumed_node_gets_pill_from_restarted_daemon():
 @pytest.mark.parametrize("ours", [State.STARTED, State.STARTING, State.STOPPING])
 @pytest.mark.parametrize("is_long", [False, True])
 @pytest.mark.parametrize("theirs", [State.STARTED, State.STOPPING])
-def test_machine_restored_from_before_last_boot_gets_pill_at_first_table(is_long, ours, theirs):
+def test_node_restored_from_old_snapshot_gets_poison_pill_when_it_reports_services(is_long, ours, theirs):
     """A long table comes behind the first beat of that life; and what stops here still writes for a while."""
     state = node(ours)
     beat = make_beat(state.config, [make_entry(theirs, 2)], incarnation=THEIR_LIFE + 1)
@@ -211,7 +211,7 @@ def test_machine_restored_from_before_last_boot_gets_pill_at_first_table(is_long
     assert says_so(effects) == [True]
 
 
-def test_force_start_sends_no_pill():
+def test_force_start_sends_no_poison_pill():
     """After `force-start` this node has the higher epoch, and had nobody's lease: else both would stop."""
     state = node(health=InstanceHealth(force_started=True), resources=Avail.DOWN)
     beat = make_beat(state.config, [make_entry(State.STARTED, 2)], incarnation=THEIR_LIFE + 1)
@@ -223,7 +223,7 @@ def test_force_start_sends_no_pill():
 # -- who was taken over from ---------------------------------------------------------------------
 
 
-def test_pill_stops_services_at_once_despite_fresh_lease():
+def test_poison_pill_stops_services_at_once_despite_valid_lease():
     """The stop begins, and the guardian's deadlines are all over: it kills in the same moment."""
     state, effects = receive(node(), word(node()))
     assert state.instances["svc1"].state is State.STOPPING
@@ -235,7 +235,7 @@ def test_pill_stops_services_at_once_despite_fresh_lease():
     assert not only(effects, fx.ResetNode)
 
 
-def test_lease_is_not_renewed_until_all_services_stopped():
+def test_after_poison_pill_lease_is_not_renewed_until_all_services_stopped():
     """Then it is as any other: what the other node stops may be started here."""
     state, _ = receive(node(), word(node()))
     state, _ = receive(state, word(state, taken=False, sequence=61, acked=200), NOW + 0.5)
@@ -251,7 +251,7 @@ def test_lease_is_not_renewed_until_all_services_stopped():
     [(State.STOPPED, {}), (State.FROZEN_STOP, {}), (State.FROZEN_START, {"lease_exempt": True})],
     ids=["stopped", "frozen stopped", "maintenance that the other node leaves alone"],
 )
-def test_pill_spares_services_that_need_no_lease(state, instance):
+def test_poison_pill_spares_services_that_need_no_lease(state, instance):
     """A node that crashed, or was cut off and ended all in time, hears the word, too."""
     before = node(state, policies={"resets_at_once": True}, **instance)
     after, effects = receive(before, word(before, theirs=State.STOPPED))
@@ -260,7 +260,7 @@ def test_pill_spares_services_that_need_no_lease(state, instance):
     assert not only(effects, fx.ResetNode)
 
 
-def test_pill_stops_outdated_maintenance_instance():
+def test_poison_pill_stops_service_in_outdated_maintenance_state():
     """It was handed over, and this machine put back to a snapshot of before: both write."""
     before = node(State.FROZEN_START, lease_exempt=True)
     after, effects = receive(before, word(before))
@@ -268,7 +268,7 @@ def test_pill_stops_outdated_maintenance_instance():
     assert "P1" in [entry.rule for entry in only(effects, fx.Journal)]
 
 
-def test_pill_resets_node_with_watchdog_before_any_beat_or_stop():
+def test_poison_pill_resets_node_with_watchdog_before_any_heartbeat_or_stop():
     """Whoever comes after the boot reads why in what was stored."""
     before = node(policies={"resets_at_once": True})
     state, effects = receive(before, word(before))
@@ -283,7 +283,7 @@ def test_pill_resets_node_with_watchdog_before_any_beat_or_stop():
     assert alarm.line.startswith("deb2 had taken over, so this node was reset")
 
 
-def test_a_reset_that_is_refused_is_forgotten():
+def test_refused_node_reset_is_removed_from_stored_state():
     """A boot later on has other reasons."""
     before = node(policies={"resets_at_once": True})
     state, _ = receive(before, word(before))
@@ -308,14 +308,14 @@ def test_node_that_noticed_lease_loss_itself_is_not_reset():
 # -- words that are old --------------------------------------------------------------------------
 
 
-def test_pill_in_late_beat_is_ignored():
+def test_poison_pill_in_out_of_order_heartbeat_is_ignored():
     """A slot may show what a network has overtaken."""
     state, _ = receive(node(), word(node(), taken=False, theirs=State.STOPPED, sequence=62))
     state, _ = receive(state, word(node(), sequence=61), NOW + 0.1, link=1)
     assert state.instances["svc1"].state is State.STARTED
 
 
-def test_later_of_two_mutual_takeovers_wins():
+def test_when_both_nodes_took_over_from_each_other_later_takeover_wins():
     """Its peer woke, and has not read yet that it was taken over from: what that one says is of before."""
     before = node(taken=AcquiredLease(THEIR_LIFE, (7, 200)))
     state, _ = receive(before, word(before, theirs=State.STOPPED, acked=199))
@@ -328,7 +328,7 @@ def test_later_of_two_mutual_takeovers_wins():
     assert state.instances["svc1"].state is State.STOPPING, "it knows all of that, and took over later"
 
 
-def test_own_pill_is_dropped_when_peer_took_our_lease_later():
+def test_own_poison_pill_is_dropped_when_peer_took_our_lease_later():
     """Our own word is older, and is not said any more: the peer would end what it has started since."""
     before = node(taken=AcquiredLease(THEIR_LIFE, (7, 200)))
     state, _ = receive(before, word(before, taken=False, theirs=State.STOPPED, acked=199))
@@ -338,7 +338,7 @@ def test_own_pill_is_dropped_when_peer_took_our_lease_later():
     assert says_so(effects) == [False]
 
 
-def test_repeated_pill_spares_services_started_since():
+def test_repeated_poison_pill_spares_services_started_after_first_one():
     """The other node has had our lease, and leaves: its last word is leave to start, and is repeated."""
     before = node(State.STOPPED)
     leaves = replace(word(before, theirs=State.STOPPED, acked=200), left=True)
@@ -351,7 +351,7 @@ def test_repeated_pill_spares_services_started_since():
 
 
 @pytest.mark.parametrize("was_guarded", [False, True])
-def test_pill_spares_service_started_manually_before_daemon(was_guarded):
+def test_poison_pill_spares_service_started_manually_before_daemon(was_guarded):
     """The node had crashed, and was booted without its daemon; the other one has not heard it since."""
     made = config()
     record = StoredInstance(State.STARTED, 4, 3, 3, "", "", "")
@@ -371,7 +371,7 @@ def test_pill_spares_service_started_manually_before_daemon(was_guarded):
     assert state.lease.taken_over_by == "deb2", "it has heard us since, and says it anew"
 
 
-def test_pill_from_later_peer_incarnation_overrides_ours():
+def test_poison_pill_from_later_peer_incarnation_overrides_ours():
     """The peer was dead when its lease was had, has booted, and has had ours while we stood still."""
     before = node(taken=AcquiredLease(THEIR_LIFE, (7, 200)))
     state, effects = receive(before, word(before, incarnation=THEIR_LIFE + 1, sequence=5))
@@ -382,7 +382,7 @@ def test_pill_from_later_peer_incarnation_overrides_ours():
 # -- what people and files say -------------------------------------------------------------------
 
 
-def test_both_nodes_show_pill_for_an_hour():
+def test_both_nodes_show_alarm_about_poison_pill_for_one_hour():
     """Whoever is called for it finds who took over, and when."""
     woken, _ = receive(node(), word(node()))
     (alarm,) = takeovers(AlarmInput(woken, NOW + 60.0))
@@ -396,7 +396,7 @@ def test_both_nodes_show_pill_for_an_hour():
     assert "paused" not in alarm.line, "it may have been cut off"
 
 
-def test_pill_is_flag_that_older_releases_ignore():
+def test_poison_pill_is_one_flag_bit_that_older_releases_ignore():
     """The head has the same bytes but for one bit."""
     beat = replace(make_beat(config()), table=None)
     told = replace(beat, acks=(replace(beat.acks[0], lease_acquired=True),))
@@ -410,13 +410,13 @@ def test_pill_is_flag_that_older_releases_ignore():
 @pytest.mark.parametrize(
     "peer", [StoredPeer(4, acquired_incarnation=4), StoredPeer(4, has_reset_us=True), StoredPeer(4)]
 )
-def test_pill_is_stored(peer):
+def test_poison_pill_survives_storing_and_reloading_state(peer):
     """In the store that every release reads."""
     stored = Stored(5, {}, {"deb2": peer})
     assert decode_copy(encode_copy(stored, 1, copy_bytes_for(1))).stored == stored
 
 
-def test_pill_rule_is_shown_until_service_has_stopped():
+def test_status_shows_poison_pill_rule_until_service_has_stopped():
     """Until it has ended."""
     state, _ = receive(node(), word(node()))
     assert rule_ids(state, NOW) == {"O3"}

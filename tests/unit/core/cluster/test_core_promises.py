@@ -57,7 +57,7 @@ def liveness(state):
     return state.peers["deb2"].liveness
 
 
-def test_a_promise_in_a_slot_counts_from_when_it_was_found():
+def test_restart_grace_period_found_in_disk_slot_counts_from_when_it_was_read():
     """Our record of it was lost: neither earlier nor later than if it had just been given."""
     state, effects = found(booted(), NOW + 1.0)
     assert effects[0].stored.peers["deb2"].restarting_for_s == WITHIN_S
@@ -65,7 +65,7 @@ def test_a_promise_in_a_slot_counts_from_when_it_was_found():
     assert liveness(wait(state, NOW + 1.0 + WITHIN_S)) is Liveness.UNKNOWN
 
 
-def test_operator_sees_awaited_promise_and_how_to_end_wait():
+def test_journal_shows_remaining_restart_grace_period_of_peer_and_how_to_skip_it():
     """A node may have died long ago, behind that word."""
     _, effects = found(booted())
     [entry] = [e for e in only(effects, fx.Journal) if e.kind == "peer" and "promised" in e.text]
@@ -73,7 +73,7 @@ def test_operator_sees_awaited_promise_and_how_to_end_wait():
     assert "hbmgr confirm-dead deb2" in entry.reason
 
 
-def test_a_promise_is_counted_once_however_often_it_is_found():
+def test_rereading_disk_slot_does_not_extend_restart_grace_period():
     """A reload looks at the slot for the first time again."""
     state, _ = found(booted())
     state = wait(state, NOW + 20.0)
@@ -82,13 +82,13 @@ def test_a_promise_is_counted_once_however_often_it_is_found():
 
 
 @pytest.mark.parametrize("sequence", [SEQUENCE, SEQUENCE + 1])
-def test_promise_that_earlier_daemon_saw_end_is_ignored(sequence):
+def test_restart_grace_period_that_ended_under_previous_daemon_is_ignored(sequence):
     """That path to the disk failed, and the slot was left behind."""
     state, _ = found(booted(StoredPeer(LIFE, sequence=sequence)))
     assert liveness(wait(state, NOW + TIMEOUT_S)) is Liveness.UNKNOWN
 
 
-def test_confirm_dead_ends_wait_for_promise_for_good():
+def test_confirm_dead_permanently_ends_restart_grace_period_of_peer():
     """Somebody has seen the node."""
     state, _ = found(booted())
     state, _ = step(state, PeerConfirmedDead(1, "deb2", "root", "its plug is in my hand"), NOW + 7.0)
@@ -97,7 +97,7 @@ def test_confirm_dead_ends_wait_for_promise_for_good():
     assert liveness(state) is Liveness.UNKNOWN
 
 
-def test_promise_found_during_claim_cancels_claim():
+def test_restart_grace_period_found_in_disk_slot_cancels_lease_claim():
     """The disk answered late."""
     state = wait(booted(), NOW + 2 * TIMEOUT_S)
     assert liveness(state) is Liveness.UNKNOWN

@@ -46,12 +46,12 @@ def calls():
 
 
 @pytest.mark.parametrize("field", OWNERS)
-def test_only_the_owner_writes_a_record(calls, field):
+def test_each_state_record_is_written_only_by_its_owning_module(calls, field):
     """Records are frozen, so each change passes a new record as a keyword."""
     owner = Path(OWNERS[field].__file__)
     assert {path for path, call in calls if sets_field(call, field, owner.stem)} == {owner}
 
 
-def test_an_instance_has_few_fields():
+def test_service_instance_record_stays_within_field_count_limit():
     """A new field belongs into the record of its subject."""
     assert len(dataclasses.fields(Instance)) <= INSTANCE_FIELDS_MAX

@@ -65,7 +65,7 @@ def test_nothing_starts_from_outdated_or_unknown_replica(seen, why):
     assert ("F2" in rule_ids(state, NOW)) is bool(why)
 
 
-def test_outdated_replica_and_its_recovery_are_announced():
+def test_outdated_replica_and_its_recovery_are_announced_to_peer():
     """The other node hears at once, and so does who wants it started here."""
     state, effects = step(node(State.STOPPED), OLD, NOW)
     assert (entry_of(effects).file_digest, entry_of(effects).problem) == (
@@ -79,7 +79,7 @@ def test_outdated_replica_and_its_recovery_are_announced():
     assert entry_of(effects).problem == ""
 
 
-def test_replica_is_outdated_since_it_first_fell_behind():
+def test_outdated_replica_reports_time_when_it_first_fell_behind():
     """As long as it lacks something, whatever that is; who begins with an old copy cannot know it."""
     state, _ = step(node(State.STOPPED), replace(OLD, wall="2026-12-22 03:12"), NOW)
     state, effects = step(state, ReplicaReported("svc1", "7 % are copied", wall="2026-12-22 03:20"), NOW)
@@ -98,7 +98,7 @@ def test_switch_to_node_with_outdated_replica_is_refused():
     assert state.instances["svc1"].state is State.STARTED
 
 
-def test_replica_is_outdated_when_peer_reports_running_after_disconnect():
+def test_replica_is_marked_outdated_when_peer_runs_service_after_disconnect():
     """A word from before is none: that node may have died with the connection, and this copy is whole."""
     state, _ = step(node(State.STOPPED, CUT, State.STARTED), Ticked(), NOW)
     assert not given_up(state)
@@ -113,7 +113,7 @@ def test_replica_is_outdated_when_peer_reports_running_after_disconnect():
     assert entry_of(effects).file_digest == COPY_IS_OLD
 
 
-def test_forced_replica_is_outdated_while_peer_runs_service():
+def test_replica_forced_up_to_date_is_marked_outdated_while_peer_runs_service():
     """The disk has noted the other copy as old. Where that runs nothing, the forced one may be used."""
     forced = ReplicaReported("svc1", is_behind=True)
     state, _ = step(node(State.STOPPED, forced), Ticked(), NOW)
@@ -134,7 +134,7 @@ def test_forced_replica_is_outdated_while_peer_runs_service():
         (WHOLE, None, NOW - 0.1, False),
     ],
 )
-def test_replica_is_outdated_if_lease_lapsed_since_disconnect(seen, held_from, until, gives_up):
+def test_replica_is_marked_outdated_if_own_lease_expired_since_disconnect(seen, held_from, until, gives_up):
     """Whether anything runs here or not: the other node may have claimed it, and gone on alone."""
     state = node(State.STOPPED, seen, liveness=Liveness.UNKNOWN)
     state = replace(state, lease=replace(state.lease, until=until), lease_since=held_from)
@@ -149,7 +149,7 @@ def test_timer_is_set_for_lease_expiry_while_disconnected():
     assert only(effects, fx.ArmTimer)[0].at <= NOW + 2.0
 
 
-def test_replica_in_use_is_never_outdated():
+def test_replica_in_use_is_never_marked_outdated():
     """Whoever runs the service waits for a proof."""
     state = node(State.STARTED, replace(CUT, connected_at=None))
     state, _ = step(state, Ticked(), NOW)
@@ -164,13 +164,13 @@ def silent(**claim):
     return replace(state, peers={"deb2": peer})
 
 
-def test_owner_claims_lease_of_silent_node_to_write_alone():
+def test_active_node_claims_lease_of_silent_peer_before_writing_unreplicated():
     """Nothing starts for that: its writes wait for it."""
     state, _ = step(silent(), Ticked(), NOW)
     assert state.peers["deb2"].claim is not None
 
 
-def test_acquired_lease_is_proof_if_slot_was_read_since_disconnect():
+def test_peer_lease_permits_unreplicated_writes_only_if_read_after_disconnect():
     """The node may have gone on meanwhile, and renewed it."""
     had = silent(succeeded=True, written_at=NOW - 0.5)
     assert write_proof(had, "svc1", NOW) is Proof.GONE
@@ -193,12 +193,12 @@ def test_acquired_lease_is_proof_if_slot_was_read_since_disconnect():
         (State.UNKNOWN, State.STOPPED, {"liveness": Liveness.LEFT}, Proof.NONE),
     ],
 )
-def test_writing_alone_needs_more_proof_than_silence(state, theirs, rest, answer):
+def test_peer_silence_alone_does_not_permit_unreplicated_writes(state, theirs, rest, answer):
     """Silence alone is none, and nothing is while it is not known what runs here."""
     assert write_proof(node(state, CUT, theirs, **rest), "svc1", NOW) is answer
 
 
-def test_report_of_live_peer_counts_only_after_disconnect():
+def test_peer_report_permits_unreplicated_writes_only_if_sent_after_disconnect():
     """Its copy may have been old before, and whole again since."""
     told = {"svc1": make_entry(State.STOPPED, file_digest=COPY_IS_OLD, problem="old")}
     state = node(State.STARTED, CUT, table=told)
@@ -211,7 +211,7 @@ def test_report_of_live_peer_counts_only_after_disconnect():
     )
 
 
-def test_single_node_or_unreplicated_service_is_unaffected():
+def test_replica_reports_are_ignored_for_single_node_or_unreplicated_service():
     """What is told of it changes nothing."""
     made = make_config()
     state = make_node(made, [make_instance(State.STOPPED)], make_peer(made))
@@ -219,7 +219,7 @@ def test_single_node_or_unreplicated_service_is_unaffected():
     assert after.instances["svc1"].replica is None
 
 
-def test_start_from_replica_that_should_be_outdated_gets_no_proof():
+def test_service_started_from_possibly_outdated_replica_may_not_write_unreplicated():
     """Nobody saw in time that the copies were apart."""
     late = node(State.STARTING, replace(CUT, connected_at=None), liveness=Liveness.LEFT)
     assert write_proof(late, "svc1", NOW) is Proof.NOT_WANTED
@@ -233,7 +233,7 @@ def test_start_from_replica_that_should_be_outdated_gets_no_proof():
         (State.STOPPED, Liveness.UNPROVEN, Proof.NONE),
     ],
 )
-def test_disk_has_two_replicas_even_if_file_names_one_node(theirs, liveness, expected):
+def test_disk_counts_as_replicated_even_if_service_file_names_one_node(theirs, liveness, expected):
     """The other node is to be retired: it may still have the service, by a file of its own."""
     before = node(State.STARTED, CUT, theirs or State.STOPPED, liveness=liveness)
     alone = replace(before.config.services["svc1"], nodes=("deb1",))

@@ -40,7 +40,7 @@ def node(state, **fields):
     ],
     ids=str,
 )
-def test_redundant_report_changes_nothing(state, flag):
+def test_repeated_identical_status_report_changes_no_state(state, flag):
     """A turn with it is one in which time alone passed."""
     kept_back = 0
     for known, told in itertools.product(Avail, Avail):
@@ -52,7 +52,7 @@ def test_redundant_report_changes_nothing(state, flag):
     assert (kept_back > 0) == (not flag and state is not State.UNKNOWN)
 
 
-def test_changed_report_or_report_during_action_is_never_dropped():
+def test_changed_status_report_or_report_during_action_is_never_dropped():
     """Only a repetition in quiet times may be dropped."""
     up = ResourcesReported("svc1", Avail.UP)
     assert not needs_processing(node(State.STARTED, resources=Avail.UP), up)

@@ -57,7 +57,7 @@ def ended(state, effects, verb=ActionVerb.STOP, outcome=ActionResult.DONE):
     return step(state, ActionFinished("svc1", action.action_id, verb, outcome, Avail.DOWN, 0, ""), NOW + 1)
 
 
-def test_lost_reservation_stops_service_and_is_not_retaken():
+def test_lost_scsi_reservation_stops_service_and_is_not_retaken():
     """By row K1; then it stays away, the alarm says why, and an operator who knows better has to insist."""
     state, effects = step(node(), TAKEN, NOW)
     assert announced(effects) is State.STOPPING
@@ -71,7 +71,7 @@ def test_lost_reservation_stops_service_and_is_not_retaken():
     assert state.instances["svc1"].state in (State.STOPPED, State.STARTING)
 
 
-def test_peer_not_yet_timed_out_does_not_count_as_heard_again():
+def test_lost_reservation_keeps_service_blocked_though_peer_has_not_timed_out_yet():
     """It took the disks after its own timeout, a moment before this node's: nothing came from it since."""
     state = node()
     state = replace(state, peers={"deb2": make_peer(state.config, liveness=Liveness.ALIVE)})
@@ -82,7 +82,7 @@ def test_peer_not_yet_timed_out_does_not_count_as_heard_again():
         assert state.instances["svc1"].state is State.FROZEN_STOP
 
 
-def test_operator_freeze_outlasts_return_of_disks():
+def test_operator_freeze_remains_when_reserved_disks_become_free():
     """Its disks bring it back no more than anything else does."""
     freeze = Freeze("joe", "work on it", "")
     state, effects = step(node(State.FROZEN_START, freeze=freeze), TAKEN, NOW)
@@ -101,7 +101,7 @@ def away(liveness=Liveness.UNKNOWN, entries=(), **rest):
     return make_node(made, [instance], make_peer(made, entries, liveness=liveness))
 
 
-def test_operator_freeze_of_blocked_service_stays_frozen():
+def test_operator_freeze_of_service_blocked_by_lost_reservation_is_recorded():
     """It is FROZEN_STOP already; but it must not start here once the other node is heard."""
     state, effects = command(away(), Verb.FREEZE_STOP)
     assert reply_code(effects) is ExitCode.DONE
@@ -122,7 +122,7 @@ def freeze_and_thaw_in_the_agent(state):
 
 
 @pytest.mark.parametrize("freeze_and_lift", [freeze_and_unfreeze, freeze_and_thaw_in_the_agent])
-def test_unfreeze_keeps_service_blocked_while_disks_are_taken(freeze_and_lift):
+def test_unfreeze_keeps_service_blocked_while_peer_holds_reservation(freeze_and_lift):
     """No freeze gives them back; it starts once nobody has them."""
     state, _ = freeze_and_lift(away())
     assert rule_ids(state, NOW) == {"K4"}
@@ -130,7 +130,7 @@ def test_unfreeze_keeps_service_blocked_while_disks_are_taken(freeze_and_lift):
     assert state.instances["svc1"].state is State.STARTING
 
 
-def test_disks_taken_while_off_keep_service_blocked_after_on():
+def test_reservation_lost_while_service_was_off_blocks_it_after_on_command():
     """The wish ended it in a cut of all networks, in which the other node may have started it."""
     before = node()
     reserving = replace(before.config.services["svc1"], reserves=True)
@@ -141,7 +141,7 @@ def test_disks_taken_while_off_keep_service_blocked_after_on():
     assert (state.instances["svc1"].state, rule_ids(state, NOW + 2)) == (State.FROZEN_STOP, {"K4"})
 
 
-def test_unfreeze_reports_that_peer_has_the_disks():
+def test_unfreeze_reports_that_peer_holds_disk_reservation():
     """Who insists has it started."""
     frozen, _ = command(away(), Verb.FREEZE_STOP)
     _, effects = command(frozen, Verb.UNFREEZE)
@@ -160,13 +160,13 @@ def test_confirm_dead_clears_lost_reservation_of_frozen_service():
 
 
 @pytest.mark.parametrize("liveness", Liveness)
-def test_service_is_blocked_until_peer_is_heard_or_releases_disks(liveness):
+def test_service_is_blocked_until_peer_is_heard_or_releases_reservation(liveness):
     """Whoever has the disks may live unheard."""
     assert rule_ids(away(liveness), NOW) == {"K2" if liveness is Liveness.ALIVE else "K4"}
     assert rule_ids(away(liveness, disk_loss=DiskLoss(released=True)), NOW) == {"K3"}
 
 
-def test_service_starts_after_peer_is_confirmed_dead():
+def test_service_with_lost_reservation_starts_after_peer_is_confirmed_dead():
     """Every takeover waits for that word. One that was given before the disks were taken does not count."""
     made = away()
     made = replace(made, peers={"deb2": replace(made.peers["deb2"], confirmed_dead=True)})
@@ -177,7 +177,7 @@ def test_service_starts_after_peer_is_confirmed_dead():
     assert "K3" in [entry.rule for entry in only(effects, fx.Journal)]
 
 
-def test_each_of_two_silent_nodes_must_be_confirmed_dead():
+def test_lost_reservation_blocks_start_until_both_silent_nodes_are_confirmed_dead():
     """Either may have taken the disks; the alarm names who is left, and a command for that one alone."""
     made = make_config(nodes=("deb1", "deb2", "deb3"))
     instance = away().instances["svc1"]
@@ -191,7 +191,7 @@ def test_each_of_two_silent_nodes_must_be_confirmed_dead():
     assert state.instances["svc1"].state is State.STARTING
 
 
-def test_node_heard_after_confirm_dead_may_hold_disks_again():
+def test_confirm_dead_stops_clearing_lost_reservation_once_node_is_heard_again():
     """Behind an operator's freeze, too: what he unfreezes stays away until that node is called dead anew."""
     made = make_config(nodes=("deb1", "deb2", "deb3"))
     frozen = replace(away().instances["svc1"], freeze=Freeze("joe", "", "", disks_lost=TAKEN.detail))
@@ -212,7 +212,7 @@ def test_confirm_dead_is_not_suggested_for_node_that_is_heard():
 
 
 @pytest.mark.parametrize("verb", [Verb.ON, Verb.START, Verb.UNFREEZE])
-def test_refused_start_names_the_lost_disks(verb):
+def test_start_refusal_mentions_lost_disk_reservation(verb):
     """Not to unfreeze it: the other node may live, and would lose it."""
     state, effects = command(away(), verb, NOW)
     assert state.instances["svc1"].state is State.FROZEN_STOP
@@ -222,7 +222,7 @@ def test_refused_start_names_the_lost_disks(verb):
     assert "unfreeze it" not in reply.text
 
 
-def test_released_disks_are_taken_as_in_ordinary_takeover():
+def test_service_is_taken_over_normally_once_peer_releases_reservation():
     """The start has failed on the node that nobody hears here; old news are not meant."""
     state, _ = step(away(), DisksReleased("svc1", 2), NOW)
     assert state.instances["svc1"].state is State.FROZEN_STOP
@@ -287,7 +287,7 @@ def test_reservations_are_checked_after_any_stop_if_peer_may_hold_them(purpose, 
     assert "K3" in [entry.rule for entry in only(effects, fx.Journal)]
 
 
-def test_node_that_takes_disks_is_no_longer_confirmed_dead():
+def test_node_that_takes_our_reservation_is_no_longer_considered_dead():
     """Nobody asks for its lease then: two nodes that are called dead by each other would go on for ever."""
     made = make_config(links=("net", "dio"))
     peer = make_peer(made, liveness=Liveness.UNKNOWN, confirmed_dead=True)
@@ -326,7 +326,7 @@ def lost_to(entry, links, lost_before):
 
 
 @pytest.mark.parametrize("links", [("net",), ("net", "dio")], ids=["networks", "lease"])
-def test_disks_are_retaken_from_foreign_host_three_times(links):
+def test_reservation_is_retaken_from_unknown_host_at_most_three_times(links):
     """A person has to find that host; what is long ago does not count."""
     stopped = make_entry(State.STOPPED)
     for before in ((), (NOW - 60,), (NOW - PREEMPTION_WINDOW_S, NOW - 60)):
@@ -341,7 +341,7 @@ def test_disks_are_retaken_from_foreign_host_three_times(links):
     assert state.instances["svc1"].disk_loss.foreign_preemptions == ()
 
 
-def test_peer_does_not_count_as_foreign_host():
+def test_reservation_taken_by_peer_does_not_count_as_taken_by_unknown_host():
     """It has taken the service over, however often the networks are cut."""
     state = lost_to(make_entry(State.STARTING, epoch=5), ("net",), (NOW - 120, NOW - 60))
     assert state.instances["svc1"].freeze.who == BY_WATCH
@@ -358,7 +358,7 @@ def test_lost_reservation_cancels_start_in_flight_and_stops_service():
     assert state.instances["svc1"].state is State.FROZEN_STOP
 
 
-def test_stale_loss_report_does_not_stop_restarted_service():
+def test_stale_report_of_lost_reservation_does_not_stop_restarted_service():
     """Old news, and news of what does not run here, change nothing."""
     state, _ = step(node(), replace(TAKEN, epoch=2), NOW)
     assert state.instances["svc1"].state is State.STARTED
@@ -368,7 +368,7 @@ def test_stale_loss_report_does_not_stop_restarted_service():
         assert "K1" not in rule_ids(state, NOW)
 
 
-def test_repeated_loss_report_is_journaled_once():
+def test_repeated_report_of_lost_reservation_is_journaled_once():
     """As long as the stop runs, the disks are another node's at every look."""
     state, _ = step(node(), TAKEN, NOW)
     again, effects = step(state, TAKEN, NOW + 0.5)
@@ -376,7 +376,7 @@ def test_repeated_loss_report_is_journaled_once():
     assert again.instances == state.instances
 
 
-def test_target_that_replaces_freeze_remembers_lost_disks():
+def test_lost_reservation_is_remembered_across_freeze_off_and_on_commands():
     """Frozen by an operator, then off, unfrozen and on: it has not been given the disks back meanwhile."""
     state = away()
     for verb in (Verb.FREEZE_STOP, Verb.OFF, Verb.UNFREEZE, Verb.ON):
@@ -396,7 +396,7 @@ def test_service_frozen_after_failed_stop_stays_blocked_on_unfreeze():
     assert (state.instances["svc1"].state, rule_ids(state, NOW + 2)) == (State.FROZEN_STOP, {"K4"})
 
 
-def test_an_unfreeze_does_not_name_the_disks_of_a_node_that_is_heard_again():
+def test_unfreeze_does_not_mention_lost_disks_once_peer_is_heard_again():
     """The two agree on who runs it."""
     state, _ = command(away(), Verb.FREEZE_STOP)
     state, _ = receive(state, make_beat(state.config, [make_entry(State.STOPPED)]))
@@ -407,7 +407,7 @@ def test_an_unfreeze_does_not_name_the_disks_of_a_node_that_is_heard_again():
     ]
 
 
-def test_disks_count_as_free_when_no_other_node_is_left():
+def test_reserved_disks_count_as_free_when_service_has_no_other_node():
     """The one that took them is out of the service's nodes: it can neither be heard nor called dead."""
     state = away()
     service = replace(state.config.services["svc1"], nodes=("deb1",))
@@ -418,7 +418,7 @@ def test_disks_count_as_free_when_no_other_node_is_left():
     assert "K3" in [entry.rule for entry in only(effects, fx.Journal)]
 
 
-def test_manually_restarted_service_is_not_blocked():
+def test_manually_restarted_service_is_not_blocked_by_earlier_lost_reservation():
     """Somebody started it by hand beside a daemon that was down, which found it so, and frozen."""
     freeze = Freeze("joe", "work on it", "", disks_lost=TAKEN.detail)
     state, effects = command(node(State.FROZEN_START, freeze=freeze), Verb.UNFREEZE)

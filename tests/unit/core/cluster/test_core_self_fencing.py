@@ -101,7 +101,7 @@ def finished(state, avail, outcome=ActionResult.DONE, action=None):
 
 
 @pytest.mark.parametrize("end", CAUSES)
-def test_urgent_stop_does_not_wait_for_operator_probe(end):
+def test_urgent_stop_does_not_wait_for_status_probe_requested_by_operator(end):
     """With a program that hangs it takes a minute; its answer then is no matter. The operator is told why."""
     state, _ = command(node(), Verb.FORCE_STOP)
     look = state.instances["svc1"].action
@@ -123,7 +123,7 @@ def test_urgent_stop_does_not_wait_for_operator_probe(end):
 
 @pytest.mark.parametrize("links", [("net",), ("net", "dio")], ids=["no lease", "lease"])
 @pytest.mark.parametrize(("late_s", "verb"), [(0.1, ActionVerb.STOP), (5.0, ActionVerb.VERIFY)])
-def test_service_that_guardian_stopped_long_ago_is_only_probed(links, late_s, verb):
+def test_service_that_guardian_stopped_long_ago_is_probed_and_not_stopped_again(links, late_s, verb):
     """The other node may have started it meanwhile: a stop might take away what that has."""
     made = make_config(links=links)
     state = node()
@@ -150,7 +150,7 @@ def starting():
 @pytest.mark.parametrize("end", [*CAUSES[:3], the_other_node_runs_it_too])
 @pytest.mark.parametrize("is_first", [True, False], ids=["operator first", "operator second"])
 @pytest.mark.parametrize("verb", [Verb.STOP, Verb.FREEZE_STOP])
-def test_operator_stop_of_already_cancelled_start_applies_once(end, is_first, verb):
+def test_operator_stop_during_already_cancelled_start_is_applied_only_once(end, is_first, verb):
     """What he freezes stays frozen, and the next start is not stopped for him."""
     state = starting()
     for is_his in (is_first, not is_first):
@@ -178,7 +178,7 @@ def test_leaving_node_keeps_pending_operator_freeze():
 
 
 @pytest.mark.parametrize("verb", [Verb.STOP, Verb.FORCE_STOP, Verb.FREEZE_START, Verb.SWITCH])
-def test_second_operator_learns_what_service_is_waiting_for(verb):
+def test_second_operator_command_is_refused_with_what_service_is_waiting_for(verb):
     """And the first one still gets his answer."""
     state, _ = command(node(), Verb.FORCE_STOP)
     state, effects = command(state, verb)

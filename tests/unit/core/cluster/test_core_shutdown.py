@@ -77,7 +77,7 @@ def sent(effects):
 # -- restart ---------------------------------------------------------------------------------
 
 
-def test_a_restart_announces_a_duration_and_leaves_the_services_alone():
+def test_daemon_restart_announces_grace_period_and_leaves_services_running():
     """Never a time; nothing is stopped."""
     state, effects = ask(node(make_instance(State.STARTED)), StopKind.RESTART)
     assert sent(effects).restarting_for_s == 60.0
@@ -86,7 +86,7 @@ def test_a_restart_announces_a_duration_and_leaves_the_services_alone():
     assert state.instances["svc1"].state is State.STARTED
 
 
-def test_a_restart_exits_when_a_beat_acknowledges_the_announcement():
+def test_restarting_daemon_exits_once_peer_acknowledges_grace_period():
     """The peer has stored the promise before it said so."""
     state, effects = ask(node(make_instance(State.STARTED)), StopKind.RESTART)
     farewell = sent(effects).sequence
@@ -98,7 +98,7 @@ def test_a_restart_exits_when_a_beat_acknowledges_the_announcement():
     assert state.phase is Phase.EXITED
 
 
-def test_a_restart_that_is_not_acknowledged_exits_after_the_timeout():
+def test_restarting_daemon_exits_after_timeout_without_acknowledgement():
     """The ordinary deadline stays, as for a daemon killed without a word."""
     state, effects = ask(node(make_instance(State.STARTED)), StopKind.RESTART)
     seen, now = list(effects), NOW
@@ -111,7 +111,7 @@ def test_a_restart_that_is_not_acknowledged_exits_after_the_timeout():
 
 
 @pytest.mark.parametrize(("writes", "waits"), [("before", True), ("long ago", False), ("never", False)])
-def test_a_restart_exits_when_its_promise_stands_in_the_slot(writes, waits):
+def test_restarting_daemon_waits_until_grace_period_is_written_to_disk_slot(writes, waits):
     """Whoever acknowledged it may lose its store; a slot that takes no writes holds nobody up."""
     state = node(make_instance(State.STARTED), links=("net", "dio"))
     known_at = {"before": NOW - 0.5, "long ago": NOW - 2.0}.get(writes)
@@ -128,14 +128,14 @@ def test_a_restart_exits_when_its_promise_stands_in_the_slot(writes, waits):
         assert len(only(effects, fx.Exit)) == 1
 
 
-def test_a_restart_with_a_silent_peer_exits_at_once():
+def test_restarting_daemon_exits_at_once_when_peer_is_silent():
     """There is nobody to ask."""
     state = node(make_instance(State.STARTED), liveness=Liveness.UNKNOWN)
     _, effects = ask(state, StopKind.RESTART)
     assert len(only(effects, fx.Exit)) == 1
 
 
-def test_a_restart_before_the_peer_was_judged_waits_for_it():
+def test_restarting_daemon_waits_while_peer_liveness_is_undecided():
     """A peer that may live, and may keep an earlier promise of ours, is told of this one."""
     state = node(make_instance(State.STARTED))
     peer = state.peers["deb2"]
@@ -147,14 +147,14 @@ def test_a_restart_before_the_peer_was_judged_waits_for_it():
     assert len(only(effects, fx.Exit)) == 1
 
 
-def test_restart_withdraws_pending_offer():
+def test_daemon_restart_withdraws_pending_start_offer():
     """This daemon starts nothing any more, and says so."""
     state, effects = ask(node(make_instance(State.START_READY)), StopKind.RESTART)
     assert state.instances["svc1"].state is State.STOPPED
     assert [entry.state for entry in sent(effects).table] == [State.STOPPED]
 
 
-def test_a_second_request_changes_nothing():
+def test_second_shutdown_request_is_answered_with_already_stopping():
     """It is answered."""
     state, _ = ask(node(make_instance(State.STARTED)), StopKind.RESTART)
     after, effects = ask(state, StopKind.LEAVE, 100)
@@ -162,7 +162,7 @@ def test_a_second_request_changes_nothing():
     assert only(effects, fx.Reply) == [fx.Reply(100, ExitCode.DONE, "already stopping")]
 
 
-def test_every_beat_of_a_restart_repeats_the_promise():
+def test_every_heartbeat_during_daemon_restart_repeats_grace_period():
     """One lost beat loses nothing."""
     state, _ = ask(node(make_instance(State.STARTED)), StopKind.RESTART)
     _, effects = step(state, Ticked(), NOW + 1.0)
@@ -172,7 +172,7 @@ def test_every_beat_of_a_restart_repeats_the_promise():
 # -- leave -----------------------------------------------------------------------------------
 
 
-def test_leaving_node_stops_instances_before_final_heartbeat():
+def test_leaving_node_stops_services_before_final_heartbeat():
     """All at once, each with its own limit."""
     state = node(make_instance(State.STARTED, "svc1"), make_instance(State.STARTED, "svc2"))
     state, effects = ask(state, StopKind.LEAVE)
@@ -186,13 +186,13 @@ def test_leaving_node_stops_instances_before_final_heartbeat():
     assert [entry.state for entry in sent(effects).table] == [State.STOPPED, State.STOPPED]
 
 
-def test_a_node_without_instances_leaves_at_once():
+def test_node_without_running_services_leaves_at_once():
     """Its last word is its next beat."""
     _, effects = ask(node(make_instance(State.STOPPED)), StopKind.LEAVE)
     assert sent(effects).left
 
 
-def test_ack_of_older_table_does_not_confirm_final_heartbeat():
+def test_ack_of_older_service_table_does_not_confirm_final_heartbeat():
     """While the store takes long, beats repeat older states: the other node still waits for the word."""
     state, effects = ask(node(make_instance(State.FROZEN_STOP)), StopKind.LEAVE)
     state, effects = acknowledge(state, sent(effects).sequence, digest=b"older   ")
@@ -209,7 +209,7 @@ def test_daemon_waits_for_ack_of_final_heartbeat():
     assert len(only(effects, fx.Exit)) == 1
 
 
-def test_an_instance_whose_stop_failed_is_announced_as_such():
+def test_leaving_node_announces_service_whose_stop_failed():
     """The peer must not start it."""
     state, effects = ask(node(make_instance(State.STARTED)), StopKind.LEAVE)
     _, effects = end(state, effects, ActionResult.FAILED, Avail.UP)
@@ -230,7 +230,7 @@ def test_an_instance_whose_stop_failed_is_announced_as_such():
         ),
     ],
 )
-def test_leave_reply_names_services_that_did_not_stop(outcome, avail, code, end_text):
+def test_leave_reply_lists_services_that_did_not_stop(outcome, avail, code, end_text):
     """A package is not removed below a service that would not stop."""
     state, effects = ask(node(make_instance(State.STARTED)), StopKind.LEAVE)
     state, effects = end(state, effects, outcome, avail)
@@ -239,7 +239,7 @@ def test_leave_reply_names_services_that_did_not_stop(outcome, avail, code, end_
     assert [entry.reason for entry in only(effects, fx.Journal)][-1] == end_text
 
 
-def test_leave_stops_frozen_started_instance_and_keeps_freeze():
+def test_leave_stops_service_in_maintenance_and_keeps_it_frozen():
     """The node goes, and with it what runs on it; the freeze is its operator's."""
     state, effects = ask(node(make_instance(State.FROZEN_START)), StopKind.LEAVE)
     state, effects = end(state, effects)
@@ -259,7 +259,7 @@ def test_leave_cancels_start_in_flight_and_stops_service():
     assert sent(effects).left
 
 
-def test_leaving_is_bounded():
+def test_leave_finishes_within_time_limit_even_if_stop_hangs():
     """A stop that never ends does not hold the machine: LEFT says in which state it is."""
     state, effects = ask(node(make_instance(State.STARTED), leave_within_s=4.0), StopKind.LEAVE)
     for tenths in range(5, 40, 5):
@@ -287,7 +287,7 @@ def test_nothing_starts_after_final_heartbeat():
 
 
 @pytest.mark.parametrize("kind", StopKind)
-def test_no_beat_is_sent_before_every_service_is_verified(kind):
+def test_final_heartbeat_waits_until_every_service_is_verified(kind):
     """A last word with half a table, or none, would be a lie or a riddle."""
     config = make_config()
     kept = Stored(3, {"svc1": StoredInstance(State.STOPPED, 1, 1, 1)})

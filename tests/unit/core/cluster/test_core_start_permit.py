@@ -24,7 +24,7 @@ def may(given, now, action_id=7, begin_by=NOW + 1.0):
     return may_begin(given, action_id, begin_by, now)
 
 
-def test_a_start_against_a_silent_peer_may_begin_as_long_as_our_lease_is_good():
+def test_takeover_from_silent_peer_may_begin_while_own_lease_is_valid():
     """Each beat renews that; a thousand starts take longer than one lasts."""
     before = leave(StartPermit(silent=frozenset({"deb2"})), Liveness.UNKNOWN)
     given = leave(before, Liveness.UNKNOWN, UNTIL + 2.0)
@@ -33,7 +33,7 @@ def test_a_start_against_a_silent_peer_may_begin_as_long_as_our_lease_is_good():
 
 
 @pytest.mark.parametrize("now", [Liveness.ALIVE, Liveness.ONE_WAY, Liveness.RESTARTING, Liveness.LEFT])
-def test_queued_starts_lose_permit_when_silent_peer_returns(now):
+def test_queued_starts_lose_permission_when_silent_peer_returns(now):
     """It may have the service, or think so; with it alive the start is decided anew."""
     before = StartPermit(UNTIL, silent=frozenset({"deb2"}))
     given = leave(before, now, trusted_until=UNTIL, left_until=UNTIL)
@@ -42,7 +42,7 @@ def test_queued_starts_lose_permit_when_silent_peer_returns(now):
     assert may(given, NOW, begin_by=None), "it rests on nobody"
 
 
-def test_permit_from_peer_lasts_as_long_as_its_ack_is_valid():
+def test_start_permission_from_peer_lasts_as_long_as_its_ack_is_valid():
     """Until then it cannot have taken us for dead; a peer that leaves in order permits as much."""
     before = leave(StartPermit(), Liveness.ALIVE, trusted_until=NOW + 1.0)
     assert not may(before, NOW + 1.5)
@@ -51,7 +51,7 @@ def test_permit_from_peer_lasts_as_long_as_its_ack_is_valid():
     assert not may(leave(before, Liveness.UNKNOWN), NOW)
 
 
-def test_permit_from_unproven_silence_is_short_lived():
+def test_start_permission_based_only_on_peer_silence_expires_quickly():
     """A daemon that hangs does not hear that the peer is back: each turn gives the leave anew."""
     config = make_config()
     state = replace(make_node(config, [], make_peer(config, [], Liveness.UNKNOWN)), step_at=NOW)

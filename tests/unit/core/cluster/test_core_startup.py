@@ -79,27 +79,27 @@ def adopted(before, booted, avail):
 
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED])
-def test_nothing_that_permits_the_peer_is_announced_while_resources_are_up(avail):
+def test_startup_never_announces_service_as_stopped_while_resources_are_up(avail):
     """Whatever was stored, booted or not."""
     for before, booted in itertools.product(State, (False, True)):
         assert adopted(before, booted, avail) not in PERMISSIVE
 
 
-def test_nothing_transient_is_adopted():
+def test_startup_never_restores_transitional_service_state():
     """No start, stop or offer goes on: nobody runs the action, nobody knows the stamp."""
     for case in EVERY:
         transient = (State.STARTING, State.STOPPING, State.START_READY)
         assert adopted(*case) not in transient, case
 
 
-def test_a_frozen_instance_stays_frozen():
+def test_frozen_service_stays_frozen_across_restart_and_boot():
     """Whatever the agent says, and across a boot."""
     for before, booted, avail in EVERY:
         if before in FROZEN:
             assert adopted(before, booted, avail) in FROZEN
 
 
-def test_startup_freezes_no_unfrozen_instance():
+def test_daemon_startup_never_freezes_unfrozen_service():
     """Only an operator freezes."""
     for before, booted, avail in EVERY:
         if before not in FROZEN:
@@ -110,7 +110,7 @@ def test_startup_freezes_no_unfrozen_instance():
     ("before", "after"),
     [(State.STARTED, State.STOPPED), (State.STOPPED, State.STOPPED), (State.FROZEN_START, State.FROZEN_STOP)],
 )
-def test_resources_left_by_boot_are_stopped_automatically(before, after):
+def test_resources_activated_by_boot_are_stopped_automatically(before, after):
     """A reserved disk outlives a power cut, and a boot may activate a volume group: nobody need be called."""
     state, effects = begin(stored(before, frozen_reason="repair"), booted=True)
     state, effects = answer(state, effects, Avail.MIXED)
@@ -124,7 +124,7 @@ def test_resources_left_by_boot_are_stopped_automatically(before, after):
     assert after is State.STOPPED or instance.freeze.reason == "repair", "an operator froze it"
 
 
-def test_guardian_allows_stop_of_resources_left_by_boot():
+def test_guardian_allows_time_to_stop_resources_activated_by_boot():
     """This node has no lease yet: the guardian would reset it for a volume group, and the next boot, too."""
     config = make_config(links=("net", "dio"))
     known = Stored(6, {"svc1": stored(State.STARTED)})
@@ -140,7 +140,7 @@ def test_guardian_allows_stop_of_resources_left_by_boot():
     )
 
 
-def test_boot_leftovers_that_fail_to_stop_are_left_to_operator():
+def test_resources_left_by_boot_that_fail_to_stop_are_left_to_operator():
     """It is tried once; when nothing of it is held any more it is stopped, and its freeze is kept."""
     state, effects = begin(stored(State.FROZEN_START, frozen_reason="repair"), booted=True)
     state, effects = answer(state, effects, Avail.MIXED)
@@ -171,7 +171,7 @@ def test_possible_clone_stops_nothing_before_duplicate_check_ends():
 
 @pytest.mark.parametrize("before", ALIVE_BEFORE)
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED, Avail.NOT_EVALUATED, Avail.UNKNOWN])
-def test_stored_running_state_is_kept_unless_agent_reports_down(before, avail):
+def test_service_stored_as_running_stays_so_unless_agent_reports_down(before, avail):
     """STARTING counts as running; unknown never moves a service."""
     assert adopted(before, False, avail) is State.STARTED
 
@@ -205,7 +205,7 @@ def test_stored_running_service_found_down_becomes_stopped(before):
 
 
 @pytest.mark.parametrize("before", State)
-def test_a_boot_resets_every_state_but_frozen(before):
+def test_boot_resets_every_service_state_except_frozen(before):
     """As in OpenHA, where FROZEN_STOP alone survives a boot; frozen started becomes that, too."""
     expected = State.FROZEN_STOP if before in FROZEN else State.STOPPED
     assert adopted(before, True, Avail.DOWN) is expected
@@ -227,7 +227,7 @@ def test_failed_states_survive_daemon_restart(before):
         (State.STOP_FAILED, Avail.DOWN, True),
     ],
 )
-def test_interrupted_automatic_stop_is_complete_when_nothing_is_held(before, avail, booted, ends_as):
+def test_interrupted_automatic_stop_completes_when_no_resource_is_active(before, avail, booted, ends_as):
     """The lease had run out, or the node left: no person has to clear that, and a freeze stays."""
     record = stored(before, ends_as=ends_as, frozen_by="root", frozen_wall="today")
     state, _ = answer(*begin(record, booted), avail)
@@ -237,7 +237,7 @@ def test_interrupted_automatic_stop_is_complete_when_nothing_is_held(before, ava
 
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED, Avail.UNKNOWN])
-def test_interrupted_automatic_stop_is_reverified_while_resources_are_held(avail):
+def test_interrupted_automatic_stop_is_rechecked_while_resources_are_active(avail):
     """Also behind a second restart."""
     record = stored(State.STOP_FAILED, ends_as=State.FROZEN_STOP, frozen_by="root", frozen_wall="today")
     state, effects = answer(*begin(record), avail)
@@ -247,7 +247,7 @@ def test_interrupted_automatic_stop_is_reverified_while_resources_are_held(avail
     assert (kept.ends_as, kept.frozen_by) == (State.FROZEN_STOP, "root")
 
 
-def test_freeze_start_survives_interrupted_stop():
+def test_maintenance_state_survives_interrupted_stop():
     """The daemon that was ending it died: if it may run on, it is its operator's as before."""
     record = stored(State.STOPPING, ends_as=State.FROZEN_STOP, frozen_by="root", frozen_wall="today")
     state, _ = answer(*begin(record), Avail.MIXED)
@@ -256,7 +256,7 @@ def test_freeze_start_survives_interrupted_stop():
 
 
 @pytest.mark.parametrize("booted", [False, True])
-def test_stored_confirm_dead_permits_nothing_before_daemon_has_listened(booted):
+def test_stored_confirm_dead_permits_no_start_before_daemon_has_listened_for_peer(booted):
     """The node may have come back while no daemon listened here; a boot forgets it altogether."""
     config = make_config()
     known = Stored(6, {"svc1": stored(State.STOPPED)}, {"deb2": StoredPeer(4, 0.0, (), True)})
@@ -273,13 +273,13 @@ def test_stored_confirm_dead_permits_nothing_before_daemon_has_listened(booted):
 
 
 @pytest.mark.parametrize("before", [State.STOPPED, State.UNKNOWN, State.START_READY])
-def test_a_stopped_service_that_the_agent_cannot_see_is_unknown(before):
+def test_stopped_service_becomes_unknown_if_agent_cannot_determine_status(before):
     """An announced UNKNOWN permits nothing."""
     assert adopted(before, False, Avail.UNKNOWN) is State.UNKNOWN
 
 
 @pytest.mark.parametrize("before", [State.STOPPED, State.START_READY, State.UNKNOWN])
-def test_a_stopped_service_found_half_up_is_a_failed_stop(before):
+def test_stopped_service_found_partly_up_becomes_stop_failed(before):
     """Somebody must look."""
     assert adopted(before, False, Avail.MIXED) is State.STOP_FAILED
 
@@ -287,7 +287,7 @@ def test_a_stopped_service_found_half_up_is_a_failed_stop(before):
 # -- the daemon's first moments --------------------------------------------------------------
 
 
-def test_daemon_starts_new_incarnation_and_verifies_every_service():
+def test_starting_daemon_increments_incarnation_and_probes_every_service():
     """Stored first; no beat before the last answer."""
     state, effects = begin(services=("svc1", "svc2"))
     assert (state.incarnation, effects[0].stored.incarnation) == (7, 7)
@@ -308,14 +308,14 @@ def test_daemon_starts_new_incarnation_and_verifies_every_service():
     assert state.phase is Phase.RUNNING
 
 
-def test_a_daemon_without_services_beats_at_once():
+def test_daemon_without_services_sends_heartbeat_at_once():
     """There is nothing to ask about."""
     state, effects = begin(services=())
     assert state.phase is Phase.RUNNING
     assert len(only(effects, fx.SendNow)) == 1
 
 
-def test_a_service_seen_for_the_first_time_is_frozen_stopped():
+def test_new_service_begins_frozen_and_stopped():
     """As the tutorial shows; its operator unfreezes it on each node."""
     state, effects = begin()
     state, effects = answer(state, effects, Avail.DOWN)
@@ -323,14 +323,14 @@ def test_a_service_seen_for_the_first_time_is_frozen_stopped():
     assert effects[0].stored.instances["svc1"].state is State.FROZEN_STOP
 
 
-def test_a_service_seen_for_the_first_time_that_runs_is_frozen_started():
+def test_new_service_found_running_begins_frozen_and_started():
     """It is left to run, and announced as running."""
     state, effects = begin()
     state, _ = answer(state, effects, Avail.UP)
     assert state.instances["svc1"].state is State.FROZEN_START
 
 
-def test_an_adopted_instance_keeps_its_epochs():
+def test_service_adopted_after_restart_keeps_its_epoch_numbers():
     """It was started with them; it was not started now."""
     state, effects = begin(stored(State.STARTED))
     state, effects = answer(state, effects, Avail.UP)
@@ -342,7 +342,7 @@ def test_an_adopted_instance_keeps_its_epochs():
 @pytest.mark.parametrize(
     ("booted", "avail", "grows"), [(False, Avail.UP, 0), (False, Avail.DOWN, 1), (True, Avail.DOWN, 1)]
 )
-def test_state_sequence_grows_across_incarnations(booted, avail, grows):
+def test_state_sequence_number_keeps_growing_across_daemon_restarts(booted, avail, grows):
     """A peer that remembers an earlier life sees that the state changed."""
     state, effects = begin(stored(State.STARTED), booted)
     state, _ = answer(state, effects, avail)
@@ -357,7 +357,7 @@ def test_freeze_user_and_reason_survive_restart():
     assert state.instances["svc1"].freeze == Freeze("root", "a disk", "today")
 
 
-def test_verify_timeout_gives_unknown_status():
+def test_service_stored_as_started_stays_started_if_startup_probe_times_out():
     """The verify action's end comes in any case."""
     state, effects = begin(stored(State.STARTED))
     (action,) = only(effects, fx.RunAction)
@@ -367,7 +367,7 @@ def test_verify_timeout_gives_unknown_status():
     assert state.instances["svc1"].state is State.STARTED
 
 
-def test_nothing_starts_before_service_is_verified():
+def test_service_does_not_start_before_its_status_is_probed():
     """Neither by a rule nor by a verb."""
     state, _ = begin(stored(State.STOPPED))
     state, effects = step(state, Ticked(), NOW + 50.0)
@@ -377,7 +377,7 @@ def test_nothing_starts_before_service_is_verified():
     assert only(effects, fx.RunAction) == []
 
 
-def test_command_during_verify_is_answered_afterwards():
+def test_command_received_during_startup_probe_is_answered_afterwards():
     """A script that unfreezes right after the daemon's start need not try again."""
     state, verifying = begin(stored(State.FROZEN_STOP))
     state, effects = step(state, CommandGiven(99, "svc1", Verb.UNFREEZE), NOW + 0.05)
@@ -403,7 +403,7 @@ def changed(state, *names, is_final=False):
     return step(state, ConfigurationChanged(replace(state.config, services=made), True, is_final), NOW)
 
 
-def test_added_service_is_announced_after_verify():
+def test_added_service_is_announced_after_its_status_is_probed():
     """The others go on meanwhile."""
     state, effects = changed(running(), "svc1", "svc2")
     assert [entry.service for entry in only(effects, fx.SendNow)[0].beat.table] == ["svc1"]
@@ -413,7 +413,7 @@ def test_added_service_is_announced_after_verify():
 
 
 @pytest.mark.parametrize("here", list(State))
-def test_a_service_is_forgotten_with_its_file_only_when_nothing_of_it_runs(here):
+def test_service_with_removed_file_is_forgotten_only_when_stopped(here):
     """What runs stays under the lease; it is not started again, and back with its file as it was."""
     before = running(here)
     state, _ = changed(before, "svc2")
@@ -425,7 +425,7 @@ def test_a_service_is_forgotten_with_its_file_only_when_nothing_of_it_runs(here)
         assert state.config.services["svc1"].obstacle == ""
 
 
-def test_a_service_that_an_operator_has_forgotten_is_not_stopped():
+def test_forcibly_forgotten_service_is_not_stopped():
     """Nobody cares for it now; the journal says in which state it was."""
     state, effects = changed(running(), "svc2", is_final=True)
     assert "svc1" not in state.instances
@@ -433,7 +433,7 @@ def test_a_service_that_an_operator_has_forgotten_is_not_stopped():
     assert "no longer configured, was STARTED" in [j.text for j in only(effects, fx.Journal)]
 
 
-def test_a_service_that_ran_when_it_was_removed_is_an_alarm_until_it_is_back():
+def test_service_removed_while_running_raises_alarm_until_it_is_configured_again():
     """It runs on, and a takeover would not know of it."""
     state, _ = changed(running(), "svc2", is_final=True)
     assert state.abandoned == {"svc1": State.STARTED}
@@ -443,7 +443,7 @@ def test_a_service_that_ran_when_it_was_removed_is_an_alarm_until_it_is_back():
     assert state.abandoned == {}
 
 
-def test_service_renamed_while_running_raises_alarm_until_forgotten_again():
+def test_service_renamed_while_running_raises_alarm_until_forced_reload():
     """Its file is not to come back, and other changes of the files are no word on it."""
     state, _ = changed(running(), "svc2", is_final=True)
     state, _ = changed(state, "svc2")
@@ -490,7 +490,7 @@ def test_peer_state_survives_configuration_change():
     assert peer.silent_from == NOW
 
 
-def test_service_edit_does_not_revive_dead_peer():
+def test_editing_service_does_not_mark_dead_peer_alive():
     """A dead peer stays dead, and what of it is under way goes on: nobody is told that it is heard again."""
     state = running()
     dead = make_peer(state.config, liveness=Liveness.UNKNOWN)
@@ -501,7 +501,7 @@ def test_service_edit_does_not_revive_dead_peer():
     assert not any(note.kind == "peer" for note in only(effects, fx.Journal))
 
 
-def test_links_follow_the_configuration():
+def test_links_are_added_and_removed_on_configuration_change():
     """A link that is gone is not listened to; a new one begins unheard."""
     state = running()
     other = make_config(links=("net", "dio"))
@@ -525,7 +525,7 @@ def test_links_follow_the_configuration():
         (Avail.UNKNOWN, State.UNKNOWN),
     ],
 )
-def test_unknown_instance_is_adopted_once_agent_has_status(avail, expected):
+def test_service_in_unknown_state_is_adopted_once_agent_reports_status(avail, expected):
     """Two nodes whose checks hung at boot would wait for each other for ever."""
     state, effects = begin(stored(State.STOPPED))
     state, _ = answer(state, effects, Avail.UNKNOWN)
@@ -537,7 +537,7 @@ def test_unknown_instance_is_adopted_once_agent_has_status(avail, expected):
         assert effects[0].stored.instances["svc1"].state is expected
 
 
-def test_a_frozen_service_that_the_agent_cannot_see_is_announced_unknown():
+def test_frozen_service_with_undeterminable_status_is_announced_as_unknown():
     """FROZEN_STOP would permit the peer to start what may run here."""
     state, effects = begin(stored(State.FROZEN_STOP))
     state, effects = answer(state, effects, Avail.UNKNOWN)
@@ -554,7 +554,7 @@ def test_a_frozen_service_that_the_agent_cannot_see_is_announced_unknown():
         (Avail.MIXED, State.FROZEN_START),
     ],
 )
-def test_frozen_state_is_announced_once_agent_has_status(avail, expected):
+def test_frozen_service_of_unknown_status_is_announced_frozen_once_status_is_known(avail, expected):
     """Once, when it is verified after a background evaluation, which alone is not believed.
 
     That one may have looked in the middle of a start that an earlier daemon, or an operator, began.
@@ -592,7 +592,7 @@ def test_empty_first_service_list_deletes_no_stored_records(booted, avail, expec
     assert set(effects[0].stored.instances) == {"svc2"}
 
 
-def test_a_verify_that_hangs_in_the_kernel_does_not_keep_the_daemon_from_deciding():
+def test_hung_startup_probe_does_not_block_other_services():
     """The answer is unknown then; what ran counts as running, and the others are announced."""
     state, effects = begin(stored(State.STARTED), services=("svc1", "svc2"))
     hanging, other = only(effects, fx.RunAction)
@@ -613,7 +613,7 @@ def test_a_verify_that_hangs_in_the_kernel_does_not_keep_the_daemon_from_decidin
 
 
 @pytest.mark.parametrize(("late_s", "verb"), [(0.1, ActionVerb.STOP), (5.0, ActionVerb.VERIFY)])
-def test_a_new_daemon_finishes_a_stop_only_while_the_guardian_would(late_s, verb):
+def test_restarted_daemon_resumes_stop_only_before_guardian_stop_deadline(late_s, verb):
     """Later the peer may have the service, and the stop might remove what belongs to the peer."""
     config = make_config(services=("svc1",))
     stored = Stored(6, {"svc1": StoredInstance(State.STOPPING, 3, 1, 1, "", "", "")})

@@ -13,7 +13,7 @@ from opensvc_hb.core.turn import Turn
     [{"no_such_field": 1}, {"sequence": 5, "no_such_field": 1}, {"sequence": 0, "no_such_field": 1}],
     ids=["alone", "after a changed field", "after an unchanged field"],
 )
-def test_an_update_with_an_unknown_field_is_refused(changes):
+def test_state_update_with_unknown_field_is_refused(changes):
     """Mypy does not check these keywords."""
     turn = Turn(new_node(None), 0.0)
     with pytest.raises((AssertionError, AttributeError), match="no_such_field"):

@@ -27,7 +27,7 @@ def two_nodes(links=("net",)):
     return world
 
 
-def test_takeover_with_lease_waits_for_one_slot_query():
+def test_takeover_with_lease_waits_for_one_read_of_peer_disk_slot():
     """Its answer says that nothing came, and that nothing was written; and each of our beats is a claim."""
     world = two_nodes(("net", "unicast", "dio"))
     for _ in range(20):
@@ -56,7 +56,7 @@ def test_takeover_with_lease_waits_for_one_slot_query():
     [("deb1", 0.5, 10.0), ("deb2", 10.0, 0.5)],
     ids=["longer where it runs", "shorter on the other"],
 )
-def test_changing_timeout_on_one_node_first_causes_no_false_silence(first, before_s, after_s):
+def test_changing_timeout_on_one_node_first_causes_no_false_takeover(first, before_s, after_s):
     """Who waits for less than the sender's own timeout is sent beats often enough for that."""
     world = World(tuple(make_config(node, timeout_s=before_s) for node in ("deb1", "deb2")))
     for node in world.hosts:
@@ -78,7 +78,7 @@ def heard(world, node):
     return peer.sequence
 
 
-def test_a_cut_is_one_way_and_heals():
+def test_simulated_link_cut_affects_one_direction_and_can_be_healed():
     """Nothing reaches the listener named; the other direction goes on."""
     world = two_nodes()
     link = world.hosts["deb1"].config.links_from("deb1")[0].id
@@ -92,7 +92,7 @@ def test_a_cut_is_one_way_and_heals():
     assert heard(world, "deb2") > before[0]
 
 
-def test_an_outage_of_four_fifths_of_the_timeout_is_no_death():
+def test_network_outage_shorter_than_timeout_causes_no_takeover():
     """The first beat after it is there before the others are missed, whenever it began."""
     world = two_nodes()
     timeout_s = world.hosts["deb1"].config.longest_timeout_s
@@ -108,7 +108,7 @@ def test_an_outage_of_four_fifths_of_the_timeout_is_no_death():
         world.run(0.513 * timeout_s)
 
 
-def test_copies_and_replays_reach_the_core_once():
+def test_duplicated_and_replayed_heartbeats_are_delivered_once():
     """A listener hands over only what is newer than the last on its link."""
     world = two_nodes()
     world.on_deliver = lambda link_id, listener, beat: frozenset({0.001, 0.4, 2.5})
@@ -119,7 +119,7 @@ def test_copies_and_replays_reach_the_core_once():
     assert world.steps_count - steps <= 2 * sent + 2
 
 
-def test_overtaken_beats_are_not_handed_over():
+def test_out_of_order_heartbeats_are_not_delivered():
     """The order on a link never goes back."""
     world = two_nodes()
     delays = iter([2.5, 0.001] * 100)
@@ -131,7 +131,7 @@ def test_overtaken_beats_are_not_handed_over():
         newest = heard(world, "deb1")
 
 
-def test_lost_beat_does_not_arrive():
+def test_simulated_packet_loss_drops_heartbeat():
     """No delay means no copy."""
     world = two_nodes()
     world.on_deliver = lambda link_id, listener, beat: frozenset()
@@ -141,7 +141,7 @@ def test_lost_beat_does_not_arrive():
     assert heard(world, "deb1") == before
 
 
-def test_kill_removes_resources_actions_and_beats_in_flight():
+def test_simulated_power_off_removes_resources_actions_and_heartbeats_in_flight():
     """Power off: no resource, no action, no beat in flight is left; the store is."""
     world = two_nodes()
     world.faults.action_s["deb1", "svc1", ActionVerb.STOP] = 3.0
@@ -177,7 +177,7 @@ def test_paused_node_receives_queued_events_on_resume():
     assert world.hosts["deb2"].queued_events == []
 
 
-def test_world_detects_double_start_independently_of_cores():
+def test_simulator_detects_double_start_independently_of_node_state():
     """The world knows what runs; a node may not."""
     world = two_nodes()
     for link in world.hosts["deb1"].config.links:
@@ -197,7 +197,7 @@ def test_failed_action_changes_nothing_and_reports_real_status():
     assert "it fails here" in world.replies[number].text
 
 
-def test_resources_change_only_by_actions_or_test_script():
+def test_simulated_resources_change_only_by_actions_or_test_script():
     """A service that dies by itself is reported, and is down."""
     world = two_nodes()
     world.resources("deb1", "svc1", Avail.DOWN)
@@ -205,7 +205,7 @@ def test_resources_change_only_by_actions_or_test_script():
     assert world.hosts["deb1"].core.instances["svc1"].resources is Avail.DOWN
 
 
-def test_a_daemon_that_exits_is_gone():
+def test_exited_simulated_daemon_has_no_state_or_timer():
     """Nothing more is given to it, and its timer is off."""
     world = two_nodes()
     world.stop("deb2", StopKind.RESTART)
@@ -255,7 +255,7 @@ def test_guardian_outlives_daemon_and_stops_its_services():
     assert world.overlaps == []
 
 
-def test_node_can_die_between_any_two_effects():
+def test_simulated_node_can_die_between_any_two_effects():
     """What was performed before is so, what stood behind it is not."""
     for effects in range(6):
         world = leased()
@@ -281,7 +281,7 @@ def test_unstored_state_is_not_announced():
     assert heard(world, "deb2") > 0
 
 
-def test_every_node_sees_its_own_clock():
+def test_every_simulated_node_has_its_own_clock_rate():
     """Rates differ, and each boot counts from another number; timers are due by the node's own seconds."""
     world = leased(SimSettings(seed=1, rates={"deb1": 1.02, "deb2": 0.98}))
     before = world.local_time("deb1"), world.local_time("deb2")
@@ -293,7 +293,7 @@ def test_every_node_sees_its_own_clock():
     assert abs(world.local_time("deb2") - before[1] - passed[1]) > 0.5
 
 
-def test_a_guardian_that_does_not_answer_lets_nothing_start():
+def test_nothing_starts_while_guardian_does_not_answer():
     """The start is answered as not begun; nothing runs unguarded."""
     world = leased()
     world.hosts["deb2"].guardian.is_unreachable = True

@@ -26,7 +26,7 @@ def said(gate, send):
     return None if known is None else known.beat.table[0].state
 
 
-def test_stored_state_is_announced_unchanged():
+def test_heartbeat_is_sent_unchanged_when_no_state_write_is_pending():
     """With no record under way nothing is held back."""
     gate = WriteBarrier()
     gate.advance(gate.next_record())
@@ -34,7 +34,7 @@ def test_stored_state_is_announced_unchanged():
     assert not gate.defers(action(1))
 
 
-def test_lagging_disk_still_lets_each_stored_state_be_announced():
+def test_each_stored_state_is_announced_even_when_disk_lags():
     """Records follow each other faster than they are written: none that was written is passed over."""
     gate = WriteBarrier()
     gate.advance(gate.next_record())
@@ -47,7 +47,7 @@ def test_lagging_disk_still_lets_each_stored_state_be_announced():
     assert said(gate, beat(4, State.START_READY)) is State.UNKNOWN, "a permission that is not true any more"
 
 
-def test_nothing_is_announced_before_first_record_is_stored():
+def test_no_heartbeat_is_sent_before_first_state_is_stored():
     """Silence is safe; a state that a power cut forgets is not."""
     gate = WriteBarrier()
     gate.next_record()
@@ -57,7 +57,7 @@ def test_nothing_is_announced_before_first_record_is_stored():
 
 
 @pytest.mark.parametrize(("table", "is_said"), [(State.STOPPED, True), (State.STARTED, False)])
-def test_final_heartbeat_carries_its_matching_table(table, is_said):
+def test_final_heartbeat_is_never_sent_with_older_service_table(table, is_said):
     """'I leave' with an older table would tell the peer that something still runs here."""
     gate = WriteBarrier()
     gate.advance(gate.next_record())
@@ -69,7 +69,7 @@ def test_final_heartbeat_carries_its_matching_table(table, is_said):
     assert gate.beat_to_send(last).beat.left is is_said
 
 
-def test_only_starts_and_replies_wait_for_their_record():
+def test_only_starts_and_replies_wait_for_state_to_be_stored():
     """Stops, refusals and the end of the daemon never wait for a disk."""
     gate = WriteBarrier()
     first = gate.next_record()
@@ -86,7 +86,7 @@ def test_only_starts_and_replies_wait_for_their_record():
     assert gate.advance(second) == ((action(3),), ())
 
 
-def test_when_the_newest_record_fails_starts_are_refused_and_all_else_goes_on():
+def test_failed_state_write_refuses_starts_and_lets_other_effects_proceed():
     """An older failure settles nothing while a newer record is under way."""
     gate = WriteBarrier()
     first = gate.next_record()
@@ -105,7 +105,7 @@ def test_when_the_newest_record_fails_starts_are_refused_and_all_else_goes_on():
     assert gate.advance(third) == ((action(4),), ())
 
 
-def test_a_start_that_waits_is_cancelled_once():
+def test_cancelled_start_does_not_begin_when_state_write_completes():
     """It does not begin later, when its record is written after all."""
     gate = WriteBarrier()
     number = gate.next_record()

@@ -77,7 +77,7 @@ def alarms(state):
 
 
 @pytest.mark.parametrize("outcome", [ActionResult.FAILED, ActionResult.TIMED_OUT])
-def test_failed_stop_counts_as_stopped_when_nothing_is_held(outcome):
+def test_failed_stop_counts_as_stopped_when_no_resource_is_active(outcome):
     """What it left decides, not its exit status; the journal says both."""
     state, _ = command(node(State.STARTED), Verb.STOP)
     state, effects = end(state, ActionVerb.STOP, outcome, Avail.DOWN, "exit status 1")
@@ -85,7 +85,7 @@ def test_failed_stop_counts_as_stopped_when_nothing_is_held(outcome):
     assert "nothing of it is held here: exit status 1" in only(effects, fx.Reply)[0].text
 
 
-def test_resource_still_held_is_named():
+def test_resource_still_active_after_stop_is_reported_in_reply_and_alarm():
     """To whoever asked for the stop, and on the status page."""
     state, _ = command(node(State.STARTED), Verb.STOP)
     held = "fs#1 holds /srv/www"
@@ -99,7 +99,7 @@ def test_resource_still_held_is_named():
     ("avail", "target"),
     [(Avail.DOWN, State.STOPPED), (Avail.MIXED, State.STOP_FAILED), (Avail.UNKNOWN, State.STOP_FAILED)],
 )
-def test_stop_with_unknown_result_is_verified(avail, target):
+def test_stop_with_unknown_result_is_followed_by_status_probe(avail, target):
     """It was ended at its limit: a verify tells what has come of it."""
     state, _ = command(node(State.STARTED), Verb.STOP)
     state, effects = end(state, ActionVerb.STOP, ActionResult.TIMED_OUT, Avail.UNKNOWN)
@@ -112,7 +112,7 @@ def test_stop_with_unknown_result_is_verified(avail, target):
 
 @pytest.mark.parametrize("failed", [State.STOP_FAILED, State.START_FAILED])
 @pytest.mark.parametrize(("avail", "needs"), [(Avail.MIXED, True), (Avail.DOWN, False)])
-def test_failed_service_needs_lease_until_nothing_is_held(failed, avail, needs):
+def test_failed_service_needs_lease_until_no_resource_is_active(failed, avail, needs):
     """An evaluation finds nothing up: only when nothing is held either does it need no lease any more."""
     state, effects = told(node(failed, resources=Avail.MIXED), Avail.DOWN)
     assert [action.verb for action in only(effects, fx.RunAction)] == [ActionVerb.VERIFY]
@@ -122,7 +122,7 @@ def test_failed_service_needs_lease_until_nothing_is_held(failed, avail, needs):
     assert needs_lease(state, own(state)) is needs
 
 
-def test_operator_command_does_not_wait_for_background_verify():
+def test_operator_command_does_not_wait_for_background_status_probe():
     """The command is what counts now."""
     state, _ = told(node(State.STOP_FAILED, resources=Avail.MIXED), Avail.DOWN)
     state, effects = command(state, Verb.FORCE_STOP)
@@ -161,7 +161,7 @@ def test_stop_interrupts_wait_for_readiness(verb, target):
     assert (own(state).state, reply_code(effects)) == (target, ExitCode.DONE)
 
 
-def test_resource_down_after_ready_timeout_is_named():
+def test_resource_down_after_ready_timeout_fails_start_and_appears_in_alarm():
     """The service has failed to start, and the alarm says because of what."""
     state = node(State.STARTING, action=STARTING)
     state, _ = end(state, ActionVerb.START, ActionResult.DONE, Avail.MIXED, "app#1 is down (exit 1)")
@@ -179,7 +179,7 @@ def test_rolled_back_resource_is_not_blamed_for_failed_start():
     assert alarms(state)[0].startswith("its start failed here (app#2: no port), tried 1 time; ")
 
 
-def test_interrupted_start_needs_lease_until_verified():
+def test_interrupted_start_needs_lease_until_status_is_probed():
     """Until somebody has looked it needs the lease, whatever was known before it began."""
     state = node(State.STARTING, action=STARTING, resources=Avail.DOWN)
     state, _ = end(state, ActionVerb.START, ActionResult.FAILED, Avail.UNKNOWN, status=1)
@@ -188,7 +188,7 @@ def test_interrupted_start_needs_lease_until_verified():
 
 
 @pytest.mark.parametrize("how", [(ActionResult.TIMED_OUT, Avail.MIXED), (ActionResult.FAILED, Avail.UNKNOWN)])
-def test_a_start_that_timed_out_or_lost_its_worker_is_undone_and_tried_again(how):
+def test_start_that_timed_out_or_lost_its_worker_is_rolled_back_and_retried(how):
     """Nobody has taken it back: it would wait for a person, and the other node could not have it."""
     state = node(State.STARTING, action=STARTING, resources=Avail.DOWN)
     state, effects = end(state, ActionVerb.START, *how, "it hangs")
@@ -200,7 +200,7 @@ def test_a_start_that_timed_out_or_lost_its_worker_is_undone_and_tried_again(how
 
 
 @pytest.mark.parametrize("left", ["", "process 12 is left"])
-def test_verify_after_killed_start_keeps_failure_reason(left):
+def test_status_probe_after_killed_start_keeps_failure_reason(left):
     """The alarm goes on to say what has ended it."""
     state = node(State.STARTING, action=STARTING, resources=Avail.DOWN)
     state, _ = end(state, ActionVerb.START, ActionResult.FAILED, Avail.UNKNOWN, "it was killed by SIGKILL", 1)
@@ -211,7 +211,7 @@ def test_verify_after_killed_start_keeps_failure_reason(left):
 
 
 @pytest.mark.parametrize("failed", [State.START_FAILED, State.STOP_FAILED])
-def test_alarm_points_to_journal_when_earlier_daemon_knew_reason(failed):
+def test_alarm_points_to_journal_when_failure_predates_daemon_restart(failed):
     """It is in the journal; what is down here now is a consequence."""
     state = node(failed, resources=Avail.MIXED, health=InstanceHealth(DOWN))
     assert " (hbmgr events svc1 tells why)" in alarms(state)[0]
@@ -257,7 +257,7 @@ def test_resource_of_unknown_status_is_reported_with_its_output():
     assert rule_ids(state, NOW) == {"O10"}
 
 
-def test_monitored_resource_raises_no_second_alarm():
+def test_failed_monitored_resource_raises_no_duplicate_alarm():
     """It is no second alarm."""
     state, _ = told(node(State.STARTED, monitored=["app#1"]), Avail.MIXED, DOWN)
     assert "O1" in rule_ids(state, NOW)

@@ -61,7 +61,7 @@ def told(state, theirs):
         (Verb.FORCE_START, State.FROZEN_STOP, State.FROZEN_STOP, ExitCode.DONE),
     ],
 )
-def test_command_that_depends_on_peer_waits_for_its_beat(peer, verb, own, theirs, code):
+def test_command_that_depends_on_peer_waits_for_its_heartbeat(peer, verb, own, theirs, code):
     """And is then taken in as ever: None is one that goes on."""
     state, effects = command(make_node(CONFIG, [make_instance(own, epoch=1)], peer()), verb)
     assert answers(effects) == []
@@ -90,7 +90,7 @@ def test_local_command_does_not_wait_for_peer(peer, verb):
     assert state.instances["svc1"].state in (State.STOPPING, State.FROZEN_START)
 
 
-def test_force_waits_for_no_peer():
+def test_forced_command_does_not_wait_for_peer():
     """It overrides what the peer could say."""
     frozen = make_node(CONFIG, [make_instance(State.FROZEN_STOP)], not_heard_yet())
     _, effects = command(frozen, Verb.FORCE_START, force=True)
@@ -128,7 +128,7 @@ def test_new_daemon_does_not_confirm_live_peer_dead_before_hearing_it(phase):
 
 @pytest.mark.parametrize("verb", [Verb.ON, Verb.START])
 @pytest.mark.parametrize("arrives", [True, False])
-def test_a_file_that_was_just_copied_to_the_peer_is_waited_for(verb, arrives):
+def test_command_waits_for_peer_to_load_newly_copied_service_file(verb, arrives):
     """The peer lives and does not know the service: it reads the file soon, or the answer says so."""
     peer = make_peer(CONFIG, config_digest=b"another ")
     state, effects = command(make_node(CONFIG, [make_instance(State.STOPPED)], peer), verb)
@@ -162,7 +162,7 @@ def test_later_immediate_command_replaces_waiting_command():
 
 
 @pytest.mark.parametrize("is_dead", [True, False])
-def test_confirm_dead_after_stall_waits_for_queued_beats(is_dead):
+def test_confirm_dead_after_stall_waits_for_queued_heartbeats(is_dead):
     """Its peer's beats may wait in a queue: by an operator's word alone the service would run twice."""
     peer = make_peer(CONFIG, [make_entry(State.STARTED, epoch=1)])
     state, _ = step(make_node(CONFIG, [make_instance(State.STOPPED)], peer), Ticked(), NOW + 60)

@@ -69,13 +69,13 @@ def verbs(effects):
 
 
 @pytest.mark.parametrize(("verb", "force"), [(Verb.SWITCH, False), (Verb.SWITCH, True), (Verb.STOP, False)])
-def test_only_a_switch_without_force_looks_for_obstacles_first(verb, force):
+def test_switch_checks_preconditions_before_stopping_unless_forced(verb, force):
     """Other stops must not be refused."""
     (stop,) = only(command(running(), verb, force=force)[1], fx.RunAction)
     assert stop.checks_first is (verb is Verb.SWITCH and not force)
 
 
-def test_an_obstacle_refuses_the_switch_and_the_service_runs_on():
+def test_failed_precondition_refuses_switch_and_service_keeps_running():
     """No action follows, and the peer can read the reason."""
     state, effects = end(switching(), REFUSED)
     (reply,) = answers(effects)
@@ -93,7 +93,7 @@ def test_a_failed_stop_is_tried_again_while_the_service_stays_stopping():
     assert announced(end(state, (ActionResult.DONE, Avail.DOWN))[1]) is State.STOPPED
 
 
-def test_the_operator_is_answered_after_the_service_has_started_again():
+def test_failed_switch_is_answered_after_service_has_restarted_locally():
     """The switch has failed, although the service runs."""
     state, effects = last_try(switching())
     assert (announced(effects), verbs(effects), answers(effects)) == (State.STARTED, [ActionVerb.START], [])
@@ -137,18 +137,18 @@ DOUBTS = {
 
 
 @pytest.mark.parametrize("doubt", DOUBTS)
-def test_nothing_is_started_if_another_node_may_have_it_or_it_is_to_stop(doubt):
+def test_failed_stop_is_not_undone_if_service_may_run_elsewhere_or_must_stop(doubt):
     """The stop has failed, as any other."""
     state, effects = last_try(DOUBTS[doubt](switching()))
     assert (own(state).state, verbs(effects)) == (State.STOP_FAILED, [])
 
 
-def test_a_valid_lease_proves_that_a_silent_peer_has_not_started_it():
+def test_failed_stop_is_undone_despite_silent_peer_while_lease_is_valid():
     """The peer would have to acquire the lease first."""
     assert verbs(last_try(silent(switching(links=("net", "dio"))))[1]) == [ActionVerb.START]
 
 
-def test_a_leave_is_called_off_if_a_service_does_not_stop():
+def test_leave_is_cancelled_if_a_service_does_not_stop():
     """The daemon goes on, and the command fails."""
     state, _ = last_try(step(running(), DaemonStopping(StopKind.TRY_LEAVE, 7), NOW)[0])
     state, effects = end(state, WELL)
@@ -157,7 +157,7 @@ def test_a_leave_is_called_off_if_a_service_does_not_stop():
 
 
 @pytest.mark.parametrize("signal", [StopKind.LEAVE, StopKind.RESTART])
-def test_a_signal_during_a_leave_makes_it_final(signal):
+def test_termination_signal_makes_leave_continue_despite_failed_stop(signal):
     """systemd waits for the daemon's exit."""
     state, _ = step(running(), DaemonStopping(StopKind.TRY_LEAVE, 7), NOW)
     state, _ = last_try(step(state, DaemonStopping(signal), NOW)[0])
@@ -172,7 +172,7 @@ def test_any_stop_whose_worker_was_killed_is_repeated_once():
     assert verbs(end(state, KILLED)[1]) == [ActionVerb.VERIFY]
 
 
-def test_a_move_of_the_resource_monitor_is_not_planned():
+def test_failed_stop_ordered_by_resource_monitor_is_not_undone():
     """The service has failed here, so it does not come back."""
     state = switching()
     state = with_own(state, replace(own(state), switchover=replace(own(state).switchover, rule_id="M15")))

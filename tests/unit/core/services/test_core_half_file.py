@@ -44,7 +44,7 @@ def verbs(effects):
     return [run.verb for run in only(effects, fx.RunAction)]
 
 
-def test_the_rest_starts_once_when_the_file_is_as_the_last_owner_had_it():
+def test_remaining_resources_start_once_partly_copied_service_file_is_complete():
     """A file that is still incomplete starts nothing."""
     state, effects = change_file(take_over("half"), "more", NOW + 10)
     assert verbs(effects) == []
@@ -55,7 +55,7 @@ def test_the_rest_starts_once_when_the_file_is_as_the_last_owner_had_it():
     assert verbs(change_file(state, "whole", NOW + 21)[1]) == []
 
 
-def test_the_daemon_may_see_half_a_file_only_after_the_start():
+def test_partly_copied_service_file_noticed_after_start_still_triggers_recheck():
     """The daemon reads files once they have been quiet for a moment."""
     state, _ = change_file(take_over("whole"), "half", NOW + 0.3)
     assert verbs(change_file(state, "whole", NOW + 10)[1]) == [ActionVerb.VERIFY]

@@ -42,20 +42,20 @@ def test_resource_statuses_decide_whether_service_runs_locally(says, avail, whol
     ("was_started", "avail"), [(True, Avail.UP), (False, Avail.DOWN), (None, Avail.UNKNOWN)]
 )
 @pytest.mark.parametrize("listed", [parts(NOTHING), parts(DOWN, needed=False), parts(UP, standby=True), []])
-def test_last_action_decides_when_no_resource_has_status(listed, was_started, avail):
+def test_last_action_decides_service_status_when_no_resource_has_status(listed, was_started, avail):
     """Nor do an optional resource that is down, and one that is always on, say anything of an instance."""
     health = health_of(listed, was_started)
     assert health.avail is avail
     assert health.failed == ()
 
 
-def test_an_optional_resource_fails_no_service():
+def test_optional_resource_that_is_down_does_not_fail_service():
     """Beside an application that is up, its file system may be down; it is nothing that ails."""
     health = health_of([ResourceProbe("app#1", UP), ResourceProbe("fs#1", DOWN, needed=False)])
     assert (health.avail, health.all_up, health.failed) == (Avail.UP, True, ())
 
 
-def test_failed_resource_is_named_with_its_message():
+def test_failed_resource_is_reported_with_its_id_and_message():
     """Down and unable to tell are two things; the first are those that a start waits for."""
     health = health_of(
         [
@@ -75,7 +75,7 @@ def test_standby_resource_down_counts_as_failure_of_running_service():
     assert summary(health.failed) == "fs#1 is down"
 
 
-def test_a_status_document_is_read():
+def test_resource_statuses_are_parsed_from_status_document():
     """Heartbeats, copies and what is disabled are no part of a service."""
     document = {
         "unknown": ["app#2"],

@@ -68,12 +68,12 @@ def product():
 # -- the table ----------------------------------------------------------------------------------
 
 
-def test_every_situation_has_a_row_and_every_row_a_situation():
+def test_monitor_rule_table_is_complete_and_has_no_unreachable_rule():
     """The table is complete, and no row is hidden behind those above it."""
     assert {rule.id for _, rule in product()} == {rule.id for rule in MONITOR_RULES}
 
 
-def test_rows_have_ids_of_their_own_and_a_sentence():
+def test_monitor_rules_have_unique_ids_and_a_description():
     """The id shown in the journal finds one row, whose sentence reads as such."""
     assert {rule.id for rule in MONITOR_RULES} == {f"M{n + 1}" for n in range(len(MONITOR_RULES))}
     assert all(len(r.sentence) > 10 and not r.sentence.endswith(".") for r in MONITOR_RULES)
@@ -88,7 +88,7 @@ def test_only_resource_that_is_down_triggers_action():
             assert rule.verdict in (MonitorVerdict.REST, MonitorVerdict.HOLD), situation
 
 
-def test_move_requires_all_its_conditions():
+def test_move_needs_exhausted_restarts_confirmed_failure_and_ready_peer():
     """No restart left, a second look, a node that can take it, and a move left."""
     for s, rule in product():
         if rule.verdict in MOVES | {MonitorVerdict.PREPARE}:
@@ -192,7 +192,7 @@ def test_resource_that_is_up_is_never_restarted_or_moved():
     assert [e for e in only(effects, fx.Journal) if e.rule] == []
 
 
-def test_watch_list_is_sent_to_daemon_once():
+def test_list_of_monitored_services_is_sent_to_daemon_once():
     """What runs here and has monitored resources is evaluated more often; when it ends, no more."""
     state, effects = tell(running_node(watched_config()), UP, UP)
     assert only(effects, fx.WatchServices) == [fx.WatchServices((("svc1", "svc1"),))]
@@ -233,7 +233,7 @@ def test_only_consecutive_down_reports_count(between):
     assert actions(effects) == [ActionVerb.STOP]
 
 
-def test_unknown_is_an_alarm_and_moves_nothing():
+def test_unknown_resource_status_raises_alarm_and_moves_nothing():
     """However often the agent says that it cannot tell."""
     _, effects = tell(running_node(watched_config()), *[UNKNOWN] * 20)
     assert actions(effects) == []
@@ -248,7 +248,7 @@ def test_resource_missing_from_report_is_unknown():
     assert row.id == "M2"
 
 
-def test_restarts_come_first_a_second_apart():
+def test_resource_is_restarted_before_service_is_moved():
     """Each is an action of its own; the answer after it decides what follows."""
     state, effects = tell(running_node(watched_config(restarts=2)), DOWN)
     [restart] = only(effects, fx.RunAction)
@@ -269,7 +269,7 @@ def test_restarts_come_first_a_second_apart():
 
 
 @pytest.mark.parametrize("outcome", [ActionResult.NOT_RUN, ActionResult.UNSTORED])
-def test_a_restart_that_did_not_begin_does_not_count(outcome):
+def test_restart_that_never_began_does_not_count_against_limit(outcome):
     """A node that was too busy for it moves no service that would run again here."""
     state = running_node(watched_config(restarts=1))
     for now in (NOW, NOW + 1.2):
@@ -301,7 +301,7 @@ def test_resource_stopped_again_right_after_restart_counts_as_down():
     assert actions(effects) == [ActionVerb.STOP]
 
 
-def test_an_old_answer_restarts_nothing_again():
+def test_status_from_before_restart_triggers_no_second_restart():
     """After a restart nothing is done before somebody has looked."""
     state, _ = tell(running_node(watched_config(restarts=3)), DOWN)
     state, _ = finish(state, now=NOW + 0.2)
@@ -309,7 +309,7 @@ def test_an_old_answer_restarts_nothing_again():
     assert actions(effects) == []
 
 
-def test_restarts_are_forgotten_after_their_window():
+def test_restart_count_resets_after_its_time_window():
     """A service that needs a restart once a day does not move after a week."""
     state = running_node(watched_config(restarts=1, restart_window_s=60.0))
     for number in range(4):
@@ -332,7 +332,7 @@ def test_restarts_reported_by_svcmgr_are_counted():
     assert actions(effects) == [ActionVerb.STOP]
 
 
-def test_most_severe_resource_verdict_wins():
+def test_most_severe_resource_failure_decides_monitor_action():
     """The database is unknown, and the file system down: the file system decides."""
     rids = ("fs#1", "app#1", "app#2")
     state = running_node(watched_config(rids=rids))
@@ -360,7 +360,7 @@ def test_most_severe_resource_verdict_wins():
         (State.STARTED, Liveness.ALIVE, TakeoverReadiness.BUSY),
     ],
 )
-def test_only_live_peer_with_unfrozen_stopped_instance_can_take_service(state, liveness, taker):
+def test_only_live_peer_with_service_stopped_and_unfrozen_can_take_it(state, liveness, taker):
     """Nobody but a node that is heard, hears us, and has it stopped and not frozen."""
     node = running_node(watched_config(), state, liveness=liveness)
     assert best_readiness(node, "svc1", NOW) is taker
@@ -415,7 +415,7 @@ def test_max_moves_limits_the_moves_of_both_nodes_together(own, theirs, moves):
 
 
 @pytest.mark.parametrize("verb", [Verb.SWITCH, Verb.STOP])
-def test_a_planned_move_there_and_back_uses_up_no_move(verb):
+def test_planned_moves_do_not_count_against_max_moves(verb):
     """After a drill, the monitor may still move the service."""
     state, _ = tell(running_node(watched_config(moves_max=1)), UP)
     state, _ = finish(command(state, verb)[0], verb=ActionVerb.STOP, avail=Avail.DOWN)
@@ -426,7 +426,7 @@ def test_a_planned_move_there_and_back_uses_up_no_move(verb):
     assert actions(tell(back, DOWN, DOWN)[1]) == [ActionVerb.STOP]
 
 
-def test_a_move_is_stored_before_the_reset():
+def test_move_is_stored_before_node_reset():
     """Otherwise two nodes with a broken program would reset each other for ever."""
     _, effects = tell(running_node(watched_config(action=MonitorAction.REBOOT)), DOWN, DOWN)
     persist, reset = (each for each in effects if isinstance(each, (fx.Persist, fx.ResetNode)))
@@ -437,7 +437,7 @@ def test_a_move_is_stored_before_the_reset():
 @pytest.mark.parametrize(
     ("booted", "now", "counted_from"), [(False, 900.0, 500.0), (True, 20.0, 20.0), (True, 9000.0, 9000.0)]
 )
-def test_a_stored_move_keeps_its_time_after_a_restart_and_counts_from_a_boot(booted, now, counted_from):
+def test_stored_move_time_survives_daemon_restart_and_is_reset_by_boot(booted, now, counted_from):
     """The clock of a new boot cannot be compared with the stored times."""
     config = watched_config()
     stored = Stored(3, {"svc1": StoredInstance(State.STARTED, 1, 4, 4, moves=(500.0,))})
@@ -446,7 +446,7 @@ def test_a_stored_move_keeps_its_time_after_a_restart_and_counts_from_a_boot(boo
     assert only(effects, fx.Persist)[0].stored.instances["svc1"].moves == (counted_from,)
 
 
-def test_a_move_that_leaves_the_window_is_withdrawn_from_the_peers_and_the_store():
+def test_move_older_than_window_is_dropped_from_heartbeat_and_stored_state():
     """This needs no event: the service is stopped here, and the node that runs it waits for a move."""
     config = watched_config(move_window_s=60.0)
     instance = make_instance(State.STOPPED, monitored=MonitoredResources(moves=(NOW - 59.7, NOW - 5.0)))
@@ -459,7 +459,7 @@ def test_a_move_that_leaves_the_window_is_withdrawn_from_the_peers_and_the_store
     assert only(effects, fx.Persist)[0].stored.instances["svc1"].moves == (NOW - 5.0,)
 
 
-def test_monitor_switch_hands_over_like_operator_switch():
+def test_switch_by_resource_monitor_hands_over_like_operator_switch():
     """It holds back until the other node has it; nothing is frozen."""
     state, effects = tell(running_node(watched_config(action=MonitorAction.SWITCH)), DOWN, DOWN)
     assert actions(effects) == [ActionVerb.STOP]
@@ -471,7 +471,7 @@ def test_monitor_switch_hands_over_like_operator_switch():
 
 
 @pytest.mark.parametrize("action", [MonitorAction.REBOOT, MonitorAction.CRASH])
-def test_reset_is_requested_and_retried_after_new_probes(action):
+def test_node_reset_is_requested_and_retried_after_new_probes(action):
     """A node that cannot be reset tries again after two more looks, as often as it may move."""
     state, effects = tell(running_node(watched_config(action=action)), DOWN, DOWN)
     [reset] = only(effects, fx.ResetNode)
@@ -486,7 +486,7 @@ def test_reset_is_requested_and_retried_after_new_probes(action):
     assert len(only(effects, fx.ResetNode)) == 1, "max_moves is 2"
 
 
-def test_the_services_own_command_is_run_before_it_moves():
+def test_pre_monitor_command_runs_before_service_moves():
     """Its end, good or bad, lets the service move."""
     state, effects = tell(running_node(watched_config(prepares=True)), DOWN, DOWN)
     assert actions(effects) == [ActionVerb.PREPARE]
@@ -498,7 +498,7 @@ def test_the_services_own_command_is_run_before_it_moves():
 
 
 @pytest.mark.parametrize("state", [State.FROZEN_START, State.STARTING, State.STOPPED, State.START_FAILED])
-def test_only_started_service_is_watched(state):
+def test_only_started_service_is_monitored(state):
     """A frozen service is left alone."""
     node = running_node(watched_config(restarts=2))
     node = replace(node, instances={"svc1": make_instance(state)})
@@ -515,7 +515,7 @@ def test_only_started_service_is_watched(state):
         (Verb.SWITCH, State.STOPPING),
     ],
 )
-def test_a_restart_gives_way_to_an_operator(verb, after):
+def test_operator_command_cancels_resource_restart(verb, after):
     """It is cancelled, once; the command is carried out when it has ended."""
     state, _ = tell(running_node(watched_config(restarts=2)), DOWN)
     state, effects = command(state, verb)
@@ -528,7 +528,7 @@ def test_a_restart_gives_way_to_an_operator(verb, after):
     assert ActionVerb.RESTART not in actions(effects)
 
 
-def test_a_command_whose_effect_holds_is_answered_after_the_restart():
+def test_no_op_command_is_answered_after_resource_restart_finishes():
     """`unfreeze` of what is STARTED is done, and the resource is watched on."""
     state, _ = tell(running_node(watched_config(restarts=2)), DOWN)
     state, _ = command(state, Verb.UNFREEZE)
@@ -537,7 +537,7 @@ def test_a_command_whose_effect_holds_is_answered_after_the_restart():
     assert state.instances["svc1"].state is State.STARTED
 
 
-def test_a_restart_gives_way_to_the_healing_of_a_double_start():
+def test_split_brain_resolution_cancels_resource_restart():
     """This side yields: the restart is cancelled, then the service stops."""
     state, _ = tell(running_node(watched_config(restarts=2)), DOWN)
     peer = replace(state.peers["deb2"], table={"svc1": make_entry(State.STARTED, 9, sequence=2)})
@@ -550,7 +550,7 @@ def test_a_restart_gives_way_to_the_healing_of_a_double_start():
     assert ActionVerb.STOP in actions(effects)
 
 
-def test_a_restart_does_not_begin_after_the_lease():
+def test_resource_restart_cannot_begin_after_lease_expiry():
     """Storing and waiting may take long: from the lease's deadline on it is not begun."""
     config = watched_config(restarts=1, links=("net", "dio"))
     state = running_node(config)
@@ -570,7 +570,7 @@ def test_monitor_state_is_reset_by_stop_and_start():
     assert [r for r in watching.resources if r.status is not None or r.downs_count] == []
 
 
-def test_the_wait_for_a_package_manager_has_a_limit():
+def test_wait_for_package_upgrade_is_time_limited():
     """Apt may wait for an answer in a forgotten terminal. If the restart does not help, the service moves."""
     state, _ = tell(running_node(watched_config()), UPGRADING)
     instance = state.instances["svc1"]
@@ -615,7 +615,7 @@ def test_address_lost_with_link_is_restored_once_even_without_restarts_left():
     assert actions(effects) == [ActionVerb.STOP]
 
 
-def test_a_link_that_returns_on_the_other_node_is_probed_here_before_a_move():
+def test_local_link_is_reprobed_before_move_when_peer_link_returns():
     """Both nodes have lost their switch, and the other one notices first that it is back."""
     config = watched_config()
     state = running_node(config, State.STOPPING)
@@ -628,7 +628,7 @@ def test_a_link_that_returns_on_the_other_node_is_probed_here_before_a_move():
     assert actions(step(state, NO_LINK, NOW)[1]) == [ActionVerb.STOP]
 
 
-def test_a_link_that_comes_back_each_time_uses_up_no_restart():
+def test_flapping_link_uses_up_no_restarts():
     """A switch that restarts takes the link away several times."""
     state = running_node(watched_config(restarts=1))
     for now in (NOW, NOW + 1.2):

@@ -75,7 +75,7 @@ def test_negotiation_follows_decision_table_in_every_situation():
         assert verbs == expected.get(verdict, []), case
 
 
-def test_a_start_stores_starting_with_an_epoch_above_all_seen_before_it_acts():
+def test_start_stores_state_and_new_highest_epoch_before_running_action():
     """Every start of the product: stored first, then the action, then the beat that says so."""
     starts = 0
     for case in EVERYTHING:
@@ -104,7 +104,7 @@ def test_state_change_is_stored_before_announced_in_every_situation():
         assert effects[0].stored.instances["svc1"].state is announced(effects), case
 
 
-def test_a_frozen_instance_is_left_alone_in_every_situation():
+def test_frozen_service_is_neither_started_nor_stopped_except_after_double_start():
     """No state change, no action; only a double start ends one that was frozen started."""
     for own, peer_state, role, liveness, acknowledged in EVERYTHING:
         if own not in FROZEN:
@@ -120,7 +120,7 @@ def test_a_frozen_instance_is_left_alone_in_every_situation():
             assert not only(effects, fx.RunAction)
 
 
-def test_unverified_instance_is_not_evaluated():
+def test_no_decision_is_made_for_service_before_its_status_is_verified():
     """Until the agent was asked what runs here, nothing is decided."""
     config = make_config()
     peer = make_peer(config, [make_entry(State.STOPPED)])
@@ -141,7 +141,7 @@ def acknowledging(**changes):
     return replace(peer, **changes)
 
 
-def test_an_offer_is_settled_by_an_acknowledgement_in_the_snapshot_of_its_states():
+def test_start_offer_is_accepted_when_peer_acknowledges_it_and_permits_start():
     """All conditions together make a start."""
     assert is_offer_acked(OFFER, 7, acknowledging(), NOW)
 
@@ -154,12 +154,12 @@ def test_an_offer_is_settled_by_an_acknowledgement_in_the_snapshot_of_its_states
         ({"trusted_until": NOW}, "what it heard of us is 0.6 of the timeout old: it may count us out"),
     ],
 )
-def test_an_offer_is_not_settled_when_one_condition_fails(changes, why):
+def test_start_offer_is_not_accepted_if_any_condition_fails(changes, why):
     """Each clause alone holds the start."""
     assert not is_offer_acked(OFFER, 7, acknowledging(**changes), NOW), why
 
 
-def test_offer_of_earlier_incarnation_is_not_settled():
+def test_ack_for_earlier_incarnation_does_not_accept_start_offer():
     """An acknowledgement of an earlier incarnation's beats says nothing of this one's."""
     assert not is_offer_acked(OFFER, 8, acknowledging(), NOW)
 
@@ -172,7 +172,7 @@ def offering(role=Role.PRIMARY, peer_state=State.STOPPED):
 
 @pytest.mark.parametrize("peer_state", sorted(PERMISSIVE))
 @pytest.mark.parametrize("role", Role)
-def test_a_beat_that_acknowledges_the_offer_and_permits_starts_at_once(role, peer_state):
+def test_service_starts_at_once_when_peer_acknowledges_offer_and_permits_it(role, peer_state):
     """No fixed sleep: the start is begun in the step that reads the acknowledgement."""
     state = offering(role, peer_state)
     beat = make_beat(state.config, [make_entry(peer_state)], acked=200)
@@ -182,7 +182,7 @@ def test_a_beat_that_acknowledges_the_offer_and_permits_starts_at_once(role, pee
 
 
 @pytest.mark.parametrize("acked", [0, 199])
-def test_a_beat_that_does_not_acknowledge_the_offer_starts_nothing(acked):
+def test_heartbeat_that_does_not_acknowledge_start_offer_starts_nothing(acked):
     """It was made before the peer knew."""
     state = offering()
     after, _ = receive(state, make_beat(state.config, [make_entry(State.STOPPED)], acked=acked))
@@ -192,7 +192,7 @@ def test_a_beat_that_does_not_acknowledge_the_offer_starts_nothing(acked):
 @pytest.mark.parametrize(
     "peer_state", [s for s in State if s not in PERMISSIVE and s is not State.START_READY]
 )
-def test_a_beat_that_acknowledges_but_does_not_permit_takes_the_offer_back(peer_state):
+def test_start_offer_is_withdrawn_when_peer_acknowledges_without_permitting(peer_state):
     """UNKNOWN, announced, permits nothing; neither does anything that may run."""
     state = offering()
     after, effects = receive(state, make_beat(state.config, [make_entry(peer_state)], acked=200))
@@ -200,7 +200,7 @@ def test_a_beat_that_acknowledges_but_does_not_permit_takes_the_offer_back(peer_
     assert State.STOPPED in [announced(effects), after.instances["svc1"].state]
 
 
-def test_an_acknowledgement_of_an_old_beat_of_ours_is_void():
+def test_ack_of_too_old_heartbeat_does_not_permit_start():
     """A permission counts from our own beat's sending, and is void at 0.6 of the timeout."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
@@ -208,7 +208,7 @@ def test_an_acknowledgement_of_an_old_beat_of_ours_is_void():
     assert after.instances["svc1"].state is State.START_READY
 
 
-def test_a_void_permission_is_renewed_by_the_next_beat():
+def test_expired_start_permission_is_renewed_by_next_heartbeat():
     """The offer stands; an acknowledgement of a younger beat of ours settles it."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
@@ -218,7 +218,7 @@ def test_a_void_permission_is_renewed_by_the_next_beat():
     assert after.instances["svc1"].state is State.STARTING
 
 
-def test_start_must_begin_before_its_permit_expires():
+def test_start_must_begin_before_peer_permission_expires():
     """Storing the state takes time; begun later, it would meet the peer that took us for dead."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
@@ -233,7 +233,7 @@ def test_takeover_must_begin_before_peer_could_be_back():
     assert [run.begin_by for run in only(effects, fx.RunAction)] == [NOW + 0.6 * TIMEOUT_S]
 
 
-def test_start_not_begun_becomes_stopped_and_is_offered_again():
+def test_service_whose_start_never_began_becomes_stopped_and_is_offered_again():
     """Nothing was done, so nothing has failed; what kept it from beginning may last for a while."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
@@ -248,7 +248,7 @@ def test_start_not_begun_becomes_stopped_and_is_offered_again():
     assert state.instances["svc1"].next_start.offer.made_at == NOW + 2.0
 
 
-def test_a_start_whose_state_cannot_be_stored_has_not_failed_and_is_tried_again():
+def test_start_is_retried_without_failure_if_state_cannot_be_stored():
     """A disk that was full for a moment must not keep a service down until somebody comes."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
@@ -265,7 +265,7 @@ def test_a_start_whose_state_cannot_be_stored_has_not_failed_and_is_tried_again(
     assert state.instances["svc1"].state is State.START_READY
 
 
-def test_ack_of_unsent_sequence_gives_no_permit():
+def test_ack_of_heartbeat_never_sent_grants_no_start_permission():
     """A peer that lost track of our lives names the sequences of another one."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED)], acked=200)
@@ -277,7 +277,7 @@ def test_ack_of_unsent_sequence_gives_no_permit():
     assert after.instances["svc1"].state is State.START_READY
 
 
-def test_a_beat_without_its_table_settles_nothing_until_the_table_is_held():
+def test_ack_permits_no_start_until_peer_service_table_is_received():
     """States and acknowledgement are one snapshot: without the states there is no permission."""
     state = offering()
     beat = make_beat(state.config, [make_entry(State.STOPPED, sequence=2)], acked=200)
@@ -287,7 +287,7 @@ def test_a_beat_without_its_table_settles_nothing_until_the_table_is_held():
     assert after.instances["svc1"].state is State.STARTING
 
 
-def test_the_secondary_withdraws_when_it_sees_the_primarys_offer():
+def test_secondary_withdraws_start_offer_on_seeing_offer_of_primary():
     """Between two offers the primary goes first."""
     state = offering(Role.SECONDARY)
     after, effects = receive(state, make_beat(state.config, [make_entry(State.START_READY)], acked=200))
@@ -295,7 +295,7 @@ def test_the_secondary_withdraws_when_it_sees_the_primarys_offer():
     assert after.instances["svc1"].next_start.offer is None
 
 
-def test_the_primary_waits_to_read_that_the_secondary_withdrew():
+def test_primary_starts_only_after_secondary_has_withdrawn_its_offer():
     """An acknowledgement beside an offer of the secondary's own is not enough."""
     state = offering(Role.PRIMARY)
     after, _ = receive(state, make_beat(state.config, [make_entry(State.START_READY)], acked=200))
@@ -305,7 +305,7 @@ def test_the_primary_waits_to_read_that_the_secondary_withdrew():
     assert after.instances["svc1"].state is State.STARTING
 
 
-def test_the_primary_answers_an_offer_in_the_beat_that_acknowledges_it():
+def test_primary_answers_start_offer_of_secondary_with_its_own_offer():
     """At a clean boot the primary wins: the acknowledgement carries its own offer."""
     config = make_config(ROLE_NODES[Role.PRIMARY])
     peer = make_peer(config, [make_entry(State.STARTED)])
@@ -317,7 +317,7 @@ def test_the_primary_answers_an_offer_in_the_beat_that_acknowledges_it():
     assert after.instances["svc1"].next_start.offer == Offer(7, sent.sequence, NOW)
 
 
-def test_an_offers_stamp_is_the_beat_that_first_carries_it():
+def test_start_offer_records_sequence_of_first_heartbeat_that_carries_it():
     """The peer acknowledges the sequence in which it read the offer."""
     config = make_config()
     state = make_node(config, [make_instance(State.STOPPED)], make_peer(config, [make_entry(State.STARTED)]))
@@ -329,7 +329,7 @@ def test_an_offers_stamp_is_the_beat_that_first_carries_it():
 # -- policies, phases ------------------------------------------------------------------------
 
 
-def test_takeover_ask_holds_a_silent_peers_service():
+def test_takeover_set_to_ask_raises_alarm_instead_of_starting_service():
     """takeover = ask raises an alarm instead of a start."""
     _, after, effects = look(
         State.STOPPED, State.STARTED, Role.SECONDARY, Liveness.UNKNOWN, takeover=TakeoverPolicy.ASK
@@ -345,13 +345,13 @@ def maintained(**policies):
     return make_node(config, [make_instance(State.STOPPED)], replace(peer, maintenance=frozenset({"svc1"})))
 
 
-def test_a_peers_maintenance_holds_its_takeover():
+def test_maintenance_on_silent_peer_blocks_takeover():
     """The peer's operator froze it started: silence of that node is no failure."""
     state = maintained()
     assert matching_rule(state, state.instances["svc1"], NOW).id == "U6"
 
 
-def test_takeover_frozen_takes_over_in_spite_of_maintenance():
+def test_takeover_frozen_setting_allows_takeover_despite_maintenance():
     """takeover_frozen = yes is OpenHA's behaviour."""
     state = maintained(takeover_frozen=True)
     assert matching_rule(state, state.instances["svc1"], NOW).id == "U8"
@@ -374,7 +374,7 @@ def test_service_left_running_by_leaving_node_starts_once_proven_stopped(links, 
     assert matching_rule(state, state.instances["svc1"], NOW).id == (row if unended else "U6")
 
 
-def test_a_node_confirmed_dead_is_taken_over_in_spite_of_maintenance_and_ask():
+def test_node_confirmed_dead_is_taken_over_despite_maintenance_and_manual_takeover_mode():
     """The operator's word is the one way around both."""
     state = maintained(takeover=TakeoverPolicy.ASK)
     peer = replace(state.peers["deb2"], confirmed_dead=True)
@@ -396,7 +396,7 @@ def test_stopping_daemon_starts_nothing(phase, own, liveness):
     assert turn.instances["svc1"].state in (State.STOPPED, State.UNKNOWN)
 
 
-def test_a_hold_is_journaled_once_with_its_rule_and_inputs():
+def test_reason_for_not_starting_is_journaled_once_with_rule_and_inputs():
     """The journal tells why a service stays, not every second that it still does."""
     config = make_config()
     state = make_node(config, [make_instance(State.STOPPED)], make_peer(config, [make_entry(State.STARTED)]))
@@ -410,7 +410,7 @@ def test_a_hold_is_journaled_once_with_its_rule_and_inputs():
     assert len(only(turn.effects, fx.Journal)) == 1
 
 
-def test_a_slow_action_of_one_service_does_not_hold_another():
+def test_slow_action_of_one_service_does_not_delay_another():
     """The decision never waits for an action: both takeovers begin in the same step."""
     services = ("slow", "swift")
     config = make_config(services=services)

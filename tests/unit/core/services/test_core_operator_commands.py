@@ -120,7 +120,7 @@ def peer_for(own):
 
 @pytest.mark.parametrize("own", State)
 @pytest.mark.parametrize("verb", [verb for verb in Verb if verb not in {*TARGET_VERBS, Verb.GIVEBACK}])
-def test_every_verb_has_expected_outcome_from_every_state(verb, own):
+def test_every_operator_command_has_expected_outcome_in_every_state(verb, own):
     """Done at once, begun, waited for, or refused with nothing changed."""
     target, code = TABLE[verb].get(own, (SAME, REFUSED))
     after, effects = command(node(own, peer_for(own)), verb)
@@ -131,7 +131,7 @@ def test_every_verb_has_expected_outcome_from_every_state(verb, own):
         assert only(effects, fx.RunAction) == []
 
 
-def test_refusal_names_the_remedy():
+def test_refused_command_suggests_remedy():
     """The text names the service, what it refuses, and the way out."""
     _, effects = command(node(State.STOP_FAILED), Verb.START)
     (reply,) = only(effects, fx.Reply)
@@ -201,7 +201,7 @@ def outcome_of(verb, own):
 
 
 @pytest.mark.parametrize("verb", OPENHA)
-def test_every_verb_ends_as_in_openha_but_for_the_differences_listed(verb):
+def test_operator_commands_end_as_in_openha_except_listed_differences(verb):
     """A table of ten states against the original's own, verified from outside."""
     differing = set()
     for own in State:
@@ -215,7 +215,7 @@ def test_every_verb_ends_as_in_openha_but_for_the_differences_listed(verb):
 
 @pytest.mark.parametrize("own", [State.STOPPED, State.UNKNOWN])
 @pytest.mark.parametrize("peer_state", [State.STOPPED, State.FROZEN_STOP])
-def test_start_against_a_peer_that_permits_offers_and_waits(own, peer_state):
+def test_start_command_negotiates_with_peer_and_replies_when_started(own, peer_state):
     """As in OpenHA: START_READY, STARTING, STARTED; the reply comes at the end."""
     state = node(own, peer_state)
     state, effects = command(state, Verb.START)
@@ -229,7 +229,7 @@ def test_start_against_a_peer_that_permits_offers_and_waits(own, peer_state):
 
 
 @pytest.mark.parametrize("own", [State.STOPPED, State.UNKNOWN])
-def test_start_against_a_silent_peer_starts_at_once(own):
+def test_start_command_starts_service_at_once_when_peer_is_silent(own):
     """An UNKNOWN peer permits a start; an operator need not wait for a beat."""
     state, effects = command(node(own, State.STARTED, Liveness.UNKNOWN), Verb.START)
     assert own_state(state) is State.STARTING
@@ -240,14 +240,14 @@ def test_start_against_a_silent_peer_starts_at_once(own):
 @pytest.mark.parametrize(
     "peer_state", [s for s in State if s not in (State.STOPPED, State.FROZEN_STOP, State.START_READY)]
 )
-def test_start_is_refused_without_permit_from_peer(peer_state):
+def test_start_is_refused_without_permission_from_peer(peer_state):
     """The reply names the rule that holds it."""
     state, effects = command(node(State.STOPPED, peer_state), Verb.START)
     assert (own_state(state), reply_code(effects)) == (State.STOPPED, REFUSED)
     assert "(rule S" in only(effects, fx.Reply)[0].text
 
 
-def test_start_replaces_takeover_ask():
+def test_start_command_performs_takeover_that_was_waiting_for_operator():
     """The operator who was asked for has spoken."""
     policies = Policies(wait_for_peer_s=0.0, takeover=TakeoverPolicy.ASK)
     state = node(State.STOPPED, State.STARTED, Liveness.UNKNOWN, policies)
@@ -255,7 +255,7 @@ def test_start_replaces_takeover_ask():
     assert own_state(state) is State.STARTING
 
 
-def test_freeze_start_from_stopped_starts_and_freezes():
+def test_freeze_start_command_starts_stopped_service_and_freezes_it():
     """The freeze is the start's end, with who and why."""
     state, effects = command(node(State.STOPPED, State.STARTED, Liveness.UNKNOWN), Verb.FREEZE_START)
     state, effects = finish(state, effects)
@@ -273,7 +273,7 @@ def test_a_stop_that_fails_ends_in_stop_failed(verb):
 
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED, Avail.UNKNOWN])
-def test_a_stop_that_succeeds_with_something_held_has_failed(avail):
+def test_stop_that_exits_0_with_resource_still_active_has_failed(avail):
     """STOPPED is permission: it is never taken while anything may be held. Who cannot tell is asked again."""
     state, effects = command(node(State.STARTED), Verb.STOP)
     state, effects = finish(state, effects, ActionResult.DONE, avail)
@@ -284,7 +284,7 @@ def test_a_stop_that_succeeds_with_something_held_has_failed(avail):
 
 
 @pytest.mark.parametrize("avail", [Avail.DOWN, Avail.MIXED])
-def test_a_start_that_succeeds_with_resources_down_has_failed(avail):
+def test_start_that_exits_0_with_resources_down_counts_as_failed(avail):
     """An exit status alone is no proof."""
     state, effects = command(node(State.STOPPED, State.STARTED, Liveness.UNKNOWN), Verb.START)
     state, effects = finish(state, effects, ActionResult.DONE, avail)
@@ -292,7 +292,7 @@ def test_a_start_that_succeeds_with_resources_down_has_failed(avail):
 
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.NOT_EVALUATED, Avail.UNKNOWN])
-def test_successful_start_without_contrary_status_is_started(avail):
+def test_start_that_exits_0_counts_as_started_unless_status_says_down(avail):
     """Exit 0 with avail up or n/a; an agent that cannot tell moves nothing."""
     state, effects = command(node(State.STOPPED, State.STARTED, Liveness.UNKNOWN), Verb.START)
     state, _ = finish(state, effects, ActionResult.DONE, avail)
@@ -306,7 +306,7 @@ MAY_RUN = [State.STOPPING, State.STARTED, State.STARTING, State.START_READY, Sta
 
 @pytest.mark.parametrize("liveness", [Liveness.ALIVE, Liveness.ONE_WAY, Liveness.NOT_UNDERSTOOD])
 @pytest.mark.parametrize("peer_state", MAY_RUN)
-def test_force_start_is_refused_while_the_peer_is_heard_where_it_may_run(peer_state, liveness):
+def test_force_start_is_refused_while_live_peer_may_run_service(peer_state, liveness):
     """A double start by command needs the word force."""
     state = node(State.STOPPED, peer_state, liveness)
     after, effects = command(state, Verb.FORCE_START)
@@ -316,7 +316,7 @@ def test_force_start_is_refused_while_the_peer_is_heard_where_it_may_run(peer_st
 
 
 @pytest.mark.parametrize("peer_state", [s for s in State if s not in MAY_RUN])
-def test_force_start_is_done_where_the_peer_does_not_run_it(peer_state):
+def test_force_start_succeeds_when_peer_does_not_run_service(peer_state):
     """As in OpenHA: nothing is run, the state is declared, with an epoch above all seen."""
     state, effects = command(node(State.FROZEN_STOP, peer_state), Verb.FORCE_START)
     assert (own_state(state), reply_code(effects)) == (State.STARTED, DONE)
@@ -325,7 +325,7 @@ def test_force_start_is_done_where_the_peer_does_not_run_it(peer_state):
 
 
 @pytest.mark.parametrize("liveness", [Liveness.UNKNOWN, Liveness.UNPROVEN, Liveness.LEFT])
-def test_force_start_is_done_when_the_peer_is_not_heard(liveness):
+def test_force_start_succeeds_when_peer_is_silent(liveness):
     """What a peer said before it fell silent protects nothing."""
     _, effects = command(node(State.STOPPED, State.STARTED, liveness), Verb.FORCE_START)
     assert reply_code(effects) is DONE
@@ -352,7 +352,7 @@ def test_force_stop_declares_a_service_stopped_whose_resources_are_down(own, ava
     assert (own_state(state), reply_code(effects)) == (State.STOPPED, DONE)
 
 
-def test_force_stop_with_force_skips_probe():
+def test_force_stop_with_force_option_skips_status_probe():
     """OpenHA's own behaviour."""
     state, effects = command(node(State.STARTED), Verb.FORCE_STOP, force=True)
     assert (own_state(state), reply_code(effects)) == (State.STOPPED, DONE)
@@ -393,14 +393,14 @@ def test_freeze_is_stored_with_user_time_and_reason(own, verb, frozen):
     assert state.instances["svc1"].freeze is None
 
 
-def test_unfreezing_a_stopped_instance_may_start_it_at_once():
+def test_unfreeze_starts_stopped_service_at_once_when_peer_is_silent():
     """The table decides in the same step: its peer is silent, so it starts."""
     state, effects = command(node(State.FROZEN_STOP, State.STARTED, Liveness.UNKNOWN), Verb.UNFREEZE)
     assert own_state(state) is State.STARTING
     assert reply_code(effects) is DONE
 
 
-def test_unfreezing_instance_of_unknown_status_permits_nothing():
+def test_unfrozen_service_of_unknown_status_is_announced_as_unknown():
     """An instance whose resources nobody could look at is not announced as STOPPED."""
     state = node(State.FROZEN_STOP, State.STARTED, health=InstanceHealth(status_unknown=True))
     state, effects = command(state, Verb.UNFREEZE)
@@ -408,7 +408,7 @@ def test_unfreezing_instance_of_unknown_status_permits_nothing():
     assert reply_code(effects) is DONE
 
 
-def test_waiting_operator_gets_error_when_offer_is_withdrawn():
+def test_waiting_operator_gets_error_when_start_offer_is_withdrawn():
     """A start that does not come about is a failure with its reason."""
     state, _ = command(node(State.STOPPED, State.STOPPED), Verb.START)
     beat = make_beat(state.config, [make_entry(State.STARTED, epoch=4, sequence=2)], acked=state.sequence)
@@ -416,7 +416,7 @@ def test_waiting_operator_gets_error_when_offer_is_withdrawn():
     assert (own_state(state), reply_code(effects)) == (State.STOPPED, FAILED)
 
 
-def test_several_operators_may_wait_for_one_start():
+def test_every_operator_waiting_for_same_start_gets_reply():
     """Each gets the answer."""
     state, effects = command(node(State.STOPPED, State.STARTED, Liveness.UNKNOWN), Verb.START)
     state, _ = command(state, Verb.FREEZE_START)
@@ -464,7 +464,7 @@ def peer_says(state, peer_state, sequence=60):
     return receive(state, beat)
 
 
-def test_a_switched_service_is_left_to_the_peer():
+def test_node_does_not_restart_service_it_just_switched_away():
     """This side offers nothing while the peer may take it."""
     state = switched()
     assert own_state(state) is State.STOPPED
@@ -475,7 +475,7 @@ def test_a_switched_service_is_left_to_the_peer():
 @pytest.mark.parametrize(
     ("peer_state", "code"), [(State.STARTED, DONE), (State.START_FAILED, FAILED), (State.STARTING, None)]
 )
-def test_a_switch_is_answered_when_the_peer_has_it_or_failed(peer_state, code):
+def test_switch_is_answered_when_peer_has_started_service_or_failed(peer_state, code):
     """Not before."""
     _, effects = peer_says(switched(), peer_state)
     assert reply_code(effects) is code
@@ -506,7 +506,7 @@ def test_unknown_service_error_lists_known_services():
     )
 
 
-def test_a_command_waits_until_the_service_is_verified():
+def test_command_waits_until_service_status_is_probed():
     """Until the agent was asked, no state is known that a verb could act on."""
     state, effects = command(node(State.STOPPED, verified=False), Verb.START)
     assert reply_code(effects) is None
@@ -539,7 +539,7 @@ def test_a_silent_node_confirmed_dead_is_taken_over_at_once(liveness):
 
 
 @pytest.mark.parametrize("liveness", [Liveness.ALIVE, Liveness.ONE_WAY])
-def test_a_node_whose_beats_are_heard_is_not_dead(liveness):
+def test_confirm_dead_is_refused_while_node_sends_heartbeats(liveness):
     """The operator looked at the wrong machine."""
     state, effects = confirm(node(State.STOPPED, State.STARTED, liveness))
     assert (own_state(state), reply_code(effects)) == (State.STOPPED, REFUSED)
@@ -551,7 +551,7 @@ def test_only_a_peer_can_be_confirmed_dead():
     assert reply_code(effects) is ExitCode.NOT_RUNNING
 
 
-def test_beat_cancels_confirm_dead():
+def test_heartbeat_from_node_cancels_its_confirm_dead():
     """Confirmed dead lasts until it is heard again."""
     state, _ = confirm(node(State.FROZEN_STOP, State.STARTED, Liveness.UNKNOWN))
     assert state.peers["deb2"].confirmed_dead

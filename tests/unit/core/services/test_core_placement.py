@@ -52,7 +52,7 @@ def after_a_reboot(scene=RETURNING):
     return cluster
 
 
-def test_a_failed_check_moves_the_service_to_a_fit_node_and_freezes_nothing():
+def test_failed_health_check_moves_service_to_healthy_node_without_freezing():
     """With three nodes it passes over the unfit second one; without failback it stays there."""
     cluster = Cluster(CHECKED, 3).do("check svc1 on deb1 fails", "check svc1 on deb2 fails", "run 15s")
     assert cluster.where() == "deb3"
@@ -62,7 +62,7 @@ def test_a_failed_check_moves_the_service_to_a_fit_node_and_freezes_nothing():
 
 
 @pytest.mark.parametrize("skew_s", [0, 2, 4])
-def test_a_common_fault_moves_nothing_when_the_standby_recovers_first(skew_s):
+def test_check_failing_on_all_nodes_moves_nothing_if_passive_node_recovers_just_earlier(skew_s):
     """The running node recovers up to one interval later."""
     cluster = Cluster(CHECKED).do("check svc1 on deb1 fails", "check svc1 on deb2 fails", "run 30s")
     assert cluster.rule("deb1") == "A3"
@@ -70,14 +70,14 @@ def test_a_common_fault_moves_nothing_when_the_standby_recovers_first(skew_s):
     assert (cluster.stops(), cluster.rule("deb1")) == ([], None)
 
 
-def test_the_service_moves_if_only_the_standby_recovers():
+def test_service_moves_if_health_check_recovers_only_on_passive_node():
     """The wait is one interval longer."""
     cluster = Cluster(CHECKED).do("check svc1 on deb1 fails", "check svc1 on deb2 fails", "run 30s")
     assert cluster.do("check svc1 on deb2 passes", "run 25s").where() == "deb2"
     assert "A5" in cluster.stops()[0].text
 
 
-def test_one_pass_does_not_make_a_node_fit():
+def test_node_needs_two_consecutive_passed_checks_to_count_as_healthy():
     """Two passes in a row are needed."""
     cluster = Cluster(CHECKED).do(
         "check svc1 on deb2 fails", "run 10s", "check svc1 on deb2 passes", "run 5s"
@@ -87,19 +87,19 @@ def test_one_pass_does_not_make_a_node_fit():
 
 
 @pytest.mark.parametrize("fault", ["kill deb1", "leave deb1"])
-def test_an_unfit_node_takes_over_if_there_is_no_other(fault):
+def test_node_with_failed_health_check_takes_over_if_no_other_node_can(fault):
     """A check never prevents a takeover."""
     assert Cluster(CHECKED).do("check svc1 on deb2 fails", "run 10s", fault, "run 10s").where() == "deb2"
 
 
-def test_a_fit_node_starts_first_also_with_two_nodes():
+def test_healthy_node_starts_service_before_preferred_node_with_failed_check():
     """Although the unfit one is the first in the list."""
     cluster = Cluster(CHECKED).do("hold svc1 on deb1", "check svc1 on deb1 fails", "run 30s")
     assert cluster.where() == "deb1", "a held service does not move"
     assert cluster.do("on svc1 on deb1", "run 1s", "stop svc1 on deb1", "run 2s").where() == "deb2"
 
 
-def test_only_a_forced_switch_goes_to_an_unfit_node():
+def test_switch_to_node_with_failed_health_check_requires_force():
     """The refusal names the check. The forced switch does not wait for the fit node."""
     cluster = Cluster(CHECKED).do("check svc1 on deb2 fails", "run 10s", "switch svc1 on deb1", "run 1s")
     assert "REFUSED" in cluster.answer()
@@ -108,13 +108,13 @@ def test_only_a_forced_switch_goes_to_an_unfit_node():
 
 
 @pytest.mark.parametrize(("scene", "rule"), [("max_moves=0", "A1"), ("monitor=none", "A2")])
-def test_the_monitors_limits_hold_for_checks(scene, rule):
+def test_moves_after_failed_health_check_obey_resource_monitor_limits(scene, rule):
     """The service stays, and a rule says why."""
     cluster = Cluster(f"{CHECKED} {scene}").do("check svc1 on deb1 fails", "run 30s")
     assert (cluster.where(), cluster.rule("deb1")) == ("deb1", rule)
 
 
-def test_a_service_returns_after_the_delay_and_a_break_begins_it_again():
+def test_failback_delay_restarts_when_preferred_node_fails_again():
     """The first node is lost a second time."""
     cluster = after_a_reboot().do("kill deb1", "run 8s", "boot deb1", "run 19s")
     assert (cluster.where(), cluster.rule("deb2")) == ("deb2", "A6")
@@ -130,7 +130,7 @@ def test_a_service_returns_after_the_delay_and_a_break_begins_it_again():
     ],
     ids=["daemon restart", "hold", "failed start"],
 )
-def test_an_operators_switch_is_not_undone(lines):
+def test_failback_does_not_undo_operator_switch(lines):
     """None of these is an absence of the first node."""
     cluster = Cluster(RETURNING).do("switch svc1 on deb1", "run 5s", *lines, "run 5s")
     assert (cluster.where(), cluster.core("deb2").instances["svc1"].monitored.owed_to) == (
@@ -145,26 +145,26 @@ def test_a_new_daemon_that_has_not_probed_its_replica_yet_is_not_away():
     assert cluster.do("run 2s", "daemon-start deb1", "run 40s").where() == "deb2"
 
 
-def test_the_debt_survives_the_running_nodes_daemon():
+def test_pending_failback_survives_daemon_restart():
     """It is in the store."""
     assert after_a_reboot().do("daemon-stop deb2", "run 1s", "daemon-start deb2", "run 30s").where() == "deb1"
 
 
-def test_a_service_returns_when_the_check_passes_again():
+def test_service_fails_back_when_health_check_passes_again():
     """Checks come before failback, so the two do not fight."""
     cluster = Cluster(f"{CHECKED} {RETURNING}").do("check svc1 on deb1 fails", "run 90s")
     assert cluster.where() == "deb2"
     assert cluster.do("check svc1 on deb1 passes", "run 35s").where() == "deb1"
 
 
-def test_services_return_one_after_the_other():
+def test_services_fail_back_one_after_another():
     """The second stop begins after the first service has started."""
     cluster = after_a_reboot(f"{RETURNING} services=svc1,svc2").do("run 30s")
     first, second = cluster.stops()
     assert (cluster.where("svc2"), second.at - first.at >= 1.0) == ("deb1", True)
 
 
-def test_after_a_failed_failback_all_stay():
+def test_failed_failback_suspends_failback_of_other_services():
     """The failed one comes back and is not tried again; the others go once the start is repaired."""
     cluster = after_a_reboot(f"{RETURNING} services=svc1,svc2").do(
         "action svc1 start on deb1 fails", "run 90s"
@@ -174,7 +174,7 @@ def test_after_a_failed_failback_all_stay():
     assert (cluster.where(), cluster.where("svc2")) == ("deb2", "deb1")
 
 
-def test_no_failback_to_a_node_with_another_file():
+def test_no_failback_to_node_with_different_service_file():
     """Its list may have another order."""
     core = after_a_reboot().core("deb2")
     peer = core.peers["deb1"]
@@ -184,7 +184,7 @@ def test_no_failback_to_a_node_with_another_file():
 
 
 @pytest.mark.parametrize("node", ["deb1", "deb2"])
-def test_giveback_works_on_any_node_and_can_be_typed_twice(node):
+def test_giveback_works_from_any_node_and_is_idempotent(node):
     """Without failback the service stays until then."""
     cluster = after_a_reboot("").do("run 60s")
     assert cluster.where() == "deb2"
@@ -194,7 +194,7 @@ def test_giveback_works_on_any_node_and_can_be_typed_twice(node):
     assert len(cluster.stops()) == 1
 
 
-def test_giveback_says_why_the_service_stays():
+def test_giveback_reports_why_service_cannot_return_to_preferred_node():
     """The first node cannot take it."""
     cluster = Cluster("").do("freeze-stop svc1 on deb1", "run 3s", "giveback svc1 on deb2", "run 1s")
     assert "it stays on deb2, its best node now; it is frozen on deb1" in cluster.answer()

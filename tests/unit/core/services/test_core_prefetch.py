@@ -41,7 +41,7 @@ def tick(state, at):
     return state, effects
 
 
-def test_addresses_are_probed_once_shortly_before_peer_times_out():
+def test_address_conflict_is_probed_once_shortly_before_peer_times_out():
     """What the peer's death would start here is asked for; nothing else of it is done."""
     state, effects = tick(node(), ASKED_AT - 0.01)
     assert only(effects, fx.ArmTimer)[0].at == pytest.approx(ASKED_AT)
@@ -55,7 +55,7 @@ def test_addresses_are_probed_once_shortly_before_peer_times_out():
 
 
 @pytest.mark.parametrize(("asks_ahead", "expected"), [(True, [PROBES_MAX, 50, 0]), (False, [1, 0, 0])])
-def test_only_service_with_slow_checks_is_probed_ahead(asks_ahead, expected):
+def test_only_services_with_slow_preconditions_are_probed_before_takeover(asks_ahead, expected):
     """Questions for a thousand other services would still run when the starts begin."""
     state, _ = tick(node([f"svc{number}" for number in range(PROBES_MAX + 50)], asks_ahead), ASKED_AT - 0.01)
     asked = []
@@ -66,7 +66,7 @@ def test_only_service_with_slow_checks_is_probed_ahead(asks_ahead, expected):
     assert len(state.prefetched) == PROBES_MAX + 50
 
 
-def test_addresses_are_probed_while_live_peer_stops_service():
+def test_address_conflict_is_probed_while_live_peer_stops_service():
     """That starts here next; the answer counts for a while."""
     state = node()
     beat = make_beat(state.config, [make_entry(State.STOPPING, 4, "svc1")], acked=state.sequence)

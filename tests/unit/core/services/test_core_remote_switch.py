@@ -65,7 +65,7 @@ def test_remote_switch_is_answered_at_once_when_peer_is_not_needed(here, there, 
     assert (state.instances["svc1"].switchover.request, only(effects, fx.RunAction)) == (None, [])
 
 
-def test_the_request_names_the_run_and_is_withdrawn_when_that_ends():
+def test_remote_switch_request_is_withdrawn_when_stop_on_peer_ends():
     """The operator hears of a stop that fails there."""
     state, effects = command(node(State.STOPPED, State.STARTED), Verb.SWITCH, to="deb1")
     assert (asks(effects), told(effects)) == ("4 deb1 root", [])
@@ -76,7 +76,7 @@ def test_the_request_names_the_run_and_is_withdrawn_when_that_ends():
     assert (state.instances["svc1"].switchover.request, state.instances["svc1"].pending) == (None, ())
 
 
-def test_a_request_that_is_ignored_is_withdrawn():
+def test_remote_switch_request_ignored_by_older_peer_is_withdrawn():
     """An older release runs there."""
     state, _ = command(node(State.STOPPED, State.STARTED), Verb.SWITCH, to="deb1")
     instance = state.instances["svc1"]
@@ -95,13 +95,13 @@ def test_a_request_that_is_ignored_is_withdrawn():
         pytest.param(State.STOPPED, "4", False, id="cut"),
     ],
 )
-def test_owner_validates_remote_switch_request(there, request_text, is_obeyed):
+def test_active_node_validates_remote_switch_request(there, request_text, is_obeyed):
     """As it checks a switch that is typed there."""
     beat = make_beat(CONFIG, [make_entry(there, sequence=2, switch_request=request_text)])
     assert stops(receive(node(State.STARTED, State.STOPPED), beat)[1]) is is_obeyed
 
 
-def test_a_request_that_was_refused_is_not_obeyed_later():
+def test_refused_switch_request_is_not_executed_later():
     """Nobody expects a switch at the moment of a thaw."""
     frozen = node(State.STARTED, State.STOPPED, frozen_in_agent=frozenset({"svc1"}))
     entry = make_entry(State.STOPPED, sequence=2, switch_request="4 deb2 root")

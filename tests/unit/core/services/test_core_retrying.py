@@ -76,7 +76,7 @@ def test_backoff_is_reset_after_success():
         (Avail.DOWN, 1, TargetState.HELD),
     ],
 )
-def test_no_retry_if_held_or_needing_operator_or_unwanted(avail, exit_status, wish):
+def test_failed_start_is_not_retried_if_resources_remain_or_operator_is_needed(avail, exit_status, wish):
     """Something of it is there, e2fsck wants somebody to look, or an operator has it left as it is."""
     given = None if wish is None else TargetOrder(wish, 1, "deb1")
     state = fails(starting(target=given), avail=avail, exit_status=exit_status)
@@ -92,7 +92,7 @@ def failed_often(config, peer):
     return replace(state, instances={"svc1": next_start.with_failure(instance, rests)})
 
 
-def test_retry_comes_soon_after_peer_dies_or_file_is_fixed():
+def test_start_is_retried_soon_after_peer_dies_or_file_is_fixed():
     """The failure may have named just that."""
     config = make_config(timeout_s=1000.0)
     heard = make_peer(config, [make_entry(State.START_FAILED)])
@@ -107,7 +107,7 @@ def test_retry_comes_soon_after_peer_dies_or_file_is_fixed():
     assert not is_tried(alone, NOW + BACKOFF_S[0])
 
 
-def test_retry_comes_soon_after_missing_device_returns():
+def test_start_is_retried_soon_after_missing_device_returns():
     """An interface came up, a disk was connected."""
     state = failed_often(ALONE, None)
     report = ResourcesReported("svc1", Avail.DOWN, failed=(), missing="ip#1: interface eth9 not found")
@@ -118,7 +118,7 @@ def test_retry_comes_soon_after_missing_device_returns():
 
 
 @pytest.mark.parametrize("theirs", [State.STARTED, State.STARTING, State.STOPPING, State.STOP_FAILED])
-def test_no_retry_while_peer_runs_service(theirs):
+def test_failed_start_is_not_retried_while_peer_runs_service(theirs):
     """It stays failed, and says so: no state in between that would hide it."""
     config = make_config(timeout_s=1000.0)
     state = fails(starting(config, make_peer(config, [make_entry(theirs, epoch=9)])))

@@ -114,7 +114,7 @@ def situations(*verdicts):
     return [situation for situation, rule in whole_product() if rule.verdict in verdicts]
 
 
-def test_the_table_has_a_row_for_every_situation():
+def test_decision_table_has_a_rule_for_every_situation():
     """Nothing that can happen is left without an answer."""
     leased = 11 * 10 * 11 * 2 * 2 * 2 * len(LeaseLoss) * 2 * 9
     legacy = 11 * 2 * 10 * 11 * 4 * 2 * 2
@@ -122,7 +122,7 @@ def test_the_table_has_a_row_for_every_situation():
     assert len(whole_product()) == 11 * 2 * 10 * 11 * 2 * 4 * 2 * 2 * 2 * 2 + leased + legacy + ailing
 
 
-def test_every_row_is_reached():
+def test_every_decision_rule_is_reachable():
     """No row is hidden behind those above it."""
     varied = [
         "target",
@@ -141,14 +141,14 @@ def test_every_row_is_reached():
     assert {rule.id for _, rule in whole_product()} == {rule.id for rule in RULES} - others
 
 
-def test_table_holds_service_that_it_just_started():
+def test_decision_table_takes_no_further_action_on_starting_service():
     """So a service that was just started needs no second look in the same turn."""
     for situation in situations(Verdict.START):
         if situation.lease_loss is LeaseLoss.NONE:  # else a start does not begin
             assert decide(replace(situation, own=State.STARTING)).verdict is Verdict.HOLD
 
 
-def test_ids_are_unique_and_every_row_has_a_sentence():
+def test_rule_ids_are_unique_and_every_rule_has_description():
     """The id shown in the journal finds one row, whose sentence reads as such."""
     assert len({rule.id for rule in RULES}) == len(RULES)
     for rule in RULES:
@@ -156,7 +156,7 @@ def test_ids_are_unique_and_every_row_has_a_sentence():
         assert not rule.sentence.endswith(".")
 
 
-def test_obstruction_blocks_every_start_and_changes_nothing_else():
+def test_local_obstacle_blocks_every_start_and_changes_no_other_decision():
     """Whatever would begin to start it holds it, or takes the offer back; what runs is as ever."""
     begins = (Verdict.START, Verdict.OFFER, Verdict.CLAIM, Verdict.WAIT)
     seen = set()
@@ -171,14 +171,14 @@ def test_obstruction_blocks_every_start_and_changes_nothing_else():
 # -- safety, over the whole product ----------------------------------------------------------
 
 
-def test_only_an_idle_or_offering_instance_begins_to_start():
+def test_rules_start_only_a_service_that_is_stopped_or_offering_to_start():
     """Frozen, failed, running, forced: none of them is ever started by the table."""
     idle = {State.STOPPED, State.UNKNOWN}
     assert {s.own for s in situations(Verdict.OFFER)} == idle
     assert {s.own for s in situations(Verdict.START)} == idle | {State.START_READY}
 
 
-def test_a_start_needs_an_acknowledgement_or_a_peer_that_is_gone():
+def test_start_requires_peer_acknowledgement_or_dead_peer():
     """Each way to a start asks for all of its conditions; a service of one node alone has no peer."""
     for s in situations(Verdict.START):
         answered = s.settled or s.offer_matured
@@ -193,7 +193,7 @@ def test_a_start_needs_an_acknowledgement_or_a_peer_that_is_gone():
         assert acknowledged or left or silent or alone, s
 
 
-def test_offer_needs_live_peer_that_is_stopped_or_offering_secondary():
+def test_start_offer_needs_live_peer_that_is_stopped_or_is_an_offering_secondary():
     """An offer is no more than a question, but it is not asked in vain."""
     for s in situations(Verdict.OFFER):
         assert s.liveness is Liveness.ALIVE, s
@@ -204,7 +204,7 @@ def test_offer_needs_live_peer_that_is_stopped_or_offering_secondary():
 @pytest.mark.parametrize(
     "liveness", [Liveness.UNPROVEN, Liveness.WAITING, Liveness.RESTARTING, Liveness.ONE_WAY]
 )
-def test_nothing_begins_while_the_peer_may_live(liveness):
+def test_no_start_begins_while_silent_peer_may_be_alive(liveness):
     """A peer neither heard in both directions nor known to be gone permits nothing."""
     found = [s for s in situations(Verdict.START, Verdict.OFFER) if s.liveness is liveness]
     # A lease that has run out settles it for a peer that never came.
@@ -219,7 +219,7 @@ def test_stopping_daemon_starts_nothing():
             assert rule.verdict is Verdict.WITHDRAW
 
 
-def test_a_service_switched_away_is_left_to_the_peer_while_it_is_heard():
+def test_node_does_not_offer_to_start_service_it_switched_to_live_peer():
     """The side that was switched does not offer; a peer that is gone is taken over from as ever."""
     for s in situations(Verdict.START, Verdict.OFFER):
         own_offer = s.own is State.START_READY
@@ -242,7 +242,7 @@ def test_only_lease_loss_triggers_self_fence():
         assert s.own in ACTIVE
 
 
-def test_claim_starts_only_against_silent_peer():
+def test_lease_claim_starts_only_against_silent_peer():
     """A peer that is heard is asked by an offer."""
     for s in situations(Verdict.CLAIM):
         assert s.liveness in OVERDUE
@@ -251,7 +251,7 @@ def test_claim_starts_only_against_silent_peer():
         assert not s.manual
 
 
-def test_only_a_double_start_yields():
+def test_node_yields_running_service_only_after_double_start():
     """Nothing but the other side's higher claim ever stops a service that runs."""
     for s in situations(Verdict.YIELD):
         assert s.own in ACTIVE
@@ -273,7 +273,7 @@ CLAIMED = (ProofState.PENDING, ProofState.FENCING)
 """What a service waits for against silence: a claim that is out, or a node that is being powered off."""
 
 
-def test_unanswerable_offer_is_withdrawn():
+def test_start_offer_that_peer_cannot_answer_is_withdrawn():
     """START_READY is transient: it starts, waits for a peer that is heard, or is withdrawn."""
     for situation, rule in whole_product():
         if situation.own is State.START_READY:
@@ -282,14 +282,14 @@ def test_unanswerable_offer_is_withdrawn():
                 assert situation.liveness is Liveness.ALIVE or situation.proof in CLAIMED
 
 
-def test_only_an_offer_waits_or_is_withdrawn():
+def test_wait_and_withdraw_verdicts_apply_only_to_pending_start_offer():
     """WITHDRAW speaks of an offer that is out, WAIT of that or of a claim."""
     assert {s.own for s in situations(Verdict.WITHDRAW)} == {State.START_READY}
     unclaimed = {s.own for s in situations(Verdict.WAIT) if s.proof not in CLAIMED}
     assert unclaimed == {State.START_READY}
 
 
-def test_frozen_instance_is_held_except_for_double_start_or_lease_loss():
+def test_frozen_service_is_stopped_only_by_double_start_or_lease_loss():
     """Only an operator moves them; what the peer has, or may start, is the exception."""
     for situation, rule in whole_product():
         if situation.own in FROZEN and rule.verdict is not Verdict.HOLD:
@@ -297,7 +297,7 @@ def test_frozen_instance_is_held_except_for_double_start_or_lease_loss():
             assert situation.own is State.FROZEN_START
 
 
-def test_failed_start_is_cleared_only_when_all_up():
+def test_start_failed_state_clears_only_when_all_resources_are_up():
     """And only while no other node runs it, or is about to."""
     for s in situations(Verdict.RECOGNISE):
         assert s.own is State.START_FAILED
@@ -315,7 +315,7 @@ def test_failed_resource_raises_alarm_and_moves_nothing():
             assert rule.verdict in (Verdict.HOLD, Verdict.YIELD, Verdict.END)
 
 
-def test_between_two_offers_the_primary_goes_first():
+def test_primary_wins_when_both_nodes_offer_to_start():
     """Whoever reads the other's offer: the secondary withdraws, the primary waits for that."""
     for liveness, settled in itertools.product([Liveness.ALIVE], BOOLEANS):
         offers = State.START_READY
@@ -324,7 +324,7 @@ def test_between_two_offers_the_primary_goes_first():
         assert (primary.verdict, secondary.verdict) == (Verdict.WAIT, Verdict.WITHDRAW)
 
 
-def test_the_strictest_of_several_peers_counts():
+def test_strictest_verdict_wins_among_several_peers():
     """A start against one peer is held by another."""
     rules = {rule.id: rule for rule in RULES}
     assert strictest([rules["U8"], rules["S4"]]) is rules["S4"]
@@ -387,7 +387,7 @@ STOPPED_WHERE_OPENHA_DOES_NOTHING = {
 }
 
 
-def test_the_table_refines_openha_and_every_difference_is_listed():
+def test_every_difference_from_openha_decision_table_is_listed():
     """Where both say the same nothing is listed, and each row listed does differ somewhere."""
     held, started, stopped = set(), set(), set()
     for situation, rule in whole_product():
@@ -407,7 +407,7 @@ def test_the_table_refines_openha_and_every_difference_is_listed():
 @pytest.mark.parametrize("role", Role)
 @pytest.mark.parametrize("own", [s for s in State if s is not State.FROZEN_START])
 @pytest.mark.parametrize("peer", [s for s in State if s is not State.FROZEN_START])
-def test_without_any_refinement_openhas_table_holds(own, peer, role):
+def test_plain_situations_are_decided_as_in_openha(own, peer, role):
     """Peer alive (or silent, where UNKNOWN), nothing special: the 200 combinations, both roles."""
     if peer is State.UNKNOWN:
         situation = Situation(own, role, Liveness.UNKNOWN, peer)

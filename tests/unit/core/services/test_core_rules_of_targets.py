@@ -50,7 +50,7 @@ def returning():
     return tuple((situation, decide(situation)) for situation in situations)
 
 
-def test_every_row_is_reached():
+def test_every_target_state_rule_is_reachable():
     """No row is hidden behind those above it."""
     about = {
         r.id
@@ -60,14 +60,14 @@ def test_every_row_is_reached():
     assert about <= {rule.id for _, rule in (*wished(), *returning())}
 
 
-def test_service_with_target_off_or_held_is_neither_started_nor_offered():
+def test_service_set_to_off_or_hold_is_neither_started_nor_offered():
     """Whatever the peer is, and whatever this node is in."""
     for situation, rule in wished():
         if situation.target is not TargetState.ON:
             assert rule.verdict not in (Verdict.START, Verdict.OFFER, Verdict.CLAIM), situation
 
 
-def test_target_off_stops_service_everywhere_unless_operator_froze_it():
+def test_off_command_stops_service_on_all_nodes_unless_operator_froze_it():
     """A daemon that goes leaves that to the next one."""
     for situation, rule in wished():
         runs = situation.own in (State.STARTED, State.STARTING, State.FROZEN_START)
@@ -89,7 +89,7 @@ def test_stop_that_agent_refuses_is_deferred_and_reported():
     assert {"D12", "D13"} <= seen
 
 
-def test_target_moves_no_instance_that_operator_froze():
+def test_target_state_does_not_move_service_that_operator_froze():
     """Only the freeze that a wish has made, and that of a new service, is lifted by one."""
     for situation, rule in wished():
         if situation.own in FROZEN and not situation.by_target:
@@ -99,14 +99,14 @@ def test_target_moves_no_instance_that_operator_froze():
             assert situation.leased or situation.own is State.FROZEN_STOP
 
 
-def test_failed_instance_is_retried_only_for_on_and_stopped_only_for_off():
+def test_failed_service_is_retried_only_when_on_and_stopped_only_when_off():
     """A word that is older than the failure, or holds it as it is, moves nothing that failed."""
     for situation, rule in wished():
         if situation.own in FAILED:
             assert (rule.verdict is Verdict.STOP) == (situation.retry_requested and not situation.stopping)
 
 
-def test_a_service_comes_back_by_an_offer_that_the_peer_acknowledged():
+def test_service_returns_after_failed_move_only_by_acknowledged_start_offer():
     """As against a peer that has it stopped: no start without an answer, none while it runs there."""
     for situation, rule in returning():
         if situation.peer is State.START_FAILED and situation.liveness is Liveness.ALIVE:

@@ -70,7 +70,7 @@ CLAIMS = list(
 )
 
 
-def test_exactly_one_side_of_every_double_start_is_higher():
+def test_exactly_one_node_has_precedence_in_every_double_start():
     """The order is total, and both sides compute it alike from what they announce."""
     service = make_config().services["svc1"]
     for here, there in itertools.product(CLAIMS, CLAIMS):
@@ -86,7 +86,7 @@ def test_exactly_one_side_of_every_double_start_is_higher():
         assert set(sides) == {Precedence.HIGHER, Precedence.LOWER}, (here, there)
 
 
-def test_exactly_one_side_goes_first_where_the_lists_of_nodes_differ():
+def test_exactly_one_node_has_precedence_even_if_node_lists_differ():
     """Two primaries would both stay, or wait for each other for ever; their names decide."""
     lists = {"deb1": ("deb1", "deb2"), "deb2": ("deb2", "deb1")}
     firsts = []
@@ -98,20 +98,20 @@ def test_exactly_one_side_goes_first_where_the_lists_of_nodes_differ():
 
 
 @pytest.mark.parametrize(("own", "peer"), list(itertools.product(State, State)))
-def test_only_two_running_instances_are_ranked(own, peer):
+def test_precedence_is_computed_only_when_both_nodes_run_service(own, peer):
     """One side is enough for no contest."""
     service = make_config().services["svc1"]
     found = precedence(service, "deb1", make_instance(own), "deb2", make_entry(peer))
     assert (found is not Precedence.NONE) == (own in CONTENDING and peer in CONTENDING)
 
 
-def test_the_higher_epoch_stays():
+def test_node_with_higher_epoch_keeps_service_after_double_start():
     """The newer claim was made knowing less of the other, but it is the one that lasts."""
     assert own_state(look(node(epoch=3, peer_epoch=4))[0]) is State.STOPPING
     assert own_state(look(node(epoch=4, peer_epoch=3))[0]) is State.STARTED
 
 
-def test_between_equal_epochs_the_primary_stays():
+def test_primary_keeps_service_when_epochs_are_equal():
     """A tie goes to the primary."""
     assert own_state(look(node(epoch=3, peer_epoch=3))[0]) is State.STARTED
     config = make_config("deb2")
@@ -121,18 +121,18 @@ def test_between_equal_epochs_the_primary_stays():
     assert own_state(receive(state, beat)[0]) is State.STOPPING
 
 
-def test_an_instance_whose_resources_are_down_yields_whatever_its_epoch():
+def test_node_with_resources_down_loses_double_start_whatever_its_epoch():
     """What does not run has no claim."""
     assert own_state(look(node(epoch=5, peer_epoch=4, resources=Avail.DOWN))[0]) is State.STOPPING
 
 
 @pytest.mark.parametrize("avail", [Avail.UP, Avail.MIXED, Avail.UNKNOWN, Avail.NOT_EVALUATED])
-def test_only_definite_down_status_lowers_rank_of_instance(avail):
+def test_only_definite_down_status_lowers_precedence_in_double_start(avail):
     """A probe that hangs or cannot tell never moves a service."""
     assert own_state(look(node(epoch=5, peer_epoch=4, resources=avail))[0]) is State.STARTED
 
 
-def test_a_report_that_resources_are_down_is_announced():
+def test_resources_reported_down_are_announced_to_peer():
     """The other side must know that this one has no claim."""
     state = node(peer_state=State.STOPPED)
     after, effects = step(state, ResourcesReported("svc1", Avail.DOWN), NOW)
@@ -145,7 +145,7 @@ def test_a_report_that_resources_are_down_is_announced():
 # -- the side that yields --------------------------------------------------------------------
 
 
-def test_the_lower_side_raises_an_alarm_and_stops():
+def test_loser_of_double_start_raises_alarm_and_stops_service():
     """It says so before it stops."""
     state, effects = look(node())
     assert own_state(state) is State.STOPPING
@@ -154,7 +154,7 @@ def test_the_lower_side_raises_an_alarm_and_stops():
     assert announced(effects) is State.STOPPING
 
 
-def test_the_lower_side_yields_to_a_peer_that_does_not_hear_it():
+def test_loser_of_double_start_yields_even_if_peer_does_not_hear_it():
     """It hears the higher one: that is enough."""
     state = node()
     state = replace(state, peers={"deb2": replace(state.peers["deb2"], liveness=Liveness.ONE_WAY)})
@@ -164,7 +164,7 @@ def test_the_lower_side_yields_to_a_peer_that_does_not_hear_it():
 
 
 @pytest.mark.parametrize("heal", HealPolicy)
-def test_heal_setting_freezes_or_stops_side_that_yielded(heal):
+def test_heal_setting_decides_whether_loser_is_frozen_or_only_stopped(heal):
     """`heal` chooses."""
     state, effects = look(node(heal=heal))
     state, effects = end(state, effects)
@@ -177,7 +177,7 @@ def test_heal_setting_freezes_or_stops_side_that_yielded(heal):
     }.get(heal)
 
 
-def test_a_side_with_reserved_disks_is_ready_for_a_takeover():
+def test_loser_with_scsi_reservations_stays_ready_for_takeover():
     """They took no writes of it, so nobody has to look; it ends as by rule K1, whichever comes first."""
     state = node()
     service = replace(state.config.services["svc1"], reserves=True)
@@ -192,7 +192,7 @@ def test_a_side_with_reserved_disks_is_ready_for_a_takeover():
     assert "K2" in rules
 
 
-def test_a_side_whose_higher_peer_fell_silent_meanwhile_is_not_frozen():
+def test_loser_is_not_frozen_if_winner_fell_silent_meanwhile():
     """A record of a peer no longer heard, such as a dead node's slot, stops but never freezes."""
     state, effects = look(node())
     action = only(effects, fx.RunAction)[0]
@@ -208,14 +208,14 @@ def test_a_side_whose_higher_peer_fell_silent_meanwhile_is_not_frozen():
     assert State.FROZEN_STOP not in [e.state for s in only(effects, fx.SendNow) for e in s.beat.table]
 
 
-def test_failed_stop_of_yielding_side_is_announced():
+def test_failed_stop_on_loser_of_double_start_is_announced():
     """It may still run here."""
     state, effects = look(node())
     state, _ = end(state, effects, ActionResult.FAILED, Avail.UP)
     assert own_state(state) is State.STOP_FAILED
 
 
-def test_yielding_cancels_start_in_flight_and_stops_service():
+def test_losing_double_start_cancels_running_start_and_stops_service():
     """Yielding does not wait for a start that takes five minutes."""
     state, effects = look(node(State.STARTING))
     assert [cancel.action_id for cancel in only(effects, fx.CancelAction)] == [5]
@@ -231,12 +231,12 @@ def test_yielding_cancels_start_in_flight_and_stops_service():
 
 
 @pytest.mark.parametrize("own", [State.STARTED, State.FROZEN_START])
-def test_a_frozen_started_side_yields_like_a_started_one(own):
+def test_service_in_maintenance_also_yields_after_double_start(own):
     """Two instances at once are worse than a freeze that is not kept."""
     assert own_state(look(node(own))[0]) is State.STOPPING
 
 
-def test_operator_freeze_is_kept_when_instance_yields():
+def test_operator_freeze_is_kept_when_node_loses_double_start():
     """Where `heal` freezes nothing it would be started anew in the middle of his work."""
     freeze = Freeze("joe", "work on it", "")
     state, effects = look(node(State.FROZEN_START, heal=HealPolicy.STOP, freeze=freeze))
@@ -245,7 +245,7 @@ def test_operator_freeze_is_kept_when_instance_yields():
 
 
 @pytest.mark.parametrize(("epoch", "until_on"), [(0, True), (3, False)])
-def test_double_start_before_adoption_is_cleared_by_first_on(epoch, until_on):
+def test_freeze_from_double_start_of_new_service_is_cleared_by_first_on_command(epoch, until_on):
     """A package starts its unit on each node as it is installed: nobody has to look at data for that."""
     freeze = Freeze("", "new", "", until_on=True)
     state, effects = look(node(State.FROZEN_START, epoch, peer_state=State.FROZEN_START, freeze=freeze))
@@ -254,7 +254,7 @@ def test_double_start_before_adoption_is_cleared_by_first_on(epoch, until_on):
     assert (after.state, after.freeze.until_on) == (State.FROZEN_STOP, until_on)
 
 
-def test_address_announcement_does_not_delay_yielding():
+def test_address_announcement_does_not_delay_stop_after_lost_double_start():
     """An announcement under way does not hold the yielding."""
     announcing = RunningAction(5, ActionVerb.ANNOUNCE, Purpose.ANNOUNCE, State.STARTED, NOW)
     state, _ = look(node(action=announcing))
@@ -266,7 +266,7 @@ def test_address_announcement_does_not_delay_yielding():
 # -- the side that stays ---------------------------------------------------------------------
 
 
-def test_the_higher_side_stays_with_an_alarm():
+def test_winner_of_double_start_keeps_service_and_raises_alarm():
     """While only the higher hears the lower, both stay."""
     state, effects = look(node(epoch=5))
     assert own_state(state) is State.STARTED
@@ -285,7 +285,7 @@ def test_the_higher_side_stays_with_an_alarm():
         (State.STOP_FAILED, True),
     ],
 )
-def test_the_side_that_stays_announces_its_addresses_once_the_other_has_stopped(peer_state, settled):
+def test_winner_announces_its_addresses_once_loser_has_stopped(peer_state, settled):
     """Switches and hosts remember the loser until they are told."""
     state, _ = look(node(epoch=5))
     beat = make_beat(state.config, [make_entry(peer_state, 4, sequence=9)], sequence=70, acked=state.sequence)

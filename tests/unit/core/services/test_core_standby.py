@@ -56,7 +56,7 @@ class Cluster(Play):
 
 
 @pytest.mark.parametrize("on", ["deb1", "deb2", "deb3"])
-def test_standby_from_any_node_moves_the_services_and_can_be_typed_twice(on):
+def test_standby_command_from_any_node_moves_services_and_is_idempotent(on):
     """The node in standby is no target of a switch until it is online."""
     cluster = Cluster("deb1 deb2 deb3")
     for _ in range(2):
@@ -72,7 +72,7 @@ def test_standby_from_any_node_moves_the_services_and_can_be_typed_twice(on):
 @pytest.mark.parametrize(
     "cause", ["freeze-stop svc2 on deb2", "freeze-start svc2 on deb1", "agent-freeze svc2 on deb1"]
 )
-def test_a_service_that_cannot_move_refuses_the_standby_and_force_stops_it(on, cause):
+def test_standby_is_refused_if_service_cannot_move_and_force_stops_it(on, cause):
     """A refusal moves nothing, not even the service that could move."""
     cluster = Cluster()
     cluster.do(cause, "run 2s")
@@ -85,7 +85,7 @@ def test_a_service_that_cannot_move_refuses_the_standby_and_force_stops_it(on, c
 
 
 @pytest.mark.parametrize("fault", ["start on deb2 fails", "stop on deb1 keeps"])
-def test_a_failed_move_calls_the_standby_off_and_the_service_comes_back(fault):
+def test_failed_move_cancels_standby_and_service_comes_back(fault):
     """Otherwise the node that could run the service would refuse to."""
     cluster = Cluster(services="svc1")
     cluster.do(f"action svc1 {fault}")
@@ -102,7 +102,7 @@ def test_two_nodes_that_enter_standby_at_once_leave_no_service_down():
 
 
 @pytest.mark.parametrize("how", ["kill", "leave"])
-def test_a_node_in_standby_is_off_without_an_alarm_and_stays_in_standby(how):
+def test_node_in_standby_can_power_off_without_alarm_and_returns_in_standby(how):
     """The node has lost its store, learns the order from its peers, and stores it again."""
     cluster = Cluster("deb1 deb2 deb3")
     cluster.order("deb1")
@@ -113,7 +113,7 @@ def test_a_node_in_standby_is_off_without_an_alarm_and_stays_in_standby(how):
     assert (cluster.places(), list(cluster.status("deb1")["standby"])) == (["", ""], ["deb1"])
 
 
-def test_if_the_last_active_node_dies_the_alarm_names_online_and_a_second_standby_changes_nothing():
+def test_death_of_last_active_node_raises_alarm_suggesting_online_command():
     """A restart of the peer's daemon raises no alarm. A repeated order is never called off."""
     cluster = Cluster(services="svc1")
     cluster.order("deb1")
@@ -125,7 +125,7 @@ def test_if_the_last_active_node_dies_the_alarm_names_online_and_a_second_standb
     assert cluster.places() == ["deb1"]
 
 
-def test_a_service_that_is_added_later_starts_on_the_other_node():
+def test_service_added_during_standby_starts_on_other_node():
     """The command `on` waits for that start, even if it is typed on the node in standby."""
     cluster = Cluster(services="svc1")
     cluster.order("deb1")
@@ -154,7 +154,7 @@ def test_a_service_that_is_found_on_a_node_in_standby_stays_with_an_alarm_until_
     assert (cluster.places(), cluster.alarms("deb1")) == (["deb2"], [])
 
 
-def test_an_unknown_node_is_refused():
+def test_standby_of_unknown_node_is_refused():
     """The answer lists the nodes."""
     assert Cluster().order("deb9") == "NOT_RUNNING deb9: no such node (have deb1, deb2)"
 
@@ -172,7 +172,7 @@ def test_a_node_of_an_older_release_is_not_put_into_standby_but_takes_services(m
 
 
 @pytest.mark.parametrize("node", ["deb1", "deb2"])
-def test_every_screen_shows_who_when_and_why(node):
+def test_every_status_view_shows_who_ordered_standby_when_and_why(node):
     """A standby is intended, so it is neither an alarm nor an error of the check."""
     cluster = Cluster()
     cluster.order("deb1", reason="new kernel")
@@ -188,7 +188,7 @@ def test_every_screen_shows_who_when_and_why(node):
     assert 'node_standby{node="deb2"} 0' in metrics
 
 
-def test_orders_survive_the_store_and_the_wire_even_without_services():
+def test_standby_orders_survive_storage_and_transmission_without_services():
     """The reason is longer than one note, and is not ASCII."""
     stored = Stored(1, standby=(ORDER,))
     assert decode_copy(encode_copy(stored, 1, copy_bytes_for(0))).stored == stored
@@ -198,7 +198,7 @@ def test_orders_survive_the_store_and_the_wire_even_without_services():
 
 
 @pytest.mark.parametrize("junk", [[[]], [["deb1", "x", 1]], [["deb1", 1, 99]], [5]])
-def test_invalid_orders_make_a_table_malformed(junk):
+def test_service_table_with_invalid_standby_orders_is_rejected_as_malformed(junk):
     """The decoder raises only its own exception."""
     data = TableEncoder().encode((), junk)
     assert b"[" in zlib.decompress(data)

@@ -73,12 +73,12 @@ STOPPED, FROZEN = State.STOPPED, State.FROZEN_STOP
         ("deb1", {"deb2": make_entry(STOPPED, switchover_to="deb3"), "deb3": State.START_READY}, STOPPED),
     ],
 )
-def test_one_of_several_nodes_offers_to_start(own, others, after):
+def test_only_first_eligible_node_of_several_offers_to_start(own, others, after):
     """The first of the list that can, or the one that it was switched to."""
     assert decided(node_of(own, make_instance(STOPPED), **others))[1] is after
 
 
-def test_a_node_that_does_not_begin_within_the_timeout_is_passed_over():
+def test_node_that_does_not_start_service_within_timeout_is_skipped():
     """The next look comes as that time is over."""
     state, own = decided(node_of("deb2", make_instance(STOPPED), deb1=STOPPED, deb3=STOPPED))
     assert own is STOPPED
@@ -90,7 +90,7 @@ def test_a_node_that_does_not_begin_within_the_timeout_is_passed_over():
     assert "Q1" not in rule_ids(later, NOW + TIMEOUT_S)
 
 
-def test_takeover_by_hand_outlives_the_offer_to_a_third_node():
+def test_manual_takeover_request_persists_while_third_node_is_consulted():
     """`takeover = ask`: a word given once is not forgotten as the third node is asked for leave."""
     policies = Policies(wait_for_peer_s=0.0, takeover=TakeoverPolicy.ASK)
     state = node_of("deb2", make_instance(STOPPED), policies, deb1=GONE, deb3=STOPPED)
@@ -125,7 +125,7 @@ def test_switch_goes_to_next_eligible_node_or_named_node(to, others, code, taker
         assert summary_of(state).table[0].switchover_to == taker
 
 
-def test_silent_node_with_different_files_needs_confirm_dead():
+def test_takeover_from_silent_node_with_different_config_needs_confirm_dead():
     """Back again it would start what runs here: it is taken over from when somebody knows that it is dead."""
     state = node_of("deb3", make_instance(STOPPED), deb1=GONE, deb2=STOPPED)
     assert rule_ids(state, NOW) != {"U20"}
@@ -135,7 +135,7 @@ def test_silent_node_with_different_files_needs_confirm_dead():
     assert rule_ids(replace(state, peers=peers), NOW) != {"U20"}
 
 
-def test_node_that_announces_service_is_consulted_even_if_unlisted():
+def test_peer_that_announces_service_is_consulted_even_if_not_in_node_list():
     """Somebody gave a third node the service, and has not told this one yet."""
     state = node_of("deb1", make_instance(STOPPED), deb2=STOPPED, deb3=State.STARTED)
     service = replace(state.config.services["svc1"], nodes=THREE[:2])

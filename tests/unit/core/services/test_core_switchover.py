@@ -23,7 +23,7 @@ from opensvc_hb.errors import ExitCode
 
 
 @pytest.mark.parametrize(("left_s", "is_looked_at"), [(30.0, False), (0.0, True)])
-def test_handover_is_reevaluated_at_its_deadline_not_every_turn(left_s, is_looked_at):
+def test_switch_is_reevaluated_at_its_deadline_and_not_on_every_step(left_s, is_looked_at):
     """A node that switches a thousand services away has as many turns meanwhile."""
     config = make_config()
     peer = make_peer(config, [make_entry(State.STOPPED)])

@@ -123,7 +123,7 @@ def test_freeze_stop_proceeds_and_warns_that_no_node_takes_over(liveness, entry,
 
 
 @pytest.mark.parametrize(("liveness", "entry", "why"), BLOCKED)
-def test_leave_first_reports_services_that_will_be_down(liveness, entry, why):
+def test_leave_warns_of_services_that_will_be_down_before_stopping_them(liveness, entry, why):
     """A halt as well: it is in the journal, and told, before anything is stopped."""
     _state, effects = step(runs_here(liveness, entry), DaemonStopping(StopKind.LEAVE), NOW)
     assert stops(effects)
@@ -147,7 +147,7 @@ def test_resource_monitor_stops_nothing_without_takeover_candidate(liveness, ent
     assert state.instances["svc1"].state is State.STARTED
 
 
-def test_unobstructed_node_with_stopped_instance_is_candidate():
+def test_node_with_service_stopped_and_no_obstacle_is_takeover_candidate():
     """Then nothing is said."""
     state = runs_here(Liveness.ALIVE, STOPPED)
     assert [each.readiness for each in candidates(state, "svc1")] == [TakeoverReadiness.READY]
@@ -167,7 +167,7 @@ def test_missing_prerequisite_is_announced_but_blocks_no_start():
     assert state.instances["svc1"].health.missing_prerequisite == ""
 
 
-def test_node_blocked_by_pending_stop_announces_that_for_each_service():
+def test_node_blocked_by_stuck_stop_announces_that_it_cannot_start_services():
     """Its lease expired, and one service did not stop: a switch there would end in no service at all."""
     config = make_config(services=("svc1", "svc2"))
     failed = make_instance(State.STOP_FAILED, resources=Avail.UP)

@@ -36,7 +36,7 @@ def alarms_in_code():
     return found
 
 
-def test_the_page_lists_each_alarm_once_with_its_severity():
+def test_documentation_lists_each_alarm_once_with_its_severity():
     """A new alarm needs a row in docs/alarms.md."""
     rows = ROW.findall((TOP / "docs/alarms.md").read_text())
     assert len(rows) == len(dict(rows)) > 50
@@ -57,6 +57,6 @@ def test_each_id_links_to_the_heading_that_names_it():
     assert dict(linked).keys() == alarms_in_code().keys()
 
 
-def test_an_id_consists_of_lower_case_words():
+def test_alarm_id_consists_of_hyphenated_lower_case_words():
     """Scripts use IDs as labels and in patterns."""
     assert [each for each in alarms_in_code() if not re.fullmatch(r"[a-z]+(-[a-z]+)+", each)] == []

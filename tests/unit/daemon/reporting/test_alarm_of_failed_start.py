@@ -40,7 +40,7 @@ class Cluster:
 
 
 @pytest.mark.parametrize("how", ["fails", "hangs"])
-def test_both_nodes_report_it_until_a_start_succeeds_there(how):
+def test_both_nodes_report_failed_start_until_start_succeeds_on_that_node(how):
     """`retry` starts nothing while the service runs elsewhere, so the alarm names a drill."""
     cluster = Cluster(how=how)
     assert cluster.ids() == BOTH
@@ -60,7 +60,7 @@ def test_both_nodes_report_it_until_a_start_succeeds_there(how):
     ],
     ids=["restart", "reboot", "off and on", "freeze"],
 )
-def test_the_alarm_and_its_cause_survive(lines):
+def test_failed_start_alarm_persists_through_events_that_attempt_no_start(lines):
     """None of these tries a start on deb2."""
     cluster = Cluster()
     before = cluster.alarms("deb2")
@@ -71,7 +71,7 @@ def test_the_alarm_and_its_cause_survive(lines):
     assert (cluster.ids(), cluster.alarms("deb2")) == (BOTH, before)
 
 
-def test_it_prevents_no_takeover():
+def test_earlier_failed_start_does_not_prevent_takeover():
     """The cause may have been fixed."""
     cluster = Cluster()
     cluster.do("kill deb1")
@@ -85,7 +85,7 @@ def test_a_service_that_is_off_raises_no_alarm():
     assert cluster.ids() == NONE
 
 
-def test_with_three_nodes_the_command_names_the_node():
+def test_with_three_nodes_alarm_suggests_switch_to_the_failed_node():
     """A drill might choose another one."""
     cluster = Cluster("nodes=3")
     commands = [alarm.command for node in cluster.world.hosts for alarm in cluster.alarms(node)]

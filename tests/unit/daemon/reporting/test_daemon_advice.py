@@ -19,7 +19,7 @@ def many(count, timeout_s, nodes=("deb1", "deb2")):
     return make_config(timeout_s=timeout_s, services=names, nodes=nodes)
 
 
-def test_too_short_timeout_gets_advice_with_sufficient_value():
+def test_advice_suggests_longer_timeout_when_too_short_for_service_count():
     """The note names a timeout, and with that one it is gone."""
     [note] = service_count_notes(many(1001, 0.3))
     assert note.startswith("1001 services are many for a timeout of 0.3 s: ")
@@ -31,7 +31,7 @@ def test_too_short_timeout_gets_advice_with_sufficient_value():
 @pytest.mark.parametrize(
     ("count", "timeout_s"), [(1000, 1.0), (300, 0.3), (1100, 1.1), (2300, 2.3), (5000, 10.0)]
 )
-def test_services_that_fit_timeout_get_no_advice(count, timeout_s):
+def test_few_services_for_the_timeout_give_no_advice(count, timeout_s):
     """A second for a thousand, and less for fewer."""
     assert service_count_notes(many(count, timeout_s)) == []
 
@@ -41,7 +41,7 @@ def test_single_node_gets_no_timeout_advice():
     assert service_count_notes(many(1000, 0.3, nodes=("deb1",))) == []
 
 
-def test_boot_wait_must_cover_restart_time_of_peer_daemon():
+def test_advice_warns_if_boot_wait_is_shorter_than_peer_restart_grace_period():
     """Without a disk nothing else tells it that services run there; the defaults are well."""
     short = Policies(wait_for_peer_s=30.0, restart_within_s=60.0)
     [note] = boot_wait_notes(make_config(policies=short))

@@ -62,14 +62,14 @@ def advice(*arguments):
         (State.STARTED, "svcmgr -s svc1 syncnodes --force"),
     ],
 )
-def test_a_node_that_lacks_the_file_is_named_with_the_command_that_sends_it(own, send):
+def test_alarm_about_missing_service_file_on_peer_suggests_command_to_send_it(own, send):
     """The agent sends what is up, and nothing else."""
     (text,) = told(pair(own, digest=OTHER))
     what = f"{THERE} does not have svc1.env, or has it disabled, and cannot take it over"
     assert text == f"{what}: send it with: {send}"
 
 
-def test_alarm_uses_actual_name_of_service_file():
+def test_alarm_uses_actual_file_name_of_service():
     """`SVC.conf` is a service, too: there is no `SVC.env` to be sent."""
     state = pair(State.FROZEN_STOP, digest=OTHER)
     [text] = told(state, DaemonProblems(conf_files=frozenset({"node", "svc1"})))
@@ -98,13 +98,13 @@ def test_guardian_reset_is_reported_for_an_hour_after_boot():
         assert [text for text in found if "reset" in text] == texts
 
 
-def test_peer_still_verifying_is_not_reported_as_lacking_services():
+def test_peer_still_probing_its_services_is_not_reported_as_lacking_them():
     """It tells of no service before it knows whether that runs, but its configuration is ours."""
     assert told(pair(State.STARTED)) == []
 
 
 @pytest.mark.parametrize("theirs", ["", "abc"])
-def test_equal_or_unreported_file_raises_no_alarm(theirs):
+def test_identical_or_unreported_service_file_on_peer_raises_no_alarm(theirs):
     """Release 0.1.0 says nothing of files."""
     assert told(pair(State.STARTED, make_entry(State.STOPPED, file_digest=theirs))) == []
 
@@ -137,7 +137,9 @@ def test_alarm_suggests_sending_file_from_node_with_right_version():
         (State.STOPPED, State.STOPPED, False, "has a newer", "right: scp -p THERE:FILE /etc/opensvc/"),
     ],
 )
-def test_the_newer_of_two_versions_is_named_and_never_written_over(ours, theirs, is_newer, begins, ends):
+def test_alarm_identifies_newer_service_file_and_never_suggests_overwriting_it(
+    ours, theirs, is_newer, begins, ends
+):
     """After a switch the other node may run the older one: its copy would undo the change."""
     state = pair(ours, make_entry(theirs, file_digest="xyz", file_mtime=1_000_000_000))
     service = replace(state.config.services["svc1"], file_at=1_000_000_000 + (60 if is_newer else -60))
@@ -188,7 +190,7 @@ def test_unknown_service_status_raises_alarm_on_both_nodes():
     assert told(replace(there, instances={"svc1": replace(unknown, since=NOW - 1)})) == []
 
 
-def test_failure_on_peer_is_reported_on_owner():
+def test_failed_start_on_peer_raises_alarm_on_active_node():
     """Nobody would take it over from here."""
     (text,) = told(pair(State.STARTED, make_entry(State.START_FAILED, file_digest="abc")))
     assert text == (
@@ -207,7 +209,7 @@ def working(verb, for_s, limit_s=600.0, awaits=""):
     return replace(state, config=config, instances={"svc1": instance})
 
 
-def test_long_stop_alarm_names_program_duration_and_remedy():
+def test_long_stop_alarm_shows_program_duration_and_remedy():
     """The program with its resource and number, as the shell has found it."""
     notices = DaemonProblems(awaited_programs={"svc1": "/srv/web/launcher stop (app#1, process 123)"})
     assert told(working(ActionVerb.STOP, 90.0), notices) == [
@@ -217,14 +219,14 @@ def test_long_stop_alarm_names_program_duration_and_remedy():
     assert told(working(ActionVerb.STOP, 10.0)) == []
 
 
-def test_action_is_slow_at_half_its_limit_unless_waiting_for_readiness():
+def test_slow_action_alarm_comes_at_half_timeout_unless_waiting_for_readiness():
     """Somebody must have time to act; what is merely not ready has a limit and a line of its own."""
     (text,) = told(working(ActionVerb.START, 10.0, limit_s=20.0))
     assert text.startswith("its start has run for 10 s; it is ended in 10 s (start_timeout)")
     assert told(working(ActionVerb.START, 90.0, awaits="app#1")) == []
 
 
-def test_every_row_that_alarms_ends_with_a_command():
+def test_every_rule_alarm_ends_with_suggested_command():
     """Whoever is woken types it."""
     state = pair(State.STOPPED, liveness=Liveness.UNKNOWN)
     for rule in RULES:
@@ -247,7 +249,7 @@ def test_alarm_suggests_no_command_that_would_be_refused():
     assert advice(left, "svc1", rows["U5"]).endswith("look there: svcmgr -s svc1 print status")
 
 
-def test_a_planned_halt_does_not_read_as_a_failure():
+def test_planned_halt_of_peer_is_not_reported_as_silent_node():
     """Its last word is remembered when it has been silent for the timeout: nobody looks for its power."""
     state = pair(State.STARTED, liveness=Liveness.UNKNOWN)
     silent = state.peers[THERE]
@@ -262,7 +264,7 @@ def test_a_planned_halt_does_not_read_as_a_failure():
 
 
 @pytest.mark.parametrize("state", [State.STARTED, State.STOPPED])
-def test_lone_node_is_warned_about_effect_of_disk_hang(state):
+def test_last_node_is_warned_that_disk_hang_would_stop_its_services(state):
     """While something runs there, and until somebody vouches for the node that is away."""
     alone = pair(state, liveness=Liveness.UNKNOWN, links=("net", "dio"))
     peer = replace(alone.peers[THERE], left_until=NOW - TIMEOUT_S)
@@ -293,7 +295,7 @@ def test_peer_lacking_key_is_distinguished_from_cut_link(keys, said):
     assert said in " ".join(alarm.line for alarm in alarms(seen))
 
 
-def test_lost_reservation_alarm_names_only_silent_nodes():
+def test_lost_reservation_alarm_lists_only_silent_nodes():
     """With one command for each of them: whoever is heard has not taken them."""
     for silent in (["deb3"], ["deb3", "deb4"]):
         config = make_config(nodes=("deb1", "deb2", *silent))
@@ -359,7 +361,7 @@ def test_nodes_using_different_etcds_raise_alarm():
 @pytest.mark.parametrize(
     ("links", "typed"), [(("net",), "hbmgr reload"), (("net", "dio"), "hbmgr reload --force")]
 )
-def test_openha_peer_alarm_suggests_reload_that_drops_lease(links, typed):
+def test_alarm_about_openha_peer_suggests_forced_reload_that_drops_lease(links, typed):
     """A plain reload would be refused."""
     config = make_config(links=links)
     theirs = config.links_from(THERE)[0]
@@ -391,7 +393,7 @@ def test_link_is_reported_missing_only_once_overdue(since_s, link, is_told):
     assert not any(net in text for text in texts)
 
 
-def test_never_heard_network_is_reported_with_its_port():
+def test_network_link_never_heard_is_reported_with_its_udp_port():
     """The node lives, by the disk: what stops its beats is a firewall, or a switch without multicast."""
     config = make_config(links=("net", "dio"))
     peer = make_peer(config, heard_since=NOW - TIMEOUT_S)
@@ -417,7 +419,7 @@ def test_never_heard_network_is_reported_with_its_port():
         (NODES, "interface {} does not exist", True),
     ],
 )
-def test_a_line_to_a_third_node_needs_no_interface_here(nodes, error, is_said):
+def test_link_of_third_node_raises_no_alarm_for_missing_local_interface(nodes, error, is_said):
     """That node may have other names for its interfaces, or a network that this node is not in."""
     config = make_config(links=("unicast",), nodes=nodes)
     (link,), peer = config.links_from(THERE), make_peer(config)

@@ -34,7 +34,7 @@ PAIRS = {
 
 @pytest.mark.patient
 @pytest.mark.parametrize("scene", PAIRS.values(), ids=PAIRS)
-def test_forecast_matches_simulation(scene):
+def test_failure_forecast_matches_simulated_outcome(scene):
     """Each failure of each kind of pair, with unchanged cores."""
     config = scene.config(NODES[0])
     told = {case.failure: case.fate for case in forecast(config).cases}
@@ -44,14 +44,14 @@ def test_forecast_matches_simulation(scene):
 
 
 @pytest.mark.patient
-def test_safety_page_matches_simulation():
+def test_safety_documentation_matches_simulation():
     """docs/safety.md follows the rules; `make docs` plays the failures anew."""
     argv = [sys.executable, str(TOP / "packaging/write-safety")]
     written = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
     assert PAGE.read_text(encoding="utf-8") == written, "run: make docs"
 
 
-def test_safety_page_matches_check_output():
+def test_safety_documentation_matches_check_output():
     """For each kind of pair, each failure, word by word."""
     pages: dict[str, dict[str, str]] = {}
     for line in PAGE.read_text(encoding="utf-8").splitlines():
@@ -84,7 +84,7 @@ def test_forecast_is_printed_as_table():
     assert any(line.endswith("moves, 10 s: that node stops them after 6 s") for line in graded.table())
 
 
-def test_slot_of_only_one_node_does_not_prevent_takeover():
+def test_forecast_predicts_takeover_when_only_one_node_has_disk_slot():
     """Nothing is heard of that one there, and the advice names whose line is missing."""
     config = SET_UPS["+ disk or etcd"].config(NODES[0])
     links = tuple(link for link in config.links if link.node == NODES[0] or not link.type.is_slot)
@@ -103,7 +103,7 @@ def test_slot_of_only_one_node_does_not_prevent_takeover():
         ("command 2:agent", True),
     ],
 )
-def test_lone_booting_node_waits_if_fence_device_cannot_report_power(devices, can_ask):
+def test_forecast_says_lone_booting_node_waits_if_fence_device_cannot_report_power(devices, can_ask):
     """A command cannot say whether the other node is off; behind a lease it need not."""
     found = []
     for text in devices.split():

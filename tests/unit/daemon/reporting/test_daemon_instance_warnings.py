@@ -56,7 +56,9 @@ def test_service_that_should_run_but_runs_nowhere_gives_warning_line(theirs, wis
         pytest.param(None, None, {"config_digest": b"same    "}, ["deb2"], id="it is still probing"),
     ],
 )
-def test_a_service_may_run_on_each_node_that_is_not_known_to_keep_it_stopped(theirs, wish, of_peer, nodes):
+def test_node_counts_as_possibly_running_service_unless_known_to_keep_it_stopped(
+    theirs, wish, of_peer, nodes
+):
     """The driver then refuses `delete` and `provision`."""
     assert list(may_run_on(*pair(State.FROZEN_STOP, theirs, wish, **of_peer))) == nodes
     assert list(may_run_on(*pair(State.STOPPED, theirs, wish, **of_peer))) == ["deb1", *nodes]

@@ -24,13 +24,13 @@ from opensvc_hb.daemon.advice.settings import pause_notes
     ],
     ids=["lease", "lease and watchdog", "networks alone"],
 )
-def test_check_reports_cost_of_pause(links, policies, said):
+def test_check_reports_consequence_of_pausing_a_node(links, policies, said):
     """One line, from the timeout of the monitor file."""
     (note,) = pause_notes(make_config(links=links, timeout_s=10.0, policies=Policies(**policies)))
     assert said in note
 
 
-def test_check_omits_pause_cost_when_live_node_cannot_be_taken_over():
+def test_check_omits_pause_warning_when_live_node_cannot_be_taken_over():
     """One node, a person who decides, or a device that switches it off first."""
     config = make_config()
     assert not pause_notes(make_config(nodes=("deb1",)))

@@ -36,7 +36,7 @@ def worker(tmp_path):
     process.stdout.close()
 
 
-def test_the_program_that_a_stop_waits_for_is_found_and_ended(worker, tmp_path):
+def test_child_process_that_blocks_stop_is_found_and_killed(worker, tmp_path):
     """By the marks of its service, below the worker of that action; the worker goes on."""
     root = Root(Path(tmp_path))
     tool = awaited_program(root, "web", "stop", list_processes())
@@ -70,7 +70,7 @@ def test_signalled_process_that_stop_waits_for_is_found_and_killed(tmp_path):
             assert stop.stdout.readline() == "1\n"
 
 
-def test_action_hanging_without_child_process_is_ended_differently(tmp_path):
+def test_action_hanging_without_child_process_can_still_be_ended(tmp_path):
     """It hangs in a call of its own."""
     done = threading.Event()
     kill_awaited_program(Root(Path(tmp_path)), "web", "stop", done.set)

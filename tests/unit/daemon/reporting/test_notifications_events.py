@@ -52,7 +52,7 @@ def told(*records):
     return [(e["event"], e["text"], e["peer"], e["away_s"]) for e in found if e is not None]
 
 
-def test_takeover_is_notified_at_start_and_with_outage_at_end():
+def test_takeover_is_notified_when_it_begins_and_with_outage_duration_when_done():
     """The outage counts from the other node's newest beat."""
     records = [record("STOPPED -> STARTING", 100.0, inputs=SILENT), record("STARTING -> STARTED", 101.5)]
     assert told(*records) == [
@@ -61,7 +61,7 @@ def test_takeover_is_notified_at_start_and_with_outage_at_end():
     ]
 
 
-def test_failed_takeover_is_notified_as_such():
+def test_failed_takeover_is_notified_with_its_failure():
     """Nobody has the service then."""
     records = [record("STOPPED -> STARTING", inputs=SILENT), record("STARTING -> START_FAILED", kind="alarm")]
     assert told(*records)[1] == (
@@ -72,7 +72,7 @@ def test_failed_takeover_is_notified_as_such():
     )
 
 
-def test_other_state_changes_are_notified_plainly():
+def test_ordinary_state_changes_are_not_notified_as_takeover():
     """A start with the other node's leave is no takeover, nor one of what the silent node did not have."""
     idle = (("n1", "unknown"), ("n1 state", "STOPPED"), ("last beat net", "10.0 s"))
     assert told(
@@ -99,7 +99,7 @@ def test_event_without_local_state_change_is_not_notified():
     )
 
 
-def test_a_sentence_is_one_line_whatever_a_script_printed():
+def test_notification_text_is_one_line_whatever_a_script_printed():
     """It may become the subject of a mail, which no launcher adds headers to."""
     event = EventFilter().event_for(record("STARTING -> STARTED"), "web\nBcc: all@example.com")
     assert event["text"] == "web Bcc: all@example.com on n2: STARTING -> STARTED"
@@ -141,20 +141,20 @@ def test_an_alarm_whose_text_changes_is_announced_once():
     assert {(e["alarm"], e["subject"], e["severity"]) for e in events} == {("peer-silent", "n1", "error")}
 
 
-def test_equal_texts_with_another_id_or_subject_are_other_alarms():
+def test_alarms_with_equal_text_but_other_id_or_subject_are_notified_separately():
     """A second node that falls silent is news."""
     alarms = [alarm("x"), alarm("x", subject="n3"), alarm("x", kind="peer-dead")]
     assert [event["event"] for event in announced(alarms[:1], alarms)] == [ALARM] * 3
 
 
-def test_two_problems_of_one_subject_begin_and_end_separately():
+def test_two_alarms_on_same_subject_begin_and_end_separately():
     """A resource may report several dangers, in any order."""
     first, second = alarm("first"), alarm("second")
     events = announced([first], [second, first], [second], [])
     assert [event["text"] for event in events] == ["first", "second", "over: first", "over: second"]
 
 
-def test_the_metrics_alarm_ends_when_no_file_is_wanted_any_more(tmp_path):
+def test_metrics_alarm_ends_when_metrics_file_is_no_longer_configured(tmp_path):
     """Without a directory and a command the observer checks nothing, so it cannot clear the problem later."""
     ear = Ear()
     ear.command = None
@@ -240,7 +240,7 @@ def test_failed_delivery_raises_alarm_with_remedy():
     assert not list(undelivered(AlarmInput(None, 0.0, DaemonProblems(notify={**told, "problem": ""}))))
 
 
-def test_check_reports_obstacles_to_notification(tmp_path):
+def test_check_reports_missing_notify_command_and_metrics_directory(tmp_path):
     """A command that is missing, or no program, and a directory that is missing; nothing when all is well."""
     command, folder = tmp_path / "tell", tmp_path / "textfile"
     settings = Settings(notify=command, metrics_directory=folder)
@@ -281,7 +281,7 @@ def chat():
         thread.join()
 
 
-def test_the_example_for_a_chat_posts_the_sentence(chat, tmp_path):
+def test_chat_example_posts_notification_text(chat, tmp_path):
     """As JSON, which any text survives; what the chat would read as markup is escaped."""
     address, posted = chat
     text = (EXAMPLES / "notify-chat").read_text()

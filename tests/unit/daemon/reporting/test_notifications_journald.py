@@ -58,7 +58,7 @@ def entry(**changes):
     return JournalRecord(1.0, "", "n1", **{**known, **changes})
 
 
-def test_a_decision_is_found_by_its_service_under_both_names(journal, log):
+def test_journald_entry_has_both_names_of_service_as_fields(journal, log):
     """The name in the heartbeat, and that of the file, where they differ."""
     entry_log.log_entry(entry(), "web.example.com")
     assert fields(journal[0].recv(65536)) == [
@@ -75,14 +75,14 @@ def test_a_decision_is_found_by_its_service_under_both_names(journal, log):
     assert (told["PRIORITY"], told["OPENSVC_KIND"], "OPENSVC_SVC" in told) == ("4", "alarm", False)
 
 
-def test_action_output_is_found_by_its_service(journal, log):
+def test_action_output_is_logged_to_journald_with_service_field(journal, log):
     """The runner logs it under the service's name."""
     record = logging.LogRecord("service.web", logging.INFO, "", 0, "mounted", None, None)
     log[0].handle(record)
     assert ("OPENSVC_SVC", "web") in fields(journal[0].recv(65536))
 
 
-def test_a_traceback_is_one_entry(journal, log):
+def test_multi_line_traceback_is_one_journald_entry(journal, log):
     """A text of several lines has its length in front."""
     try:
         raise OSError("gone")

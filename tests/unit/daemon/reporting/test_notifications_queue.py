@@ -64,7 +64,7 @@ def lines(path):
     return path.read_text().splitlines() if path.exists() else []
 
 
-def test_the_command_gets_each_event_on_its_input_and_in_variables(make, tmp_path):
+def test_notify_command_gets_each_event_on_stdin_and_in_environment(make, tmp_path):
     """In order, one call for each."""
     teller = make(script(tmp_path, NOTE))
     for number, kind in enumerate((STATE, STATE, TAKEOVER), 1):
@@ -78,7 +78,7 @@ def test_the_command_gets_each_event_on_its_input_and_in_variables(make, tmp_pat
     assert lines(tmp_path / "variables")[2] == "takeover web STOPPED STARTING"
 
 
-def test_a_command_that_hangs_is_ended_with_all_that_it_started(make, tmp_path):
+def test_hung_notify_command_is_killed_with_its_children(make, tmp_path):
     """Others are told meanwhile, and its event is given up."""
     text = (
         "#!/bin/sh\ncase $OPENSVC_TEXT in\n*1) echo $$ >>{folder}/hangs\n"
@@ -98,7 +98,7 @@ def test_a_command_that_hangs_is_ended_with_all_that_it_started(make, tmp_path):
     wait_for(lambda: all(map(is_gone, pids)), "nothing of it is left")
 
 
-def test_a_reload_sends_the_last_lost_event_again_which_ends_the_problem(make, tmp_path):
+def test_reload_resends_last_lost_event_and_clears_delivery_alarm(make, tmp_path):
     """In a quiet cluster no further event would show that the command works again."""
     teller = make(script(tmp_path, "#!/bin/sh\nexit 7\n"), delays_s=[])
     teller.tell(happening())
@@ -111,7 +111,7 @@ def test_a_reload_sends_the_last_lost_event_again_which_ends_the_problem(make, t
     assert [json.loads(line)["text"] for line in lines(tmp_path / "events")] == ["change 1", "change 2"]
 
 
-def test_a_command_that_fails_is_tried_again(make, tmp_path):
+def test_failed_notify_command_is_retried(make, tmp_path):
     """Its last line is kept for people, until a try ends well."""
     text = "#!/bin/sh\n[ -e {folder}/route ] || {{ echo; echo no route; exit 7; }}\ncat >>{folder}/events\n"
     teller = make(script(tmp_path, text), pauses_s=[0.1] * 10_000)
@@ -123,7 +123,7 @@ def test_a_command_that_fails_is_tried_again(make, tmp_path):
     assert json.loads(lines(tmp_path / "events")[0])["attempt"] > 1
 
 
-def test_a_command_that_cannot_be_run_is_a_problem_with_its_reason(make, tmp_path):
+def test_unrunnable_notify_command_is_reported_with_reason(make, tmp_path):
     """It may be installed later: the daemon starts without it."""
     teller = make(tmp_path / "absent", pauses_s=[])
     teller.put(happening())
@@ -180,7 +180,7 @@ def test_queued_events_are_delivered_after_daemon_exits(make, world, tmp_path):
     assert texts == [f"change {number}" for number in range(count)]
 
 
-def test_a_halted_node_does_not_wait_for_its_last_events(make, world, tmp_path):
+def test_system_halt_does_not_wait_for_queued_notifications(make, world, tmp_path):
     """Its processes are told to end, and the runner begins no other command."""
     teller = make(script(tmp_path, "#!/bin/sh\necho $PPID >>{folder}/worker\nexec sleep 1000\n"))
     for number in range(5):
@@ -195,7 +195,7 @@ def test_a_halted_node_does_not_wait_for_its_last_events(make, world, tmp_path):
     assert len(lines(tmp_path / "worker")) < 5
 
 
-def test_a_command_that_takes_long_lets_the_next_one_begin():
+def test_slow_notify_command_does_not_block_next_event():
     """Until then they run one after the other."""
     now = [100.0]
     notices = NotifyQueue(lambda: now[0])
@@ -212,7 +212,7 @@ def test_a_command_that_takes_long_lets_the_next_one_begin():
     assert notices.take().request_id == 2
 
 
-def test_delivery_without_daemon_is_time_limited():
+def test_delivery_after_daemon_exit_is_time_limited():
     """What is due too late is given up at once, and the others after a while."""
     now = [100.0]
     notices = NotifyQueue(lambda: now[0])
@@ -228,7 +228,7 @@ def test_delivery_without_daemon_is_time_limited():
     assert not notices
 
 
-def test_the_command_is_an_ordinary_process(make, tmp_path):
+def test_notify_command_runs_without_daemon_priority_or_descriptors(make, tmp_path):
     """No priority, no shield from the memory killer, the usual signals, and no descriptor of ours."""
     text = (
         f"#!{sys.executable} -IS\nimport os, signal\n"
@@ -243,7 +243,7 @@ def test_the_command_is_an_ordinary_process(make, tmp_path):
     assert (tmp_path / "seen").read_text() == repr([0, os.SCHED_OTHER, "0", 0, "/", 4])
 
 
-def test_without_a_command_nothing_is_kept():
+def test_no_events_are_queued_without_notify_command():
     """Most sites have none, and pay nothing."""
     teller = NotificationQueue(None, partial(pytest.fail, "nothing is run"))
     teller.put(happening())

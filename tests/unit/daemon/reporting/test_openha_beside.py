@@ -46,7 +46,7 @@ def modes(directory):
     return {path.name: path.stat().st_mode & 0o777 for path in directory.iterdir()}
 
 
-def test_openhas_daemons_are_seen_by_name(tmp_path):
+def test_openha_daemons_are_detected_by_process_name(tmp_path):
     """By what the kernel calls them; other processes, and such as end meanwhile, are no matter."""
     for pid, name in ((7, "nmond"), (12, "heartc_unicast"), (5, "heartd"), (99, "bash")):
         (tmp_path / str(pid)).mkdir()
@@ -65,7 +65,7 @@ def test_openha_daemons_in_container_are_ignored(tmp_path):
     assert running_programs(tmp_path) == ((7, "nmond"),)
 
 
-def test_openha_that_runs_is_found(place):
+def test_running_openha_gives_warning_with_kill_command(place):
     """It would start services a second time, and nobody would notice."""
     assert openha_warnings(place, ()) == []
     [found] = [alarm.line for alarm in openha_warnings(place, [(17, "nmond"), (19, "heartd")])]
@@ -82,7 +82,7 @@ def test_unmigrated_node_is_not_advised_to_stop_openha(place):
 
 
 @pytest.mark.parametrize("link", [UNIT_LINK, "etc/rc3.d/S99openha"])
-def test_openha_that_starts_at_boot_is_found(place, link):
+def test_openha_enabled_at_boot_gives_warning(place, link):
     """The link counts, wherever it leads, as long as a program is there that can be run."""
     path = place.top / link
     path.parent.mkdir(parents=True)
@@ -93,7 +93,7 @@ def test_openha_that_starts_at_boot_is_found(place, link):
 
 
 @pytest.mark.parametrize("where", PROGRAM_DIRECTORIES)
-def test_disabled_openha_does_not_start(place, where):
+def test_disabling_openha_removes_execute_permission_reversibly(place, where):
     """Its own programs alone lose the right to be run, and get it back as it was."""
     directory = install(place, where)
     [found] = [alarm.line for alarm in openha_warnings(place, ())]
@@ -114,7 +114,7 @@ def test_disabled_openha_does_not_start(place, where):
     assert len(openha_warnings(place, ())) == 1
 
 
-def test_a_node_without_openha_is_left_alone(place):
+def test_disabling_openha_changes_nothing_on_node_without_it(place):
     """Nothing is made there."""
     disable_openha(place, program_directories(place))
     enable_openha(place, program_directories(place))

@@ -62,7 +62,7 @@ def tree(tmp_path):
     return tmp_path / "tree"
 
 
-def test_a_file_has_the_digit_of_the_state_and_a_zero_byte():
+def test_state_file_contains_state_digit_and_nul_byte():
     """Ten states of OpenHA's; what is frozen started is its START_READY."""
     assert [content_of(state) for state in State] == [
         *(b"%d\0" % number for number in range(10)),
@@ -70,14 +70,14 @@ def test_a_file_has_the_digit_of_the_state_and_a_zero_byte():
     ]
 
 
-def test_the_states_written_are_those_that_commands_show():
+def test_state_files_match_states_shown_by_commands():
     """Our own, and the other node's as long as it is heard."""
     assert states_to_write(node()) == {("svc1", "deb1"): State.STARTED, ("svc1", "deb2"): State.STOPPED}
     silent = node(liveness=Liveness.UNKNOWN)
     assert states_to_write(silent)["svc1", "deb2"] is State.UNKNOWN
 
 
-def test_a_longer_file_is_cut_and_a_missing_directory_made(tmp_path):
+def test_writing_state_file_truncates_it_and_creates_missing_directory(tmp_path):
     """An init script may have written a digit and a line end; an editor anything."""
     path = state_file(tmp_path, "svc1", "deb1")
     write_state(path, State.FROZEN_STOP)
@@ -87,7 +87,7 @@ def test_a_longer_file_is_cut_and_a_missing_directory_made(tmp_path):
     assert path.stat().st_mode & 0o777 == 0o644
 
 
-def test_a_link_in_the_place_of_a_file_is_not_followed(tmp_path):
+def test_symlink_in_place_of_state_file_is_not_followed(tmp_path):
     """Root writes here: a link must not lead it to another file."""
     path = state_file(tmp_path, "svc1", "deb1")
     path.parent.mkdir(parents=True)
@@ -99,7 +99,7 @@ def test_a_link_in_the_place_of_a_file_is_not_followed(tmp_path):
     assert victim.read_text() == "precious"
 
 
-def test_new_state_files_are_frozen_and_old_ones_stay(tmp_path):
+def test_new_state_files_begin_frozen_and_existing_ones_are_kept(tmp_path):
     """`service -a` of a service that the daemon knows already must not say something else."""
     write_state(state_file(tmp_path, "svc1", "n1"), State.STARTED)
     is_new, made = make_new_state_files(tmp_path, "svc1", ("n1", "n2"))
@@ -108,7 +108,7 @@ def test_new_state_files_are_frozen_and_old_ones_stay(tmp_path):
     assert make_new_state_files(tmp_path, "other", ("n1",))[0] is True
 
 
-def test_removal_keeps_foreign_files(tmp_path):
+def test_removing_state_files_keeps_unrelated_files(tmp_path):
     """Only state files are ours."""
     write_state(state_file(tmp_path, "svc1", "n1"), State.STARTED)
     other = tmp_path / "services/svc1/notes"
@@ -119,7 +119,7 @@ def test_removal_keeps_foreign_files(tmp_path):
     remove_state_files(tmp_path, "never-there")
 
 
-def test_each_change_is_written(files, tree):
+def test_each_state_change_is_written_to_state_file(files, tree):
     """The newest state counts, whatever came between."""
     files.offer(node())
     wait_for(lambda: content(tree) == b"2\0" and content(tree, name="deb2") == b"0\0", "both files")
@@ -148,7 +148,7 @@ def test_tampered_state_files_are_repaired_after_delay(files, tree, clock):
     wait_for(lambda: content(tree) == b"2\0" and content(tree, name="deb2") == b"0\0", "both files")
 
 
-def test_a_tree_that_cannot_be_written_is_a_problem_until_it_can(files, tree, clock):
+def test_unwritable_state_directory_is_reported_until_writable_again(files, tree, clock):
     """Nothing else happens; it is tried again, and the problem goes away by itself."""
     tree.write_text("a file in the place of the directory")
     files.offer(node())
@@ -160,7 +160,7 @@ def test_a_tree_that_cannot_be_written_is_a_problem_until_it_can(files, tree, cl
     wait_for(lambda: content(tree) == b"0\0" and files.problem == "", "the file, and no problem")
 
 
-def test_a_service_that_is_gone_takes_its_files_with_it(files, tree):
+def test_state_files_of_removed_service_are_deleted(files, tree):
     """As `service -r` of OpenHA does."""
     files.offer(node(services=("svc1", "svc2")))
     wait_for(lambda: content(tree, "svc2"), "the other service's file")
@@ -169,7 +169,7 @@ def test_a_service_that_is_gone_takes_its_files_with_it(files, tree):
     assert content(tree) == b"2\0"
 
 
-def test_another_tree_is_used_after_a_reload_and_the_old_one_left_alone(files, tree, tmp_path):
+def test_reload_switches_to_new_state_directory_and_leaves_old_one_alone(files, tree, tmp_path):
     """Taking the tree away must not race with a last write into it."""
     files.offer(node())
     wait_for(lambda: content(tree), "the file")
@@ -182,7 +182,7 @@ def test_another_tree_is_used_after_a_reload_and_the_old_one_left_alone(files, t
     assert content(tree) == b"2\0"
 
 
-def test_without_a_tree_nothing_is_written_or_kept(tmp_path):
+def test_no_state_files_are_written_without_compat_tree(tmp_path):
     """The thread sleeps, and offering costs the monitor nothing."""
     idle = StateFiles(None)
     idle.start()
@@ -191,7 +191,7 @@ def test_without_a_tree_nothing_is_written_or_kept(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
-def test_no_descriptor_is_left_open(tmp_path):
+def test_writing_state_files_leaks_no_file_descriptor(tmp_path):
     """A file is written each time something changes, for years."""
     with nothing_left_open():
         for number in range(50):

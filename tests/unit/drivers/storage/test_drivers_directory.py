@@ -55,7 +55,7 @@ def test_wrong_mode_or_owner_is_reported_and_fixed_by_start(made, tmp_path):
     assert resource.status() is Status.NA
 
 
-def test_a_start_clears_an_inherited_setgid_bit(made, tmp_path):
+def test_start_clears_inherited_setgid_bit_of_directory(made, tmp_path):
     """With a mode of three or four digits, chmod keeps that bit of a directory."""
     path = tmp_path / "a"
     path.mkdir()

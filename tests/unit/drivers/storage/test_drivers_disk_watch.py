@@ -51,7 +51,7 @@ def disk(request, tmp_path):
     return SharedDisk(tmp_path, request.param)
 
 
-def test_another_node_that_takes_the_disk_is_seen(disk):
+def test_reservation_taken_by_another_node_is_detected(disk):
     """By name and key; until then nothing is wrong."""
     deb1, deb2 = Node(disk, "deb1"), Node(disk, "deb2")
     start(deb1)
@@ -63,7 +63,7 @@ def test_another_node_that_takes_the_disk_is_seen(disk):
     assert "is reserved by deb2 (key 0x" in what
 
 
-def test_a_disk_that_was_taken_and_given_back_is_seen(disk):
+def test_reservation_taken_and_released_between_checks_is_detected(disk):
     """Between two looks another node has started and stopped: what is cached here is old."""
     deb1, deb2 = Node(disk, "deb1"), Node(disk, "deb2")
     start(deb1)
@@ -87,7 +87,7 @@ def test_own_actions_are_not_reported_as_lost_reservation(disk):
     assert "no reservation of this node any more" in what
 
 
-def test_an_array_that_lost_its_power_has_taken_nothing(disk):
+def test_storage_array_power_loss_does_not_count_as_taken_reservation(disk):
     """It has forgotten every key and counts anew: an alarm, and nothing ends."""
     deb1 = Node(disk, "deb1")
     start(deb1)
@@ -116,7 +116,7 @@ def test_release_of_disk_by_peer_is_detected(disk):
     assert look() == (False, "")
 
 
-def test_a_disk_that_does_not_answer_has_taken_nothing(disk):
+def test_unresponsive_disk_does_not_count_as_taken_reservation(disk):
     """One path that answers is enough; none is an alarm that names them."""
     deb1 = Node(disk, "deb1")
     start(deb1)
@@ -132,7 +132,7 @@ def test_a_disk_that_does_not_answer_has_taken_nothing(disk):
     assert watcher.look()[1].count("does not answer") == len(disk.paths)
 
 
-def test_previous_owner_key_during_start_is_not_a_loss(disk):
+def test_key_of_previous_holder_during_start_is_not_a_lost_reservation(disk):
     """What was never this node's was not taken from it; from the first look at its own key on it is."""
     deb1, deb2 = Node(disk, "deb1"), Node(disk, "deb2")
     start(deb1)
@@ -161,7 +161,7 @@ def test_vanished_disks_are_searched_for_again(tmp_path, monkeypatch):
     assert len(deb1.ran) > asked
 
 
-def test_possibly_own_key_raises_alarm_but_is_not_a_loss(disk):
+def test_key_that_may_be_ours_raises_alarm_but_is_not_a_lost_reservation(disk):
     """Somebody has changed `prkey` in node.conf since the start: an alarm, until it is started anew."""
     deb1 = Node(disk, "deb1")
     start(deb1)
@@ -173,7 +173,7 @@ def test_possibly_own_key_raises_alarm_but_is_not_a_loss(disk):
     assert Watcher(disk, deb1).look()[0]
 
 
-def test_inconsistent_replies_are_queried_again():
+def test_inconsistent_reservation_replies_are_queried_again():
     """Somebody registers between the two questions."""
     answers = iter(
         [b"\0\0\0\1" + bytes(4), b"\0\0\0\2" + bytes(4), b"\0\0\0\2" + bytes(4), b"\0\0\0\2" + bytes(4)]

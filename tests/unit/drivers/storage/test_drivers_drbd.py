@@ -89,7 +89,7 @@ def disk(tmp_path):
         (ActionError("drbdsetup: not found"), Status.WARN, "not found"),
     ],
 )
-def test_only_primary_is_up_and_replica_problems_warn(disk, answer, status, text):
+def test_only_drbd_primary_is_up_and_replica_problems_give_warning(disk, answer, status, text):
     """Only the primary is up; what ails the copies is a warning there, and fails nothing."""
     disk.recorder.transcript = [(LOOK, answer)]
     assert disk.status() is status
@@ -97,7 +97,7 @@ def test_only_primary_is_up_and_replica_problems_warn(disk, answer, status, text
     assert bool(text) is bool(disk.messages)
 
 
-def test_start_becomes_primary_as_soon_as_drbd_allows(disk):
+def test_start_promotes_to_primary_as_soon_as_drbd_allows(disk):
     """After a boot it waits for the other copy; a refusal in passing is tried again."""
     refused = (11, "", "0: State change failed: (-7) Refusing to be Primary while peer is not outdated\n")
     booted = says(disk="Consistent", **LOST)
@@ -113,7 +113,7 @@ def test_start_becomes_primary_as_soon_as_drbd_allows(disk):
     assert disk.holds() == (Holding(HoldingKind.REPLICATED_DISK, "web"),)
 
 
-def test_old_data_are_never_forced(disk):
+def test_start_never_forces_outdated_replica_to_primary(disk):
     """A person has to choose: it is not tried again."""
     old = says(disk="Outdated", **LOST)
     disk.recorder.transcript = [
@@ -127,7 +127,7 @@ def test_old_data_are_never_forced(disk):
     assert not any("--force" in command for command in disk.recorder.ran)
 
 
-def test_a_stop_gives_back_the_right_to_write_and_keeps_the_connection(disk):
+def test_stop_demotes_to_secondary_and_keeps_connection(disk):
     """Again while something has it open; what is not primary has nothing to give back."""
     disk.stop()
     disk.be(True)
@@ -140,7 +140,7 @@ def test_a_stop_gives_back_the_right_to_write_and_keeps_the_connection(disk):
         disk.stop()
 
 
-def test_primary_without_device_name_counts_as_held(disk, tmp_path):
+def test_primary_without_device_node_counts_as_active(disk, tmp_path):
     """Udev may not have made its links: then it counts as held."""
     disk.be(True)
     (tmp_path / "dev/drbd/by-res/web/0").unlink()
@@ -159,7 +159,7 @@ def test_watch_reports_consistency_and_time_of_disconnect(disk):
     assert "drbdadm adjust" in json.loads(absent[1])["lacks"]
 
 
-def test_replica_is_outdated_only_when_disconnected(disk):
+def test_replica_is_marked_outdated_only_when_disconnected(disk):
     """A connected one is up to date by that."""
     look = replica_check([disk], outdate=True)
     disk.recorder.transcript = [(LOOK, says())]
@@ -178,7 +178,7 @@ def test_replica_is_outdated_only_when_disconnected(disk):
     }
 
 
-def test_forced_replica_is_outdated_too(disk):
+def test_replica_forced_up_to_date_is_also_marked_outdated(disk):
     """DRBD has noted the other one as old then. Not while it is in use here, or they shake hands."""
     forced = {**LOST, "peer": "Outdated"}
     parse = module("disk._drbd").parse
@@ -194,7 +194,7 @@ def test_forced_replica_is_outdated_too(disk):
     assert json.loads(look()[1])["lacks"] == "its data here are old"
 
 
-def test_copies_that_the_boot_did_not_connect_are_connected(disk, tmp_path):
+def test_replica_left_unconnected_by_boot_is_connected_automatically(disk, tmp_path):
     """Again after a while, until they were there; who takes the resource down later means that."""
     (tmp_path / "run/opensvc/web.drbd").unlink()
     begin = ("systemctl start drbd@web.target", DONE)
@@ -224,7 +224,7 @@ def test_node_without_systemd_still_reports_replica_problem(disk, tmp_path):
     assert "drbdadm adjust web" in json.loads(replica_check([disk], outdate=False)()[1])["lacks"]
 
 
-def test_unknown_drbd_state_is_not_consistent():
+def test_unknown_drbd_state_does_not_count_as_up_to_date():
     """A resource without a disk, or a word of a later release."""
     parse = module("disk._drbd").parse
     assert (
@@ -308,7 +308,7 @@ def units(*are, wanted=""):
         (units(wanted="multi-user.target"), "multi-user.target starts drbd-promote@web.service", True),
     ],
 )
-def test_a_boot_leaves_the_disk_to_the_cluster_and_connects_the_copies(shown, word, prevents):
+def test_check_verifies_that_boot_connects_replica_without_promoting_it(shown, word, prevents):
     """Each thing in one line, with the command; where there is no systemd nothing is said."""
     at_boot = module("disk._drbd_settings").unit_problems
     assert list(at_boot("web", units())) == list(at_boot("web", "")) == []
@@ -316,7 +316,7 @@ def test_a_boot_leaves_the_disk_to_the_cluster_and_connects_the_copies(shown, wo
     assert (word in text, is_bad) == (True, prevents)
 
 
-def test_lvm_must_not_look_below_drbd(disk, monkeypatch):
+def test_lvm_scanning_drbd_backing_device_is_reported(disk, monkeypatch):
     """It would find the service's volume group twice, and write to the wrong one."""
     monkeypatch.setattr(module("disk.drbd"), "is_installed", lambda _program: True)
     group = driver("disk.vg")

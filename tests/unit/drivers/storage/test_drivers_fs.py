@@ -94,7 +94,7 @@ def image(tmp_path):
 
 
 @pytest.mark.parametrize(("found", "checks"), [("ext3", True), ("xfs", False), ("", False), ("btrfs", None)])
-def test_unspecified_type_is_detected_at_mount(machine, image, tmp_path, found, checks):
+def test_file_system_type_is_autodetected_when_not_configured(machine, image, tmp_path, found, checks):
     """An ext file system is checked as ever; one that is told otherwise than by its disk wants its type."""
     mnt = tmp_path / "m"
     transcript = [(f"blkid -p -o value -s TYPE {image}", (0, f"{found}\n", ""))]
@@ -113,7 +113,7 @@ def test_unspecified_type_is_detected_at_mount(machine, image, tmp_path, found, 
         assert made.activated is True
 
 
-def test_start_of_an_image_file_logs_as_the_agent_did(machine, image, tmp_path):
+def test_image_file_is_checked_and_mounted_with_same_log_lines_as_opensvc(machine, image, tmp_path):
     """An image file is checked and mounted through a loop device, with the agent's log lines."""
     mnt = tmp_path / "svcfail"
     clean = f"{image}: clean, 13/8192 files, 6940/32768 blocks\n"
@@ -144,7 +144,7 @@ def test_start_of_an_image_file_logs_as_the_agent_did(machine, image, tmp_path):
 
 
 @pytest.mark.parametrize(("written", "passed"), [("", "loop"), ("rw", "rw,loop"), ("loop=/dev/loop7", None)])
-def test_loop_is_added_for_an_image_file(machine, image, written, passed):
+def test_loop_option_is_added_when_mounting_image_file(machine, image, written, passed):
     """`loop` is added to the options of an image file, unless it is there."""
     made = machine.resource("fs.xfs", Recorder(), type="xfs", dev=str(image), mnt="/m", mnt_opt=written)
     assert ",".join(made.options_to_mount()) == (passed or written)
@@ -158,7 +158,7 @@ def test_fsck_accepts_same_exit_codes_as_opensvc_agent(machine, image, code):
 
 
 @pytest.mark.parametrize("code", [2, 4, 8, -9])
-def test_failed_check_fails_the_start(machine, image, tmp_path, code):
+def test_failed_fsck_fails_start(machine, image, tmp_path, code):
     """What e2fsck leaves to a person is not mounted."""
     recorder = Recorder([(f"e2fsck -p {image}", (code, "", "UNEXPECTED INCONSISTENCY\n"))])
     made = machine.resource("fs.ext4", recorder, type="ext4", dev=str(image), mnt=f"{tmp_path}/m")
@@ -185,7 +185,7 @@ def test_second_stop_does_not_unmount_again(machine):
     assert recorder.texts() == ["fs(/dev/nosuch /m) is already umounted"]
 
 
-def test_device_that_vanished_is_still_recognised(machine):
+def test_mount_is_still_recognised_after_its_device_node_vanished(machine):
     """Without its device node a mount is recognised by its source, so that a stop unmounts it."""
     machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/mapper/gone rw\n")
     recorder = Recorder([("umount /m", machine.remove("/m"))])
@@ -207,7 +207,9 @@ def test_device_that_vanished_is_still_recognised(machine):
         ("ro - ext4 /dev/gone ro", "noatime,ro", Status.UP, []),
     ],
 )
-def test_read_only_is_a_warning_and_after_an_error_down(machine, options, asked, status, messages):
+def test_read_only_mount_warns_and_counts_as_down_after_kernel_error(
+    machine, options, asked, status, messages
+):
     """Somebody has made it read-only: a warning, unless asked for. The kernel has: it serves nobody."""
     machine.write(f"{TABLE}40 22 253:9 / /m {options}\n")
     made = machine.resource("fs.ext4", Recorder(), type="ext4", dev="/dev/gone", mnt="/m", mnt_opt=asked)
@@ -225,7 +227,7 @@ def test_read_only_is_a_warning_and_after_an_error_down(machine, options, asked,
         ("2", "0", errno.ENODATA, errno.EACCES, Status.UP),  # the caller is not root
     ],
 )
-def test_ext4_that_was_given_up_is_down_although_the_table_says_rw(
+def test_aborted_ext4_is_down_although_mount_table_says_read_write(
     machine, monkeypatch, *, errors, read_only, on_reading, on_changing, status
 ):
     """The answers are those of Linux 6.1 and 6.12."""
@@ -243,7 +245,7 @@ def test_ext4_that_was_given_up_is_down_although_the_table_says_rw(
     assert machine.resource("fs.ext4", Recorder(), type="ext4", dev="/dev/gone", mnt="/m").status() is status
 
 
-def test_check_mount_and_unmount_get_the_limits_of_the_service(machine):
+def test_fsck_mount_and_unmount_use_timeouts_of_service(machine):
     """The check of a large disk takes hours."""
     image, place = machine.tmp_path / "image", machine.tmp_path / "m"
     image.touch()
@@ -262,7 +264,7 @@ def test_check_mount_and_unmount_get_the_limits_of_the_service(machine):
     assert recorder.limits_s == [7200.0, 7200.0, 900.0]
 
 
-def test_other_device_on_mount_point_is_left_alone(machine):
+def test_other_device_mounted_on_our_mount_point_is_left_alone(machine):
     """Another device on our mount point is not ours: down, not mounted over, not unmounted."""
     machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/other rw\n")
     recorder = Recorder()
@@ -275,7 +277,7 @@ def test_other_device_on_mount_point_is_left_alone(machine):
     assert recorder.ran == []
 
 
-def test_covered_mount_warns_and_stop_unmounts_cover_first(machine):
+def test_overmounted_file_system_warns_and_stop_unmounts_top_mount_first(machine):
     """A file system hidden by another is a warning; its stop unmounts the other one first."""
     machine.write(
         TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n41 40 253:8 / /m rw - ext4 /dev/other rw\n"
@@ -300,7 +302,7 @@ def test_mount_hidden_by_parent_mount_is_left_to_operator(machine):
     assert made.held() == ("/dev/gone mounted on /a/m",)
 
 
-def test_mounts_of_device_elsewhere_are_held_and_unmounted(machine):
+def test_other_mounts_of_same_device_count_as_active_and_are_unmounted(machine):
     """Bound, moved: every mount of the device is held, and unmounted."""
     machine.write(
         f"{TABLE}40 22 253:9 /www /b rw - ext4 /dev/gone rw\n41 22 253:9 / /c rw - ext4 /dev/gone rw\n"
@@ -341,7 +343,7 @@ def test_mount_point_behind_symlink_is_recognised(machine, tmp_path, through):
     assert made.status() is Status.DOWN
 
 
-def test_links_are_followed_as_the_kernel_does(tmp_path):
+def test_symlinks_in_mount_path_are_resolved_like_kernel_does(tmp_path):
     """Relative ones, `..`, one behind the other; a circle ends, and a mount point is not asked."""
     (tmp_path / "a/b").mkdir(parents=True)
     for name, target in (("one", "a"), ("two", "./one/b"), ("up", "a/../two"), ("circle", "circle")):
@@ -422,7 +424,7 @@ def test_busy_mount_without_visible_holder_gives_error(machine):
     ]
 
 
-def test_hanging_write_back_does_not_end_the_stop(machine):
+def test_hung_write_back_does_not_prevent_unmount(machine):
     """When writing back does not end in its time, the unmount is tried all the same."""
     machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
     late = ActionError("'sync -f /m' did not end within 30 s, killed")
@@ -445,7 +447,7 @@ def test_unmount_failure_other_than_busy_kills_no_process(machine):
 INNER = TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n41 40 0:9 / /m/a\\040b rw - tmpfs none rw\n"
 
 
-def test_inner_mount_goes_first(machine):
+def test_nested_mount_is_unmounted_first(machine):
     """What somebody has mounted inside ours is unmounted before it, and named."""
     machine.write(INNER)
     recorder = Recorder(
@@ -463,7 +465,7 @@ class Inner:
     options = {"mnt": "/m/a b"}  # noqa: RUF012
 
 
-def test_inner_resource_is_stopped_by_its_own_name(machine):
+def test_stopping_outer_file_system_does_not_unmount_nested_resource(machine):
     """Stopped alone, by --rid, a file system does not take another one of the service with it."""
     machine.write(INNER)
     made = machine.resource("fs.ext4", Recorder(), [Inner()], type="ext4", dev="/dev/gone", mnt="/m")
@@ -505,7 +507,7 @@ def test_stop_makes_nfs_server_release_file_system(machine, tmp_path):
     assert (nfsd / "clients/2/ctl").read_text() == ""
 
 
-def test_tmpfs_logs_as_the_agent_did(machine, tmp_path):
+def test_tmpfs_is_mounted_with_same_log_lines_as_opensvc(machine, tmp_path):
     """A tmpfs is mounted from none, without -o when there are no options."""
     recorder = Recorder(
         [(f"mount -t tmpfs none {tmp_path}", machine.add(f"40 22 0:50 / {tmp_path} rw - tmpfs none rw"))]
@@ -516,13 +518,13 @@ def test_tmpfs_logs_as_the_agent_did(machine, tmp_path):
     assert made.status() is Status.UP
 
 
-def test_tmpfs_is_not_another_type(machine):
+def test_tmpfs_is_down_if_another_type_is_mounted_on_its_mount_point(machine):
     """A mount of another type on a tmpfs's place is not it."""
     made = machine.resource("fs.tmpfs", Recorder(), type="tmpfs", dev="none", mnt="/srv")
     assert made.status() is Status.DOWN
 
 
-def test_bind_is_recognised_by_the_place_inside_the_file_system(machine):
+def test_bind_mount_is_recognised_by_its_source_directory(machine):
     """A bind mount is up when the mount point shows the directory, and only that one."""
     machine.write(TABLE + "40 22 254:1 /data /m rw - xfs /dev/vdb rw\n")
     statuses = [
@@ -532,7 +534,7 @@ def test_bind_is_recognised_by_the_place_inside_the_file_system(machine):
     assert statuses == [Status.UP, Status.UP, Status.DOWN, Status.DOWN]
 
 
-def test_label_is_resolved_to_device(machine):
+def test_file_system_label_is_resolved_to_device(machine):
     """The disks are asked for a label; one that none has is a device that does not exist."""
     recorder = Recorder([(f"{BLKID} LABEL=nosuch", (2, "", ""))])
     made = machine.resource("fs.ext4", recorder, type="ext4", dev="LABEL=nosuch", mnt="/nosuch/m")
@@ -540,7 +542,7 @@ def test_label_is_resolved_to_device(machine):
         made.start()
 
 
-def test_missing_device_makes_nothing(machine, tmp_path):
+def test_missing_device_fails_start_before_mount_point_is_created(machine, tmp_path):
     """Without its device a start fails before the mount point is made."""
     made = machine.resource("fs.xfs", Recorder(), type="xfs", dev="/dev/nosuch", mnt=f"{tmp_path}/m")
     with pytest.raises(ActionError, match=r"^device does not exist /dev/nosuch$"):
@@ -548,7 +550,7 @@ def test_missing_device_makes_nothing(machine, tmp_path):
     assert not (tmp_path / "m").exists()
 
 
-def test_failed_mount_is_one_line(machine, tmp_path):
+def test_failed_mount_gives_one_line_error(machine, tmp_path):
     """A mount that fails gives the program, its status and its reason in one line, and no option."""
     recorder = Recorder([(f"mount -t tmpfs none {tmp_path}", (32, "", "mount: denied.\n  dmesg(1) may\n"))])
     made = machine.resource("fs.tmpfs", recorder, type="tmpfs", dev="none", mnt=str(tmp_path))
@@ -557,7 +559,7 @@ def test_failed_mount_is_one_line(machine, tmp_path):
     assert str(caught.value) == "mount failed with status 32: mount: denied. dmesg(1) may"
 
 
-def test_label_is_dev_at_mnt_and_outer_mount_sorts_first(machine):
+def test_resource_label_shows_device_and_mount_point_and_outer_mount_sorts_first(machine):
     """The label is dev@mnt; an outer mount point sorts before an inner one."""
     made = [
         machine.resource("fs.tmpfs", Recorder(), type="tmpfs", dev="none", mnt=mnt)
@@ -587,7 +589,7 @@ def test_mountinfo_optional_fields_and_escapes_are_parsed():
 
 
 @given(st.text())
-def test_mountinfo_never_fails(text):
+def test_mountinfo_parser_accepts_any_text_without_crash(text):
     """Any text is parsed; what is no mount is left out."""
     mounts.parse_mountinfo(text)
 
@@ -606,7 +608,7 @@ def test_path_is_located_in_its_containing_file_system(path, expected):
     assert mounts.locate_path(mounts.parse_mountinfo(TABLE), path) == expected
 
 
-def test_our_own_programs_are_recognised():
+def test_own_daemon_and_commands_are_recognised_by_command_line():
     """Our daemon and commands are recognised by their command line, run directly or by python."""
     assert is_our_cmd(("/usr/bin/python3", "/usr/bin/hbmgr", "daemon"))
     assert is_our_cmd(("/usr/bin/python3", "-m", "opensvc_hb.runner.process"))
@@ -624,7 +626,7 @@ def counted(machine, device, done, waiting):
     ("waiting", "status", "messages"),
     [(0, Status.UP, []), (3, Status.WARN, ["/dev/gone does not answer: 3 requests wait for 0.2 s"])],
 )
-def test_disk_that_does_not_answer_is_a_warning(machine, waiting, status, messages):
+def test_hung_disk_gives_warning_status(machine, waiting, status, messages):
     """Requests that wait while none is done are a disk that hangs; an idle one is left alone."""
     machine.write(TABLE + "40 22 253:9 / /m rw - xfs /dev/gone rw\n")
     counted(machine, "253:9", 10, waiting)
@@ -633,7 +635,7 @@ def test_disk_that_does_not_answer_is_a_warning(machine, waiting, status, messag
     assert (made.status(), made.messages) == (status, messages)
 
 
-def test_slow_disk_is_not_silent(machine):
+def test_slow_disk_is_not_reported_as_hung(machine):
     """One request done is an answer, however many wait."""
     machine.write(TABLE + "40 22 253:9 / /m rw - xfs /dev/gone rw\n")
     counted(machine, "253:9", 10, 3)
@@ -652,7 +654,7 @@ def test_slow_disk_is_not_silent(machine):
         ("LABEL=a/b/c/d", "LABEL=a/b/c/d"),
     ],
 )
-def test_missing_volume_is_recognised_by_its_mapper_name(machine, device, expected):
+def test_mount_of_vanished_volume_is_recognised_by_mapper_name(machine, device, expected):
     """A volume that is gone is recognised in the mount table by the name that mount shows."""
     assert module("fs._device").mapper_name(device) == expected
     machine.write(f"{TABLE}40 22 253:9 / /m rw - xfs {expected} rw\n")
@@ -668,7 +670,7 @@ class Disk:
     rid = "vg#1"
 
 
-def test_device_of_a_volume_group_is_waited_for(machine, tmp_path):
+def test_start_waits_for_device_node_of_volume_group(machine, tmp_path):
     """udev makes the node some time after the group is active; a service without disks does not wait."""
     node = tmp_path / "lv"
     made = machine.resource("fs.xfs", Recorder(), type="xfs", dev=str(node), mnt="/m")
@@ -699,7 +701,7 @@ class Reservation:
         return self.told
 
 
-def test_not_mounted_without_its_reservation(machine, image, tmp_path):
+def test_file_system_is_not_mounted_without_its_scsi_reservation(machine, image, tmp_path):
     """Started alone, by --rid, the file system asks for its reservation before it is touched."""
     kind = driver("fs.ext4")
     lent = context(tmp_path, Recorder(), service_resources=lambda: (Reservation(Status.DOWN),))
@@ -735,7 +737,7 @@ def test_nfs_is_recognised_by_server_and_path(machine, tmp_path):
         ),
     ],
 )
-def test_server_that_does_not_answer_is_a_warning(machine, answer, message):
+def test_unresponsive_nfs_server_gives_warning_status(machine, answer, message):
     """It is asked by a program that can be killed."""
     machine.write(f"{TABLE}40 22 0:50 / /m rw - nfs4 srv:/data rw\n")
     made = machine.resource(
@@ -744,7 +746,7 @@ def test_server_that_does_not_answer_is_a_warning(machine, answer, message):
     assert (made.status(), made.messages) == (Status.WARN, [message])
 
 
-def test_server_that_is_gone_is_unmounted_by_force(machine):
+def test_mount_of_dead_nfs_server_is_unmounted_by_force(machine):
     """An unmount that hangs on its server is made again with -f."""
     machine.write(f"{TABLE}40 22 0:50 / /m rw - nfs4 srv:/data rw\n")
     hanging = ActionError("'umount /m' did not end within 60 s, killed")
@@ -784,7 +786,7 @@ def test_btrfs_is_recognised_by_any_of_its_disks(machine, tmp_path):
         ("/dev/nosuch none swap sw", ""),
     ],
 )
-def test_disk_also_in_fstab_is_reported(machine, image, line, remedy):
+def test_shared_disk_also_listed_in_fstab_gives_warning(machine, image, line, remedy):
     """Whatever the line calls the disk: each node mounts it at boot, whichever has the service."""
     link = image.with_name("link")
     link.symlink_to(image)
@@ -796,7 +798,7 @@ def test_disk_also_in_fstab_is_reported(machine, image, line, remedy):
     assert remedy in said
 
 
-def test_disk_in_fstab_by_label_is_reported(machine):
+def test_shared_disk_listed_in_fstab_by_label_gives_warning(machine):
     """The same words mean the same disk, with udev and without."""
     (machine.tmp_path / "etc").mkdir()
     (machine.tmp_path / "etc/fstab").write_text('LABEL="my\\040data" /data ext4\n')
@@ -807,7 +809,7 @@ def test_disk_in_fstab_by_label_is_reported(machine):
 
 
 @pytest.mark.parametrize("wanted", ["", "m.mount", "m.automount"])
-def test_disk_also_mounted_by_unit_is_reported(machine, image, wanted):
+def test_shared_disk_also_mounted_by_systemd_unit_gives_warning(machine, image, wanted):
     """A mount unit counts where something wants it at boot, itself or by its automount."""
     units = machine.tmp_path / "etc/systemd/system"
     (units / "local-fs.target.wants").mkdir(parents=True)
@@ -820,7 +822,7 @@ def test_disk_also_mounted_by_unit_is_reported(machine, image, wanted):
     assert said.endswith(f"systemctl disable {wanted}" if wanted else "")
 
 
-def test_a_service_of_one_node_may_stand_in_fstab(machine, image):
+def test_fstab_entry_is_accepted_for_single_node_service(machine, image):
     """Nobody else could have its disk."""
     (machine.tmp_path / "etc").mkdir()
     (machine.tmp_path / "etc/fstab").write_text(f"{image} /m ext4\n")
@@ -829,7 +831,7 @@ def test_a_service_of_one_node_may_stand_in_fstab(machine, image):
     assert made.dangers() == ()
 
 
-def test_two_disks_with_same_name_are_not_mounted(machine, tmp_path):
+def test_mount_is_refused_when_two_disks_have_same_label_or_uuid(machine, tmp_path):
     """Nobody knows which of them is meant: both are named, and none is mounted."""
     answer = (0, f"{tmp_path}/b\n{tmp_path}/a\n", "")
     for name in "ab":
@@ -844,7 +846,7 @@ def test_two_disks_with_same_name_are_not_mounted(machine, tmp_path):
 
 
 @pytest.mark.parametrize("begins", ["", r"\x2f"])
-def test_udev_claimants_of_name_are_reduced_to_distinct_disks(machine, monkeypatch, begins):
+def test_devices_claiming_one_udev_name_are_reduced_to_distinct_disks(machine, monkeypatch, begins):
     """Below a volume or a multipath is the same disk, two paths to it are one, and no disk is read."""
     names = module("_disk_names")
     monkeypatch.setattr(names, "UDEV_CLAIMS", machine.tmp_path)
@@ -956,7 +958,7 @@ def test_error_recorded_only_in_journal_triggers_fsck(machine, image, tmp_path):
     assert recorder.texts("INFO")[1:] == [line for line, _answer in steps]
 
 
-def test_xfs_with_duplicate_uuid_names_other_mount(machine, image, monkeypatch):
+def test_xfs_with_duplicate_uuid_is_reported_with_the_other_mount(machine, image, monkeypatch):
     """The kernel mounts no two with one UUID, and says "wrong fs type": who has it mounted is named."""
     machine.write(
         TABLE + "40 22 253:9 / /backup rw - xfs /dev/snap rw\n41 22 253:8 / /b rw - xfs /dev/x rw,nouuid\n"

@@ -18,7 +18,7 @@ def multipath(tmp_path):
     return SharedDisk(tmp_path, paths=("sda", "sdb"))
 
 
-def test_multipath_is_changed_on_all_paths_and_queried_on_each(multipath):
+def test_multipath_reservation_is_changed_on_all_paths_and_queried_on_each(multipath):
     """What changes it goes through the tool that knows all its paths; each path must let the node write."""
     node = Node(multipath, "deb1")
     start(node)
@@ -37,7 +37,7 @@ def test_multipath_is_changed_on_all_paths_and_queried_on_each(multipath):
     assert multipath.keys == []
 
 
-def test_path_that_does_not_answer_is_named(multipath):
+def test_unresponsive_path_is_reported_in_status_message(multipath):
     """One path that tells is enough, and the other is no secret."""
     node = Node(multipath, "deb1")
     start(node)
@@ -53,7 +53,7 @@ def test_path_that_does_not_answer_is_named(multipath):
 
 
 @pytest.mark.parametrize("paths", [("sda",), ("sda", "sdb")])
-def test_login_by_another_port_is_registered_again(tmp_path, paths):
+def test_start_registers_key_again_after_login_through_new_initiator_port(tmp_path, paths):
     """The disk has its key and refuses its writes: the status tells, a start mends, a stop clears."""
     disk = SharedDisk(tmp_path, paths)
     node = Node(disk, "deb1")
@@ -78,7 +78,7 @@ def test_login_by_another_port_is_registered_again(tmp_path, paths):
 
 
 @pytest.mark.parametrize("paths", [("sda",), ("sda", "sdb")])
-def test_stop_after_a_login_by_another_port_ends_clean(tmp_path, paths):
+def test_stop_clears_keys_left_by_previous_initiator_port(tmp_path, paths):
     """What a former port left is removed by a stop alone, too; nobody needs --force."""
     disk = SharedDisk(tmp_path, paths)
     node = Node(disk, "deb1")
@@ -89,7 +89,7 @@ def test_stop_after_a_login_by_another_port_ends_clean(tmp_path, paths):
     assert (disk.keys, disk.holder) == ([], None)
 
 
-def test_former_port_stays_registered_while_the_disk_is_in_use(disk):
+def test_previous_initiator_port_stays_registered_while_disk_is_in_use(disk):
     """To remove it the node must register, which would let through what is stale: left, and said."""
     node = Node(disk, "deb1")
     start(node)
@@ -102,7 +102,7 @@ def test_former_port_stays_registered_while_the_disk_is_in_use(disk):
     assert node.texts("WARNING")[-1].endswith("sda is in use on this node")
 
 
-def test_path_that_comes_back_by_another_port_is_a_warning(multipath):
+def test_path_returning_through_new_initiator_port_gives_warning(multipath):
     """It refuses writes: named in the status; mended by a start, once nothing uses the disk."""
     node = Node(multipath, "deb1")
     start(node)
@@ -145,7 +145,7 @@ def test_disk_that_lost_its_reservation_is_down(disk):
     assert disk.holder == node.key
 
 
-def test_reservation_of_another_kind_is_replaced(disk):
+def test_reservation_of_another_type_is_replaced_at_start(disk):
     """Held under this node's key, and of a kind that others' tools take: down, and made ours by a start."""
     node = Node(disk, "deb1")
     kept = disk.registrations
@@ -160,7 +160,7 @@ def test_reservation_of_another_kind_is_replaced(disk):
     assert disk.keys == []
 
 
-def test_another_node_that_is_registered_too_is_a_warning(disk):
+def test_extra_registered_key_of_another_node_gives_warning(disk):
     """A start that was cut short leaves a key that lets its node write; the next takeover removes it."""
     one, two = Node(disk, "deb1"), Node(disk, "deb2")
     start(one)
@@ -174,7 +174,7 @@ def test_another_node_that_is_registered_too_is_a_warning(disk):
     assert disk.keys == [one.key]
 
 
-def test_copied_prkey_takes_no_live_reservation(disk):
+def test_node_with_duplicate_key_does_not_take_live_reservation_manually(disk):
     """Two nodes with one `prkey`: neither a start by hand nor a stop takes the other's; a takeover does."""
     one, two = Node(disk, "deb1"), Node(disk, "deb2")
     one.lent = two.lent = {"reservation_key": 0x99}
@@ -193,7 +193,7 @@ def test_copied_prkey_takes_no_live_reservation(disk):
     assert disk.keys == []
 
 
-def test_concerns_predict_reservation_failures(tmp_path, multipath):
+def test_check_predicts_reservation_failures_before_start(tmp_path, multipath):
     """A disk that knows another kind only, and a multipath.conf without a key, before anybody starts."""
     node = Node(multipath, "deb1")
     assert node.resources()[0].concerns() == ()

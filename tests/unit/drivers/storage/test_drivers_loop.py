@@ -39,7 +39,7 @@ def loop(tmp_path, recorder, file):
     return made
 
 
-def test_start_and_stop_log_as_the_agent_did(tmp_path, image):
+def test_loop_device_start_and_stop_log_same_lines_as_opensvc(tmp_path, image):
     """A file is bound to a free device, found again by name, and released."""
     recorder = Recorder(
         [(f"losetup -f {image}", bind(tmp_path, image)), ("losetup -d /dev/loop1", release(tmp_path))]
@@ -61,7 +61,7 @@ def test_start_and_stop_log_as_the_agent_did(tmp_path, image):
     ]
 
 
-def test_file_behind_a_link_is_the_same(tmp_path, image):
+def test_backing_file_named_through_symlink_is_recognised(tmp_path, image):
     """A file named through a symbolic link is found under the name that the kernel knows."""
     (tmp_path / "link.img").symlink_to(image)
     bind(tmp_path, image)()
@@ -69,26 +69,26 @@ def test_file_behind_a_link_is_the_same(tmp_path, image):
 
 
 @pytest.mark.parametrize("bound", ["/srv/other.img", "{image} (deleted)"])
-def test_other_files_are_not_ours(tmp_path, image, bound):
+def test_loop_device_of_another_file_does_not_count_as_up(tmp_path, image, bound):
     """A device of another file, or of one deleted since, is not ours."""
     bind(tmp_path, bound.format(image=image))()
     assert loop(tmp_path, Recorder(), image).status() is Status.DOWN
 
 
-def test_missing_file(tmp_path, image):
+def test_start_fails_when_backing_file_is_missing(tmp_path, image):
     """A file that does not exist cannot be bound."""
     with pytest.raises(ActionError, match=r"file does not exist /nowhere/x\.img"):
         loop(tmp_path, Recorder(), "/nowhere/x.img").start()
 
 
-def test_device_in_use_fails_the_stop(tmp_path, image):
+def test_loop_device_in_use_fails_stop(tmp_path, image):
     """losetup succeeds on a device in use; the stop does not."""
     bind(tmp_path, image)()
     with pytest.raises(ActionError, match="/dev/loop1 is still in use"):
         loop(tmp_path, Recorder([("losetup -d /dev/loop1", (0, "", ""))]), image).stop()
 
 
-def test_losetup_that_fails(tmp_path, image):
+def test_losetup_failure_is_reported_with_its_message(tmp_path, image):
     """The tool's reason is the error."""
     recorder = Recorder([(f"losetup -f {image}", (1, "", "losetup: cannot find an unused loop device\n"))])
     with pytest.raises(ActionError, match="cannot find an unused loop device"):

@@ -72,7 +72,7 @@ def test_array_is_assembled_and_stopped(tmp_path):
     assert (array.held(), node.holdings.still_held(held)) == ((), ())
 
 
-def test_array_that_cannot_be_stopped_is_held(tmp_path):
+def test_array_that_cannot_be_stopped_counts_as_still_active(tmp_path):
     """The stop fails, so that no other node assembles it."""
     node = Node(tmp_path, [(STOP, BUSY)] * 5)
     node.assembled()
@@ -105,7 +105,7 @@ def test_degraded_array_is_reported(tmp_path, state, degraded, status, said):
         (f"# ours\nARRAY <ignore> UUID={UUID}\n", False),
     ],
 )
-def test_array_assembled_at_boot_is_reported(tmp_path, monkeypatch, text, is_told):
+def test_array_that_boot_would_assemble_automatically_gives_warning(tmp_path, monkeypatch, text, is_told):
     """Two nodes would write to the same disks, with nothing mounted."""
     module = __import__(driver("disk.md").__module__, fromlist=["installed"])
     monkeypatch.setattr(module, "is_installed", lambda _program: True)
@@ -117,7 +117,7 @@ def test_array_assembled_at_boot_is_reported(tmp_path, monkeypatch, text, is_tol
     )
 
 
-def test_missing_disks_are_reported_in_advance(tmp_path, monkeypatch):
+def test_missing_array_disks_are_reported_before_takeover(tmp_path, monkeypatch):
     """A takeover would fail for them."""
     module = __import__(driver("disk.md").__module__, fromlist=["installed"])
     monkeypatch.setattr(module, "is_installed", lambda _program: True)

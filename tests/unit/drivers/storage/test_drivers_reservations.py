@@ -22,7 +22,7 @@ def recorded():
     return [(command, printed, int(status)) for command, printed, status in found]
 
 
-def test_recorded_keys_and_reservations_are_parsed():
+def test_recorded_sg_persist_keys_and_reservations_are_parsed():
     """Keys and holder are read as the tool printed them through a takeover."""
     reservations = module("disk._reservations")
     keys = [
@@ -39,7 +39,7 @@ def test_recorded_keys_and_reservations_are_parsed():
     assert held == [(None, False), (ONE, True), (ONE, True), (TWO, True), (TWO, True), (None, False)]
 
 
-def test_recorded_refusals_are_recognised():
+def test_recorded_sg_persist_conflict_exit_codes_are_recognised():
     """A conflict is exit status 24, what a preempted node is told first is 6."""
     refused = [(line.split()[2], status) for line, _, status in recorded() if status]
     assert refused == [("--reserve", 24), ("--reserve", 24), ("--in", 6), ("--release", 24)]
@@ -47,21 +47,21 @@ def test_recorded_refusals_are_recognised():
 
 
 @given(st.text())
-def test_any_text_is_read(text):
+def test_any_sg_persist_output_is_parsed_without_crash(text):
     """Whatever a tool prints gives keys and a holder, or none."""
     reservations = module("disk._reservations")
     assert all(isinstance(key, int) for key in reservations.parse_keys(text))
     assert len(reservations.parse_reservation(text)) == 2
 
 
-def test_key_is_the_nodes_own_and_stable():
+def test_reservation_key_is_derived_from_node_name_and_stable():
     """Made of the name, whatever its case; of eight bytes, never zero, and known to the peers."""
     key_of_node = module("disk._reservations").key_of_node
     assert key_of_node("deb1") == key_of_node("DEB1") == 0x6F68407FDD643BCB
     assert key_of_node("deb1") != key_of_node("deb2")
 
 
-def test_key_of_node_conf_holds(tmp_path):
+def test_reservation_key_from_node_conf_overrides_derived_key(tmp_path):
     """`prkey` of node.conf is the node's key where it is given."""
     made = reserving(tmp_path, (), reservation_key=0x99)
     assert made.key == 0x99
@@ -124,13 +124,13 @@ def test_device_is_resolved_to_underlying_disks(sysfs, devices, disks, others):
     assert ([disk.device for disk in found.disks], list(found.unsupported)) == (disks, others)
 
 
-def test_multipath_device_has_its_paths(sysfs):
+def test_multipath_device_is_resolved_with_its_paths(sysfs):
     """Commands that change something go to the device, questions to each path."""
     (disk,) = module("disk._scsi_disks").disks_below(["/x/dm-0"], sysfs.top).disks
     assert (disk.paths, disk.is_multipath) == (("/dev/sdb", "/dev/sdc"), True)
 
 
-def test_disk_use_is_judged_by_topmost_device(sysfs):
+def test_disk_counts_as_in_use_only_if_topmost_device_on_it_is(sysfs):
     """The top of what is built on a disk tells: a volume that is merely active is not in use."""
     scsi_disks = module("disk._scsi_disks")
     (disk,) = scsi_disks.disks_below(["/x/dm-0"], sysfs.top).disks
@@ -208,7 +208,7 @@ def test_start_reserves_and_stop_releases_disk(disk):
     ]
 
 
-def test_manual_start_respects_foreign_reservation(disk):
+def test_manual_start_is_refused_when_another_node_holds_reservation(disk):
     """Without --force and --cluster the agents' sentence; nothing is registered."""
     one, two = Node(disk, "deb1"), Node(disk, "deb2")
     start(one)
@@ -219,7 +219,7 @@ def test_manual_start_respects_foreign_reservation(disk):
     assert disk.keys == [one.key]
 
 
-def test_takeover_preempts_and_the_owner_notices(disk):
+def test_takeover_preempts_reservation_and_old_holder_sees_it_down(disk):
     """The old owner cannot write, sees the reservation down, and is not let in while it uses the disk."""
     one, two = Node(disk, "deb1"), Node(disk, "deb2")
     start(one)
@@ -240,7 +240,7 @@ def test_takeover_preempts_and_the_owner_notices(disk):
     assert (disk.keys, disk.tags) == ([two.key], ["deb2"])
 
 
-def test_preempted_owner_stays_out_when_the_other_has_left_too(disk):
+def test_preempted_node_does_not_reregister_even_after_other_node_has_left(disk):
     """What it wrote late would destroy what the other wrote; only force lets a running service have a key."""
     one, two = Node(disk, "deb1"), Node(disk, "deb2")
     start(one)
@@ -253,7 +253,7 @@ def test_preempted_owner_stays_out_when_the_other_has_left_too(disk):
     assert disk.keys == []
 
 
-def test_group_is_not_activated_without_its_reservation(disk):
+def test_volume_group_is_not_activated_without_its_reservation(disk):
     """Started alone, by --rid, the group asks for the reservation, before anything is changed."""
     node = Node(disk, "deb1")
     group = node.resources(force=True)[1]
@@ -262,7 +262,7 @@ def test_group_is_not_activated_without_its_reservation(disk):
     assert not any(line.startswith("vgchange") for line in node.ran)
 
 
-def test_failed_group_gives_the_reservation_back(disk):
+def test_failed_volume_group_start_releases_reservation(disk):
     """A start that fails behind the reservation leaves no key on the disk."""
     disk.tags = ["deb3"]
     node = Node(disk, "deb1")
@@ -271,7 +271,7 @@ def test_failed_group_gives_the_reservation_back(disk):
     assert (disk.keys, disk.holder) == ([], None)
 
 
-def test_endless_unit_attention_is_warning(disk):
+def test_endless_scsi_unit_attention_gives_warning_status(disk):
     """A disk that only ever has something else to tell is neither up nor down."""
 
     def again(_argv):
@@ -283,7 +283,7 @@ def test_endless_unit_attention_is_warning(disk):
     assert reservation.messages == ["/dev/sda keeps answering Unit Attention"]
 
 
-def test_a_disk_that_is_out_of_reach_does_not_keep_the_service_here(disk):
+def test_unreachable_disk_does_not_block_service_move(disk):
     """This node cannot give it back; the other one, which reaches it, takes it over."""
     node = Node(disk, "deb1")
     start(node)
@@ -302,7 +302,7 @@ def test_a_disk_that_is_out_of_reach_does_not_keep_the_service_here(disk):
     assert other.resources()[0].status() is Status.UP
 
 
-def test_concerns_name_disk_without_reservation_support(tmp_path, sysfs):
+def test_check_reports_disk_without_reservation_support(tmp_path, sysfs):
     """A disk of another bus is named, with the way out."""
     assert reserving(tmp_path, ["/x/vda"]).concerns() == (
         "/dev/vda (virtio) takes no reservations: set scsireserv = false",

@@ -180,7 +180,7 @@ def turns_of(*actions: str) -> st.SearchStrategy[Drawn]:
 
 @settings(max_examples=40, deadline=None)
 @given(turns_of(HAND, HAND, STOP, POWER_CUT))
-def test_by_hand_two_nodes_are_never_both_active(turns):
+def test_manual_starts_never_activate_volume_group_on_both_nodes(turns):
     """Tags alone: of two nodes that start by hand, in whatever order, one at most is ever active."""
     with two_nodes(reserve=False) as nodes:
         played(turns, False, nodes)
@@ -202,7 +202,7 @@ def test_with_reservations_two_nodes_never_both_write(paths, turns):
 @pytest.mark.parametrize("paths", [ONE_PATH, TWO_PATHS])
 @settings(max_examples=40, deadline=None)
 @given(turns=turns_of(HAND, CLUSTER, STOP, POWER_CUT, OTHER_PORT))
-def test_a_takeover_left_alone_succeeds(paths, turns):
+def test_undisturbed_takeover_succeeds_after_any_history(paths, turns):
     """Whatever went before: once one node is off, the other's takeover brings the group up there."""
     with two_nodes(reserve=True, paths=paths) as nodes:
         played(turns, True, nodes)
@@ -228,7 +228,7 @@ def test_interleaved_manual_starts_activate_at_most_one_node(first):
 
 
 @pytest.mark.parametrize("count", range(40))
-def test_later_takeover_wins_at_every_point_of_start(count, tmp_path):
+def test_takeover_gets_disk_at_any_point_during_start_on_other_node(count, tmp_path):
     """A takeover after any number of commands of the other node's start: the later one has the disk."""
     disk = SharedDisk(tmp_path)
     one, two = Stepper(disk, "deb1", reserve=True), Stepper(disk, "deb2", reserve=True)

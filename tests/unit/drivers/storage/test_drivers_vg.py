@@ -49,7 +49,7 @@ def test_status_matches_recorded_lvm_reports(tmp_path, name, status, messages):
     assert (made.status(), made.messages) == (status, messages)
 
 
-def test_group_of_another_system_warns_with_lvm_message(tmp_path):
+def test_volume_group_of_another_system_id_warns_with_lvm_message(tmp_path):
     """A group that LVM refuses to this host is neither up nor down; each line of the reason stands once."""
     made = vg(tmp_path, answering("foreign_system"))
     assert made.status() is Status.WARN
@@ -59,14 +59,14 @@ def test_group_of_another_system_warns_with_lvm_message(tmp_path):
     ]
 
 
-def test_active_under_another_nodes_tag_is_a_warning(tmp_path):
+def test_volume_group_active_under_tag_of_another_node_gives_warning(tmp_path):
     """What is active here while its tag is another node's must not be."""
     made = vg(tmp_path, answering("active"), node="deb2.opensvc.com")
     assert made.status() is Status.WARN
     assert made.messages == ["active here, though it has the tag of deb1.opensvc.com"]
 
 
-def test_missing_tools_are_one_line(tmp_path):
+def test_missing_lvm_tools_give_one_line_error(tmp_path):
     """Without LVM a status is a warning and a start an error, each naming the tool."""
 
     def absent(argv, _timeout_s):
@@ -93,14 +93,14 @@ def test_absent_incomplete_or_exported_group_is_refused(tmp_path, name, reason):
         vg(tmp_path, answering(name), cluster=True, force=True).start()
 
 
-def test_disks_are_those_of_its_physical_volumes(tmp_path):
+def test_disks_to_reserve_are_physical_volumes_of_group(tmp_path):
     """Found while it is not active; a missing one is left out, an absent group has none."""
     assert vg(tmp_path, answering("inactive")).reservable_disks() == ("/dev/loop0", "/dev/vmlab-shared0")
     assert vg(tmp_path, answering("disk_missing")).reservable_disks() == ("/dev/vmlab-shared0",)
     assert vg(tmp_path, answering("absent")).reservable_disks() == ()
 
 
-def test_volume_group_is_declared_as_holding(tmp_path):
+def test_volume_group_is_listed_for_guardian_to_watch(tmp_path):
     """The guardian looks for the group, whatever became of the service."""
     held = vg(tmp_path, answering("absent")).holds()
     assert [(holding.kind, holding.name) for holding in held] == [(HoldingKind.VOLUME_GROUP, GROUP)]
@@ -124,7 +124,7 @@ LIST = {"event_activation": "1"}
         ({**LIST, "volume_list": '["vg-data"]', "auto_activation_volume_list": "[]"}, "", False),
     ],
 )
-def test_activation_at_boot_is_reported(settings, tags, by_itself):
+def test_volume_group_that_boot_would_activate_gives_warning(settings, tags, by_itself):
     """A group that the system would activate at boot is mentioned, unless only this node's tag lets it in."""
     lvm = module("disk._lvm")
     group = lvm.parse_group({"vg_name": GROUP, "vg_tags": tags, "vg_autoactivation": "enabled"}, ())
@@ -133,7 +133,7 @@ def test_activation_at_boot_is_reported(settings, tags, by_itself):
     assert lvm.boot_warning(own, settings, "n1", has_generator=True) == ""
 
 
-def test_generator_activates_where_events_do_not():
+def test_activation_by_lvm_systemd_generator_at_boot_is_reported():
     """LVM's generator for systemd does at boot what event_activation = 0 leaves undone; some LVM have it."""
     lvm = module("disk._lvm")
     group = lvm.parse_group({"vg_name": GROUP}, ())
@@ -173,7 +173,7 @@ LOCAL_SETTINGS = {
 
 
 @pytest.mark.parametrize("name", ["inactive", "active", "not_by_itself"])
-def test_local_settings_change_no_answer(tmp_path, name):
+def test_local_lvm_conf_settings_do_not_affect_status(tmp_path, name):
     """An lvm.conf that changes all that reports look like: the command's own settings hold."""
     answer = answering(name)
 
@@ -189,7 +189,7 @@ def test_local_settings_change_no_answer(tmp_path, name):
     assert (changed.status(), changed.messages) == (usual.status(), usual.messages)
 
 
-def test_disks_that_the_devices_file_leaves_out_are_named(tmp_path):
+def test_disks_excluded_by_lvm_devices_file_are_reported(tmp_path):
     """LVM sees what its devices file lists: a group that is there for everybody else is not found."""
     absent, there = answering("absent"), answering("inactive")
 
@@ -208,7 +208,7 @@ def test_disks_that_the_devices_file_leaves_out_are_named(tmp_path):
         made.start()
 
 
-def test_other_errors_are_not_taken_for_an_absent_group(tmp_path):
+def test_other_lvm_errors_are_not_mistaken_for_absent_group(tmp_path):
     """With `verbose` in lvm.conf every setting that is "not found" is a line, whatever the error is."""
 
     def run(argv, _timeout_s):
@@ -238,13 +238,13 @@ DEB1 = ["deb1.opensvc.com"]
         ),
     ],
 )
-def test_concerns_predict_takeover_failures(tmp_path, name, nodes, concerns):
+def test_check_predicts_takeover_failures(tmp_path, name, nodes, concerns):
     """One line each, with what to do about it."""
     made = vg(tmp_path, answering(name), node=nodes[0], nodes=tuple(nodes))
     assert list(made.concerns()) == concerns
 
 
-def test_recorded_settings_are_read():
+def test_recorded_lvmconfig_output_is_parsed():
     """lvmconfig's output gives names and values; the sections' braces do not matter."""
     settings = module("disk._lvm").parse_settings(
         recording("settings")["lvmconfig --type full activation global"][1]
@@ -255,7 +255,7 @@ def test_recorded_settings_are_read():
 
 
 @given(st.text() | st.recursive(st.none() | st.text(), st.lists, max_leaves=5).map(str))
-def test_any_text_is_parsed_as_report_or_refused(text):
+def test_any_text_is_parsed_as_lvm_report_or_refused(text):
     """What is no report is refused in one way, whatever it is."""
     with contextlib.suppress(ValueError):
         assert isinstance(module("disk._lvm").parse_report(text, "vg"), tuple)
@@ -273,7 +273,7 @@ def disk(tmp_path):
     return SharedDisk(tmp_path)
 
 
-def test_start_and_stop_log_as_the_agent_did(disk):
+def test_volume_group_start_and_stop_log_same_lines_as_opensvc(disk):
     """Tag, read back, activate; deactivate, remove the tag; a second time says so."""
     node = Node(disk, "deb1", reserve=False)
     start(node)
@@ -296,7 +296,7 @@ def test_start_and_stop_log_as_the_agent_did(disk):
     ]
 
 
-def test_foreign_tag_is_refused_by_hand_and_replaced_in_a_takeover(disk):
+def test_tag_of_other_node_refuses_manual_start_and_is_replaced_in_takeover(disk):
     """Whose tag it was stands in the log; both tags change in one command."""
     disk.tags = ["deb2"]
     node = Node(disk, "deb1", reserve=False)
@@ -309,7 +309,7 @@ def test_foreign_tag_is_refused_by_hand_and_replaced_in_a_takeover(disk):
     assert (disk.tags, node.active) == (["deb1"], True)
 
 
-def test_a_node_that_comes_back_after_a_takeover_is_refused(disk):
+def test_returning_node_cannot_activate_volume_group_after_takeover(disk):
     """A power cut leaves the tag; the other node replaces it; the first one is refused when it returns."""
     one, two = Node(disk, "deb1", reserve=False), Node(disk, "deb2", reserve=False)
     start(one)
@@ -322,7 +322,7 @@ def test_a_node_that_comes_back_after_a_takeover_is_refused(disk):
     assert (one.active, two.active) == (False, True)
 
 
-def test_foreign_tag_appearing_before_activation_aborts_start(disk):
+def test_lvm_tag_of_other_node_appearing_before_activation_aborts_start(disk):
     """A tag that appears beside ours before the activation: ours is removed, nothing is activated."""
 
     def other_node_writes_first(argv):
@@ -335,7 +335,7 @@ def test_foreign_tag_appearing_before_activation_aborts_start(disk):
     assert (disk.tags, node.active) == (["deb2"], False)
 
 
-def test_tag_replaced_during_stall_aborts_start(disk):
+def test_lvm_tag_replaced_during_stall_aborts_start(disk):
     """A takeover between our check and our activation is seen after it: deactivated again."""
 
     def takeover(argv):
@@ -348,7 +348,7 @@ def test_tag_replaced_during_stall_aborts_start(disk):
     assert (disk.tags, node.active) == (["deb2"], False)
 
 
-def test_group_that_the_system_activated_is_deactivated_before_a_takeover(disk):
+def test_group_activated_at_boot_is_deactivated_before_takeover(disk):
     """Volumes that were active here all along may have changed since; they are activated anew."""
     disk.tags = ["deb2"]
     node = Node(disk, "deb1", reserve=False)
@@ -396,7 +396,7 @@ def kernel_with_volumes(tmp_path, in_use=()):
     return run
 
 
-def test_a_group_that_is_lost_with_its_disks_lets_the_service_go(tmp_path):
+def test_stop_succeeds_when_volume_group_vanished_with_its_disks(tmp_path):
     """The other node may see the disks: what the kernel still has here is removed without them."""
     made = vg(tmp_path, answering("absent"))
     made.stop()
@@ -406,7 +406,7 @@ def test_a_group_that_is_lost_with_its_disks_lets_the_service_go(tmp_path):
     assert made.held() == ()
 
 
-def test_a_group_that_is_lost_with_its_disks_is_not_believed_down(tmp_path):
+def test_stop_fails_when_vanished_volume_group_has_open_volume(tmp_path):
     """Somebody has a volume open: that one is named, with the kernel's reason."""
     made = vg(tmp_path, kernel_with_volumes(tmp_path, in_use=["vg--data-lv--one"]))
     reason = "vg-data cannot be found on any disk, and is active: vg--data-lv--one.*: Device or resource busy"
@@ -414,7 +414,7 @@ def test_a_group_that_is_lost_with_its_disks_is_not_believed_down(tmp_path):
         made.stop()
 
 
-def test_active_volumes_count_as_held(tmp_path):
+def test_active_logical_volumes_count_as_still_in_use(tmp_path):
     """Told by the kernel, each volume once, whatever LVM sees; another group's are not ours."""
     made = vg(tmp_path, answering("absent"))
     assert made.held() == ()

@@ -58,7 +58,7 @@ def test_a_pool_is_imported_and_exported(tmp_path):
 
 
 @pytest.mark.parametrize("changes", [{"cluster": True}, {"force": True}])
-def test_the_pool_of_a_dead_node_is_taken_by_the_cluster(tmp_path, changes):
+def test_takeover_force_imports_pool_of_dead_node_but_manual_start_does_not(tmp_path, changes):
     """It was never exported; a start by hand does not take it."""
     with pytest.raises(ActionError, match=r"in use from another system.*use --force to override"):
         Kernel(tmp_path, [(IMPORT, (1, "", FOREIGN))]).resource.start()
@@ -67,7 +67,7 @@ def test_the_pool_of_a_dead_node_is_taken_by_the_cluster(tmp_path, changes):
     kernel.resource.start()
 
 
-def test_a_pool_that_cannot_be_exported_is_held(tmp_path):
+def test_pool_that_cannot_be_exported_counts_as_still_active(tmp_path):
     """The stop fails, so that no other node imports it."""
     busy = (1, "", "cannot unmount '/tank': pool or dataset is busy\n")
     kernel = Kernel(tmp_path, [(EXPORT, busy)] * 3)

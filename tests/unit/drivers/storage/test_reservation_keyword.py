@@ -63,7 +63,7 @@ def test_disk_appearing_after_reservation_is_reserved_before_use(tmp_path):
         ("[app#1]\nscript = /bin/true\nscsireserv = false", ""),
     ],
 )
-def test_unsupported_reservation_is_error_not_unknown_keyword(tmp_path, section, said):
+def test_reservation_keyword_on_unsupported_resource_is_an_error(tmp_path, section, said):
     """With one of those a service runs."""
     root = Root(tmp_path)
     root.etc.mkdir(parents=True)

@@ -120,7 +120,7 @@ def test_add_writes_same_readable_file_on_both_nodes(cluster):
     assert said.endswith("written; the service starts with: hbmgr on web")
 
 
-def test_a_dry_run_writes_nothing(cluster):
+def test_add_dry_run_writes_nothing(cluster):
     """It shows the file, and what the nodes say of it."""
     code, said = cluster.add("--script", cluster.script, "--dry-run")
     assert (code, cluster.files()) == (ExitCode.DONE, {"n1": [], "n2": []})
@@ -142,7 +142,7 @@ def test_after_writes_the_parents_and_refuses_a_circle(cluster):
     assert "parents = db ldap\n" in (cluster.roots["n2"].etc / "web.env").read_text()
 
 
-def test_more_keywords_are_set_as_svcmgr_does(cluster):
+def test_add_writes_extra_keywords_into_service_file(cluster):
     """In sections that are there, or new."""
     cluster.add("--script", cluster.script, "--kw", "app#1.restart=5", "--kw", "DEFAULT.comment=a shop")
     text = (cluster.roots["n2"].etc / "web.env").read_text()
@@ -161,7 +161,7 @@ def test_checks_and_failback_are_written_and_can_be_typed_twice(cluster):
 
 
 @pytest.mark.parametrize("failing", NODES)
-def test_all_nodes_get_the_file_or_none(cluster, failing):
+def test_add_writes_service_file_on_all_nodes_or_none(cluster, failing):
     """Whichever node fails, the other one is as before."""
     cluster.seen[failing]["service write"] = True
     with pytest.raises(Incomplete, match=f"{failing}: no space left on device\nall steps were undone"):
@@ -169,7 +169,7 @@ def test_all_nodes_get_the_file_or_none(cluster, failing):
     assert (cluster.files(), cluster.run.changed) == ({"n1": [], "n2": []}, False)
 
 
-def test_an_error_in_the_file_of_another_service_is_no_obstacle(cluster, monkeypatch):
+def test_add_succeeds_despite_error_in_file_of_another_service(cluster, monkeypatch):
     """The daemon answers each reload with that error; what counts is whether it has the new service."""
     services = {}
     monkeypatch.setattr(
@@ -197,7 +197,7 @@ def test_repeated_add_completes_missing_steps_or_does_nothing(cluster):
         cluster.add("--script", cluster.script, "--ip", "10.0.0.6")
 
 
-def test_an_address_in_use_is_found_before_anything_is_stopped(cluster):
+def test_add_detects_address_in_use_before_stopping_anything(cluster):
     """The application would otherwise stay stopped."""
     for name in NODES:
         cluster.seen[name] = {"judged": {"runs": True}, "service stop": True}
@@ -206,7 +206,7 @@ def test_an_address_in_use_is_found_before_anything_is_stopped(cluster):
         cluster.add("--script", cluster.script, "--ip", "10.0.0.5", "--start")
 
 
-def test_the_stop_timeout_leaves_a_unit_the_time_that_systemd_gives_it():
+def test_add_sets_stop_timeout_above_that_of_systemd_unit():
     """A program gets nine tenths of the limit of its service."""
     assert "\nstop_timeout = 4020\n" in file_text(
         ServiceSpec(("n1",), "TST", "unit", "db", stop_limit_s=3600.0)
@@ -214,14 +214,14 @@ def test_the_stop_timeout_leaves_a_unit_the_time_that_systemd_gives_it():
 
 
 @pytest.mark.parametrize(("dialect", "keyword"), [("", "container_name"), ("2.1", "name")])
-def test_a_docker_container_keeps_its_name_by_the_keyword_of_the_agent(dialect, keyword):
+def test_add_preserves_name_of_existing_docker_container(dialect, keyword):
     """Under another name the service would start a second container."""
     known = {"type": "docker", "container_name": "shop"}
     text = file_text(ServiceSpec(("n1",), "TST", "container", "shop", known, dialect=dialect))
     assert [line for line in text.splitlines() if line.endswith("shop")] == [f"{keyword} = shop"]
 
 
-def test_a_node_of_an_older_release_is_named(cluster):
+def test_add_reports_node_running_older_release(cluster):
     """It would not know the later requests."""
     cluster.seen["n2"]["service look"] = {"addresses": [], "known": {}}
     with pytest.raises(SetupRefused, match="n2 has an older release of opensvc-hb: upgrade it first"):
@@ -268,7 +268,7 @@ def test_invalid_request_is_refused_in_one_line(cluster, words, seen, said):
 
 
 @pytest.mark.parametrize("kind", PROGRAMS)
-def test_each_program_kind_gives_valid_file(cluster, kind):
+def test_add_writes_valid_service_file_for_each_application_type(cluster, kind):
     """As the nodes judge it."""
     loader = node_steps.local_client(cluster.roots["n1"], "n1")
     text = file_text(ServiceSpec(("n1", "n2"), "TST", kind, "/srv/a.yaml" if kind == "compose" else "shop"))
@@ -276,7 +276,7 @@ def test_each_program_kind_gives_valid_file(cluster, kind):
     assert not [line for line in said["errors"] if "unknown" in line or "neither" in line]
 
 
-def test_an_address_is_on_the_interface_of_its_network():
+def test_add_picks_interface_whose_network_contains_the_address():
     """A node that is not in it is named, with the networks that it has."""
     looked = {node: {"addresses": held} for node, held in NODES.items()}
     assert interfaces_of("10.0.0.9/24", looked) == ("10.0.0.9", {"n1": "eth0", "n2": "eth5"})
@@ -285,14 +285,14 @@ def test_an_address_is_on_the_interface_of_its_network():
             interfaces_of(wrong, looked)
 
 
-def test_the_networks_that_all_nodes_are_in_are_proposed():
+def test_add_proposes_only_networks_shared_by_all_nodes():
     """An address elsewhere would be reached on one node only; docker's bridge is another on each."""
     bridge = ("docker0", "172.17.0.1", 16, False)
     looked = {node: {"addresses": [*held, bridge]} for node, held in NODES.items()}
     assert shared_networks(looked) == "10.0.0.0/24"
 
 
-def test_a_first_copy_that_fails_is_reported(tmp_path, monkeypatch, capsys):
+def test_failed_first_sync_after_add_is_reported(tmp_path, monkeypatch, capsys):
     """The service runs all the same; the line names the command that shows why."""
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     command._send_copies("web")

@@ -90,7 +90,7 @@ def test_an_override_file_that_the_project_does_not_use_is_left_out(node):
     assert containers.container_keywords("compose", node.file)["overrides"] == "none"
 
 
-def test_only_a_running_container_enables_its_profile(node):
+def test_compose_profile_is_enabled_only_if_its_container_runs(node):
     """A stopped one may be a job that no start may repeat."""
     node.add("db")
     node.add("tool")
@@ -102,7 +102,7 @@ def test_only_a_running_container_enables_its_profile(node):
         containers.container_keywords("compose", node.file)
 
 
-def test_two_projects_of_one_file_are_refused(node):
+def test_two_compose_projects_from_one_file_are_refused(node):
     """Either may have the data."""
     node.add("db")
     node.add("db", project="test")
@@ -110,7 +110,7 @@ def test_two_projects_of_one_file_are_refused(node):
         containers.container_keywords("compose", node.file)
 
 
-def test_each_difference_from_running_containers_is_listed(node):
+def test_differences_between_compose_file_and_running_containers_are_listed(node):
     """Nothing differs while nothing runs, or the files give the same containers."""
     section = {"file": node.file, "project": "shop"}
     assert containers.differences(section) == []
@@ -131,7 +131,7 @@ def test_each_difference_from_running_containers_is_listed(node):
     ]
 
 
-def test_compose_1_services_are_read_from_yaml(tmp_path):
+def test_compose_version_1_services_are_read_from_yaml(tmp_path):
     """It prints those of all profiles, and has no name in its output."""
     text = "networks:\n  net: {}\nservices:\n  db:\n    scale: 2\n"
     text += "  tool:\n    profiles:\n    - debug\nversion: '3'\n"
@@ -168,7 +168,7 @@ def inspected(config=(), **host):
     }
 
 
-def test_a_docker_container_gets_the_options_that_make_it_again():
+def test_run_options_are_reconstructed_from_existing_docker_container():
     """What it has from its image is left out; the driver accepts the rest."""
     container = inspected(
         {"Env": ["PATH=/bin", "A=b c"], "Cmd": ["db", "--fast"]},
@@ -185,7 +185,7 @@ def test_a_docker_container_gets_the_options_that_make_it_again():
     assert docker_keywords(container, {**IMAGE, "RepoTags": []})["image"] == "ab" * 6, "its tag has moved"
 
 
-def test_a_docker_setting_without_an_option_is_refused():
+def test_docker_setting_that_cannot_be_reproduced_is_refused():
     """The other node would run another container."""
     with pytest.raises(HbError, match=r"\(DeviceRequests\). Write them yourself"):
         docker_keywords(inspected(DeviceRequests=[{"Count": -1}]), IMAGE)
@@ -194,7 +194,7 @@ def test_a_docker_setting_without_an_option_is_refused():
 @pytest.mark.parametrize(
     "option", ["-v {}:/data:Z", "--volume={}:/data", "--mount type=bind,src={},dst=/data"]
 )
-def test_a_relative_path_of_podman_is_made_absolute(option):
+def test_relative_podman_volume_path_is_made_absolute(option):
     """The cluster starts the container in another directory."""
     command = shlex.split(f"podman run {option.format('./data')} db")
     mounts = [{"Source": "/srv/data", "Destination": "/data"}]

@@ -87,7 +87,7 @@ def cluster(tmp_path, monkeypatch):
     return WithData(tmp_path, monkeypatch)
 
 
-def test_the_data_are_copied_and_the_old_directory_is_renamed(cluster):
+def test_add_copies_data_to_shared_disk_and_renames_old_directory(cluster):
     """No mount hides the old files, and the disk has the mode of the directory."""
     cluster.data.chmod(0o750)
     cluster.add_all()
@@ -105,7 +105,7 @@ def test_the_data_are_copied_and_the_old_directory_is_renamed(cluster):
     assert not (cluster.disk / ".hbmgr").exists()
 
 
-def test_an_empty_directory_gives_the_disk_its_mode(cluster):
+def test_shared_disk_gets_permissions_of_empty_data_directory(cluster):
     """An application that has never run must be able to write there."""
     shutil.rmtree(cluster.data)
     cluster.data.mkdir(0o700)
@@ -127,7 +127,7 @@ def cut_copy(cluster, monkeypatch, error):
     monkeypatch.setattr(data_disk, "run_ok", once)
 
 
-def test_ctrl_c_in_the_copy_empties_the_disk_and_starts_the_application_again(cluster, monkeypatch):
+def test_interrupted_data_copy_empties_disk_and_restarts_application(cluster, monkeypatch):
     """Nothing is left of the part that was copied."""
     cut_copy(cluster, monkeypatch, KeyboardInterrupt)
     with pytest.raises(Incomplete, match="step 2 was interrupted\nall steps were undone"):
@@ -135,7 +135,7 @@ def test_ctrl_c_in_the_copy_empties_the_disk_and_starts_the_application_again(cl
     assert cluster.is_as_before()
 
 
-def test_a_failure_after_the_rename_brings_the_old_directory_back(cluster):
+def test_failure_after_rename_restores_original_data_directory(cluster):
     """The application runs on its own files again."""
     cluster.on_n2, cluster.seen["n2"]["service set aside"] = Contents(1, 1), True
     with pytest.raises(Incomplete, match="all steps were undone"):
@@ -143,7 +143,7 @@ def test_a_failure_after_the_rename_brings_the_old_directory_back(cluster):
     assert cluster.is_as_before()
 
 
-def test_a_killed_copy_is_made_again(cluster, monkeypatch):
+def test_killed_data_copy_is_redone_by_next_add(cluster, monkeypatch):
     """The part on the disk serves no other service either."""
     cut_copy(cluster, monkeypatch, Killed)
     with pytest.raises(Killed):
@@ -155,7 +155,7 @@ def test_a_killed_copy_is_made_again(cluster, monkeypatch):
 
 
 @pytest.mark.parametrize("where", ["n1 service write", "n2 service write", "n1 service set aside"])
-def test_a_killed_command_is_continued_with_all_its_directories(cluster, tmp_path, where):
+def test_killed_add_is_resumed_with_all_its_data_directories(cluster, tmp_path, where):
     """Somebody has started the application by hand since: it is stopped, and its files are copied again."""
     name, request = where.split(" ", 1)
     cluster.has_volume(tmp_path / "rows")
@@ -181,7 +181,7 @@ def test_a_killed_command_is_continued_with_all_its_directories(cluster, tmp_pat
     assert f"mnt = {tmp_path}/rows\n" in (cluster.roots["n2"].etc / "web.env").read_text()
 
 
-def test_a_copy_whose_source_was_renamed_is_kept(cluster):
+def test_completed_data_copy_is_kept_if_source_was_already_renamed(cluster):
     """The command was killed before the start; files that came into the empty directory since are no data."""
     cluster.on_n2 = Contents(1, 1)
     cluster.seen["n2"]["service set aside"] = lambda _: (_ for _ in ()).throw(Killed)
@@ -199,14 +199,14 @@ def test_a_copy_whose_source_was_renamed_is_kept(cluster):
     ("state", "wish", "rests"),
     [("FROZEN_STOP", None, True), ("STARTING", None, False), ("FROZEN_STOP", {"word": "on"}, False)],
 )
-def test_no_copy_is_made_again_once_the_cluster_may_start_the_service(monkeypatch, state, wish, rests):
+def test_data_copy_is_not_redone_once_cluster_may_start_service(monkeypatch, state, wish, rests):
     """The daemon goes on with a start that a killed command has ordered."""
     service = {"service": "web", "wish": wish, "instances": {"n1": {"state": state}}}
     monkeypatch.setattr(service_steps, "query", lambda *_: {"status": {"services": {"web": service}}})
     assert service_steps.is_at_rest(None, "web") is rests
 
 
-def test_a_file_that_was_edited_since_an_interruption_stays(cluster):
+def test_resumed_add_keeps_service_file_edited_in_between(cluster):
     """The plan of the interrupted command is outdated."""
     cluster.seen["n1"]["service set aside"] = lambda _: (_ for _ in ()).throw(Killed)
     with pytest.raises(Killed):
@@ -217,7 +217,7 @@ def test_a_file_that_was_edited_since_an_interruption_stays(cluster):
     assert file.read_text().startswith("# edited")
 
 
-def test_finished_copy_that_has_been_used_is_never_deleted(cluster):
+def test_completed_data_copy_that_has_been_used_is_never_deleted(cluster):
     """Its files have changed since, so they may be the only ones."""
     cluster.seen["n1"]["service write"] = lambda _: (_ for _ in ()).throw(Killed)
     with pytest.raises(Killed):
@@ -228,7 +228,7 @@ def test_finished_copy_that_has_been_used_is_never_deleted(cluster):
     assert files_in(cluster.disk)["new"] == "order"
 
 
-def test_data_that_would_not_move_need_a_decision(cluster, tmp_path):
+def test_add_refuses_local_data_unless_told_to_move_or_keep_them(cluster, tmp_path):
     """Without a terminal an option says whether they move or stay."""
     cluster.has_volume(tmp_path / "rows")
     with pytest.raises(
@@ -239,7 +239,7 @@ def test_data_that_would_not_move_need_a_decision(cluster, tmp_path):
     assert cluster.add_all("--kw", f"DEFAULT.node_paths={tmp_path}/rows")[0] is ExitCode.DONE
 
 
-def test_different_data_on_two_nodes_are_shown_and_never_guessed(cluster):
+def test_add_refuses_and_lists_differing_data_found_on_two_nodes(cluster):
     """A fresh installation on this node would replace the real data."""
     cluster.on_n2 = Contents(900, 40 << 20)
     with pytest.raises(SetupRefused, match="--data-from n1 or --data-from n2"):
@@ -250,13 +250,13 @@ def test_different_data_on_two_nodes_are_shown_and_never_guessed(cluster):
     assert cluster.is_as_before()
 
 
-def test_equal_files_on_two_nodes_need_no_question(cluster):
+def test_add_accepts_identical_data_on_two_nodes_without_asking(cluster):
     """Both nodes may have the same start script."""
     cluster.on_n2 = directories.measure(str(cluster.data))
     assert cluster.add_all()[0] is ExitCode.DONE
 
 
-def test_files_on_disk_are_used_only_on_request_and_never_overwritten(cluster):
+def test_existing_files_on_shared_disk_are_used_only_on_request_and_never_overwritten(cluster):
     """Only a person knows whether the disk or the directory is right."""
     fill(cluster.disk, {"other": "rows"})
     for words, said in (((), "say whose data"), (("--data-from", "n1"), "/d has other files")):
@@ -266,7 +266,7 @@ def test_files_on_disk_are_used_only_on_request_and_never_overwritten(cluster):
     assert (files_in(cluster.disk), files_in(cluster.data)) == ({"other": "rows"}, {})
 
 
-def test_a_disk_that_is_too_small_is_found_before_the_stop(cluster, monkeypatch):
+def test_too_small_disk_is_detected_before_application_is_stopped(cluster, monkeypatch):
     """The application goes on."""
     monkeypatch.setattr(data_disk.os, "statvfs", lambda _: types.SimpleNamespace(f_bavail=1, f_frsize=1024))
     with pytest.raises(SetupRefused, match="takes 1 KiB: choose a larger disk"):
@@ -307,12 +307,12 @@ def test_blank_disk_is_formatted_only_on_request(cluster):
     assert "  1. make an ext4 on /d\n" in cluster.add_all("--mkfs", "--dry-run")[1]
 
 
-def test_a_mount_point_with_a_blank_is_written_in_quotes(cluster):
+def test_mount_point_containing_space_is_written_in_quotes(cluster):
     """Without them the rest would be a comment."""
     assert 'mnt = "/srv/data #1"\n' in cluster.add("--disk", "/d", "--mount", "/srv/data #1", "--dry-run")[1]
 
 
-def test_default_answers_move_the_data(cluster, tmp_path, monkeypatch, capsys):
+def test_interactive_add_moves_data_with_default_answers(cluster, tmp_path, monkeypatch, capsys):
     """A wrong answer is asked for again; a disk that one node alone sees is not offered."""
     blank = {**EXT4, "type": ""}
     places = [(str(cluster.data), "db writes there")]
@@ -368,7 +368,7 @@ def daemon(monkeypatch):
     monkeypatch.setattr(service_steps, "query", lambda *_: status)
 
 
-def test_after_remove_another_empty_disk_is_refused(cluster, daemon):
+def test_adding_removed_service_with_different_empty_disk_is_refused(cluster, daemon):
     """The application would begin without its data, which are on the first disk."""
     cluster.add_all()
     removed(cluster)
@@ -381,7 +381,7 @@ def test_after_remove_another_empty_disk_is_refused(cluster, daemon):
     )
 
 
-def test_a_project_whose_file_is_on_the_disk_gets_its_name_again(cluster, monkeypatch):
+def test_compose_project_keeps_its_name_when_its_file_is_on_shared_disk(cluster, monkeypatch):
     """Under another name it would get new, empty volumes."""
     kept = inventory.removed_directory(cluster.roots["n1"])
     fill(kept, {"shop.env": "[container#1]\ntype = compose\nfile = /srv/shop/c.yaml\nproject = myshop\n"})
@@ -390,7 +390,7 @@ def test_a_project_whose_file_is_on_the_disk_gets_its_name_again(cluster, monkey
     assert cluster.ask("n1")({**request, "disk": "", "programs": False})["known"]["project"] == "myshop"
 
 
-def test_the_same_command_in_the_renamed_directory_finds_nothing_to_do(cluster, monkeypatch):
+def test_repeating_add_from_renamed_directory_changes_nothing(cluster, monkeypatch):
     """A shell that stood in the directory has gone along with it."""
     monkeypatch.chdir(cluster.data)
     words = ("--script", cluster.script, "--disk", "/d", "--mount", ".", "--start")
@@ -399,7 +399,7 @@ def test_the_same_command_in_the_renamed_directory_finds_nothing_to_do(cluster, 
     assert cluster.add(*words)[1].endswith("nothing to do")
 
 
-def test_remove_is_refused_in_a_shell_that_the_stop_would_end(cluster, daemon, monkeypatch):
+def test_remove_is_refused_from_shell_that_service_stop_would_kill(cluster, daemon, monkeypatch):
     """The command would lose its terminal half-way."""
     cluster.add_all()
     monkeypatch.setattr(before_stop, "shell_in", lambda _holdings: "/srv/web")
@@ -416,14 +416,14 @@ def test_remove_is_refused_while_another_service_names_the_service(cluster, monk
         removed(cluster)
 
 
-def test_remove_claims_no_stop_of_a_service_that_no_daemon_knows(cluster, monkeypatch):
+def test_remove_warns_that_nothing_was_stopped_if_daemon_does_not_know_service(cluster, monkeypatch):
     """Its application may run on, with its disk mounted."""
     cluster.add_all()
     monkeypatch.setattr(service_steps, "query", lambda *_: {"status": {"services": {}}})
     assert removed(cluster).output[-1].endswith("nothing was stopped: look whether it still runs")
 
 
-def test_a_removed_unit_needs_its_disk_until_a_service_has_it_again(tmp_path):
+def test_unit_of_removed_service_cannot_start_without_its_mount(tmp_path):
     """The unit may be enabled, and a boot would start it on an empty directory."""
     drop_ins = DropIns("/run/opensvc", lambda argv, _limit_s: CommandResult(argv, 0, "", ""), tmp_path)
     drop_ins.require_mounts(["db.service"], ["/srv/db"])

@@ -44,7 +44,7 @@ def cluster_of(tmp_path, monkeypatch):
         ("2.1", ["web.conf"], ["\nid = ", "type = openha"]),
     ],
 )
-def test_the_agent_finds_the_service_and_remove_leaves_nothing(cluster_of, version, names, lines):
+def test_installed_agent_sees_added_service_and_remove_leaves_no_files(cluster_of, version, names, lines):
     """The text is the same on both nodes, and the daemon has no complaint about it."""
     cluster = cluster_of(version)
     cluster.add("--script", cluster.script)
@@ -63,7 +63,7 @@ def test_the_agent_finds_the_service_and_remove_leaves_nothing(cluster_of, versi
 
 @pytest.mark.patient
 @pytest.mark.parametrize("version", ["1.5", "1.8", "2.1"])
-def test_a_unit_becomes_a_start_script(cluster_of, version, tmp_path):
+def test_add_wraps_systemd_unit_in_start_script_for_installed_agent(cluster_of, version, tmp_path):
     """Agent 1.8 resolves the link before it calls it; the daemon still knows that it is a unit."""
     cluster = cluster_of(version)
     cluster.add("--unit", "nowhere")
@@ -77,7 +77,7 @@ def test_a_unit_becomes_a_start_script(cluster_of, version, tmp_path):
     assert cluster.files()["n1"] == []
 
 
-def test_a_unit_that_runs_on_the_other_node_is_stopped_first(cluster_of, tmp_path):
+def test_add_first_stops_unit_running_on_other_node(cluster_of, tmp_path):
     """Its package has started it there."""
     cluster = cluster_of("2.1")
     (tmp_path / "systemctl.state").write_text("active")
@@ -85,7 +85,7 @@ def test_a_unit_that_runs_on_the_other_node_is_stopped_first(cluster_of, tmp_pat
     assert (tmp_path / "systemctl.state").read_text() == "inactive\n"
 
 
-def test_agent_1_8_has_its_own_keyword_for_an_image(cluster_of):
+def test_add_uses_run_image_keyword_for_agent_1_8(cluster_of):
     """It knows docker only."""
     cluster = cluster_of("1.8")
     cluster.seen = {name: {"known": {}} for name in cluster.seen}
@@ -103,7 +103,7 @@ def test_agent_1_8_has_its_own_keyword_for_an_image(cluster_of):
         (("1.8", "2.1"), ("--unit", "nowhere"), r"different files \(1.8 on n1, 2.1 on n2\)"),
     ],
 )
-def test_a_service_that_the_agent_could_not_run_is_refused(cluster_of, versions, words, said):
+def test_add_refuses_service_that_installed_agent_cannot_run(cluster_of, versions, words, said):
     """Nothing is written then."""
     cluster = cluster_of(*versions)
     (cluster.roots["n2"].etc / "db.conf").write_text("[ip#1]\nipname = 10.0.0.5\n")

@@ -55,7 +55,7 @@ def place(tmp_path):
     return place
 
 
-def test_both_ways_of_a_drill_are_found(place):
+def test_drill_finds_outages_of_both_moves_in_journal(place):
     """The journal of one node has the reason of one way only."""
     found = drill_outages(place, "web")
     assert [(one.source, one.target, round(one.away_s(0))) for one in found] == [
@@ -64,7 +64,7 @@ def test_both_ways_of_a_drill_are_found(place):
     ]
 
 
-def test_an_earlier_move_the_other_way_is_no_drill(place):
+def test_drill_ignores_move_that_happened_before_it(place):
     """It came from n2 an hour before the drill sent it there."""
     journal = place.log / "hb.journal"
     journal.write_text(
@@ -110,14 +110,14 @@ class Daemon:
         return {"status": {"node": "n1", "services": {"off": off, "web": web}}}
 
 
-def test_local_daemon_orders_both_drill_moves(place, monkeypatch):
+def test_drill_switches_service_away_and_back_through_local_daemon(place, monkeypatch):
     """So it needs no ssh."""
     daemon = Daemon(monkeypatch)
     drill.run_drill("web", True, place, daemon.run)
     assert (daemon.switched, daemon.run.result["nodes"]) == (["n2", "n1"], ["n1", "n2", "n1"])
 
 
-def test_a_drill_moves_nothing_while_the_other_node_is_down(place, monkeypatch):
+def test_drill_moves_nothing_while_other_node_is_down(place, monkeypatch):
     """The refusal names the state of that node."""
     daemon = Daemon(monkeypatch, there="UNKNOWN")
     with pytest.raises(HbError, match="nothing was moved: it is UNKNOWN on n2"):
@@ -134,14 +134,14 @@ def test_a_drill_moves_nothing_to_a_node_that_could_not_start_it(place, monkeypa
     assert daemon.switched == []
 
 
-def test_a_drill_that_cannot_come_back_says_where_the_service_is(place, monkeypatch):
+def test_drill_that_cannot_move_service_back_reports_where_it_runs(place, monkeypatch):
     """The operator must not believe that it is at home."""
     daemon = Daemon(monkeypatch, fails="n1")
     with pytest.raises(HbError, match=r"\nweb is STOPPED on n1, STARTED on n2$"):
         drill.run_drill("web", True, place, daemon.run)
 
 
-def test_a_drill_is_refused_if_the_other_node_differs(place, monkeypatch):
+def test_drill_is_refused_if_peer_setup_differs(place, monkeypatch):
     """The daemons know that without ssh; a third node's difference is no reason."""
     daemon = Daemon(monkeypatch)
     daemon.found["errors"] = [["web", "n3", "program a is missing"], ["web", "n2", "uid of web is 2"]]
@@ -151,7 +151,7 @@ def test_a_drill_is_refused_if_the_other_node_differs(place, monkeypatch):
 
 
 @pytest.mark.parametrize("stays_on_n1", [False, True])
-def test_a_port_that_answered_must_answer_after_the_move(place, monkeypatch, stays_on_n1):
+def test_drill_fails_if_open_port_stops_answering_after_move(place, monkeypatch, stays_on_n1):
     """A port that was closed before is not tested, and one that n1 still serves is another program's."""
     daemon, open_ports = Daemon(monkeypatch), {("80", "192.0.2.5")}
     daemon.found["ports"] = {"web": [["79", "192.0.2.5"], ["80", "192.0.2.5"]]}
@@ -170,7 +170,7 @@ def test_a_port_that_answered_must_answer_after_the_move(place, monkeypatch, sta
     assert daemon.switched == ["n2", "n1"]
 
 
-def test_a_port_is_tested_by_a_connection(place, monkeypatch):
+def test_drill_detects_open_ports_by_tcp_connection(place, monkeypatch):
     """The plan names the ports that answer."""
     daemon = Daemon(monkeypatch)
     with socket.create_server(("127.0.0.1", 0)) as server, socket.socket() as closed:
@@ -181,7 +181,7 @@ def test_a_port_is_tested_by_a_connection(place, monkeypatch):
     assert f"TCP ports that must answer after each move: {ports[0]}" in daemon.run.output
 
 
-def test_all_drills_each_service_that_runs(place, monkeypatch, capsys):
+def test_drill_of_all_services_skips_those_not_running(place, monkeypatch, capsys):
     """The others are named."""
     daemon = Daemon(monkeypatch)
     drill.drill(argparse.Namespace(format="text", service=None, all=True, yes=True), place)

@@ -87,7 +87,7 @@ def shown(field, ended):
 # -- where things are -----------------------------------------------------------------------
 
 
-def test_both_layouts_are_found(tmp_path):
+def test_import_detects_legacy_and_fhs_openha_layouts(tmp_path):
     """By the directory that a user of each knows: /usr/local/cluster, and /."""
     legacy, fhs = Field(tmp_path / "a"), Field(tmp_path / "b", Layout.FHS)
     source = find_source(legacy.directory, legacy.root, {})
@@ -104,7 +104,7 @@ def test_both_layouts_are_found(tmp_path):
     )
 
 
-def test_other_paths_come_from_tunables_and_the_environment(fhs):
+def test_import_takes_custom_openha_paths_from_config_and_environment(fhs):
     """A tunable's path lies under the root of the installation, one of the environment is as it stands."""
     fhs.tunables('export EZ_VAR="/srv/openha"\nEZ_NODES=/srv/nodes\n')
     source = find_source(fhs.directory, fhs.root, {"EZ_NODES": "/elsewhere/nodes"})
@@ -121,7 +121,7 @@ def test_a_directory_without_openha_is_refused(tmp_path):
         find_source(tmp_path, Root(tmp_path), {})
 
 
-def test_tunables_are_read_without_a_shell(tmp_path):
+def test_openha_tunables_file_is_parsed_without_running_a_shell(tmp_path):
     """Plain assignments, quoted or not; of other lines those are errors that name a file read here."""
     path = tmp_path / "openha"
     path.write_text(
@@ -148,7 +148,7 @@ def test_tunables_are_read_without_a_shell(tmp_path):
         (None, State.FROZEN_STOP),
     ],
 )
-def test_state_files_read_as_openha_reads_them(field, content, state):
+def test_state_files_are_interpreted_as_openha_does(field, content, state):
     """The first byte counts; a missing file is FROZEN_STOP."""
     if content is not None:
         field.state("registry", "n1", content)
@@ -158,7 +158,7 @@ def test_state_files_read_as_openha_reads_them(field, content, state):
 # -- what is written ------------------------------------------------------------------------
 
 
-def test_a_legacy_tree_is_imported(field):
+def test_import_converts_legacy_openha_installation(field):
     """nodes, monitor and services as they were, and hb.conf that speaks to both."""
     assert field.do() is None
     hb = field.root.hb
@@ -170,7 +170,7 @@ def test_a_legacy_tree_is_imported(field):
     assert [d.name for d in NodeAdapter(field.root, "n1").declare().services] == ["registry", "busybox"]
 
 
-def test_a_ring_of_three_pairs_is_imported(field):
+def test_import_handles_three_nodes_with_pairwise_services(field):
     """The files are the same on all nodes; each cares for the services whose lines name it."""
     field.write("nodes", "n1\nn2\nn3\n")
     field.write("monitor", f"{MONITOR}n3 net eth1 239.131.50.14 5014 10\nn3 dio /dev/vdb 80 10\n")
@@ -186,7 +186,7 @@ def test_a_ring_of_three_pairs_is_imported(field):
 
 
 @pytest.mark.parametrize("layout", [Layout.LEGACY, Layout.FHS])
-def test_openha_is_switched_off(tmp_path, layout):
+def test_import_disables_openha_programs(tmp_path, layout):
     """Nothing of it acts beside our daemon; a dry run and an import with errors leave it as it is."""
     field = Field(tmp_path, layout)
     assert field.plan().programs == (field.programs,)
@@ -223,12 +223,12 @@ def test_replaced_files_are_backed_up(field):
         (b"[hb]\nProtocol=native\n", b"[hb]\nProtocol=both\n"),
     ],
 )
-def test_a_keyword_is_set_in_place(before, after):
+def test_import_sets_protocol_keyword_and_keeps_rest_of_config(before, after):
     """Comments and other keywords stay."""
     assert with_both_protocols(before) == after
 
 
-def test_conflicting_drop_in_is_error(field):
+def test_drop_in_file_overriding_imported_protocol_is_an_error(field):
     """It would win over what is written."""
     (field.root.hb / "conf.d").mkdir(parents=True)
     (field.root.hb / "conf.d/site.conf").write_text("[hb]\nprotocol = native\n")
@@ -261,7 +261,7 @@ def test_lines_that_openha_ignores_are_skipped_and_reported(fhs):
     ]
 
 
-def test_all_errors_are_reported_together_with_their_lines(field):
+def test_all_import_errors_are_reported_together_with_line_numbers(field):
     """What OpenHA accepts and we refuse says what to write; nothing is written."""
     field.write("nodes", "N1\nn2\n")
     field.write("monitor", MONITOR.replace("5010 10", "5010 10s").replace("vdb 40", "vdb 0x28"))
@@ -282,14 +282,14 @@ def test_all_errors_are_reported_together_with_their_lines(field):
     assert not field.root.hb.exists()
 
 
-def test_a_node_that_is_not_in_nodes_is_an_error(field):
+def test_import_refuses_node_missing_from_nodes_file(field):
     """OpenHA never looks at that file; this node must be in it, and each service's nodes."""
     field.write("services", field.line("registry", "n1", "n9"))
     assert field.errors() == ["services:1: primary, secondary: n9 is not in nodes: add it there"]
     assert any("this node, n7, is not listed" in str(e) for e in field.plan("n7").errors)
 
 
-def test_missing_files_are_reported(field):
+def test_import_reports_missing_nodes_and_monitor_files(field):
     """No services file is no service; nodes and monitor must be there."""
     (field.conf / "services").unlink()
     assert field.errors() == []
@@ -306,7 +306,7 @@ def test_missing_files_are_reported(field):
 @pytest.mark.parametrize(
     ("first", "second", "accepted"), [(0, 18, False), (0, 19, True), (5, 23, False), (5, 24, True)]
 )
-def test_slots_are_19_blocks_apart_as_openha_wants_them(field, first, second, accepted):
+def test_import_refuses_disk_slots_closer_than_19_blocks(field, first, second, accepted):
     """Nearer ones are refused there without a word, here with line and reason."""
     lines = MONITOR.splitlines()[:4]
     slots = [f"n1 dio /dev/vdb {first} 10", f"n2 dio /dev/vdb {second} 10"]
@@ -327,7 +327,7 @@ def test_more_services_than_openha_packet_holds_are_refused(field):
 # -- what runs goes on running --------------------------------------------------------------
 
 
-def test_running_service_is_adopted_as_running(field):
+def test_running_service_is_imported_as_started(field):
     """STARTED is marked as started, STOPPED and FROZEN_STOP are not; an old mark does not stay."""
     field.state("registry", "n1", b"2\0")
     field.state("busybox", "n1", b"0\0")
@@ -336,7 +336,7 @@ def test_running_service_is_adopted_as_running(field):
     assert (field.avail("registry"), field.avail("busybox")) == ("up", "down")
 
 
-def test_instance_states_of_earlier_daemon_are_discarded(field):
+def test_import_discards_service_states_stored_by_earlier_daemon(field):
     """OpenHA had the node meanwhile. What other nodes rely on stays: incarnation, epochs and their own."""
     field.root.var.mkdir(parents=True)
     field.root.run.mkdir(parents=True)
@@ -359,7 +359,7 @@ def test_instance_states_of_earlier_daemon_are_discarded(field):
 
 
 @pytest.mark.parametrize("content", [b"7\0", b"4\0", b"5\0"])
-def test_possibly_running_service_counts_as_running(field, content):
+def test_import_treats_possibly_running_service_as_running(field, content):
     """A wrong "stopped" lets two nodes run it; a wrong "running" waits for an operator."""
     field.state("registry", "n1", content)
     assert any("counted as running" in note for note in field.notes())
@@ -368,7 +368,7 @@ def test_possibly_running_service_counts_as_running(field, content):
 
 
 @pytest.mark.parametrize("content", [b"1\0", b"3\0", b"8\0", b"x", b""])
-def test_unknown_state_is_refused(field, content):
+def test_import_refuses_service_in_unknown_state(field, content):
     """The operator says which, in OpenHA's own words, since nobody can look."""
     field.state("registry", "n1", content)
     (error,) = field.plan().errors
@@ -379,7 +379,7 @@ def test_unknown_state_is_refused(field, content):
     )
 
 
-def test_states_of_other_nodes_are_ignored(field):
+def test_import_ignores_service_states_of_other_nodes(field):
     """Only the local instance is imported; the peer's states come over the wire."""
     field.write("services", field.line("registry", "n1", "n2") + "far /f.sh n2 n3 /bin/true\n")
     field.state("registry", "n2", b"3\0")
@@ -388,7 +388,7 @@ def test_states_of_other_nodes_are_ignored(field):
     assert field.notes() == ["services:2: far is not this node's: kept, and not cared for"]
 
 
-def test_a_cluster_link_becomes_a_service_of_the_agent(field):
+def test_cluster_symlink_is_imported_as_agent_service(field):
     """Its resources tell whether it is up; the mark helps where they cannot."""
     link = field.env("web")
     field.write("services", f"websvc {link} n1 n2 /bin/true\n")
@@ -401,7 +401,7 @@ def test_a_cluster_link_becomes_a_service_of_the_agent(field):
     assert (declared.name, declared.svcname) == ("websvc", "web")
 
 
-def test_check_script_that_may_fence_is_mentioned_once(field):
+def test_import_notes_once_that_check_script_may_be_fencing(field):
     """OpenHA's guide has a stonith command there; `hb.conf` has a better place for it."""
     check = field.sbin / "check.sh"
     check.write_text("#!/bin/sh\n")
@@ -414,7 +414,7 @@ def test_check_script_that_may_fence_is_mentioned_once(field):
     ]
 
 
-def test_a_cluster_link_without_its_file_is_an_error(field):
+def test_cluster_symlink_without_service_file_is_an_import_error(field):
     """Nothing would start it."""
     link = field.env("web")
     (field.root.etc / "web.env").unlink()
@@ -425,7 +425,7 @@ def test_a_cluster_link_without_its_file_is_an_error(field):
     ]
 
 
-def test_name_known_to_agent_is_mentioned(field):
+def test_import_notes_when_agent_already_has_service_of_same_name(field):
     """The script of the line is called no more."""
     field.env("registry")
     assert any("it is the agent's service from now on" in note for note in field.notes())
@@ -435,7 +435,7 @@ def test_name_known_to_agent_is_mentioned(field):
 # -- when it is refused ---------------------------------------------------------------------
 
 
-def test_a_running_openha_is_not_imported(field, import_here):
+def test_import_is_refused_while_openha_runs(field, import_here):
     """Its states could change behind us."""
     before = sorted(field.top.rglob("*"))
     with pytest.raises(hb_import.ImportRefused, match=r"OpenHA runs here \(nmond, process 150 and 1 more\)"):
@@ -444,7 +444,7 @@ def test_a_running_openha_is_not_imported(field, import_here):
     assert import_here().returncode == 0
 
 
-def test_nothing_is_imported_under_a_running_daemon_of_ours(field):
+def test_import_is_refused_while_our_daemon_runs(field):
     """It holds the lock of the root."""
     field.root.run.mkdir(parents=True)
     lock = daemon_lock.take_lock(field.root.lock)
@@ -477,7 +477,7 @@ class Daemon:
         return {"ok": True, "code": 0, "text": ""}
 
 
-def test_services_that_were_not_frozen_are_unfrozen_later(field):
+def test_unfreeze_after_import_restores_services_that_were_not_frozen(field):
     """STARTED and STOPPED, where the daemon found the same; all else is left to the operator."""
     names = ("runs", "rests", "frozen", "odd", "vanished", "free", "maintained")
     field.write(
@@ -512,7 +512,7 @@ def test_services_that_were_not_frozen_are_unfrozen_later(field):
     )
 
 
-def test_a_daemon_that_has_just_started_is_waited_for(field, monkeypatch):
+def test_unfreeze_waits_for_freshly_started_daemon(field, monkeypatch):
     """Until it has asked the agent, it says of nothing that it runs."""
     field.do()
     hb_import.unfreeze_imported(field.root, daemon := Daemon({}, phases=["verifying"] * 2))
@@ -531,7 +531,7 @@ def test_nothing_is_unfrozen_while_the_peer_is_not_heard(field):
     assert daemon.orders == []
 
 
-def test_unfreeze_without_an_import_is_refused(field):
+def test_unfreeze_without_previous_import_is_refused(field):
     """And so is a record that cannot be read."""
     with pytest.raises(hb_import.NothingImported):
         hb_import.unfreeze_imported(field.root, Daemon({}))
@@ -552,7 +552,7 @@ def test_dry_run_shows_only_effective_lines_of_commented_file(field):
     assert "hb.conf (replaced)\n    [hb]\n    protocol = both\nservice" in text
 
 
-def test_a_dry_run_shows_all_and_writes_nothing(field, golden):
+def test_import_dry_run_shows_full_plan_and_writes_nothing(field, golden):
     """The legacy tree of two scripted services, one of which runs here."""
     field.state("registry", "n1", b"2\0")
     field.state("busybox", "n1", b"6\0")
@@ -563,7 +563,7 @@ def test_a_dry_run_shows_all_and_writes_nothing(field, golden):
     assert sorted(field.top.rglob("*")) == before
 
 
-def test_fhs_tree_is_imported_with_all_kinds_of_notes(fhs, golden):
+def test_import_of_fhs_layout_prints_expected_notes(fhs, golden):
     """Tunables, lines that OpenHA ignores, a link to svcmgr, a service in maintenance."""
     fhs.tunables("FREEZE_SERVICE_SECONDARY_INSTANCE_ON_START=yes\nHEARTBEAT_TALK_DELAY_ON_START=4\n")
     fhs.write("monitor", f"{MONITOR}n1 serial /dev/ttyS0 x\n# comment\n")
@@ -581,7 +581,7 @@ def test_import_errors_go_to_stderr_with_exit_6(field, import_here, golden):
     golden(GOLDEN / "errors.txt", shown(field, import_here()))
 
 
-def test_json_is_one_document(field, import_here):
+def test_import_with_json_format_prints_one_document(field, import_here):
     """What text says, for programs; errors too."""
     ended = run(field, "import", str(field.directory), "--dry-run", "--format", "json")
     document = json.loads(ended.stdout)
@@ -618,7 +618,7 @@ def test_invalid_arguments_are_refused(words, said):
 
 
 @pytest.mark.parametrize("theirs", [b"0\0", b"2\0", b"3\0", b"7\0"])
-def test_service_not_frozen_on_peer_is_not_imported(field, import_here, theirs):
+def test_import_is_refused_if_service_is_not_frozen_on_peer(field, import_here, theirs):
     """It starts there as soon as this node is silent, and runs twice: who hurries can still prevent it."""
     field.state("registry", "n1", b"2\0")
     field.state("registry", "n2", theirs)
@@ -644,7 +644,7 @@ def test_services_to_freeze_first_are_listed_while_openha_runs(field, import_her
         import_here(programs=((150, "nmond"),))
 
 
-def test_a_state_of_an_earlier_boot_is_not_believed(field):
+def test_import_distrusts_openha_state_written_before_last_boot(field):
     """OpenHA writes each state as it starts, so it never ran since; the agent's services are looked at."""
     link = field.env("web")
     field.write("services", f"{field.line('registry', 'n1', 'n2')}web {link} n1 n2 /bin/true\n")
@@ -660,7 +660,7 @@ def test_a_state_of_an_earlier_boot_is_not_believed(field):
     assert not started_flag.is_started(field.root, "web")
 
 
-def test_active_one_of_two_installations_is_imported(field):
+def test_import_picks_active_one_of_two_openha_installations(field):
     """The later layout left the old tree behind, with states of years ago."""
     newer = field.root.top / "etc/openha"
     newer.mkdir(parents=True)

@@ -61,7 +61,7 @@ def write_key(field, text="not a key\n"):
     (field.root.hb / "key").chmod(0o600)
 
 
-def test_a_daemon_that_cannot_start_leaves_the_node_to_openha(field):
+def test_migration_restarts_openha_if_our_daemon_cannot_start(field):
     """Its daemons end, ours has no usable key, so they are started again with the states that they had."""
     write_key(field)
     nmond = subprocess.Popen(["sleep", "600"])
@@ -76,7 +76,7 @@ def test_a_daemon_that_cannot_start_leaves_the_node_to_openha(field):
     assert {path: path.read_bytes() for path in field.states.glob("*/*")} == states
 
 
-def test_nothing_is_stopped_before_peer_is_frozen(field):
+def test_migration_stops_nothing_until_peer_is_frozen(field):
     """It says on which node what is to be typed, whichever program runs there."""
     write_key(field)
     field.state("registry", "n2", b"0\0")
@@ -87,7 +87,7 @@ def test_nothing_is_stopped_before_peer_is_frozen(field):
     ]
 
 
-def test_nothing_is_stopped_without_key(field):
+def test_migration_stops_nothing_without_cluster_key(field):
     """Our daemon would not start."""
     with pytest.raises(MigrationRefused, match="hbmgr keygen on one node"):
         migrate_from_openha(move(field, programs=lambda: [(os.getpid(), "nmond")]))
@@ -124,7 +124,7 @@ def ours_runs(monkeypatch):
         (Daemon(here="STOP_FAILED"), "registry is STOP_FAILED here"),
     ],
 )
-def test_unsafe_rollback_is_refused(field, daemon, said):
+def test_rollback_to_openha_is_refused_when_unsafe(field, daemon, said):
     """Nothing is frozen, ended or written then."""
     field.do()
     with pytest.raises(MigrationRefused, match=said):
@@ -150,7 +150,7 @@ def test_interrupted_rollback_resumes(field, monkeypatch):
 
 
 @pytest.mark.usefixtures("ours_runs")
-def test_a_service_that_openha_does_not_know_keeps_the_node_here(field):
+def test_rollback_is_refused_if_openha_does_not_know_a_service(field):
     """Nobody would care for what runs."""
     field.do()
     field.write("services", field.line("busybox", "n2", "n1"))
@@ -257,7 +257,7 @@ def test_interrupted_migration_resumes(field, monkeypatch, deed, moment):
     assert node.states["registry"] == "FROZEN_START", "what a person has frozen since stays so"
 
 
-def test_failure_after_switchover_names_command_to_resume(field, monkeypatch):
+def test_migration_failure_after_switchover_prints_command_to_resume(field, monkeypatch):
     """Else all is frozen, and nobody takes anything over."""
     write_key(field)
     node = Moved(field, monkeypatch)

@@ -45,7 +45,7 @@ def test_a_failure_undoes_the_failed_step_and_the_earlier_ones_in_reverse_order(
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
-def test_a_signal_undoes_the_steps_and_a_second_one_does_not_interrupt_that(number):
+def test_signal_undoes_completed_steps_and_second_signal_does_not_interrupt_undo(number):
     """Ctrl-C, `kill` and a lost terminal are alike; the old handler comes back."""
 
     def send():
@@ -60,7 +60,7 @@ def test_a_signal_undoes_the_steps_and_a_second_one_does_not_interrupt_that(numb
         signal.signal(number, before)
 
 
-def test_a_step_that_cannot_be_undone_keeps_the_earlier_ones():
+def test_failed_undo_stops_rollback_of_earlier_steps():
     """An application must not be started again while its data are elsewhere."""
     log, run = [], procedure()
     with pytest.raises(Incomplete, match="step 2 was not undone, nor any before it: n2: the disk is full"):
@@ -68,7 +68,7 @@ def test_a_step_that_cannot_be_undone_keeps_the_earlier_ones():
     assert (log, run.changed) == (["a", "b", "undo c"], True)
 
 
-def test_nothing_is_undone_after_a_final_step():
+def test_nothing_is_undone_after_irreversible_step():
     """The message says how many steps are done."""
     log = []
     with pytest.raises(Incomplete, match="2 of 3 steps are done, and stay so"):
@@ -76,14 +76,14 @@ def test_nothing_is_undone_after_a_final_step():
     assert log == ["a", "b"]
 
 
-def test_a_wrong_command_line_is_a_json_document(capsys):
+def test_usage_error_is_printed_as_json_when_json_is_requested(capsys):
     """The parser ends the command before it has begun."""
     with pytest.raises(SystemExit):
         command.run(["add", "--format", "json"])
     assert json.loads(capsys.readouterr().out)["code"] == 2
 
 
-def test_an_error_is_a_json_document(capsys):
+def test_step_failure_is_printed_as_json_when_json_is_requested(capsys):
     """A program that reads the output never gets plain text."""
     assert procedure("json").run(fail) is ExitCode.FAILED
     expected = {"ok": False, "code": 1, "changed": False, "error": "n2: the disk is full", "text": ""}

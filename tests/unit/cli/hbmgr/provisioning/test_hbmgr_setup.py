@@ -90,7 +90,7 @@ def pair(tmp_path):
     return Pair(tmp_path)
 
 
-def test_both_nodes_get_the_same_files_and_a_second_run_changes_nothing(pair, disk):
+def test_setup_writes_same_files_on_both_nodes_and_second_run_changes_nothing(pair, disk):
     """From whichever node; what is there is shown, without its key."""
     code, said = pair.set_up("--disk", str(disk))
     assert code is ExitCode.DONE, said
@@ -114,7 +114,7 @@ def test_both_nodes_get_the_same_files_and_a_second_run_changes_nothing(pair, di
         assert files["key"].split()[-1] not in said
 
 
-def test_another_set_up_is_not_overwritten(pair, disk):
+def test_setup_does_not_overwrite_different_existing_configuration(pair, disk):
     """Neither by other options, nor that of another pair, nor where the nodes differ."""
     pair.set_up("--networks-alone")
     files = pair.files("n1")
@@ -133,7 +133,7 @@ def test_another_set_up_is_not_overwritten(pair, disk):
 
 
 @pytest.mark.parametrize(("node", "refused"), [("n2", "judge"), ("n2", "write"), ("n1", "write")])
-def test_refusal_by_one_node_leaves_both_unchanged(pair, node, refused):
+def test_setup_refused_by_one_node_leaves_both_unchanged(pair, node, refused):
     """Whichever it is, and however far the other one was."""
     pair.refusing[node] = refused
     with pytest.raises(HbError, match=f"{node}: no space left"):
@@ -215,7 +215,7 @@ def test_killed_setup_is_completed_by_next_run(pair):
     assert (code, pair.files("n1"), pair.files("n2")) == (ExitCode.DONE, files, files), said
 
 
-def test_a_dry_run_writes_nothing_and_shows_what_each_line_is_for(pair, disk):
+def test_setup_dry_run_writes_nothing_and_explains_each_line(pair, disk):
     """It has both nodes judge the files all the same."""
     code, said = pair.set_up("--disk", str(disk), "--dry-run")
     assert code is ExitCode.DONE
@@ -248,14 +248,14 @@ def test_different_disks_with_same_name_are_detected(pair, disk):
         (("--card", "n1=192.0.2.1"), "--card n1=ADDRESS --card n2=ADDRESS"),
     ],
 )
-def test_invalid_arguments_give_one_line(pair, words, said):
+def test_invalid_arguments_give_one_line_error(pair, words, said):
     """Before anything is written."""
     with pytest.raises(WrongInvocation, match=said) as refused:
         pair.set_up(*words)
     assert len(str(refused.value).splitlines()) == 1
 
 
-def test_networks_and_disks_that_both_have_are_proposed():
+def test_setup_proposes_networks_and_disks_that_both_nodes_have():
     """Interfaces may have other names there; a bridge for containers has one address on both."""
     here = [
         Address("eth0", "192.0.2.1", 24),
@@ -304,7 +304,7 @@ def test_etcd_and_bmc_passwords_reach_both_nodes(pair, tmp_path):
         assert {path.stat().st_mode & 0o77 for path in (place.hb / "card", place.hb / "secret")} == {0}
 
 
-def test_the_plan_comes_first_and_json_says_whether_anything_changed(pair, capsys):
+def test_setup_json_output_has_plan_and_changed_flag(pair, capsys):
     """An error is a JSON document, too."""
 
     def typed(*words):
@@ -328,7 +328,7 @@ def test_the_plan_comes_first_and_json_says_whether_anything_changed(pair, capsy
 
 
 @pytest.mark.parametrize("words", [(), ("--dry-run",)])
-def test_the_remedy_for_a_used_disk_works_before_the_setup(pair, disk, monkeypatch, words):
+def test_setup_does_not_erase_non_empty_disk_without_consent(pair, disk, monkeypatch, words):
     """It erases nothing without consent."""
     used = bytes(1080) + b"\x53\xef" + bytes(1 << 20)
     disk.write_bytes(used)
@@ -370,7 +370,7 @@ def rebuilt(pair, disk, monkeypatch):
 
 
 @pytest.mark.parametrize("source", LOOPBACK)
-def test_a_rebuilt_node_gets_the_settings_and_its_services(rebuilt, source):
+def test_rebuilt_node_receives_cluster_config_and_its_services(rebuilt, source):
     """With their directories, modes and links; not a service that it may not run."""
     assert rebuilt.set_up(source=source)[0] is ExitCode.DONE
     etc = rebuilt.roots["n2"].etc
@@ -390,7 +390,7 @@ def test_a_rebuilt_node_gets_the_settings_and_its_services(rebuilt, source):
     assert "nothing was changed" in rebuilt.set_up(source=source)[1]
 
 
-def test_beside_an_installed_agent_a_rebuilt_node_gets_the_links_of_that_agent(rebuilt, monkeypatch):
+def test_rebuilt_node_receives_service_symlinks_for_installed_agent(rebuilt, monkeypatch):
     """Agent 1.5 knows a service by a link to its own command, and an application by numbered links."""
     place = rebuilt.roots["n2"]
     agent = InstalledAgent(Family.V1, "1.5", place.top, place.etc, place.var, place.top, place.top / "svcmgr")
@@ -400,7 +400,7 @@ def test_beside_an_installed_agent_a_rebuilt_node_gets_the_links_of_that_agent(r
     assert os.access(place.etc / "web.d/S10web.service", os.X_OK)
 
 
-def test_a_failure_leaves_a_rebuilt_node_as_it_was(rebuilt):
+def test_failed_setup_leaves_rebuilt_node_unchanged(rebuilt):
     """Its services are gone again, and it has the package's hb.conf."""
     before, rebuilt.refusing["n2"] = rebuilt.files("n2"), "check"
     with pytest.raises(HbError, match="all steps were undone"):
@@ -411,7 +411,7 @@ def test_a_failure_leaves_a_rebuilt_node_as_it_was(rebuilt):
     )
 
 
-def test_a_node_with_an_empty_disk_of_the_same_name_is_refused(rebuilt, disk):
+def test_joining_node_with_unshared_empty_disk_of_same_name_is_refused(rebuilt, disk):
     """Its lease would be where no other node looks."""
     other = disk.with_name("other.img")
     other.write_bytes(bytes(1 << 20))
@@ -473,7 +473,7 @@ def test_node_needs_own_bmc_to_join_fenced_cluster(pair, tmp_path):
         assert (place.hb / "card-n3.password").read_bytes() == b"s3cret\n"
 
 
-def test_new_node_gets_links_like_those_of_old_node():
+def test_joining_node_gets_same_kinds_of_heartbeat_links_as_existing_node():
     """Multicast, etcd and OpenHA's long slots; a cable between the old nodes is left out."""
     monitor = """
         n1 net eth0 239.1.1.1 5010 8
@@ -512,7 +512,7 @@ def test_new_node_gets_links_like_those_of_old_node():
         ("ssh: Could not resolve hostname n2", "/etc/hosts"),
     ],
 )
-def test_unreachable_node_gets_one_line_with_remedy(monkeypatch, said, remedy):
+def test_unreachable_node_gives_one_line_error_with_remedy(monkeypatch, said, remedy):
     """The line has the words of ssh, too."""
     monkeypatch.setattr(node_steps.remote, "SSH", ("sh", "-c", 'echo "$0" >&2; exit 255', said))
     with pytest.raises(
@@ -541,7 +541,7 @@ node_steps.run_remote_step(Root(pathlib.Path(sys.argv[1])), "n2")
 
 
 @pytest.mark.patient
-def test_remote_step_ends_with_its_ssh_and_excludes_other_steps(tmp_path):
+def test_remote_setup_step_holds_lock_and_ends_with_its_ssh_session(tmp_path):
     """The end of ssh closes the step's output."""
     argv, request = [sys.executable, "-c", LONG_STEP, str(tmp_path)], b'{"do": "long", "service": "web"}'
     with subprocess.Popen(
