@@ -28,7 +28,7 @@ TAKEOVERS := tests/lab/failover/test_takeover.py tests/lab/lease/test_lease_take
 PROSE := README.md ARCHITECTURE.md CONTRIBUTING.md CHANGELOG.md docs conf.d debian packaging opensvc_hb drivers tests
 
 .PHONY: help setup setup-all venv demo lint test test-all test-quick test-suite test-oldest test-newest test-debian \
-	test-packaging test-lab test-takeovers monkey test-agents can-run-vms vm-test vm-clean sim bench docs deb rpm clean
+	test-packaging test-lab test-takeovers monkey test-agents can-run-vms vm-test vm-clean sim bench docs site deb rpm clean
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -136,6 +136,16 @@ docs: venv ## draw docs/rules.md from the decision table, docs/safety.md by the 
 	$(BIN)/python packaging/write-safety > docs/safety.md
 	$(BIN)/python packaging/write-keywords-page > docs/man/svc.env.5
 	$(BIN)/python packaging/write-keywords-page --markdown > docs/service-file.md
+
+site: .venv-site/.tools ## build the guides as a web site into build/site; a broken link fails
+	.venv-site/bin/mkdocs build
+
+.venv-site/.tools: packaging/site-tools.txt
+	@packaging/find-python system >/dev/null || packaging/install-system-packages packaging/site-packages.txt
+	@python=$$(packaging/find-python system) || { echo "make site needs Python's venv: install python3-venv"; exit 1; }; \
+		"$$python" -m venv .venv-site
+	@.venv-site/bin/pip install --quiet --disable-pip-version-check --requirement packaging/site-tools.txt
+	@touch $@
 
 deb: ## build the Debian packages into build/ (as root it installs what building needs)
 	@[ "$$(id -u)" != 0 ] || packaging/install-system-packages packaging/build-packages.txt

@@ -41,6 +41,12 @@ def test_each_guide_that_a_message_or_a_manual_page_names_exists():
     assert wrong == []
 
 
+def test_the_navigation_of_the_site_lists_each_page_once():
+    """`make site` fails otherwise, and `make test` does not run it."""
+    listed = re.findall(r"^ +- .*?([\w-]+\.md)$", (TOP / "mkdocs.yml").read_text(encoding="utf-8"), re.M)
+    assert sorted(listed) == sorted(page.name for page in ALL_PAGES)
+
+
 def parser_defaults():
     """Return the default of each option that has one, by command and option."""
     (commands,) = [

@@ -1,0 +1,69 @@
+# The guides as a web site. `make site` builds it; `.venv-site/bin/mkdocs serve` shows it, with the search.
+site_name: opensvc_hb
+site_dir: build/site
+use_directory_urls: false
+exclude_docs: man/
+hooks:
+  - packaging/site_hooks.py
+plugins:
+  - search
+theme:
+  name: readthedocs
+  highlightjs: false # it would be loaded from another site
+markdown_extensions:
+  - sane_lists
+  - toc:
+      permalink: true
+
+# Each of these warnings fails the build.
+strict: true
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+nav:
+  - Overview: README.md
+  - Set up:
+      - Install: install.md
+      - Two nodes: two-nodes.md
+      - A witness (etcd): vote.md
+      - Fencing: fencing.md
+      - A replicated disk: replicated-disk.md
+      - Applications: applications.md
+      - Docker: docker.md
+      - Disks: disks.md
+      - Relations: relations.md
+      - More nodes: more-nodes.md
+  - Operate:
+      - Troubleshooting: troubleshooting.md
+      - Planned work: planned-work.md
+      - Monitored resources: monitoring.md
+      - Checks and failback: placement.md
+      - Notifications: notifications.md
+      - Ansible: ansible.md
+      - Safety: safety.md
+      - The lease: lease.md
+  - Come from elsewhere:
+      - keepalived and Pacemaker: coming-from.md
+      - From OpenHA: migration.md
+      - OpenSVC agents: agents.md
+      - OpenHA's commands: openha.md
+      - Differences: differences.md
+  - Look up:
+      - The service file: service-file.md
+      - How it works: how-it-works.md
+      - States: states.md
+      - Alarms: alarms.md
+      - Rules: rules.md
+      - Exit codes: exit-codes.md
+      - Performance: performance.md
+      - Compatibility: compatibility.md
+      - Security: security.md
+      - Glossary: glossary.md
+      - Changelog: CHANGELOG.md
+  - Develop:
+      - Architecture: ARCHITECTURE.md
+      - Contributing: CONTRIBUTING.md
+      - The simulator: simulator.md

@@ -1,0 +1,48 @@
+"""Let MkDocs build the documents as they are written for a repository's browser (CommonMark).
+
+mkdocs.yml names this file, and MkDocs calls the functions whose names begin with `on_`.
+"""
+
+import re
+from pathlib import Path
+
+from markdown_it import MarkdownIt
+from mkdocs.structure.files import File
+
+TOP = Path(__file__).resolve().parent.parent
+LIST_INDENT = 4  # the columns that MkDocs demands for each level of a list
+
+
+def anchor(heading, separator):
+    """Return a heading's anchor. Unlike MkDocs, a repository's browser keeps repeated hyphens."""
+    return re.sub(r"[^\w -]", "", heading.lower()).replace(" ", separator)
+
+
+def on_config(config):
+    """Give the headings the anchors that the links use."""
+    config.mdx_configs.setdefault("toc", {})["slugify"] = anchor
+
+
+def on_files(files, config):
+    """Add the pages of the top folder next to the guides; README.md becomes the home page."""
+    for path in [*TOP.glob("*.md"), TOP / "LICENSE"]:
+        text = path.read_text(encoding="utf-8").replace("](docs/", "](")
+        files.append(File.generated(config, path.name, content=text))
+
+
+def on_page_markdown(markdown, **_):
+    """Indent and separate the items of lists as MkDocs demands, or their content would fall out of them."""
+    written = markdown.split("\n")
+    lines = list(written)
+    has_paragraphs = False  # whether the current outermost list contains an empty line
+    for token in MarkdownIt().parse(markdown):
+        if token.type.endswith("_list_open") and token.level == 0:
+            has_paragraphs = "\n\n" in "\n".join(written[slice(*token.map)]).strip()
+        if token.type == "list_item_open":
+            first, end = token.map
+            marker = re.match(r" *(\S+ +)", written[first])[1]
+            for number in range(first + 1, end):
+                lines[number] = " " * (LIST_INDENT - len(marker)) + lines[number]
+            if has_paragraphs:
+                lines[first] = "\n" + lines[first]
+    return "\n".join(lines)
