@@ -41,7 +41,13 @@ from opensvc_hb.core.queries.ranking import ranked_nodes
 from opensvc_hb.core.queries.relations import describe, nodes_in, unmet
 from opensvc_hb.core.queries.silence_times import unreadable_until
 from opensvc_hb.core.queries.summarise import is_shared
-from opensvc_hb.core.queries.takeover_candidates import refusal, thaw_hint, why_no_candidate, why_not_on
+from opensvc_hb.core.queries.takeover_candidates import (
+    failed_check,
+    refusal,
+    thaw_hint,
+    why_no_candidate,
+    why_not_on,
+)
 from opensvc_hb.core.rules.related import START_RULES
 from opensvc_hb.core.rules.situation import Verdict
 from opensvc_hb.core.services import related_moves, remote_switch
@@ -315,6 +321,9 @@ def _handle_giveback(turn: Turn, instance: Instance, event: CommandGiven) -> Non
             _handle_switch(turn, instance, replace(event, verb=Verb.SWITCH, to=node, reason=reason))
             return
         obstacle_text += f"; {reason_text}"
+    for node in turn.config.services[name].nodes:
+        if node != runs_on and (check := failed_check(turn.current(), name, node)):
+            obstacle_text += f"; on {node}, {check}"
     text = f"it stays on {runs_on}, its best node now" if runs_on else "it runs on no node that is heard"
     turn.reply(event.command_id, ExitCode.DONE, f"{name}: {text}{obstacle_text}")
 

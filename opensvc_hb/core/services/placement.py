@@ -45,7 +45,10 @@ def wanted_move(state: NodeState, instance: Instance, now: float) -> Optional[Mo
         move = related_moves.adjusted(state, name, move)
     moves_max = state.config.services[name].monitoring.moves_max
     if move.to and move.is_counted and resource_monitor.moves_count(state, instance, now) >= moves_max:
-        return Move("A1", f"{move.text}: it stays, because max_moves is used up", is_alarm=True)
+        is_failback = move.rule_id == "A6"  # the service runs well where it is, so nobody needs waking
+        hint = f"; by hand: hbmgr {'giveback' if is_failback else 'switch'} {name}"
+        text = f"{move.text}: it stays, because max_moves is used up{hint}"
+        return Move("A1", text, is_alarm=not is_failback)
     return move
 
 

@@ -25,7 +25,7 @@ from opensvc_hb.core.queries import relations
 from opensvc_hb.core.queries.health import check_text
 from opensvc_hb.core.queries.owners import unlisted_owners
 from opensvc_hb.core.queries.summarise import needs_lease
-from opensvc_hb.core.queries.takeover_candidates import start_obstacles
+from opensvc_hb.core.queries.takeover_candidates import failed_check, start_obstacles
 from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.services.resource_monitor import monitor_rows
 from opensvc_hb.daemon.advice.instance_warnings import warnings_of
@@ -239,7 +239,10 @@ def _placement_status(state: NodeState, instance: Instance, now: float) -> Optio
         move_text = f": it moves to {move.to} in {max(0.0, move.due_at - now):.0f} s" if move.to else ""
         return {"id": move.rule_id, "sentence": f"{move.text}{move_text}"}
     runs_off_home = any(shown_state(state, instance, node) is State.STARTED for node in nodes[1:])
-    advice = "" if start_obstacles(state, instance).get(nodes[0]) else f": hbmgr giveback {name}"
+    is_barred = start_obstacles(state, instance).get(nodes[0]) or relations.unmet(state, name, nodes[0])
+    advice = "" if is_barred else f": hbmgr giveback {name}"
+    if check := failed_check(state, name, nodes[0]):
+        advice = f", where {check}"
     return {"id": "", "sentence": f"away from its first node, {nodes[0]}{advice}"} if runs_off_home else None
 
 

@@ -5,6 +5,7 @@ from conversation import Play
 
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.services import failback
+from opensvc_hb.daemon.control.documents import _placement_status
 
 CHECKED, RETURNING = "check_s=1", "failback_s=20"
 
@@ -198,3 +199,19 @@ def test_giveback_reports_why_service_cannot_return_to_preferred_node():
     """The first node cannot take it."""
     cluster = Cluster("").do("freeze-stop svc1 on deb1", "run 3s", "giveback svc1 on deb2", "run 1s")
     assert "it stays on deb2, its best node now; it is frozen on deb1" in cluster.answer()
+
+
+def test_giveback_and_status_name_the_check_that_fails_on_the_first_node():
+    """The status must not advise a giveback that would move nothing."""
+    cluster = Cluster(CHECKED).do("check svc1 on deb1 fails", "run 15s", "giveback svc1 on deb2", "run 1s")
+    assert "it stays on deb2, its best node now; on deb1, check#1 fails" in cluster.answer()
+    core = cluster.core("deb2")
+    sentence = _placement_status(core, core.instances["svc1"], core.step_at)["sentence"]
+    assert sentence == "away from its first node, deb1, where check#1 fails (simulated)"
+
+
+def test_failback_that_max_moves_prevents_is_no_alarm():
+    """The service runs well where it is."""
+    move = after_a_reboot(f"{RETURNING} max_moves=0").do("run 60s").core("deb2").instances["svc1"].move
+    assert (move.rule_id, move.is_alarm) == ("A1", False)
+    assert move.text.endswith("by hand: hbmgr giveback svc1")
