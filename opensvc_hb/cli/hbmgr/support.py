@@ -38,12 +38,16 @@ _SYSTEM_COMMANDS = ("uname -a", "cat /etc/os-release", "ip address", "journalctl
 _WORDS = r"(?:passw(?:or)?d|passphrase|pass(?![a-z])|pwd|secret|token|community|(?:[_-]|api)(?:key|kg)\b)"
 _NAME = rf"{_WORDS}(?![\w-]*[_-](?:file|path|script))[\w@.-]{{0,80}}"
 _VALUE = r"""(\\?"[^"\n]*"|'[^'\n]*'|(?:[^\s"\\]|\\[^"\n])+)"""
+_COMMAND_KEYWORD = re.compile(
+    r"(_script|cmd|command|environment)$|^(check|start|stop|info|script)$|^(blocking_)?(pre|post)_"
+)
 _PATTERNS = (  # the second group is the secret
     rf"(?im)^([ \t]*[\w-]{{0,80}}{_NAME}[ \t]*[=:][ \t]*)(.+)",  # a keyword's line
     rf"""(?i)(["'][\w-]{{0,80}}{_NAME} ?[=:] ?)([^"'\n]*[^"'\n\\])""",  # 'PASSWORD=two words'
     rf"""(?i)({_NAME}\\?["']?[ \t]*[=:][ \t]*){_VALUE}""",  # password=word, "password": "word"
     rf"(?i)(\s-[\w-]{{0,80}}{_NAME}[ \t]+|\s(?-i:-P)[ \t]+|\bBearer ){_VALUE}",  # --password word
     rf"(\b(?:mysql|mariadb)[^\n]{{0,200}}? -p){_VALUE}",
+    rf"(\b(?:redis|valkey)-cli[^\n]{{0,200}}? -a +|\s(?:-u|--user)[ =]+[\w.-]+:){_VALUE}",
     r"(://[^\s/:@]*:)([^\s/]+)(?=@)",  # in a URL
     r"(PRIVATE KEY-----)([\w\s+/=\\]{64,})",
 )
@@ -121,9 +125,7 @@ def _secrets_of(file: Configuration) -> Iterator[str]:
         values = [match[2] for pattern in _PATTERNS for match in re.finditer(pattern, line)]
         if re.fullmatch(rf"key|uuid|[\w-]*{_NAME}", entry.keyword):
             values += entry.value.splitlines()
-        if re.search("(_script|cmd|command|environment)$", entry.keyword) and re.search(
-            r"[\s=]", entry.value
-        ):
+        if _COMMAND_KEYWORD.search(entry.keyword.partition("@")[0]) and re.search(r"[\s=]", entry.value):
             values += [*entry.value.splitlines(), entry.value.split(maxsplit=1)[-1]]  # any word may be secret
         for keyword in re.findall(r"env\.([\w-]+)", " ".join(values)) if "env" in file.sections else ():
             values += [other.value for other in file.entries("env") if other.keyword == keyword]

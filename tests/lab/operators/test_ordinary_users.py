@@ -34,10 +34,10 @@ def test_unix_groups_grant_read_or_control_access_and_journal_records_user(lab):
     lab.start_daemons()
     lab.hand_over("web")
     n1, n2 = lab.nodes
-    for word in ("links", "status"):
+    for words in (["links"], ["status", "--all"]):
         for group in (LOOKS, ACTS):
-            assert "UP" in as_somebody(n1, group, word).check().out
-        assert "no right to talk to the hb daemon" in as_somebody(n1, OTHERS, word).err
+            assert "UP" in as_somebody(n1, group, *words).check().out
+        assert "no right to talk to the hb daemon" in as_somebody(n1, OTHERS, *words).err
     refused = as_somebody(n1, LOOKS, "switch", "web")
     assert refused.status == ExitCode.REFUSED
     assert "nobody may look, not act" in refused.err

@@ -48,6 +48,9 @@ word = planted-reference
 mnt_opt = rw,password=planted-mount,vers=3,credentials=TOP/root/smb
 [container#1]
 environment = "DB_PASSWORD=planted-one planted-two" LOGIN=planted-variable API_TOKEN={env.word}
+blocking_pre_start@n2 = /usr/bin/login-tool -x planted-trigger
+check = /usr/bin/probe -z planted-check ping
+comment = curl -u admin:planted-curl; redis-cli -a planted-redis ping
 run_args = -e MYSQL_PWD=planted-run --env 'REDIS_PASS=planted-three planted-four'
 [app#1]
 start = /srv/run --db-password planted-option
