@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from mutants import Edit, Mutant, applied
 
+from opensvc_hb.core.rules.related import START_RULES
 from opensvc_hb.core.rules.table import RULES
 from opensvc_hb.core.writers import pending_stop
 from opensvc_hb.sim.conversation import conversation
@@ -132,5 +133,5 @@ def test_documentation_lists_every_rule_that_may_keep_a_service_down():
     text = (Path(__file__).parents[2] / "docs/simulator.md").read_text(encoding="utf-8")
     named = text.partition("### What must run in the end")[2].partition("## What every profile")[0]
     rows = {*HOLDS, *HOLDS_WITHOUT_PEER}
-    assert rows <= {rule.id for rule in RULES}
+    assert rows <= {*START_RULES, *(rule.id for rule in RULES)}
     assert [row for row in sorted(rows) if row not in named] == []

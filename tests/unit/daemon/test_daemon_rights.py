@@ -9,6 +9,7 @@ import sys
 import tempfile
 from pathlib import Path
 from queue import SimpleQueue
+from types import SimpleNamespace
 
 import pytest
 from core_builders import NOW, make_config, make_instance, make_node
@@ -60,9 +61,9 @@ def answers(inbox, rights=ROOT_ONLY):
 
 def told(request, peer=ROOT, rights=ROOT_ONLY):
     """Return what a request is answered at once, and what it puts into the monitor's inbox."""
-    said, inbox = [], SimpleQueue()
+    said, events = [], []
+    inbox = SimpleNamespace(put=lambda *items: events.extend(items))
     answers(inbox, rights).handle(request, peer, said.append)
-    events = [inbox.get() for _ in range(inbox.qsize())]
     return said, [getattr(item, "event", item) for item in events]
 
 

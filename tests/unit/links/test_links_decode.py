@@ -88,7 +88,7 @@ def test_decode_shows_no_lease_for_network_heartbeat(decoded):
     [datagram] = Sealer(KEYRING, NODES[0], LINK.id).seal(make_beat(1), with_table=False)
     document = decoded(datagram, KEYRING)
     assert (document["kind"], "lease" in document) == ("beat", False)
-    assert "lease" not in decoded_text(document)
+    assert "lease" not in decoded_text(document).partition("\n")[2]  # the first line has the path
     for junk in (b"", bytes(SLOT_BYTES), b"junk" * 2000):
         with pytest.raises(CannotDecode, match="not a native beat or slot"):
             decoded(junk)

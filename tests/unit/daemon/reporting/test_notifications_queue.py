@@ -100,7 +100,7 @@ def test_hung_notify_command_is_killed_with_its_children(make, tmp_path):
 
 def test_reload_resends_last_lost_event_and_clears_delivery_alarm(make, tmp_path):
     """In a quiet cluster no further event would show that the command works again."""
-    teller = make(script(tmp_path, "#!/bin/sh\nexit 7\n"), delays_s=[])
+    teller = make(script(tmp_path, "#!/bin/sh\nexit 7\n"), pauses_s=[])
     teller.tell(happening())
     wait_for(lambda: teller.statistics().failed, "the event is given up")
     teller.use(script(tmp_path, NOTE))
