@@ -101,12 +101,12 @@ def test_hung_notify_command_is_killed_with_its_children(make, tmp_path):
 def test_reload_resends_last_lost_event_and_clears_delivery_alarm(make, tmp_path):
     """In a quiet cluster no further event would show that the command works again."""
     teller = make(script(tmp_path, "#!/bin/sh\nexit 7\n"), pauses_s=[])
-    teller.tell(happening())
+    teller.put(happening())
     wait_for(lambda: teller.statistics().failed, "the event is given up")
     teller.use(script(tmp_path, NOTE))
     wait_for(lambda: not teller.statistics().problem, "the event is delivered")
     teller.use(teller.command)
-    teller.tell(happening(2))
+    teller.put(happening(2))
     wait_for(lambda: teller.statistics().told >= 2, "the next event is delivered")
     assert [json.loads(line)["text"] for line in lines(tmp_path / "events")] == ["change 1", "change 2"]
 
