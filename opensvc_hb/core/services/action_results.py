@@ -309,7 +309,8 @@ def _freeze_if_disks_lost(turn: Turn, instance: Instance, had_permit: bool = Tru
 def _stop_problem(event: ActionFinished) -> Optional[str]:
     """Return why a stop does not count as complete, so that no peer may start; None if it is complete."""
     if event.avail in (Avail.UP, Avail.MIXED):
-        return f"it still holds something here{_suffix(event)}"
+        what_is_up = _suffix(event) or (": all of it is still up" if event.avail is Avail.UP else "")
+        return f"it still holds something here{what_is_up}"
     if event.avail is Avail.UNKNOWN:
         return f"whether it still holds something here is unknown{_suffix(event)}"
     if event.avail is Avail.NOT_EVALUATED and event.outcome is not ActionResult.DONE:
