@@ -32,6 +32,7 @@ from opensvc_hb.core.model.states import (
     TARGET_VERBS,
     UNDER_WAY,
     ActionVerb,
+    Avail,
     State,
     Verb,
 )
@@ -344,6 +345,10 @@ def stop_verb(turn: Turn, instance: Instance, purpose: Purpose) -> ActionVerb:
     # service, and might remove what belongs to the peer, such as an entry in a load balancer. The remains
     # of a failure may still be stopped on request.
     state, orders = turn.state, []
+    peer_states = {peer.state_of(instance.service) for peer in turn.peers.values()}
+    is_clean_failure = instance.state is State.START_FAILED and instance.resources is Avail.DOWN
+    if is_clean_failure and peer_states & {State.START_READY, State.STARTING}:
+        return ActionVerb.VERIFY  # our beats have permitted that start already
     is_guarded = purpose is Purpose.LEASE or instance.state in {*ENDED_BY_GUARDIAN, State.STOPPING}
     if is_guarded and state.guard_order is not None and instance.service in dict(state.guard_order.services):
         orders.append(state.guard_order)

@@ -125,7 +125,7 @@ def _move_problem(turn: Turn, instance: Instance) -> Optional[str]:
     if instance.switchover.until is not None or states & UNDER_WAY:
         return None
     if State.START_FAILED in states:
-        return "it was stopped, and its start failed on another node; it comes back here"
+        return "its start failed on another node: it is down until it has started here"
     return why_no_candidate(state, name) if runs_nowhere(state, name, turn.now) else ""
 
 

@@ -14,6 +14,7 @@ from opensvc_hb.core.model.states import ActionVerb, Avail, State
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.core.rules.retry import BACKOFF_S
 from opensvc_hb.core.step import step
+from opensvc_hb.core.turn import Turn, stop_verb
 from opensvc_hb.core.writers import next_start
 from opensvc_hb.errors import NEEDS_A_PERSON
 
@@ -136,3 +137,15 @@ def test_retries_do_not_keep_taking_disks_from_silent_node(reserves, is_again):
     assert is_tried(state, NOW + BACKOFF_S[0]) is is_again
     dead = replace(state.peers["deb2"], confirmed_dead=True)
     assert is_tried(replace(state, peers={"deb2": dead}), NOW + BACKOFF_S[0])
+
+
+@pytest.mark.parametrize(
+    ("peer_state", "verb"), [(State.START_READY, ActionVerb.VERIFY), (State.STOPPED, ActionVerb.STOP)]
+)
+def test_retry_runs_no_stop_while_peer_starts_after_clean_failure(peer_state, verb):
+    """The peer may start at once, because the failed start left nothing here."""
+    config = make_config()
+    state = make_node(
+        config, [make_instance(State.START_FAILED)], make_peer(config, [make_entry(peer_state)])
+    )
+    assert stop_verb(Turn(state, NOW), state.instances["svc1"], Purpose.TARGET) is verb
