@@ -201,10 +201,11 @@ def test_stop_fails_if_active_ip_address_was_removed_from_service_file(lab):
     """The agent no longer removes it. The operator does, and then the service moves."""
     n1, _ = lab.nodes
     _edit(lab, "10.99.99.1", "10.99.99.3")
-    assert n1.hbmgr("switch", "web").status == 1
-    assert "address 10.99.99.1" in " ".join(n1.hbmgr("status").out.split())
+    switched = n1.hbmgr("switch", "web")
+    assert (switched.status, "address 10.99.99.1" in " ".join(switched.err.split())) == (1, True), switched
+    lab.wait_state("n1", "web", "STARTED")
     n1.run(["sh", "-c", "ip address del $(ip -br address | grep -o '10.99.99.1/[0-9]*') dev eth1"]).check()
-    n1.hbmgr("retry", "web").check()
+    n1.hbmgr("switch", "web").check()
 
 
 @pytest.mark.parametrize("timeout_s", [10.0])  # an agent needs a second and more for an orderly stop

@@ -27,6 +27,7 @@ NEEDS_MORE = {
     r"hbmgr agent .|svcmgr -s SVC start$": "an OpenSVC agent: test_installed_agent.py",
     r"hbmgr (fence (test|describe)|replica)\b": "a device, DRBD: test_fence_agents.py, tests/vm",
     r"hbmgr (simulate|web\b|events --follow|status --watch)": "time: tests/sim, test_hbmgr_web.py",
+    r"hbmgr (support|notify test)|.* db,web$": "a file, a command, a second service: their unit tests",
     r"hbmgr clear-disk|.*(edit config|create --config|startip)": "a terminal, an address: their unit tests",
 }
 """Commands that need what this cluster lacks, and who types them."""
@@ -34,6 +35,7 @@ ALONE = "confirm-dead"
 """What is typed while the other node is dead, last."""
 NAMED_ONLY = re.compile(
     r"hbmgr (on|off|hold|retry|switch|start|stop|freeze-\w+|unfreeze|force-\w+|confirm-dead)$|svcmgr [a-z]"
+    r"|hbmgr giveback$|svcmgr -s SVC$"
 )
 """The name of a command, in a sentence."""
 REFUSED = {
@@ -90,6 +92,9 @@ def test_each_documented_command_succeeds_on_running_cluster(lab: Lab):
         ended = getattr(where, program)(*words)
         if bool(ended.status) != any(re.match(form, line) for form in REFUSED):
             wrong.append(f"{where.name}# {line}: {ended.status}: {ended.err or ended.out}")
+        if line.startswith("hbmgr standby"):
+            for node in lab.nodes:
+                where.hbmgr("online", node.name).check()
         if line == "hbmgr leave":
             where.daemon.wait(LIMIT_S)
         if line.endswith(DISABLES):
