@@ -19,6 +19,7 @@ from opensvc_hb.daemon.alarms.alarm_input import AlarmInput, DaemonProblems
 from opensvc_hb.daemon.control.documents import status_document
 from opensvc_hb.daemon.notifications.metrics import metrics_text
 from opensvc_hb.errors import ExitCode
+from opensvc_hb.sim import campaign
 from opensvc_hb.sim.invariants.checker import Checker
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 from opensvc_hb.sim.scenarios.profiles import Profile
@@ -379,3 +380,9 @@ def test_a_broken_rule_fails_its_scenario(rule):
     scenario, edit = BROKEN[rule]
     with applied(Mutant(rule, rule, Profile.PLACEMENT, (edit,))), pytest.raises(AssertionError):
         scenario()
+
+
+@pytest.mark.slow
+def test_forced_start_overrides_relation_also_if_takeover_needs_consent():
+    """In this run the peer is gone, `takeover = ask` is set, and a hard affinity cannot be met."""
+    assert campaign.run(Profile.PLACEMENT, 35, 4600).failure is None

@@ -337,12 +337,12 @@ def _start(turn: Turn, instance: Instance, event: CommandGiven) -> None:
         _refuse_for_state(turn, instance, event)
         return
     rule = matching_rule(turn.current(), instance, turn.now)
-    if event.force and rule.id in START_RULES:
-        turn.journal(instance.service, "operator", START_RULES["R9"], rule.sentence, "R9")
-        instance = next_start.ignore_relations(instance)
-        rule = matching_rule(turn.current(), instance, turn.now)
     if rule.id == "U7":
         instance = next_start.request_takeover(instance)
+        rule = matching_rule(turn.current(), instance, turn.now)
+    if event.force and rule.id in START_RULES:  # a relation shows only once nothing else holds the start
+        turn.journal(instance.service, "operator", START_RULES["R9"], rule.sentence, "R9")
+        instance = next_start.ignore_relations(instance)
         rule = matching_rule(turn.current(), instance, turn.now)
     if rule.verdict is Verdict.START:
         start(turn, _add_waiter(turn, instance, event), _command_text(event), rule.id)

@@ -17,6 +17,7 @@ from opensvc_hb.core.model.node_state import Phase
 from opensvc_hb.core.model.standby import order_for
 from opensvc_hb.core.model.states import FROZEN, UNDER_WAY, UP, State
 from opensvc_hb.core.model.target import TargetState
+from opensvc_hb.core.queries.relations import unmet
 from opensvc_hb.core.queries.remedy import retry_verb
 from opensvc_hb.core.services.target_sync import frozen_by_target
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
@@ -263,6 +264,8 @@ class LivenessPhase:
             hold = None if rule is None else self._allowed_holds(host).get(rule.id)
             if rule is not None and rule.id == "O9" and host.core.instances[name].health.force_started:
                 lines.append(f"stop {name} on {node}")  # force-started: stop, then start it
+            elif rule is not None and rule.id == "U7" and unmet(host.core, name, node):
+                lines.append(f"start {name} on {node} force")  # as the refusal of a plain start says
             elif hold is not None and hold.operator_command:
                 peer = self._absent_node or next(iter(host.core.peers))
                 retry = retry_verb(host.core.instances[name])
