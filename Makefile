@@ -65,14 +65,16 @@ test: ## what each change must pass, as CI runs it (root for the lab; 10 minutes
 	@packaging/run-stages 'setup venv'
 	@packaging/run-stages test-lab test-suite 'lint test-packaging test-oldest test-newest'
 
-# Here the lab fills the processors itself: the lanes beside it would starve.
+# Here the lab fills the processors itself: the lanes beside it would starve. After a failure the other stages go on.
 test-all: export SUITE_PART =
 test-all: export LIBRARY_PART = -n 2 tests/unit
 test-all: ## the same and all that `make test` leaves out (root; two hours)
 	@packaging/run-stages 'can-run-vms venv'
-	@packaging/run-stages test-lab
-	@packaging/run-stages lint test-suite 'test-packaging test-oldest test-newest test-debian'
-	@packaging/run-stages vm-test
+	@status=0; \
+	packaging/run-stages test-lab || status=1; \
+	packaging/run-stages lint test-suite 'test-packaging test-oldest test-newest test-debian' || status=1; \
+	packaging/run-stages vm-test || status=1; \
+	[ $$status = 0 ] || echo "!!!! FAILED: see the stages above !!!!"; exit $$status
 
 test-quick: venv ## unit, property and golden tests but the slow ones: no root, under a minute
 	$(PYTEST) -n 3 --dist loadfile -m '$(FAST)' $(QUICK_TESTS)

@@ -21,6 +21,8 @@ def start_demo(workdir: Path):
     """Start the demo with its files below `workdir`, and with the variables of a real node."""
     environment = {**os.environ, "TMPDIR": str(workdir), "OSVC_ROOT": str(workdir / "real-node")}
     argv = [sys.executable, "-m", "opensvc_hb.cli.hbmgr", "demo"]
+    # As on a terminal: under nohup, or in the background of a script, this test inherits ignored signals.
+    argv = ["env", "--default-signal=INT,HUP", *argv]
     return subprocess.Popen(argv, env=environment, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 

@@ -325,7 +325,9 @@ class Site:
                 took[name] = now if nodes == ({node.name}, {node.name}) else "never"
         self.table.append(f"{step:24} {' '.join(f'{each:>10}' for each in took.values())}")
         print("\n".join(self.table))
-        assert "never" not in took.values(), node.status("hbmgr status")
+        assert "never" not in took.values(), "\n".join(
+            one.status("hbmgr status; tail -n 12 /var/log/opensvc/*.log") for one in self.nodes
+        )
         for each in (each for each in self.nodes if self.watch.twice and each.pid):
             print(each.name, each.status(f"hbmgr events {' '.join(self.watch.twice)}; cat {GUARDIAN_LOG}"))
         assert self.watch.twice == {}
