@@ -74,6 +74,8 @@ def unheard_peer_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
             for name, link in peer.links.items()
             if _link_down(peer, link, inputs.now) and not (name in unicast_link_ids and link.heard_at is None)
         ]
+        if inputs.state.in_standby(peer.node):  # if it is powered off, its links time out one after another
+            down_links = [name for name in down_links if _is_heard_after_timeout(peer, peer.links[name])]
         if down_links and peer.liveness is Liveness.ALIVE:
             link_names = ", ".join(down_links)
             problem = f"{peer.node} is not heard on {link_names}{_firewall_hint(inputs, peer, down_links)}"
@@ -95,6 +97,12 @@ def _link_down(peer: Peer, link: PeerLink, now: float) -> bool:
     """Tell whether a link is down, not counting one that still waits for its first heartbeat."""
     beat_was_due = link.heard_at is not None or now >= peer.heard_since + link.timeout_s
     return not link.up and (beat_was_due or bool(link.error))
+
+
+def _is_heard_after_timeout(peer: Peer, down_link: PeerLink) -> bool:
+    """Tell whether another link has heard the peer since `down_link` timed out."""
+    timed_out_at = (down_link.heard_at or peer.heard_since) + down_link.timeout_s
+    return any(link.heard_at is not None and link.heard_at > timed_out_at for link in peer.links.values())
 
 
 def _firewall_hint(inputs: AlarmInput, peer: Peer, down_links: Sequence[str]) -> str:

@@ -19,6 +19,7 @@ from opensvc_hb.agent.resource import UNREACHED
 from opensvc_hb.core.model.instance import Freeze, InstanceHealth, Purpose, RunningAction
 from opensvc_hb.core.model.messages import CANNOT_START
 from opensvc_hb.core.model.node_state import Attempt, Claim, Liveness
+from opensvc_hb.core.model.standby import Stage, StandbyOrder
 from opensvc_hb.core.model.states import ActionVerb, Avail, State
 from opensvc_hb.core.model.target import TargetOrder, TargetState
 from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, NOT_FENCED
@@ -392,6 +393,25 @@ def test_link_is_reported_missing_only_once_its_first_heartbeat_is_overdue(since
     texts = [alarm.line for alarm in alarms(AlarmInput(state, NOW, DaemonProblems()))]
     assert any(f"is not heard on {dio}" in text for text in texts) is is_told
     assert not any(net in text for text in texts)
+
+
+@pytest.mark.parametrize(("disk_heard_ago_s", "is_reported"), [(0.0, True), (TIMEOUT_S, False)])
+def test_link_of_standby_node_is_reported_only_if_the_node_was_heard_after_its_timeout(
+    disk_heard_ago_s, is_reported
+):
+    """If a node in standby is powered off, the link with the shortest timeout goes down first."""
+    config = make_config(links=("net", "dio"))
+    peer = make_peer(config)
+    net, dio = peer.links
+    links = {
+        net: replace(peer.links[net], up=False, heard_at=NOW - TIMEOUT_S - 0.1),
+        dio: replace(peer.links[dio], heard_at=NOW - disk_heard_ago_s),
+    }
+    state = make_node(
+        config, [], replace(peer, links=links), standby=(StandbyOrder(THERE, 1, Stage.ENTERING),)
+    )
+    alarm_ids = [alarm.id for alarm in alarms(AlarmInput(state, NOW, DaemonProblems()))]
+    assert ("link-down" in alarm_ids) is is_reported
 
 
 def test_network_link_never_heard_is_reported_with_its_udp_port():
