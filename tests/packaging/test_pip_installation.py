@@ -11,6 +11,9 @@ from pathlib import Path
 import pytest
 import released
 
+from opensvc_hb.linux.tracking import started_flag
+from opensvc_hb.node.paths import Root
+
 UNITS = "etc/systemd/system"
 DAEMON_UNIT = f"{UNITS}/opensvc-hb.service"
 RECORD = "usr/local/share/opensvc-hb/installed"
@@ -103,6 +106,18 @@ def test_packages_installed_over_pip_are_reported_and_uninstall_leaves_only_them
     assert pip_hbmgr("uninstall").returncode == 0
     assert not (top / DAEMON_UNIT).exists()
     assert (top / "usr/lib/systemd/system/opensvc-hb.service").exists()
+
+
+def test_uninstall_refuses_while_a_service_runs_without_the_daemon(pip_hbmgr, top):
+    """After a crash of the daemon, the drop-ins and the guardian still protect the services."""
+    pip_hbmgr("install")
+    started_flag.set_started(Root(top), "web")
+    before = files_of(top)
+    result = pip_hbmgr("uninstall")
+    assert (result.returncode, files_of(top)) == (5, before)
+    assert "nothing was removed: web may run here, without the daemon" in result.stderr
+    started_flag.clear_started(Root(top), "web")
+    assert pip_hbmgr("uninstall").returncode == 0
 
 
 def test_changed_files_are_kept_and_missing_lines_of_a_unit_are_named(pip_hbmgr, top):

@@ -58,12 +58,17 @@ def query(root: Root, message: Mapping[str, object], timeout_s: float = 10.0) ->
     return daemon_reply
 
 
+def has_package(root: Root) -> bool:
+    """Tell whether the deb or the rpm is installed."""
+    return any((root.top / lib / "systemd/system/opensvc-hb.service").exists() for lib in ("usr/lib", "lib"))
+
+
 def stale_daemon_text(root: Root, status: Mapping[str, Any]) -> str:
     """Return a line with the remedy if the daemon runs another version than this command; else ""."""
     if (running_version := status.get("version", "an older version")) == __version__:
         return ""
-    is_from_pip = (root.top / "etc/systemd/system/opensvc-hb.service").exists()
-    remedy = "hbmgr install" if is_from_pip else "finish the upgrade, then: systemctl restart opensvc-hb"
+    remedy = "install all its packages, then: systemctl restart opensvc-hb"
+    remedy = remedy if has_package(root) else "hbmgr install"
     return f"{__version__} is installed, but the daemon runs {running_version}: {remedy}"
 
 

@@ -18,13 +18,14 @@ from typing import Iterator, Mapping, Union
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.writable_programs import writable_warning
 from opensvc_hb.cli.hbmgr.agent_driver import has_our_driver
-from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, query
+from opensvc_hb.cli.hbmgr.asking import COMMAND_LIMIT_S, has_package, query
 from opensvc_hb.cli.hbmgr.drop_in import has_systemd, reload_systemd
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.hbmgr.status.waiting import downtime_warnings
 from opensvc_hb.client import is_locked
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.tracking.started_flag import started_services
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.paths import Root
@@ -54,8 +55,8 @@ class Installation:
     def __init__(self, root: Root, allows_package: bool = False) -> None:
         """Read both; raise InstallRefused unless pip, and only pip, has installed this program."""
         pip_record = next(SITE_FOLDER.glob("opensvc_hb-*.dist-info/RECORD"), None)
-        if (_has_package(root) and not allows_package) or pip_record is None:
-            reason = "the deb or the rpm is installed" if _has_package(root) else f"{SITE_FOLDER} is a clone"
+        if (has_package(root) and not allows_package) or pip_record is None:
+            reason = "the deb or the rpm is installed" if has_package(root) else f"{SITE_FOLDER} is a clone"
             raise InstallRefused(f"this command is only for an installation with pip, but {reason}")
         self._root, self._units, self._choice = root, root.top / UNITS, choose_agent(root)
         self.wanted = dict(self._wanted_files(pip_record))
@@ -98,14 +99,7 @@ class Installation:
 
     def removal_steps(self) -> Iterator[Step]:
         root, units = self._root, self._units
-        if is_locked(str(root.lock)):  # otherwise a peer would start the services that still run here
-            if lost_services := downtime_warnings(
-                query(root, {"request": "status"})["status"], "leave", None
-            ):
-                raise InstallRefused(
-                    "\n".join([*lost_services, "nothing was removed; to accept that: hbmgr leave"])
-                )
-            yield _tool_step("hbmgr leave")
+        yield from _leave_steps(root)
         if self._choice.agent and has_our_driver(self._choice.agent, root):
             yield _tool_step("hbmgr agent remove")
         if (root.var / "openha_tree.json").exists():
@@ -169,7 +163,7 @@ def run_command(options: argparse.Namespace, root: Root) -> ExitCode:
 
 def outdated_installation(root: Root) -> Iterator[str]:
     """Yield a line if `hbmgr install` is due on a node that has its units from pip."""
-    if _has_package(root) and (root.top / RECORD).exists():
+    if has_package(root) and (root.top / RECORD).exists():
         remedy = f"/usr/local/bin/hbmgr uninstall, then: systemctl enable --now {DAEMON} {TIMER}"
         yield f"the installation with pip hides that of the packages; to keep only the packages: {remedy}"
     with contextlib.suppress(InstallRefused):
@@ -187,12 +181,20 @@ def incomplete_units(root: Root) -> Iterator[str]:
         lines = text_of(path).replace("/usr/local/bin/", "/usr/bin/").splitlines()
         settings = re.findall(r"^(?!Description|Documentation)\w+=.*", text_of(shipped), re.MULTILINE)
         if lines and (missing := "; ".join(setting for setting in settings if setting not in lines)):
-            command = "systemctl daemon-reload" if _has_package(root) else "hbmgr install"
+            command = "systemctl daemon-reload" if has_package(root) else "hbmgr install"
             yield f"{path} lacks {missing}. Move your lines to a drop-in, remove the file, then: {command}"
 
 
-def _has_package(root: Root) -> bool:
-    return any((root.top / folder / "systemd/system" / DAEMON).exists() for folder in ("usr/lib", "lib"))
+def _leave_steps(root: Root) -> Iterator[Step]:
+    """Yield the step that hands the services over; without it a peer would start those that run here."""
+    if is_locked(str(root.lock)):
+        if lost_services := downtime_warnings(query(root, {"request": "status"})["status"], "leave", None):
+            remedy = "nothing was removed; to accept that: hbmgr leave"
+            raise InstallRefused("\n".join([*lost_services, remedy]))
+        yield _tool_step("hbmgr leave")
+    elif running := ", ".join(started_services(root)):
+        remedy = f"systemctl start {DAEMON}, or stop each: svcmgr -s SERVICE stop --cluster"
+        raise InstallRefused(f"nothing was removed: {running} may run here, without the daemon; {remedy}")
 
 
 def _tool_step(command: str, is_final: bool = True) -> Step:

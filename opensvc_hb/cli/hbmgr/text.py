@@ -43,11 +43,18 @@ _STATE_COLOURS = {
 
 
 def status_text(
-    document: st.NodeStatus, colours: bool = False, zone: Optional[tzinfo] = None, shows_all: bool = False
+    document: st.NodeStatus,
+    colours: bool = False,
+    zone: Optional[tzinfo] = None,
+    shows_all: bool = False,
+    upgrade_note: str = "",
 ) -> str:
     """Return the status page; it is short if there is no alarm, and all nodes and links are up."""
     document = escape_document(document)
     text, notes = verdict(document, zone)
+    if upgrade_note:
+        text = text if document["alarms"] else "no alarm, but the upgrade is not finished"
+        notes.insert(0, upgrade_note)
     lines = [_colourize(text, _RED if document["alarms"] else _YELLOW if notes else _GREEN, colours)]
     lines += [line for note in notes for line in wrap_lines("note  ", 6, note)]
     links, peers = document["links"], document["peers"]

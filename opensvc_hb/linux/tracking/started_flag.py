@@ -73,6 +73,10 @@ def is_started(root: Root, svcname: str) -> bool:
     return _has_flag(root, svcname, "")
 
 
+def started_services(root: Root) -> list[str]:
+    return sorted(path.stem for path in root.run.glob("*.started") if is_started(root, path.stem))
+
+
 def _has_flag(root: Root, svcname: str, state_prefix: str) -> bool:
     flag_bytes = bytes_of(_flag_file(root, svcname)).strip()
     return bool(flag_bytes) and flag_bytes == f"{state_prefix}{boot_identity()}".encode("ascii")

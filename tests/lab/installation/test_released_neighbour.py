@@ -157,7 +157,9 @@ def test_upgrade_in_place_keeps_services_and_stored_state(lab, source_of, releas
     assert guardian
 
     released.install(released.TOP, lab.workdir / "n1-installed")
-    assert "the daemon runs an older version" in " ".join(n1.hbmgr("status").out.split())
+    page = " ".join(n1.hbmgr("status").out.split())
+    assert "the daemon runs an older version" in page
+    assert "all is well" not in page
     refused = n1.hbmgr("switch", "web")
     assert (refused.status, "nothing was stopped" in refused.err) == (5, True), refused
     assert n1.stop_daemon(number) == (0 if number == signal.SIGTERM else -signal.SIGKILL)

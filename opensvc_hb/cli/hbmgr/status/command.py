@@ -41,9 +41,8 @@ def show_status(options: argparse.Namespace, root: Root) -> ExitCode:
     elif requested_names is None:
         from opensvc_hb.cli.hbmgr.text import status_text
 
-        if stale_text := stale_daemon_text(root, status):
-            status["notes"].insert(0, stale_text)
-        print(status_text(status, use_colours(), shows_all=options.all), end="")
+        upgrade_note = stale_daemon_text(root, status)
+        print(status_text(status, use_colours(), shows_all=options.all, upgrade_note=upgrade_note), end="")
     else:
         print(_service_page(status, root), end="")
     return ExitCode.FAILED if options.exit_code and status["alarms"] else ExitCode.DONE
