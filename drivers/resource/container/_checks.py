@@ -61,7 +61,7 @@ def container_concerns(
     else:
         container = engine_state.find_container(spec.name)
         if engine_state.find_image(spec.image) is None:
-            remedy = f"svcmgr -s {svcname} docker pull {spec.image}"
+            remedy = f"{'docker' if daemon is None else f'svcmgr -s {svcname} docker'} pull {spec.image}"
             message = f"image {spec.image} is not on this node: {remedy}"
             concerns.append(Concern(message, "run_image", prevents=container is None))
         if container is not None and container.is_alive:

@@ -77,8 +77,8 @@ class DiskZpool(Resource):
     def concerns(self) -> tuple[str, ...]:
         """Report if ZFS or the pool is missing, or if multihost protection is off."""
         if not is_installed("zpool"):
-            problem_text = f"zpool is not installed: {install_command('zfs-dkms zfsutils-linux', 'zfs')}"
-            return (Concern(problem_text, "type", prevents=True),)
+            remedy = f"{install_command('zfs-dkms zfsutils-linux', 'zfs')}, from contrib or from OpenZFS"
+            return (Concern(f"zpool is not installed: {remedy}", "type", prevents=True),)
         if not self._state():
             output = self.context.run(["zpool", "import"], QUERY_TIMEOUT_S).stdout
             if not re.search(rf"^\s*pool: {re.escape(self.name)}$", output, re.MULTILINE):

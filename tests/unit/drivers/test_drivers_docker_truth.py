@@ -240,7 +240,7 @@ def test_missing_image_gives_warning_with_pull_command(top):
     for containers, prevents in [((), True), ((named(1, state="exited"),), False)]:
         with engine(service, *containers):
             (concern,) = service.first.concerns()
-        assert concern == "image nosuch:1 is not on this node: svcmgr -s svc1 docker pull nosuch:1"
+        assert concern == "image nosuch:1 is not on this node: docker pull nosuch:1"
         assert (concern.keyword, concern.prevents) == ("run_image", prevents)
     with engine(Service(top), named(1, image=2), images=[("opensvc/busybox:date",)]):
         assert Service(top).first.concerns() == ()
