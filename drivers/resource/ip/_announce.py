@@ -32,7 +32,11 @@ REPLY_WAIT_S = 0.05  # how long to wait for another host's answer to an ARP prob
 REPEAT_AFTER_S = (2.0, 7.0, 15.0, 30.0, 50.0)
 _SLEEP_MAX_S = 2.0  # the longest sleep: a newly added address is announced at most this late
 _LOCK_NAME = "announcer.lock"
-_BOOTSTRAP_CODE = "import sys; sys.path += sys.argv[1:3]; from ip._announce import main; main(*sys.argv[3:])"
+# The imports wait for a second, because they would take processor time from the service that is starting.
+_BOOTSTRAP_CODE = (
+    "import sys, time; time.sleep(1); sys.path += sys.argv[1:3]; "
+    "from ip._announce import main; main(*sys.argv[3:])"
+)
 
 
 def packet_socket() -> socket.socket:

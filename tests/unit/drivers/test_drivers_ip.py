@@ -1,6 +1,7 @@
 """The ip driver, with a network of its own; and the packets it sends."""
 
 import ipaddress
+import types
 from dataclasses import replace
 
 import pytest
@@ -872,3 +873,45 @@ def test_network_manager_config_that_would_remove_service_address_is_reported(tm
     (tmp_path / "devices/2").write_text(f"[device]\n{state}\n")
     said = [text for text in made.concerns() if "NetworkManager" in text]
     assert [(text.keyword, text.prevents) for text in said] == [("monitor", False)] * is_said
+
+
+class AnsweringSocket:
+    """An ARP socket on which a stopping peer answers each probe after the next of `delays_s`."""
+
+    PEER_MAC = bytes.fromhex("020000000002")
+
+    def __init__(self, delays_s):
+        self.interface = types.SimpleNamespace(mac=bytes.fromhex("020000000001"))
+        self.now, self._delays_s, self._messages, self._delay_s = 100.0, iter(delays_s), [], None
+
+    def messages_for(self, _address):
+        return self._messages
+
+    def drain(self):
+        pass
+
+    def send_probe(self, _address, _with_ping):
+        self._delay_s = next(self._delays_s, None)
+
+    def receive(self, timeout_s):
+        delay_s, self._delay_s = self._delay_s, None
+        self.now += timeout_s if delay_s is None else delay_s
+        if delay_s is not None:
+            self._messages.append(module("ip._arp_socket").HostMessage(self.PEER_MAC, is_owner=True))
+        return delay_s is not None
+
+
+@pytest.mark.parametrize(
+    ("delays_s", "wait_s"),
+    [((0.0001, 0.0002), 0.005), ((0.0001, 0.002, 0.0001), 0.02), ((0.0001, 0.1), 0.03), ((), 0.03)],
+)
+def test_wait_for_a_released_address_follows_the_slowest_answer_of_the_stopping_peer(
+    monkeypatch, delays_s, wait_s
+):
+    """The wait is ten times that answer's delay, from 5 to 30 ms; 30 ms if the peer has never answered."""
+    probes, arp_socket = module("ip._probe"), AnsweringSocket(delays_s)
+    monkeypatch.setattr(probes, "boottime", lambda: arp_socket.now)
+    address, leaving_macs = ipaddress.ip_address("10.9.0.50"), frozenset({arp_socket.PEER_MAC})
+    probe = probes.Probe(arp_socket, address, frozenset(), with_ping=True, leaving_macs=leaving_macs)
+    assert probe.run() is None
+    assert probe.reprobe_s == pytest.approx(wait_s)
