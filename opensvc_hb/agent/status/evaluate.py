@@ -186,7 +186,7 @@ def _probe_status(rsc: ServiceResource) -> Status:
     resource = rsc.resource
     resource.messages.clear()  # drop the messages of an earlier action
     status = resource.status()
-    for danger in () if rsc.standby else _danger_texts(rsc):
+    for danger in _danger_texts(rsc) if rsc.with_alarms and not rsc.standby else ():
         from opensvc_hb.core.queries.health import ALARM_PREFIX
 
         resource.say(f"{ALARM_PREFIX}{danger}")

@@ -22,7 +22,7 @@ import functools
 import os
 import time
 from pathlib import Path
-from typing import Callable, Iterable, NamedTuple, Optional, Sequence
+from typing import Callable, Iterable, Iterator, NamedTuple, Optional, Sequence
 
 from opensvc_hb.linux.kernel_files import all_pids, bytes_of, command_line, names_in, text_of, write_to
 from opensvc_hb.linux.process import table
@@ -169,7 +169,11 @@ def _claim_tag_number(tag_dir: str, owner_key: str) -> int:
 
 
 def _read_alloc(path: str) -> Optional[_TagAlloc]:
-    number, _, token_and_sessions = (_read_link(path) or "").partition(" ")
+    return _decode_allocation(_read_link(path))
+
+
+def _decode_allocation(link_target: Optional[str]) -> Optional[_TagAlloc]:
+    number, _, token_and_sessions = (link_target or "").partition(" ")
     token, _, sessions = token_and_sessions.partition(" ")
     return _TagAlloc(int(number), token, frozenset(sessions.split(","))) if number.isdigit() else None
 
@@ -198,41 +202,40 @@ def _write_timer_slack(pid: str, tag_number: int) -> None:
 
 
 class TagReader:
-    """Reads the tags of processes."""
+    """Reads the tags of processes; a link is read when it is first needed, because there may be thousands."""
 
     def __init__(self, runtime: str) -> None:
         self._folder = f"{runtime}/{FOLDER}" if runtime else ""
         self._root_dir = str(_root_dir_of(runtime)) if runtime.count("/") > 1 else ""
-        self._tags: dict[int, ProcessTag] = {}
-        self._allocs: dict[str, _TagAlloc] = {}
+        self._link_targets: dict[str, Optional[str]] = {}
+        self._link_names: list[str] = []
+        self._has_tags = False
         self._tokens_since = 0
 
     def reload(self) -> bool:
-        """Reload the tags from their folder; tell whether there are any."""
-        link_names = set(names_in(self._folder) if self._folder else ())
-        self._allocs = {
-            name[1:]: alloc
-            for name in link_names
-            if name.startswith(_OWNER_PREFIX) and (alloc := _read_alloc(f"{self._folder}/{name}")) is not None
-        }
-        self._tags = {number: tag for number, tag in self._tags.items() if str(number & ~1) in link_names}
-        for name in link_names:
-            if name.isdigit() and int(name) not in self._tags:
-                svcname, _, rid = (_read_link(f"{self._folder}/{name}") or "").partition(" ")
-                self._tags[int(name)] = ProcessTag(svcname, rid, by_stop=False)
-                self._tags[int(name) + 1] = ProcessTag(svcname, rid, by_stop=True)
-        ticks = _read_link(f"{self._folder}/{_OWNER_PREFIX}") if self._folder else None
-        self._tokens_since = int(ticks or 0) if ticks is not None or not self._tags else table.ticks_now()
-        return bool(self._tags)
+        """Forget the links that were read; tell whether any process may have a tag."""
+        self._link_targets, self._link_names = {}, []
+        ticks = self._link_target(_OWNER_PREFIX)
+        self._has_tags = ticks is not None or bool(names_in(self._folder))
+        self._tokens_since = int(ticks or 0) if ticks is not None or not self._has_tags else table.ticks_now()
+        return self._has_tags
+
+    def _link_target(self, name: str) -> Optional[str]:
+        if name not in self._link_targets:
+            self._link_targets[name] = _read_link(f"{self._folder}/{name}") if self._folder else None
+        return self._link_targets[name]
 
     def from_timer_slack(self, pid: int) -> Optional[ProcessTag]:
         """Return the tag in a process's timer slack, None if it has none; call `reload` first."""
-        slack_ns = bytes_of(f"/proc/{pid}/timerslack_ns") if self._tags else b""
-        tag = self._tags.get(int(slack_ns or 0))  # no text: the process has exited, or access is denied
-        if tag is None:
+        # The file is empty if the process has exited, or if access is denied.
+        slack_ns = int(bytes_of(f"/proc/{pid}/timerslack_ns") or 0) if self._has_tags else 0
+        owner_key = self._link_target(str(slack_ns & ~1))
+        if owner_key is None:
             return None
-        allocation = self._allocs.get(f"{tag.svcname} {tag.rid}")
+        svcname, _, rid = owner_key.partition(" ")
+        allocation = _decode_allocation(self._link_target(f"{_OWNER_PREFIX}{owner_key}"))
         same_session = allocation is None or _session_of(str(pid)) in allocation.sessions
+        tag = ProcessTag(svcname, rid, by_stop=bool(slack_ns & 1))
         return tag if same_session or self._is_trusted_pid(pid) else None
 
     def from_environment(self, pid: int, environment: Sequence[bytes], top: str = "") -> Optional[ProcessTag]:
@@ -244,11 +247,13 @@ class TagReader:
         svcname, rid, verb, token = (
             env_vars.get(name.encode(), b"").decode(errors="surrogateescape") for name in tag_names
         )
-        allocs = (alloc for owner_key, alloc in self._allocs.items() if owner_key.startswith(f"{svcname} "))
-        has_valid_token = bool(token) and any(alloc.token == token for alloc in allocs)
-        if not svcname or not (has_valid_token or self._is_trusted_pid(pid)):
-            return None
-        return ProcessTag(svcname, rid, verb == ownership.STOP_ACTION)
+        is_genuine = self._is_trusted_pid(pid) or (token and token in self._tokens_of(svcname))
+        return ProcessTag(svcname, rid, verb == ownership.STOP_ACTION) if svcname and is_genuine else None
+
+    def _tokens_of(self, svcname: str) -> Iterator[str]:
+        self._link_names = self._link_names or names_in(self._folder)
+        names = (name for name in self._link_names if name.startswith(f"{_OWNER_PREFIX}{svcname} "))
+        return (alloc.token for name in names if (alloc := _decode_allocation(self._link_target(name))))
 
     def belongs_to(self, pid: int, svcname: str, rid: Optional[str]) -> bool:
         """Tell whether either tag shows that the service's start created a process; `reload` first."""
@@ -274,6 +279,8 @@ def started_by(runtime: str, svcname: str, rid: Optional[str] = None) -> tuple[P
     """
     reader = TagReader(runtime)
     reader.reload()
+    if not any(reader.belongs_to(pid, svcname, rid) for pid in all_pids()):
+        return ()  # the usual case needs no process table, which takes longer to read
     processes = list_processes()
     tagged = [proc for proc in processes.values() if proc.alive and reader.belongs_to(proc.pid, svcname, rid)]
     spared_pids = table.with_ancestors(os.getpid()) | node_helpers(processes) if tagged else frozenset()
