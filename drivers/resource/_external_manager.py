@@ -32,6 +32,7 @@ class ExternallyManagedResource(Resource):
     tells_activation = True
     keeps_process = True
     query_limit_s: ClassVar[float]  # the longest time that a query of the managing daemon takes
+    _state_before_start = ReportedState.UNKNOWN  # the daemon's last answer; a failed check does not change it
 
     @property
     def status_limit_s(self) -> float:
@@ -66,7 +67,8 @@ class ExternallyManagedResource(Resource):
         return self._run_check_command(_STATUSES[reply.state])
 
     def ask_before_start(self) -> Optional[Status]:
-        return self._run_check_command(_STATUSES[self.managed.query().state])
+        self._state_before_start = self.managed.query().state
+        return self._run_check_command(_STATUSES[self._state_before_start])
 
     def _run_check_command(self, status: Status) -> Status:
         """Return the status; a resource that is up but fails its check counts as down."""
@@ -97,12 +99,11 @@ class ExternallyManagedResource(Resource):
         name, warn = self.managed.name, self.context.warning
         with _as_action_errors():
             status = self.before_start or self.ask_before_start()
-            may_be_hung = self.programs() or self.belongings is not None  # it has a check or containers
             if status is Status.UP and self.idle_since is not None:
                 warn(f"somebody has started {name} before its data were here: started again")
                 external_manager.stop(self.managed, boottime() + external_manager.GRACE_S, warn)
                 status = Status.DOWN
-            elif status is Status.DOWN and may_be_hung and self.managed.query().state is ReportedState.UP:
+            elif status is Status.DOWN and self._state_before_start is ReportedState.UP:
                 warn(f"{name} runs, and does not answer: it is stopped and started again")
                 external_manager.stop(self.managed, boottime() + HUNG_STOP_S, warn)
             self.prepare()
@@ -118,7 +119,9 @@ class ExternallyManagedResource(Resource):
         started_at = boottime()
         deadline = self._stop_deadline()
         with _as_action_errors():
-            is_running = bool(external_manager.active_parts(self.managed))
+            is_running = (
+                bool(self.managed.processes()) or self.managed.query().state is not ReportedState.DOWN
+            )
             self.before_stop()
             if is_running:
                 external_manager.stop(self.managed, deadline, self.context.warning)

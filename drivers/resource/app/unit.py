@@ -120,9 +120,12 @@ class UnitApp(ExternallyManagedResource):
                 os.utime(stamp_path, (peer_ran_until, peer_ran_until))
 
     def before_stop(self) -> None:
-        """Forbid any further start of the unit."""
+        """Forbid any further start of the unit; do the lookups of `after_stop` before the outage."""
         unit_groups.withdraw(self.context.runtime, self.managed.names)
         self._was_up = self.managed.is_active or bool(self.managed.processes())
+        if self._was_up and self.stop_by is not None:
+            with contextlib.suppress(ActionError):  # `after_stop` asks again, and reports the error
+                self.belongings.unseen(service_holdings(self))
 
     def after_stop(self) -> None:
         self.belongings.stop(self._stop_deadline(), self.context.info)

@@ -45,7 +45,7 @@ EXEC_GAP_S = 2.0  # how long a process may be missing from a scan: during exec i
 TERM_GRACE_S = 15.0  # the wait between SIGTERM and SIGKILL, the same as in newer OpenSVC agents
 KILL_LIMIT_S = 10.0
 PING_LIMIT_S = 5.0
-RETRY_PAUSE_S = 0.02
+RETRY_PAUSE_S = 0.005
 # The interval between scans of all processes. Faster scans would slow down the starting docker daemon.
 SCAN_INTERVAL_S = 1.0
 LOG_BYTES_MAX = 5 << 20  # the size at which the log is rotated, like the services' logs

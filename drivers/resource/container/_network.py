@@ -24,6 +24,8 @@ from typing import Iterable, Iterator, Sequence
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext
 
+from .._commands import start_logged
+
 ROUTE_TABLE = Path("/proc/self/net/route")
 # The wrapper that stands in for FILTER_PROGRAMS and nft in the daemon's PATH; see that file.
 PACKET_FILTER = Path(__file__).with_name("packet-filter")
@@ -135,19 +137,20 @@ def has_remains(bin_dir: Path, net_names: NetworkNames) -> bool:
 
 def remove_network(context: ResourceContext, bin_dir: Path, net_names: NetworkNames) -> None:
     """Remove the bridges, chains and rules that docker has left; a failure is only a warning."""
-    bridges = {net_names.bridge}
+    programs = [program for program in FILTER_PROGRAMS if (bin_dir / program).is_symlink()]
     try:
-        for program in FILTER_PROGRAMS:
-            if (bin_dir / program).is_symlink():
-                saved_rules = context.run([f"{program}-save"], TIMEOUT_S).stdout
-                bridges |= own_bridges(saved_rules, net_names)
-                commands = removal_commands(saved_rules, net_names)
+        saved_rules = {program: context.run([f"{program}-save"], TIMEOUT_S).stdout for program in programs}
+        bridges = filter(_has_interface, sorted(own_bridges("\n".join(saved_rules.values()), net_names)))
+        with (
+            contextlib.ExitStack() as deletions
+        ):  # the kernel pauses for a bridge and for rules: do both at once
+            for bridge in bridges:
+                deletions.callback(start_logged(context, ["ip", "link", "delete", bridge], TIMEOUT_S))
+            for program, rules in saved_rules.items():
+                commands = removal_commands(rules, net_names)
                 if commands and not _run_as_batch(context, program, commands, bin_dir / "removal"):
                     for rule_args in commands:
                         context.run([program, "--wait", *rule_args], TIMEOUT_S)
-        for bridge in sorted(bridges):
-            if _has_interface(bridge):
-                context.run(["ip", "link", "delete", bridge], TIMEOUT_S)
     except ActionError as error:
         context.warning(f"rules or bridges of the docker daemon are left: {error}")
 

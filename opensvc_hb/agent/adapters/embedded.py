@@ -34,6 +34,7 @@ from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import Health, ProbeResult, health_of, probes_of, still_up, summary
 from opensvc_hb.errors import HbError
+from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.paths import Root
 
@@ -53,6 +54,8 @@ class EmbeddedAgent:
         self._root = root
         self._loader = Loader(root, node) if loader is None else loader
         self._hb_caches: dict[str, InstanceCache] = {}
+        # systemd's dependencies as the last stop has read them; the probe after that stop uses them again
+        self._graphs_of_stop: dict[tuple[str, str], UnitGraph] = {}
         self._prefetched = PrefetchCache()
         self.is_kept = False  # True if the last start left this worker process reusable
 
@@ -135,7 +138,8 @@ class EmbeddedAgent:
         self._renew_loader()
         try:
             service = self._loader.running(svcname)
-            resources = tuple(rsc for rsc in service.members if rsc.group not in ("hb", "sync"))
+            members = (rsc for rsc in service.members if rsc.group not in ("hb", "sync"))
+            resources = tuple(rsc._replace(with_alarms=False) for rsc in members)
             # After the guardian has killed the service, a script's check may trust a stale lock file.
             was_killed = started_flag.was_killed_by_guardian(self._root, svcname)
             if was_killed and probe_leftovers(service, VERIFY_PROBE_LIMIT_S).avail is Avail.DOWN:
@@ -175,7 +179,10 @@ class EmbeddedAgent:
             return self.verify(svcname, after_stop=True)
         self._renew_loader()
         try:
-            return probe_leftovers(self._loader.running(svcname, was_stopped=True))
+            service = self._loader.running(svcname, was_stopped=True)
+            for rid, app in belongings_of(service).items():
+                app.graph = self._graphs_of_stop.pop((svcname, rid), app.graph)
+            return probe_leftovers(service)
         except HbError as error:
             self._log_error(svcname, error)
             return ProbeResult(Avail.UNKNOWN)
@@ -225,6 +232,7 @@ class EmbeddedAgent:
         try:
             if action == "stop":
                 service = self._loader.running(svcname, cluster=True)
+                self._graphs_of_stop = {(svcname, rid): a.graph for rid, a in belongings_of(service).items()}
             else:
                 prefetched_service = self._prefetched.take(self._loader, svcname)
                 service = prefetched_service or self._loader.service(svcname, cluster=True)

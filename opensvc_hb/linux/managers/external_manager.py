@@ -26,6 +26,7 @@ from opensvc_hb.linux.process.terminate import KILLED_WITHIN_S, command_of, end_
 GRACE_S = 5.0  # seconds that an urgent stop waits before it sends SIGKILL
 # The first and the longest pause between polls. The exit of a process is noticed at once.
 _POLL_PAUSE_S, _POLL_PAUSE_MAX_S = 0.02, 0.5
+_LAST_EXIT_PAUSE_S = 0.002  # the first pause after all processes have exited: the daemon reports that soon
 _RETRY_PAUSES_S = (0.2, 0.8, 1.5)
 SHOWN_MAX = 4
 
@@ -115,10 +116,12 @@ def stop(item: ExternallyManaged, deadline: float, log: LogLine) -> None:
     """Stop `item`, and kill it at `deadline`; raises ManagerError if it still runs."""
     item.begin_stop(deadline)
     problem_text = ""
-    next_stop_at, pause_s = 0.0, _POLL_PAUSE_S
+    next_stop_at, pause_s, had_procs = 0.0, _POLL_PAUSE_S, True
     while True:
         reply, procs, now = item.query(), item.processes(), boottime()
-        if not procs and reply.state is not ReportedState.UP:
+        # If the state is unknown, a socket or a timer may be active without a process, and needs its order.
+        needs_order = reply.state is ReportedState.UNKNOWN and not next_stop_at and now < deadline
+        if not procs and reply.state is not ReportedState.UP and not needs_order:
             return
         if now >= deadline:
             break
@@ -129,8 +132,9 @@ def stop(item: ExternallyManaged, deadline: float, log: LogLine) -> None:
         if not reply.is_stopping and now >= next_stop_at:
             problem_text = _try_stop(item)
             next_stop_at = now + item.repeat_stop_s
+        pause_s = _LAST_EXIT_PAUSE_S if had_procs and not procs else pause_s
         _wait_for_processes(procs, min(pause_s, deadline - now))
-        pause_s = min(2 * pause_s, _POLL_PAUSE_MAX_S)
+        pause_s, had_procs = min(2 * pause_s, _POLL_PAUSE_MAX_S), bool(procs)
     _kill_leftovers(item, procs, log)
     reply, procs = item.query(), item.processes()
     if procs or reply.state is ReportedState.UP:

@@ -130,7 +130,7 @@ class Unit(external_manager.ExternallyManaged):
     def __init__(self, name: str, run: Run) -> None:
         self.name = name
         self._run_tool = run
-        self._service_type = ""
+        self._last_properties: Mapping[str, str] = {}  # empty if the last query has failed
         self.is_active = False  # True if the last query found the unit active, starting or stopping
         self.was_stopped = False  # True if the last query found the unit stopped on request, not failed
         self.names = unit_and_triggered(self.name)  # this unit, and the unit that it triggers
@@ -154,17 +154,18 @@ class Unit(external_manager.ExternallyManaged):
         return self._query_properties()
 
     def _query_properties(self) -> Mapping[str, str]:
+        self._last_properties = {}
         reply = self._run_tool(show_argv(self.name), QUERY_LIMIT_S)
         properties = parse_properties(reply.stdout)
         if reply.status != 0 or not properties.get("ActiveState"):
             raise ManagerError(f"systemd does not answer: {_output(reply) or f'exit status {reply.status}'}")
-        self._service_type, self.was_stopped = properties.get("Type", ""), was_stopped(properties)
+        self._last_properties, self.was_stopped = properties, was_stopped(properties)
         self.is_active = properties["ActiveState"] not in ("inactive", "failed")
         return properties
 
     def require_loadable(self) -> Mapping[str, str]:
-        """Return the unit's properties; raises CannotStartError if systemd cannot load it."""
-        properties = self.properties()
+        """Return the properties of the last query; raises CannotStartError if the unit is not loadable."""
+        properties = self._last_properties or self.properties()
         problem_text = load_error(self.name, properties)
         if problem_text:
             raise external_manager.CannotStartError(problem_text)
@@ -176,7 +177,7 @@ class Unit(external_manager.ExternallyManaged):
         result = self._run_tool(["systemctl", "start", "--", self.name], limit_s)
         if result.status != 0:
             raise ManagerError(f"systemctl start {self.name}: {self._failure_reason(result)}")
-        if self._service_type == "simple":
+        if self._last_properties.get("Type") == "simple":
             time.sleep(SETTLE_S)
 
     def order_stop(self) -> None:

@@ -150,6 +150,7 @@ def test_bridge_and_firewall_rules_are_removed_and_tool_errors_only_warn(tmp_pat
     """What the tools refuse is a warning: it holds no data."""
     recorder = Recorder([("iptables-save", (0, "*nat\n:DK-1a2b3c4 - [0:0]\nCOMMIT\n", ""))])
     recorder.transcript += [
+        ("ip6tables-save", (0, "", "")),
         (f"iptables-restore --wait --noflush {tmp_path}/packet-filter/removal", (1, "", "line 3 failed")),
         ("iptables --wait -t nat -F DK-1a2b3c4", (0, "", "")),
         ("iptables --wait -t nat -X DK-1a2b3c4", ActionError("no answer")),

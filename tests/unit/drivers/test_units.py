@@ -334,6 +334,14 @@ def ours():
         thing.child.stdout.close()
 
 
+def test_unit_without_processes_gets_its_stop_order_while_its_state_is_unknown(ours):
+    """A socket or a path unit stays active without a process, and a busy systemd may answer late."""
+    thing = ours(UNKNOWN, script="exit")
+    thing.child.wait()
+    external_manager.stop(thing, boottime() + LIMIT_S, [].append)
+    assert thing.orders == 1
+
+
 def test_stop_completes_when_all_unit_processes_have_exited(ours):
     """The daemon calls down what has left a program, and answers nothing when it is gone."""
     for says in (DOWN, UNKNOWN):
@@ -425,7 +433,6 @@ def test_running_unit_that_fails_its_check_is_down_and_restarted(tmp_path, monke
     transcript = [(show, (0, RUNS, "")), ("/bin/true", (0, "", ""))]
     transcript += [(show, (0, RUNS, "")), ("/bin/true", (7, "", "connection refused"))]
     transcript += [(show, (0, RUNS, "")), ("/bin/true", hangs)]
-    transcript += [(show, (0, RUNS, ""))]
     lent = context(tmp_path, Recorder(transcript), default=lambda _: None)
     resource = unit("app#1", converted(unit, unit="nowhere", check="/bin/true"), lent)
     resource.belongings.graph = UnitGraph(FakeSystemd(tmp_path, {"nowhere.service": {}}).run)
