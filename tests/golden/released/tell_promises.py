@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import configparser
 import enum
+import functools
 import importlib
 import inspect
 import json
@@ -162,7 +163,8 @@ def public_names(module: ModuleType) -> list[str]:
         name
         for name, value in vars(module).items()
         if name[0] != "_"
-        and not isinstance(value, ModuleType)
+        # with Python 3.9 an imported partial has no `__module__`
+        and not isinstance(value, (ModuleType, functools.partial))
         and getattr(value, "__module__", module.__name__) == module.__name__
     ]
 

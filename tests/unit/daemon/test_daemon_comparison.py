@@ -1,10 +1,12 @@
 """The comparison threads of two daemons, joined by a fake link, with fake workers."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace as Record
 
 import pytest
+from core_builders import make_config
 from links_builders import KEYRING, make_beat
 
 from opensvc_hb.core.model.config import Service
@@ -24,7 +26,7 @@ class Node:
         self.peer = Record(
             node=other, incarnation=7, liveness=Liveness.ALIVE, state_of=lambda _name: STATES[other]
         )
-        config = Record(node=name, services={"db": Service("db", "db", nodes)})
+        config = replace(make_config(), node=name, services={"db": Service("db", "db", nodes)})
         instances = {"db": Record(state=STATES[name], health=Record(missing_prerequisite=""))}
         self.state = Record(config=config, instances=instances, peers={other: self.peer})
         board = Record(state=self.state, loaded=Record(files=Record(keyring=KEYRING), holdings={}))
