@@ -19,7 +19,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
 from opensvc_hb.core.model.config import HealPolicy, Policies, TakeoverPolicy
-from opensvc_hb.core.model.events import StopKind
+from opensvc_hb.core.model.events import PeerConfirmedDead, StopKind, Stored
 from opensvc_hb.core.model.states import ActionVerb, Avail, State, Verb
 from opensvc_hb.sim.cluster.transport import LINK_DELAY_S
 from opensvc_hb.sim.cluster.world import World
@@ -206,6 +206,14 @@ def perform(world, network, what, how):
         world.faults.failing.discard(how[0])
     elif what == "daemon":
         world.boot(how[0], booted=False)
+    elif what in ("cut", "heal"):
+        (world.cuts.add if what == "cut" else world.cuts.discard)(how)
+    elif what == "confirm_dead":
+        world.inboxes.give(
+            how[0], PeerConfirmedDead(world.timeline.next_id(), how[1], "operator", "seen dead")
+        )
+    elif what == "lose_store":
+        world.hosts[how[0]].stored = Stored()
     elif what == "calm":
         world.cuts.clear()
         world.faults.failing.clear()
