@@ -495,7 +495,7 @@ for action in ("status", "stop", "start"):
 
 def test_application_start_or_stop_waits_for_running_status_check(python):
     """The monitor asks for many. An agent that met one skipped the program, and unmounted its file system."""
-    said = subprocess.check_output([python, "-B", "-c", LOCKED], cwd=DRIVER.parent, text=True)
+    said = subprocess.check_output([python, "-B", "-E", "-c", LOCKED], cwd=DRIVER.parent, text=True)
     assert said == "status 0, stop 5, start 5, "
 
 

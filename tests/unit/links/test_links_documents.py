@@ -98,7 +98,7 @@ def test_older_release_ignores_document_fragments_and_still_gets_service_states(
     """Its own code opens the datagrams."""
     datagrams = [each for some in beats(sent, 8, with_table=True) for each in some]
     given = pickle.dumps((render(KEYRING), SimpleNamespace(id=LINK.id, node=LINK.node), datagrams))
-    argv = [sys.executable, "-B", "-c", OLDER]
+    argv = [sys.executable, "-B", "-E", "-c", OLDER]  # -E: no variable may hide the working directory
     done = subprocess.run(argv, input=given, cwd=released_source, capture_output=True, check=True, timeout=60)
     lines = done.stdout.decode().splitlines()
     assert set(lines) == {"Beat True", "Beat False", "PieceKept False"}

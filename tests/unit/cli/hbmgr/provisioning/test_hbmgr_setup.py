@@ -532,9 +532,8 @@ def test_step_sent_to_node_of_older_release_names_both_versions(
 ):
     """The first requests of `add`, `remove` and `drill`, answered by the program of that release."""
     hbmgr = tmp_path / "hbmgr"
-    hbmgr.write_text(
-        f'#!/bin/sh\ncd {source_of(commit)}\nexec {sys.executable} -m opensvc_hb.cli.hbmgr "$@"\n'
-    )
+    environment = f"cd {source_of(commit)}\nunset PYTHONSAFEPATH"  # the working directory has the release
+    hbmgr.write_text(f'#!/bin/sh\n{environment}\nexec {sys.executable} -m opensvc_hb.cli.hbmgr "$@"\n')
     hbmgr.chmod(0o755)
     monkeypatch.setenv("OSVC_ROOT", str(tmp_path))
     monkeypatch.setattr(node_steps.remote, "ssh_argv", lambda _host, words: [str(hbmgr), *words[1:]])
