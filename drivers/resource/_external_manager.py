@@ -119,14 +119,12 @@ class ExternallyManagedResource(Resource):
         started_at = boottime()
         deadline = self._stop_deadline()
         with _as_action_errors():
-            is_running = (
-                bool(self.managed.processes()) or self.managed.query().state is not ReportedState.DOWN
-            )
+            may_run = bool(self.managed.processes()) or self.managed.query().state is not ReportedState.DOWN
             self.before_stop()
-            if is_running:
+            if may_run:
                 external_manager.stop(self.managed, deadline, self.context.warning)
             self.after_stop()
-        outcome_text = f"stopped in {boottime() - started_at:.1f} s" if is_running else "is already stopped"
+        outcome_text = f"stopped in {boottime() - started_at:.1f} s" if may_run else "is already stopped"
         self.context.info(f"{self.managed.name} {outcome_text}")
 
     def _stop_deadline(self) -> float:

@@ -115,9 +115,7 @@ class NodeComparer:
     def _update_own_document(self, state: NodeState) -> None:
         key_id, request_id = self._published.loaded.files.keyring.sealing_key.id, self._request_id
         answered_ids = {node: document["request"] for node, (_, document) in self._peer_documents.items()}
-        instances = {
-            service.svcname: state.instances.get(service.name) for service in state.config.shared_services
-        }
+        instances = {svc.svcname: state.instances.get(svc.name) for svc in state.config.shared_services}
         up_names = [name for name, instance in instances.items() if instance and instance.state in UP]
         descriptions = {  # a service that lacks a prerequisite here has an alarm already
             name: (owner_node, [] if instance.health.missing_prerequisite else description_rows)

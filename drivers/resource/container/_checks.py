@@ -61,8 +61,8 @@ def container_concerns(
     else:
         container = engine_state.find_container(spec.name)
         if engine_state.find_image(spec.image) is None:
-            remedy = f"{'docker' if daemon is None else f'svcmgr -s {svcname} docker'} pull {spec.image}"
-            message = f"image {spec.image} is not on this node: {remedy}"
+            client = "docker" if daemon is None else f"svcmgr -s {svcname} docker"
+            message = f"image {spec.image} is not on this node: {client} pull {spec.image}"
             concerns.append(Concern(message, "run_image", prevents=container is None))
         if container is not None and container.is_alive:
             return concerns  # skip the port check: the running container itself holds the ports

@@ -141,9 +141,8 @@ def remove_network(context: ResourceContext, bin_dir: Path, net_names: NetworkNa
     try:
         saved_rules = {program: context.run([f"{program}-save"], TIMEOUT_S).stdout for program in programs}
         bridges = filter(_has_interface, sorted(own_bridges("\n".join(saved_rules.values()), net_names)))
-        with (
-            contextlib.ExitStack() as deletions
-        ):  # the kernel pauses for a bridge and for rules: do both at once
+        # The kernel pauses when it deletes a bridge, and when it deletes rules, so both run at once.
+        with contextlib.ExitStack() as deletions:
             for bridge in bridges:
                 deletions.callback(start_logged(context, ["ip", "link", "delete", bridge], TIMEOUT_S))
             for program, rules in saved_rules.items():

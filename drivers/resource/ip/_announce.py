@@ -89,7 +89,7 @@ def main(runtime_dir: str, lock_fd: str) -> None:
     """Run the announcing process, which holds `lock_fd`, until nothing is left to announce."""
     os.chdir("/")
     held_lock_fd: Optional[int] = int(lock_fd)
-    last_run = boottime()
+    last_run = boottime() - REPEAT_AFTER_S[0]  # the first repetition may have fallen due during our start
     next_due_at: Optional[float] = last_run
     while next_due_at is not None:
         held_lock_fd = _lock_announcer(runtime_dir) if held_lock_fd is None else held_lock_fd
