@@ -192,7 +192,7 @@ class Dispatcher:
         job.worker = worker
         job.session = Session(worker.pid, worker.started_ticks, ticks_now())
         self._job_by_pid[worker.pid] = job
-        self._throttle.on_begin(job.request.request_id, job.order.verb is ActionVerb.VERIFY)
+        self._throttle.on_begin(job.request.request_id)
         self._advance_next_deadline(job.deadline)
         worker.orders.send(job.order)
 

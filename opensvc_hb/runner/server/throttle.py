@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Callable
 
 BUSY_WINDOW_S = 0.05  # an action counts as busy for this long after it began
-# A starting daemon verifies all services at once, and each verify reads all processes. If slow verifies did
-# not count as busy, ever more workers would begin, and each of them would slow down all the others.
-VERIFY_BUSY_S = 0.25
+# The window grows up to this length with the number of actions that wait for a processor. With a fixed one, a
+# slow machine would begin more actions than it finishes, until they starve the daemon and its lease expires.
+LONGEST_WINDOW_S = 0.25
 # The interval for polling for an idle CPU. It is short because no event reports that a CPU became idle.
 CPU_POLL_S = 0.005
 # The longest polling interval, used while all CPUs stay busy, because polling takes CPU time from starts.
@@ -43,18 +43,23 @@ class Throttle:
         self._cpu_count = processors or len(os.sched_getaffinity(0))
         self._count_runnable = running
         self._busy_until: dict[int, float] = {}
+        self._unfinished: set[int] = set()
+        self._runnable = 0  # the other runnable threads of the machine, at the last poll
         self._next_cpu_poll_at = 0.0
         self.pause_s = CPU_POLL_S
         self._idle_processors = 0
         self.max_busy_actions = max(_MIN_BUSY_LIMIT, _BUSY_ACTIONS_PER_CPU * self._cpu_count)
 
-    def on_begin(self, request_id: int, is_verify: bool = False) -> None:
+    def on_begin(self, request_id: int) -> None:
         if len(self._busy_until) >= self.max_busy_actions:
             self._idle_processors -= 1
-        self._busy_until[request_id] = self._clock() + (VERIFY_BUSY_S if is_verify else BUSY_WINDOW_S)
+        crowding = max(1.0, min(self._runnable, len(self._unfinished)) / self.max_busy_actions)
+        self._busy_until[request_id] = self._clock() + min(BUSY_WINDOW_S * crowding**2, LONGEST_WINDOW_S)
+        self._unfinished.add(request_id)
 
     def on_finish(self, request_id: int) -> None:
         self._busy_until.pop(request_id, None)
+        self._unfinished.discard(request_id)
 
     @property
     def is_busy(self) -> bool:
@@ -68,7 +73,8 @@ class Throttle:
         if len(self._busy_until) < self.max_busy_actions:
             return True
         if now >= self._next_cpu_poll_at:
-            self._idle_processors = self._cpu_count - (self._count_runnable() - 1)
+            self._runnable = self._count_runnable() - 1
+            self._idle_processors = self._cpu_count - self._runnable
             self.pause_s = CPU_POLL_S if self._idle_processors > 0 else min(2 * self.pause_s, SLOW_POLL_S)
             self._next_cpu_poll_at = now + self.pause_s
         return self._idle_processors > 0

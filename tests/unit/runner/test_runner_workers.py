@@ -31,7 +31,13 @@ from opensvc_hb.runner.server.job import Job
 from opensvc_hb.runner.server.listener import WorkerListener
 from opensvc_hb.runner.server.pool import IDLE_S, PREFETCH_S, Worker, WorkerPool
 from opensvc_hb.runner.server.queue import PREFETCH_LOOKAHEAD, START_CHECK_WITHIN_S, RequestQueue
-from opensvc_hb.runner.server.throttle import BUSY_WINDOW_S, CPU_POLL_S, SLOW_POLL_S, VERIFY_BUSY_S, Throttle
+from opensvc_hb.runner.server.throttle import (
+    BUSY_WINDOW_S,
+    CPU_POLL_S,
+    LONGEST_WINDOW_S,
+    SLOW_POLL_S,
+    Throttle,
+)
 from opensvc_hb.runner.worker.leftovers import StrayProcessDetector
 
 pytestmark = pytest.mark.patient
@@ -671,18 +677,46 @@ def test_number_of_busy_workers_is_limited_but_long_running_ones_do_not_count():
     assert pace.may_begin_more()
 
 
-def test_slow_verifies_do_not_pile_up_while_all_processors_are_busy():
-    """Four verifies count as busy for longer than four starts; an idle processor still admits another."""
-    clock, running = Clock(), [9]
-    pace = Throttle(clock, processors=2, running=lambda: running[0])
-    for number in range(4):
-        pace.on_begin(number, is_verify=True)
-    clock.now += BUSY_WINDOW_S
-    assert not pace.may_begin_more()
-    clock.now, running[0] = clock.now + SLOW_POLL_S, 1
-    assert pace.may_begin_more()
-    clock.now, running[0] = clock.now + VERIFY_BUSY_S, 9
-    assert not pace.is_busy
+def run_throttled(count, processor_s, waiting_s=0.0, foreign_threads=0):
+    """Run actions that share two processors, then wait; return the most at once, and the last one's begin."""
+    clock, step_s, work_left, ends = Clock(), 0.002, {}, {}
+    pace = Throttle(clock, processors=2, running=lambda: 1 + foreign_threads + len(work_left))
+    first_at, begun, most = clock.now, 0, 0
+    while begun < count:
+        while begun < count and pace.may_begin_more():
+            pace.on_begin(begun)
+            work_left[begun], begun = processor_s, begun + 1
+        most = max(most, len(work_left))
+        clock.now += step_s
+        share_s = step_s * min(1.0, 2 / max(1, foreign_threads + len(work_left)))
+        for number in list(work_left):
+            work_left[number] -= share_s
+            if work_left[number] <= 0:
+                del work_left[number]
+                ends[number] = clock.now + waiting_s
+        for number in [number for number, end in ends.items() if end <= clock.now]:
+            del ends[number]
+            pace.on_finish(number)
+    return most, clock.now - first_at
+
+
+@pytest.mark.parametrize("processor_s", [0.005, 0.03, 0.06, 0.11])
+def test_actions_do_not_pile_up_on_a_slow_machine(processor_s):
+    """Hundreds of workers would starve the daemon, and its lease would expire. No processor idles either."""
+    most, last_begin_s = run_throttled(500, processor_s)
+    assert most <= 25
+    assert last_begin_s <= 500 * processor_s / 2 * 1.2
+
+
+def test_waiting_actions_delay_no_others():
+    """A hundred starts that each wait ten seconds for a program all begin within two."""
+    assert run_throttled(100, 0.01, waiting_s=10.0)[1] < 2.0
+
+
+def test_actions_still_begin_while_other_programs_overload_the_machine():
+    """No processor is ever idle, and no action ends: four begin in each window."""
+    last_begin_s = run_throttled(100, 0.001, waiting_s=60.0, foreign_threads=50)[1]
+    assert last_begin_s <= 100 / 4 * LONGEST_WINDOW_S
 
 
 def test_another_worker_is_started_at_once_while_a_cpu_is_idle():
