@@ -18,17 +18,17 @@ Held = TypeVar("Held")
 
 def run_logged(context: ResourceContext, argv: Sequence[str], timeout_s: float) -> CommandResult:
     """Run a command, and log its command line and output; the caller checks the exit status."""
-    return log_output(context, start_logged(context, argv, timeout_s)())
+    context.info(" ".join(argv))
+    return log_output(context, start_command(context, argv, timeout_s)())
 
 
-def start_logged(
+def start_command(
     context: ResourceContext,
     argv: Sequence[str],
     timeout_s: float,
     environment: Optional[Mapping[str, str]] = None,
 ) -> Callable[[], CommandResult]:
-    """Log and start a command; return a function that waits for it. Pass secrets in `environment`."""
-    context.info(" ".join(argv))
+    """Start a command; return a function that waits for it. Pass secrets in `environment`."""
     run_kwargs: dict[str, Any] = {"environment": environment} if environment else {}
     if context.begin is None:
         return lambda: context.run(list(argv), timeout_s, **run_kwargs)
@@ -56,7 +56,8 @@ def run_ok(
 
     The error omits the command's arguments, because read-only users can see it.
     """
-    wait_for_result = start_logged(context, argv, timeout_s, environment)
+    context.info(" ".join(argv))
+    wait_for_result = start_command(context, argv, timeout_s, environment)
     return require_ok(log_output(context, wait_for_result()), ok_codes, fatal)
 
 

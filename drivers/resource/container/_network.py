@@ -24,7 +24,7 @@ from typing import Iterable, Iterator, Sequence
 
 from opensvc_hb.agent.resource import ActionError, ResourceContext
 
-from .._commands import start_logged
+from .._commands import start_command
 
 ROUTE_TABLE = Path("/proc/self/net/route")
 # The wrapper that stands in for FILTER_PROGRAMS and nft in the daemon's PATH; see that file.
@@ -144,7 +144,7 @@ def remove_network(context: ResourceContext, bin_dir: Path, net_names: NetworkNa
         # The kernel pauses when it deletes a bridge, and when it deletes rules, so both run at once.
         with contextlib.ExitStack() as deletions:
             for bridge in bridges:
-                deletions.callback(start_logged(context, ["ip", "link", "delete", bridge], TIMEOUT_S))
+                deletions.callback(start_command(context, ["ip", "link", "delete", bridge], TIMEOUT_S))
             for program, rules in saved_rules.items():
                 commands = removal_commands(rules, net_names)
                 if commands and not _run_as_batch(context, program, commands, bin_dir / "removal"):

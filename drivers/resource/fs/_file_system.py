@@ -29,7 +29,7 @@ from opensvc_hb.linux.storage import mounts as mount_table
 from opensvc_hb.linux.storage.mounts import READ_ONLY_TYPES, Mount, mount_points_of, mounts_at, real_path
 from opensvc_hb.linux.storage.writable import is_given_up
 
-from .._commands import log_output, os_errors_as, require_ok, run_logged, run_ok, start_logged
+from .._commands import log_output, os_errors_as, require_ok, run_logged, run_ok, start_command
 from .._installed_programs import is_installed
 from .._keywords import required_path
 from .._path_mounts import locate, sibling_mounts_of
@@ -252,7 +252,8 @@ class FileSystem(Resource):
         options = ",".join(self.options_to_mount())
         option_args = ["-o", options] if options else []
         argv = ["mount", "-t", self.type_to_mount(), *option_args, self.dev, self.mnt]
-        wait_for_mount = start_logged(self.context, argv, self.context.limit_s("start"))
+        self.context.info(" ".join(argv))
+        wait_for_mount = start_command(self.context, argv, self.context.limit_s("start"))
         return lambda: require_ok(log_output(self.context, wait_for_mount())) and None
 
     def stop(self) -> None:
