@@ -192,7 +192,7 @@ class Dispatcher:
         job.worker = worker
         job.session = Session(worker.pid, worker.started_ticks, ticks_now())
         self._job_by_pid[worker.pid] = job
-        self._throttle.on_begin(job.request.request_id)
+        self._throttle.on_begin(job.request.request_id, job.request.is_action and job.request.at_once)
         self._advance_next_deadline(job.deadline)
         worker.orders.send(job.order)
 

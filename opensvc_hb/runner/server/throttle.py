@@ -50,11 +50,13 @@ class Throttle:
         self._idle_processors = 0
         self.max_busy_actions = max(_MIN_BUSY_LIMIT, _BUSY_ACTIONS_PER_CPU * self._cpu_count)
 
-    def on_begin(self, request_id: int) -> None:
+    def on_begin(self, request_id: int, is_urgent: bool = False) -> None:
+        """Count an action as busy; urgent stops race with the lease, so their window never grows."""
         if len(self._busy_until) >= self.max_busy_actions:
             self._idle_processors -= 1
         crowding = max(1.0, min(self._runnable, len(self._unfinished)) / self.max_busy_actions)
-        self._busy_until[request_id] = self._clock() + min(BUSY_WINDOW_S * crowding**2, LONGEST_WINDOW_S)
+        window_s = BUSY_WINDOW_S if is_urgent else min(BUSY_WINDOW_S * crowding**2, LONGEST_WINDOW_S)
+        self._busy_until[request_id] = self._clock() + window_s
         self._unfinished.add(request_id)
 
     def on_finish(self, request_id: int) -> None:

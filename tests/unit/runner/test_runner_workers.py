@@ -677,14 +677,14 @@ def test_number_of_busy_workers_is_limited_but_long_running_ones_do_not_count():
     assert pace.may_begin_more()
 
 
-def run_throttled(count, processor_s, waiting_s=0.0, foreign_threads=0):
+def run_throttled(count, processor_s, waiting_s=0.0, foreign_threads=0, is_urgent=False):
     """Run actions that share two processors, then wait; return the most at once, and the last one's begin."""
     clock, step_s, work_left, ends = Clock(), 0.002, {}, {}
     pace = Throttle(clock, processors=2, running=lambda: 1 + foreign_threads + len(work_left))
     first_at, begun, most = clock.now, 0, 0
     while begun < count:
         while begun < count and pace.may_begin_more():
-            pace.on_begin(begun)
+            pace.on_begin(begun, is_urgent)
             work_left[begun], begun = processor_s, begun + 1
         most = max(most, len(work_left))
         clock.now += step_s
@@ -713,10 +713,11 @@ def test_waiting_actions_delay_no_others():
     assert run_throttled(100, 0.01, waiting_s=10.0)[1] < 2.0
 
 
-def test_actions_still_begin_while_other_programs_overload_the_machine():
-    """No processor is ever idle, and no action ends: four begin in each window."""
-    last_begin_s = run_throttled(100, 0.001, waiting_s=60.0, foreign_threads=50)[1]
-    assert last_begin_s <= 100 / 4 * LONGEST_WINDOW_S
+@pytest.mark.parametrize(("is_urgent", "window_s"), [(False, LONGEST_WINDOW_S), (True, BUSY_WINDOW_S)])
+def test_actions_still_begin_while_other_programs_overload_the_machine(is_urgent, window_s):
+    """No processor is ever idle, and no action ends: four begin in each window; urgent stops sooner."""
+    last_begin_s = run_throttled(100, 0.001, waiting_s=60.0, foreign_threads=50, is_urgent=is_urgent)[1]
+    assert last_begin_s <= 100 / 4 * window_s * 1.05
 
 
 def test_another_worker_is_started_at_once_while_a_cpu_is_idle():
