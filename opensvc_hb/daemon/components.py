@@ -162,6 +162,7 @@ class Components:
             clock=boottime,
             reload=self.configuration.reload,
             config_outdated=self.configuration.is_outdated,
+            are_services_listed=lambda: self.configuration.loaded.answered,
             ran_elsewhere_at=partial(last_ran_elsewhere, root.log / JOURNAL_NAME, node),
             origins=lambda: self._journal_exchange.origins.by_service,
             probe_next=self._status_cache.probe_next,

@@ -63,6 +63,7 @@ class Sources:
     reload: Callable[[Callable[[Loaded], None], bool, tuple[str, ...]], None]
     # tells whether a service's file has changed since the last reload
     config_outdated: Callable[[], bool] = lambda: False
+    are_services_listed: Callable[[], bool] = lambda: True  # tells whether the agent has listed the services
     # returns when a service last ran on another node, in seconds since 1970; None: never
     ran_elsewhere_at: Callable[[str], Optional[float]] = lambda _name: None
     origins: Callable[[], Mapping[str, Optional[Origin]]] = dict  # returns where each local service came from
@@ -218,6 +219,9 @@ class RequestHandler:
             self._submit_command(verb, names, services, request, client, reply)
 
         unknown_names = set(names) - _hb_name_by_alias(services).keys()
+        if (unknown_names or not names) and not self._sources.are_services_listed():
+            problem = "the agent has not listed this node's services, so nothing was done; see: hbmgr status"
+            raise _Refused(ExitCode.UNKNOWN, problem)
         if unknown_names and self._sources.config_outdated():  # the service's file may have just been created
             self._sources.reload(lambda loaded_config: submit_for(loaded_config.config.services), False, ())
         else:

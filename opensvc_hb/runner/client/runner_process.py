@@ -18,7 +18,7 @@ from opensvc_hb.runner.protocol.start_permit import PermitShm
 
 _RUNNER_NICE = -10  # the runner gets the CPU before its workers, which reset their nice value to 0
 _PING_EVERY_S = 10.0
-_PONG_WITHIN_S = 30.0
+SILENCE_LIMIT_S = 30.0
 
 
 class RunnerProcess:
@@ -42,6 +42,7 @@ class RunnerProcess:
         self.pid = self._popen.pid
         self.started_at = self._pinged_at = self._last_message_at = now
         self.is_ready = False
+        self.silence_limit_s = SILENCE_LIMIT_S  # the supervisor may grant more until the runner is ready
         self.reason = ""
         self._ping_count = 0
         self._awaits_reply = True  # `Ready`, or the reply to the last ping, has not arrived yet
@@ -49,6 +50,7 @@ class RunnerProcess:
     def on_ready(self) -> None:
         self.is_ready = True
         self._awaits_reply = False
+        self.silence_limit_s = SILENCE_LIMIT_S
 
     def on_message(self, now: float) -> None:
         self._last_message_at = now
@@ -59,7 +61,7 @@ class RunnerProcess:
     def next_check_at(self, has_requests: bool) -> Optional[float]:
         """Return when `check` is due; None while no request or ping awaits an answer."""
         if self._awaits_reply:
-            return max(self._pinged_at, self._last_message_at) + _PONG_WITHIN_S
+            return max(self._pinged_at, self._last_message_at) + self.silence_limit_s
         return self._pinged_at + _PING_EVERY_S if has_requests else None
 
     def check(self, now: float, has_requests: bool) -> str:
@@ -68,7 +70,7 @@ class RunnerProcess:
         if check_due_at is None or now < check_due_at:
             return ""
         if self._awaits_reply:
-            return f"said nothing for {_PONG_WITHIN_S:g} s"
+            return f"said nothing for {self.silence_limit_s:g} s"
         self._ping_count += 1
         self._pinged_at = now
         self._awaits_reply = True

@@ -23,7 +23,7 @@ from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.linux.process.child import Launch
 from opensvc_hb.linux.process.table import Processes, list_processes
 from opensvc_hb.linux.wakeup import PollableWakeup
-from opensvc_hb.runner.client.runner_process import RunnerProcess
+from opensvc_hb.runner.client.runner_process import SILENCE_LIMIT_S, RunnerProcess
 from opensvc_hb.runner.protocol import messages
 from opensvc_hb.runner.protocol.sessions import Session, SessionTerminator, TerminationState
 from opensvc_hb.runner.protocol.start_permit import PermitShm
@@ -32,6 +32,7 @@ from opensvc_hb.runner.protocol.status_codec import encode_status
 _RUNNER_DEATHS_MAX = 5  # a request fails after this many runners have died before beginning it
 _FIRST_RESPAWN_DELAY_S = 0.1
 _MAX_RESPAWN_DELAY_S = 5.0
+_START_LIMIT_MAX_S = 240.0  # the longest time that a runner process gets for its imports
 _STEADY_AFTER_S = 10.0  # if a runner process lived this long, the restart delay is reset
 # For this long, the status document that came with a start's result answers status queries.
 _STATUS_TTL_S = 10.0
@@ -137,6 +138,7 @@ class Supervisor:
         self._event_mask = 0
         self._next_spawn_at = self.clock()
         self._pause_s = _FIRST_RESPAWN_DELAY_S
+        self._start_limit_s = SILENCE_LIMIT_S
         self._closing = False
 
     def run(self) -> None:
@@ -248,6 +250,7 @@ class Supervisor:
     def _spawn_runner(self, now: float) -> None:
         try:
             self._runner = RunnerProcess(self.start, self.argv, self.environment, now, self.permit)
+            self._runner.silence_limit_s = self._start_limit_s
         except OSError as error:
             self._retry(now, f"cannot start the action runner: {error}")
 
@@ -317,6 +320,9 @@ class Supervisor:
             self._selector.unregister(child.channel)
             self._event_mask = 0
         status = child.reap(exit_within_s)
+        # With a fixed limit, an overloaded machine would kill each new runner during its imports, for ever.
+        longer_limit_s = min(2 * self._start_limit_s, _START_LIMIT_MAX_S)
+        self._start_limit_s = SILENCE_LIMIT_S if child.is_ready else longer_limit_s
         if not (self._closing and not self._requests):
             if now >= child.started_at + _STEADY_AFTER_S:
                 self._pause_s = _FIRST_RESPAWN_DELAY_S

@@ -112,3 +112,14 @@ def test_new_service_file_is_loaded_before_rejecting_unknown_service_name(is_beh
     else:
         assert reloads == []
         assert said[0]["code"] == ExitCode.NOT_RUNNING
+
+
+@pytest.mark.parametrize("names", [["web"], None])
+def test_command_does_not_deny_a_service_while_the_agent_has_not_listed_the_services(names):
+    """Which services there are is unknown, so neither "no such service" nor "done for all" is true."""
+    state, said = make_node(make_config(services=()), []), []
+    sources = Sources(lambda: state, dict, None, None, lambda: NOW, None, are_services_listed=lambda: False)
+    request = {"request": "command", "verb": "unfreeze", "services": names}
+    RequestHandler(None, sources).handle(request, PeerCredentials(1, 0, 0), said.append)
+    assert (said[0]["ok"], said[0]["code"]) == (False, ExitCode.UNKNOWN)
+    assert "the agent has not listed this node's services" in said[0]["error"]

@@ -684,6 +684,23 @@ def test_a_runner_that_hangs_is_replaced(world):
     assert is_gone(pid)
 
 
+def test_each_runner_that_is_not_ready_in_time_gets_twice_as_long(world, caplog):
+    """On an overloaded machine the imports may take longer than the first limit."""
+    ahead_s = [0.0]
+    never_ready = [ARGV[0], "-c", "import os, sys; os.read(int(sys.argv[2]), 1)"]  # ends with its socket
+    runner = world.runner(argv=never_ready, clock=lambda: boottime() + ahead_s[0])
+    world.ask(runner, "svc1")
+
+    def answered():
+        ahead_s[0] += 100.0
+        runner.cancel(CancelAction("nobody", 0))  # wakes the thread, which looks at its clock
+        return not world.inbox.empty()
+
+    wait_for(answered, "the answer for the action that no runner has begun")
+    limits = [text.split()[-2] for text in caplog.messages if "said nothing" in text]
+    assert limits[:5] == ["30", "60", "120", "240", "240"]
+
+
 def test_an_agent_that_cannot_be_loaded_fails_actions_with_the_reason(world):
     """When no runner comes up, actions are answered after a few attempts, with the reason."""
     argv = [*ARGV[:-1], "runner_fake_adapter:Nothing"]
