@@ -102,8 +102,7 @@ class Cluster:
 
     def states(self, node: Vm, svcname: str) -> dict[str, str]:
         """Return {node: state} of a service, as one node sees it; {} while no daemon answers there."""
-        # While a start fills the one emulated processor, a single status can take over a minute.
-        said = node.run("hbmgr status --format json", STATE_LIMIT_S)
+        said = node.run("hbmgr status --format json")
         service = json.loads(said.out)["services"].get(svcname) if said.status == 0 else None
         return {name: each["state"] for name, each in service["instances"].items()} if service else {}
 
@@ -116,7 +115,7 @@ class Cluster:
         """Return when every link of a node is up."""
 
         def all_up() -> bool:
-            said = node.run("hbmgr links", limit_s)
+            said = node.run("hbmgr links")
             return said.status == 0 and said.out.count(" UP ") == 6
 
         wait(all_up, limit_s, f"every link of {node.name} is up", self.bed.report)

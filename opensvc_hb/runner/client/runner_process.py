@@ -18,7 +18,7 @@ from opensvc_hb.runner.protocol.start_permit import PermitShm
 
 _RUNNER_NICE = -10  # the runner gets the CPU before its workers, which reset their nice value to 0
 _PING_EVERY_S = 10.0
-SILENCE_LIMIT_S = 30.0
+SILENCE_LIMIT_S = 30.0  # if an awaited reply takes longer than this, the runner counts as hung
 
 
 class RunnerProcess:

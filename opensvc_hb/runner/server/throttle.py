@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Callable
 
 BUSY_WINDOW_S = 0.05  # an action counts as busy for this long after it began
-# The window grows up to this length with the number of actions that wait for a processor. With a fixed one, a
-# slow machine would begin more actions than it finishes, until they starve the daemon and its lease expires.
+# If many actions wait for a processor, the window grows up to this length. Otherwise a slow machine would
+# begin more actions than it finishes. They would starve the daemon until its lease expires.
 LONGEST_WINDOW_S = 0.25
 # The interval for polling for an idle CPU. It is short because no event reports that a CPU became idle.
 CPU_POLL_S = 0.005

@@ -30,7 +30,7 @@ from tutorial_services import REGISTRY_PROGRAM, START_LIMIT_S, TEXT, Services
 sys.path.insert(0, str(TREE / "tests"))
 from openha_transcript import read_transcript
 
-pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
 GUIDE = TREE / "docs/docker.md"
 SESSION = TREE / "tests/data/openha/tutorial/session.txt"

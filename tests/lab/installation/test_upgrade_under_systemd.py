@@ -14,7 +14,7 @@ from systemd_node import SystemdNode
 
 from opensvc_hb import __version__
 
-pytestmark = [pytest.mark.lab, pytest.mark.nightly, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.lab, pytest.mark.nightly]
 
 TIMEOUT_S = 10
 MONITOR = f"""\
@@ -80,6 +80,7 @@ def must_live_apart(n1, n2):
         assert node.run(show).strip() == group
 
 
+@pytest.mark.timeout(900)  # two builds and four runs of apt
 def test_package_upgrade_leaves_service_running_and_package_removal_hands_it_over(pair):
     """The service stays the process that it is, on n1, until its packages are removed: then n2 has it.
 
