@@ -91,7 +91,7 @@ def make_situation(state: NodeState, instance: Instance, peer: Peer, now: float)
         offer_matured=openha_peer.is_offer_mature(peer, instance, now),
         precedence=(
             Precedence.NONE
-            if peer_entry is None
+            if peer_entry is None or not peer.table_current  # an old table may date from before a partition
             else precedence(service, config.node, instance, peer.node, peer_entry, same_order, peer.is_openha)
         ),
         maintenance=fencing.is_pinned_to_peer(state, peer, instance.service),

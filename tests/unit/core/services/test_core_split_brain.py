@@ -142,6 +142,44 @@ def test_resources_reported_down_are_announced_to_peer():
     assert only(effects, fx.SendNow) == []
 
 
+# -- a table from before the partition -------------------------------------------------------
+
+
+def heal(state, entries):
+    """Hear the silent peer again: first a piece of its beat without the table, then the table."""
+    peer = replace(state.peers["deb2"], liveness=Liveness.UNKNOWN)
+    state = replace(state, peers={"deb2": peer})
+    beat = make_beat(state.config, entries, acked=state.sequence)
+    after_piece, piece_effects = receive(state, replace(beat, table=None))
+    after_table, table_effects = receive(after_piece, beat)
+    assert after_piece.peers["deb2"].liveness is Liveness.ALIVE
+    rules = [
+        [j.rule for j in only(e, fx.Journal) if j.kind == "alarm"] for e in (piece_effects, table_effects)
+    ]
+    return own_state(after_table), rules
+
+
+@pytest.mark.parametrize("avail", [Avail.UP, Avail.DOWN], ids=["higher claim", "lower claim"])
+def test_old_table_of_returning_peer_is_no_double_start(avail):
+    """The peer stopped the service while it was cut off; its new table comes just after its first packet."""
+    state = node(epoch=6, peer_epoch=4, resources=avail)
+    assert heal(state, [make_entry(State.STOPPED, 4, sequence=2)]) == (State.STARTED, [[], []])
+
+
+@pytest.mark.parametrize(
+    ("epoch", "end_state", "rule"), [(3, State.STOPPING, "H1"), (6, State.STARTED, "H2")]
+)
+def test_double_start_is_judged_when_table_arrives_even_if_its_entry_is_unchanged(epoch, end_state, rule):
+    """Only another service has changed in the peer's table."""
+    state = node(epoch=epoch, peer_epoch=4)
+    same = state.peers["deb2"].table["svc1"]
+    other = replace(same, service="other")
+    table = {"svc1": same, "other": other}
+    peer = replace(state.peers["deb2"], table=table, services=frozenset(table))
+    healed = heal(replace(state, peers={"deb2": peer}), [same, replace(other, state=State.STOPPED)])
+    assert healed == (end_state, [[], [rule]])
+
+
 # -- the side that yields --------------------------------------------------------------------
 
 
