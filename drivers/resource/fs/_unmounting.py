@@ -8,6 +8,7 @@ namespaces, and to file systems that only open files keep alive.
 from __future__ import annotations
 
 import signal
+import time
 from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
 
@@ -31,6 +32,8 @@ from ._nfs_server import NfsServer
 SYNC_TIMEOUT_S = 30.0
 # The signals sent in turn to processes that keep a mount busy. SIGKILL is repeated for new processes.
 SIGNAL_SEQUENCE = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)
+# A system call holds a mount until it returns, for example after a thaw. /proc does not show such a holder.
+UNSEEN_HOLDER_PAUSES_S = (0.1, 0.4, 1.5)
 
 
 class Unmounter:
@@ -116,6 +119,10 @@ class Unmounter:
                     return
         holders = holders_text(find_holders(holder_tests[-1], self._proc_path))
         blockers = "; ".join(stop_obstacles([Holding(HoldingKind.MOUNT_POINT, mount.mount_point)], 1.0))
+        for pause_s in () if holders or blockers else UNSEEN_HOLDER_PAUSES_S:
+            time.sleep(min(pause_s, self._grace_s))
+            if self._try_unmount(mount, ns):
+                return
         why = f"held by {holders}" if holders else blockers or "held by no process that can be seen from here"
         namespace_note = "" if ns is None else f" (in the mounts of process {ns.pid})"
         raise ActionError(f"{mount.mount_point}{namespace_note} is busy: {why}")

@@ -411,17 +411,28 @@ BUSY = (32, "", "umount: /m: target is busy.\n")
 def test_busy_mount_with_no_process_using_it_gives_error_on_stop(machine):
     """A busy mount that no process holds ends in an error that says so; the tries are in the log."""
     machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
-    recorder = Recorder([("umount /m", BUSY), ("sync -f /m", (0, "", "")), ("umount /m", BUSY)])
+    recorder = Recorder([("umount /m", BUSY), ("sync -f /m", (0, "", "")), *[("umount /m", BUSY)] * 4])
     made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m")
+    made.grace_s = 0.0
     with pytest.raises(ActionError, match=r"^/m is busy: held by no process that can be seen from here$"):
         made.stop()
     assert recorder.lines == [
         ("INFO", "umount /m"),
         ("WARNING", "stderr:\numount: /m: target is busy.\n"),
         ("INFO", "sync -f /m"),
-        ("INFO", "umount /m"),
-        ("WARNING", "stderr:\numount: /m: target is busy.\n"),
+        *[("INFO", "umount /m"), ("WARNING", "stderr:\numount: /m: target is busy.\n")] * 4,
     ]
+
+
+def test_mount_that_a_system_call_holds_for_a_moment_is_unmounted(machine):
+    """After a thaw, the blocked calls need a moment to return, and no process can be found that has them."""
+    machine.write(TABLE + "40 22 253:9 / /m rw - ext4 /dev/gone rw\n")
+    busy = [("umount /m", BUSY), ("sync -f /m", (0, "", "")), ("umount /m", BUSY), ("umount /m", BUSY)]
+    recorder = Recorder([*busy, ("umount /m", machine.remove("/m"))])
+    made = machine.resource("fs.ext4", recorder, type="ext4", dev="/dev/gone", mnt="/m")
+    made.grace_s = 0.0
+    made.stop()
+    assert made.own_mounts(made.mounts()) == ()
 
 
 def test_hung_write_back_does_not_prevent_unmount(machine):
