@@ -11,6 +11,7 @@ from __future__ import annotations
 import concurrent.futures
 import json
 import os
+import re
 import signal
 import socket
 import struct
@@ -23,6 +24,9 @@ from pathlib import Path
 from typing import Mapping, Optional, Sequence
 
 from programs import node_init
+
+# A command prints this line if it takes ten seconds. That depends on the host's load, so no result has it.
+PROGRESS_LINE = re.compile(r"(?m)^waiting: .*\n")
 
 NAMESPACES = ("unshare", "--fork", "--pid", "--net", "--uts", "--mount", "--mount-proc", "--ipc")
 CREDENTIALS = struct.Struct("3i")
@@ -235,7 +239,9 @@ class Machine:
                 ) from None
             out.seek(0)
             err.seek(0)
-            return Result(tuple(argv), status, out.read().decode(), err.read().decode())
+            return Result(
+                tuple(argv), status, out.read().decode(), PROGRESS_LINE.sub("", err.read().decode())
+            )
 
     def signal(self, pid: int, number: int) -> None:
         """Send a signal to a process of this machine (a negative number means a process group)."""
