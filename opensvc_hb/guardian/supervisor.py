@@ -45,6 +45,7 @@ MAIN_MODULE = "opensvc_hb.guardian.process"
 ARGV_TAG = "opensvc_hb.daemon.guardian_process"
 THREAD_NAME = "guardian"
 START_WITHIN_S = 5.0
+_START_WITHIN_MAX_S = 80.0
 ANSWER_WITHIN_S = 1.0
 EXIT_WITHIN_S = 1.0
 CONNECT_WITHIN_S = 5.0
@@ -95,6 +96,7 @@ class GuardianSupervisor:
         self._first_guardian: Union[FoundGuardian, str] = ""
         self._loss_msg = ""
         self._pause_s = _RETRY_FIRST_S
+        self._start_within_s = START_WITHIN_S
         self._socket: Optional[socket.socket] = None
         self._thread = threading.Thread(target=self._supervise_loop, name=THREAD_NAME, daemon=True)
         self.confirmations: TimedQueue[Confirmation] = TimedQueue()
@@ -302,16 +304,19 @@ class GuardianSupervisor:
             return f"cannot start the guardian: {error}"
         finally:
             os.close(pipe_fd)
+        limit_s = self._start_within_s
         try:
-            ready_reply = os.read(read_fd, 4096) if poll_one(read_fd, select.POLLIN, START_WITHIN_S) else b""
+            ready_reply = os.read(read_fd, 4096) if poll_one(read_fd, select.POLLIN, limit_s) else b""
             starter_process.wait(EXIT_WITHIN_S)
         except subprocess.TimeoutExpired:
             starter_process.kill()
             starter_process.wait()
         finally:
             os.close(read_fd)
+        # With a fixed limit, an overloaded machine would give up each new guardian during its imports.
+        self._start_within_s = START_WITHIN_S if ready_reply else min(2 * limit_s, _START_WITHIN_MAX_S)
         if ready_reply != wire.READY_MESSAGE:
-            return ready_reply.decode(errors="replace") or f"no guardian came up within {START_WITHIN_S:g} s"
+            return ready_reply.decode(errors="replace") or f"no guardian came up within {limit_s:g} s"
         if self.enter_scope is not None and (warning := self.enter_scope(pid_in(self.root.guardian_lock))):
             log.warning("%s", warning)
         return ""

@@ -219,9 +219,6 @@ class RequestHandler:
             self._submit_command(verb, names, services, request, client, reply)
 
         unknown_names = set(names) - _hb_name_by_alias(services).keys()
-        if (unknown_names or not names) and not self._sources.are_services_listed():
-            problem = "the agent has not listed this node's services, so nothing was done; see: hbmgr status"
-            raise _Refused(ExitCode.UNKNOWN, problem)
         if unknown_names and self._sources.config_outdated():  # the service's file may have just been created
             self._sources.reload(lambda loaded_config: submit_for(loaded_config.config.services), False, ())
         else:
@@ -239,6 +236,10 @@ class RequestHandler:
         """Pass a command for the named services to the core. May also run in the configuration thread."""
         hb_name_by_alias = _hb_name_by_alias(services)
         unknown_names = [name for name in names if name not in hb_name_by_alias]
+        if (unknown_names or not names) and not self._sources.are_services_listed():
+            problem = "the agent has not listed this node's services, so nothing was done; see: hbmgr status"
+            reply(error_answer(ExitCode.UNKNOWN, problem))
+            return
         if unknown_names and len(names) > 1:
             known_names_text = abbreviate_names(sorted(services)) or "none"
             problem = f"no such service on this node (have {known_names_text}): nothing was done"

@@ -123,3 +123,18 @@ def test_command_does_not_deny_a_service_while_the_agent_has_not_listed_the_serv
     RequestHandler(None, sources).handle(request, PeerCredentials(1, 0, 0), said.append)
     assert (said[0]["ok"], said[0]["code"]) == (False, ExitCode.UNKNOWN)
     assert "the agent has not listed this node's services" in said[0]["error"]
+
+
+def test_command_does_not_deny_a_new_service_if_its_reload_gets_no_list():
+    """The agent listed the services before the new file came, and does not answer now."""
+    state, said, listed = make_node(make_config(), [make_instance(State.STOPPED)]), [], [True]
+
+    def reload(done, _is_final, _removed):
+        listed[0] = False
+        done(SimpleNamespace(config=state.config))
+
+    sources = Sources(lambda: state, dict, None, None, lambda: NOW, reload, lambda: True)
+    sources = replace(sources, are_services_listed=lambda: listed[0])
+    request = {"request": "command", "verb": "on", "services": ["new"]}
+    RequestHandler(None, sources).handle(request, PeerCredentials(1, 0, 0), said.append)
+    assert [answer["code"] for answer in said] == [ExitCode.UNKNOWN]

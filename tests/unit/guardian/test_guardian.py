@@ -357,6 +357,18 @@ def test_a_new_guardian_is_moved_out_of_the_daemons_control_group(site):
         each.connection.sock.close()
 
 
+def test_guardian_that_is_slow_to_start_gets_more_time_at_each_try(site, monkeypatch):
+    """No Python starts within the first limits; an overloaded machine is no different."""
+    for limit, seconds in (("START_WITHIN_S", 0.002), ("EXIT_WITHIN_S", 0.001), ("CONNECT_WITHIN_S", 0.0)):
+        monkeypatch.setattr(supervisor, limit, seconds)
+    keeper = GuardianSupervisor(site.root, site.environment, queue.Queue())
+    problems = []
+    while not isinstance(found := keeper.connect_or_start(), FoundGuardian):
+        problems.append(found)
+        assert len(problems) < 20, problems
+    found.connection.sock.close()
+
+
 def test_second_guardian_on_same_node_is_refused(site):
     """A second one says who the first is, and leaves it alone."""
     daemon = site.daemon()
