@@ -165,6 +165,15 @@ DELEGATED = {
 
 Where systemd does not report that, the file has the line that `hbmgr check` asks for.
 """
+RESET = """#!/bin/sh
+until grep -q 'not reset: this node is a container' /var/log/opensvc/guardian.log; do sleep 0.1; done
+kill -9 $(pgrep -f '^/bin/sh /(bin|srv)/work (nameless|run|own)$')
+"""
+"""If the stop of `untracked` work is late, only a reset ends that work, and these nodes cannot be reset.
+
+This script stands in for the reset when the guardian asks for one. It ends the untracked work and nothing
+else, so the node must still end all other work by itself.
+"""
 STACK = """services:
   db: {image: 'work:1', command: /bin/work db, restart: always}
   web: {image: 'work:1', command: /bin/deaf web, depends_on: [db]}
@@ -182,6 +191,7 @@ FILES = {
     "srv/launch": LAUNCHER,
     "srv/guest": GUEST,
     "srv/own": OWN,
+    "srv/reset": RESET,
     "etc/systemd/user/own.service": "[Service]\nExecStart=/srv/work own\n",
     "var/lib/systemd/linger/app": "",
     "srv/stack.yaml": STACK,
@@ -376,10 +386,12 @@ def test_process_spawned_by_external_process_manager_moves_with_its_service(site
         assert left == {line for line in others if name not in line}
         n1.run(f"hbmgr switch {name}", 200.0)
         site.all_run_on(n2, f"{name} is back")  # a unit is active before its container runs
+    n2.run("systemd-run --unit reset sh /srv/reset")
     site.cut(n2)
     site.all_run_on(n1, "all paths of n2 cut")
+    print(n2.status(f"grep reset {GUARDIAN_LOG}; systemctl stop reset"))
     site.mend(n2)
-    # If the stop of untracked work was late, the node is reset. These nodes cannot be, and need an operator.
+    # Without a real reset, a service whose stop was late needs an operator.
     n2.run("hbmgr retry nameless,script,own", 200.0)
     n1.run(f"kill -9 {DAEMON}")
     site.all_run_on(n1, "daemon killed")
