@@ -33,6 +33,7 @@ from opensvc_hb.node.status_types import NodeStatus, states_of
 REASON = "hbmgr drill"
 BACK_WITHIN_S = 30.0  # a move back within this time counts as part of the same drill
 PORTS_LIMIT_S = 30.0
+VERSION_LIMIT_S = 60.0
 DRILLS_SHOWN = 3
 NAMES_SHOWN = 5
 _UNDER_WAY = frozenset({"STOPPING", "START_READY", "STARTING"})
@@ -89,11 +90,16 @@ def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> Exi
     status: NodeStatus = query(root, {"request": "status"})["status"]
     require_current_daemon(root, status)
     source, peer = _choose_nodes(status, name)
+    deadline = time.monotonic() + VERSION_LIMIT_S
     for node in (node for node in (source, peer) if node in status["peers"]):
-        if status["peers"][node]["version"] == "":  # it would ignore the request to move the service
-            raise SetupRefused(
-                f"{node} runs 0.2.0 or older: upgrade it first, or use hbmgr switch on each node"
-            )
+        # For one timeout after a daemon's start, an old peer and a slow new one look alike.
+        while (it := status["peers"][node])["version"] is None and it["hears_us"] and not it["runs_openha"]:
+            if time.monotonic() >= deadline:
+                raise SetupRefused(f"{node} has not reported its version, so nothing was moved; try again")
+            time.sleep(0.2)
+            status = query(root, {"request": "status"})["status"]
+        if it["version"] == "":  # it would ignore the request to move the service
+            raise SetupRefused(f"{node} runs 0.2.0 or older: upgrade it, or use hbmgr switch on each node")
     ports = _check_target(root, status["node"], peer, service_status(status, name)["service"], proc)
 
     def switch_to(node: str) -> None:

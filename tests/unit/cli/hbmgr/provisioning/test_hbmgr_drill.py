@@ -1,6 +1,7 @@
 """`hbmgr drill` and what `hbmgr check` says of it: from the event journal of one node."""
 
 import argparse
+import itertools
 import json
 import socket
 
@@ -92,6 +93,7 @@ class Daemon:
         monkeypatch.setattr(drill, "query", self.answer)
         monkeypatch.setattr(drill, "flush_journal", lambda _place: None)
         monkeypatch.setattr(drill.node_steps, "must_be_root", lambda: None)
+        self.versions = itertools.repeat(__version__)
         self.lacks, self.found = [], {"warnings": []}
         monkeypatch.setattr(drill, "compare_nodes", lambda _place: self.found)
         monkeypatch.setattr(
@@ -112,7 +114,7 @@ class Daemon:
             "status": {
                 "node": "n1",
                 "version": __version__,
-                "peers": {},
+                "peers": {"n2": {"version": next(self.versions), "hears_us": True, "runs_openha": False}},
                 "services": {"off": off, "web": web},
             }
         }
@@ -123,6 +125,25 @@ def test_drill_switches_service_away_and_back_through_local_daemon(place, monkey
     daemon = Daemon(monkeypatch)
     drill.run_drill("web", True, place, daemon.run)
     assert (daemon.switched, daemon.run.result["nodes"]) == (["n2", "n1"], ["n1", "n2", "n1"])
+
+
+def test_drill_waits_for_version_of_other_node_and_refuses_an_old_one(place, monkeypatch):
+    """Just after the upgrade of this node, the version of the other one is not known yet."""
+    daemon = Daemon(monkeypatch)
+    daemon.versions = iter([None, None, ""])
+    with pytest.raises(HbError, match=r"n2 runs 0\.2\.0 or older"):
+        drill.run_drill("web", True, place, daemon.run)
+    assert daemon.switched == []
+
+
+def test_drill_moves_nothing_if_version_of_other_node_stays_unknown(place, monkeypatch):
+    """The wait has a limit."""
+    daemon = Daemon(monkeypatch)
+    daemon.versions = itertools.repeat(None)
+    monkeypatch.setattr(drill, "VERSION_LIMIT_S", 0.0)
+    with pytest.raises(HbError, match="n2 has not reported its version"):
+        drill.run_drill("web", True, place, daemon.run)
+    assert daemon.switched == []
 
 
 def test_drill_moves_nothing_while_other_node_is_down(place, monkeypatch):
