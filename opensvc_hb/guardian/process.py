@@ -63,7 +63,7 @@ def main(arguments: Optional[Sequence[str]] = None) -> int:
     log = Log(selector, str(root.log / "guardian.log"), boottime)
     guardian_loop = GuardianLoop(listener, selector, _build_dependencies(root, log, selector), boottime)
     detach_from_daemon()
-    rt_grants = realtime.become_realtime(PRIORITY)
+    rt_grants = "; ".join(map(str, realtime.become_realtime(PRIORITY)))
     log.write(f"the guardian of {root.top} begins, process {os.getpid()}, release {__version__}; {rt_grants}")
     os.write(ready_fd, READY_MESSAGE)
     os.close(ready_fd)

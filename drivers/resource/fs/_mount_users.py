@@ -20,7 +20,7 @@ from typing import Callable, Iterable, NamedTuple, Optional, Sequence
 
 from opensvc_hb.linux.kernel_files import command_line, names_in, text_of
 from opensvc_hb.linux.libc import libc
-from opensvc_hb.linux.process.table import with_ancestors
+from opensvc_hb.linux.process.table import read_pid, with_ancestors
 from opensvc_hb.linux.process.terminate import is_our_cmd, program_name, signal_pidfds, still_running
 
 PROC_LINKS = ("cwd", "root", "exe")
@@ -104,8 +104,11 @@ def signal_holders(
         still_running(live_pidfds, grace_s)
 
 
-def holders_text(holders: Sequence[Holder]) -> str:
-    return ", ".join(str(holder) for holder in holders)
+def holders_text(holders: Sequence[Holder], with_parents: bool = False) -> str:
+    """Name processes. If a parent replaces each child that is killed, the operator must stop that parent."""
+    children = filter(None, (read_pid(holder.pid) for holder in holders if with_parents and holder.may_kill))
+    parents = filter(None, map(read_pid, sorted({child.parent for child in children} - {0, 1})))
+    return ", ".join([*map(str, holders), *(f"started by {each.pid} ({each.name})" for each in parents)])
 
 
 def _device_of_link(proc_link: Path) -> str:

@@ -117,7 +117,7 @@ class Unmounter:
                     break
                 if self._try_unmount(mount, ns):
                     return
-        holders = holders_text(find_holders(holder_tests[-1], self._proc_path))
+        holders = holders_text(find_holders(holder_tests[-1], self._proc_path), with_parents=True)
         blockers = "; ".join(stop_obstacles([Holding(HoldingKind.MOUNT_POINT, mount.mount_point)], 1.0))
         for pause_s in () if holders or blockers else UNSEEN_HOLDER_PAUSES_S:
             time.sleep(min(pause_s, self._grace_s))

@@ -193,7 +193,8 @@ def _leave_steps(root: Root) -> Iterator[Step]:
             raise InstallRefused("\n".join([*lost_services, remedy]))
         yield _tool_step("hbmgr leave")
     elif running := ", ".join(started_services(root)):
-        remedy = f"systemctl start {DAEMON}, or stop each: svcmgr -s SERVICE stop --cluster"
+        remedy = f"to hand over, run systemctl start {DAEMON} and try again. If the daemon cannot start, "
+        remedy += "run svcmgr -s SERVICE stop --cluster; the takeover may then take a minute"
         raise InstallRefused(f"nothing was removed: {running} may run here, without the daemon; {remedy}")
 
 

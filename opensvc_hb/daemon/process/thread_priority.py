@@ -27,10 +27,7 @@ def become_realtime(earlier_grants: Sequence[realtime.Grant]) -> str:
     for grant in realtime_grants:
         if not grant.granted:
             log.info("goes on without %s: %s", grant.name, grant.detail)
-    return "; ".join(
-        f"{grant.name}: {grant.detail}" if grant.granted else f"no {grant.name}: {grant.detail}"
-        for grant in realtime_grants
-    )
+    return "; ".join(map(str, realtime_grants))
 
 
 def start_links(links: Links) -> None:

@@ -38,6 +38,9 @@ class Grant:
     granted: bool
     detail: str
 
+    def __str__(self) -> str:
+        return f"{'' if self.granted else 'no '}{self.name}: {self.detail}"
+
 
 def _try_request(name: str, success_text: str, make_request: Callable[[], None]) -> Grant:
     try:

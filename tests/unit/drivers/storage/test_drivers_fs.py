@@ -3,6 +3,7 @@
 import errno
 import os
 import struct
+import subprocess
 import threading
 
 import pytest
@@ -433,6 +434,16 @@ def test_mount_that_a_system_call_holds_for_a_moment_is_unmounted(machine):
     made.grace_s = 0.0
     made.stop()
     assert made.own_mounts(made.mounts()) == ()
+
+
+def test_error_of_a_busy_mount_can_name_the_parent_of_its_holder():
+    """A loop that starts a new holder after each kill is what the operator must stop."""
+    users = module("fs._mount_users")
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
+        holders = [users.Holder(child.pid, "cat", may_kill=True)]
+        assert users.holders_text(holders) == f"{child.pid} (cat)"
+        text = users.holders_text(holders, with_parents=True)
+    assert text.startswith(f"{child.pid} (cat), started by {os.getpid()} (")
 
 
 def test_hung_write_back_does_not_prevent_unmount(machine):
