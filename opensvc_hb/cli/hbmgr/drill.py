@@ -92,13 +92,13 @@ def run_drill(name: str, is_confirmed: bool, root: Root, proc: Procedure) -> Exi
     source, peer = _choose_nodes(status, name)
     deadline = time.monotonic() + VERSION_LIMIT_S
     for node in (node for node in (source, peer) if node in status["peers"]):
-        # For one timeout after a daemon's start, an old peer and a slow new one look alike.
-        while (it := status["peers"][node])["version"] is None and it["hears_us"] and not it["runs_openha"]:
+        # An old peer reports no version. The daemon knows that only one timeout after it first hears it.
+        while status["peers"][node]["version"] is None and not status["peers"][node]["runs_openha"]:
             if time.monotonic() >= deadline:
                 raise SetupRefused(f"{node} has not reported its version, so nothing was moved; try again")
             time.sleep(0.2)
             status = query(root, {"request": "status"})["status"]
-        if it["version"] == "":  # it would ignore the request to move the service
+        if status["peers"][node]["version"] == "":  # it would ignore the request to move the service
             raise SetupRefused(f"{node} runs 0.2.0 or older: upgrade it, or use hbmgr switch on each node")
     ports = _check_target(root, status["node"], peer, service_status(status, name)["service"], proc)
 

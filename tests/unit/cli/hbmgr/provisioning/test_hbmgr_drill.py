@@ -114,7 +114,7 @@ class Daemon:
             "status": {
                 "node": "n1",
                 "version": __version__,
-                "peers": {"n2": {"version": next(self.versions), "hears_us": True, "runs_openha": False}},
+                "peers": {"n2": {"version": next(self.versions), "runs_openha": False}},
                 "services": {"off": off, "web": web},
             }
         }
@@ -137,7 +137,7 @@ def test_drill_waits_for_version_of_other_node_and_refuses_an_old_one(place, mon
 
 
 def test_drill_moves_nothing_if_version_of_other_node_stays_unknown(place, monkeypatch):
-    """The wait has a limit."""
+    """For example, that node has fallen silent during the wait."""
     daemon = Daemon(monkeypatch)
     daemon.versions = itertools.repeat(None)
     monkeypatch.setattr(drill, "VERSION_LIMIT_S", 0.0)
