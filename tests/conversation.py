@@ -42,10 +42,21 @@ from opensvc_hb.core.model.config import (
 from opensvc_hb.core.model.states import State, Verb
 from opensvc_hb.sim.cluster.shared_state import SimSettings
 from opensvc_hb.sim.cluster.world import World
-from opensvc_hb.sim.scenarios.cluster_spec import parse_spec
+from opensvc_hb.sim.scenarios.cluster_spec import Spec
 from opensvc_hb.sim.scenarios.script import ScriptRunner
 
 SEPARATOR = "----"
+
+
+def parse_spec(assignments: list[str]) -> Spec:
+    """Return the cluster that the words of a `scene` line describe."""
+    default_spec = Spec()
+    field_values = {}
+    for assignment in assignments:
+        name, _, value = assignment.partition("=")
+        field_type = type(getattr(default_spec, name))
+        field_values[name] = value == "True" if field_type is bool else field_type(value)
+    return Spec(**field_values)
 
 
 class Play:

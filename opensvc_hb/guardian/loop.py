@@ -5,7 +5,8 @@ nothing but its descriptors: no file system, no child, no daemon. All that the d
 anything is done, so that a guardian that was paused acts on the newest order.
 
 On a node with one processor the guardian preempts all other processes, but a killed process needs CPU time to
-exit. So from the first deadline on, the guardian sleeps after each turn for as long as the turn took.
+exit. So from the first deadline on, the guardian sleeps after each turn for as long as the turn took. Its own
+stop actions need more CPU time, so it scans less often while one of them runs.
 
 Runs in: the guardian process, whose only thread it is.
 """
@@ -39,6 +40,7 @@ from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
 FIRST_DAEMON_WITHIN_S = 10.0  # the guardian exits if no daemon connects within this time
 UNSENT_REPORTS_MAX = 200  # reports of the guardian's actions that are kept until a daemon has read them
 _KILL_RETRY_S = 0.005
+_SCAN_CPU_SHARE = 0.1  # of the time in which a stop action runs
 _LEFTOVER_POLL_S = 1.0  # how often leftovers are scanned and killed after the last escalation step
 # How often a stop is retried for such leftovers. A stop action ends sooner only if its service is killed.
 _STOP_RETRY_S = 15.0
@@ -186,6 +188,9 @@ class GuardianLoop:
             if next_at is not None and not self._kill_queue and all(level is Level.RESET for level in levels):
                 self._retry_stops(still_running, now)
                 next_at = now + _LEFTOVER_POLL_S
+            elif next_at is not None and self._stop_actions.busy:  # the end of a stop action wakes the loop
+                rested_at = now + (self._clock() - now) / _SCAN_CPU_SHARE
+                next_at = max(next_at, min(rested_at, order.next_deadline(now)))
             due_times.append(next_at)
             takeover_at = order.at(1.0) if still_running else None
         if self._kill_queue:
@@ -289,7 +294,7 @@ class GuardianLoop:
             and (
                 self._memory.levels.get(service, Level.NOTHING) >= Level.KILLED
                 or service in self._clean_stops
-                or self._stop_actions.is_stopping(service)
+                or (self._stop_actions.is_stopping(service) and now >= order.at(KILL_SHARE))
             )
         }
         scans = self._scanner.scan(frozenset(scan_svcs.values()), order.at(KILL_SHARE)) if scan_svcs else {}

@@ -7,6 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from conversation import parse_spec
 from mutants import Edit, Mutant, applied
 
 from opensvc_hb.core.rules.related import RULE_SENTENCES
@@ -16,7 +17,6 @@ from opensvc_hb.sim.conversation import format_replay_script
 from opensvc_hb.sim.invariants.allowed_holds import HOLDS, OUTAGES_WITHOUT_PEER
 from opensvc_hb.sim.invariants.checker import Violation
 from opensvc_hb.sim.invariants.liveness import NOT_UP_INVARIANT
-from opensvc_hb.sim.scenarios.cluster_spec import parse_spec
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.trial import execute_trial

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import pytest
+from conversation import parse_spec
 
-from opensvc_hb.sim.scenarios.cluster_spec import parse_spec
 from opensvc_hb.sim.scenarios.script import ScriptLine
 from opensvc_hb.sim.trial import execute_trial
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from conversation import Play
+from conversation import Play, parse_spec
 
 from opensvc_hb.sim.campaign import campaign, node_count_for, run
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.disks import Disk
 from opensvc_hb.sim.conversation import format_replay_script
 from opensvc_hb.sim.invariants.checker import ONE_INSTANCE, Checker, Violation
-from opensvc_hb.sim.scenarios.cluster_spec import NODES, Spec, parse_spec
+from opensvc_hb.sim.scenarios.cluster_spec import NODES, Spec
 from opensvc_hb.sim.scenarios.nodes import MACHINE_PAUSE_SHARE
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptLine

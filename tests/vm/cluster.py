@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
 import sys
@@ -102,8 +101,8 @@ class Cluster:
 
     def states(self, node: Vm, svcname: str) -> dict[str, str]:
         """Return {node: state} of a service, as one node sees it; {} while no daemon answers there."""
-        said = node.run("hbmgr status --format json")
-        service = json.loads(said.out)["services"].get(svcname) if said.status == 0 else None
+        status = node.status()
+        service = status["services"].get(svcname) if status else None
         return {name: each["state"] for name, each in service["instances"].items()} if service else {}
 
     def wait_state(self, node: Vm, svcname: str, state: str, limit_s: float = STATE_LIMIT_S) -> None:
@@ -115,7 +114,7 @@ class Cluster:
         """Return when every link of a node is up."""
 
         def all_up() -> bool:
-            said = node.run("hbmgr links")
-            return said.status == 0 and said.out.count(" UP ") == 6
+            status = node.status()
+            return bool(status) and [link["status"] for link in status["links"]] == 6 * ["UP"]
 
         wait(all_up, limit_s, f"every link of {node.name} is up", self.bed.report)

@@ -6,7 +6,6 @@ each of these must be there wherever the service runs next. It goes on from the 
 
 from __future__ import annotations
 
-import json
 import re
 
 import pytest
@@ -106,8 +105,8 @@ class Replicated(Cluster):
 
     def why_not(self, node, seen_by=None):
         """Why a node could not start the service, as it says itself, or as another one has it."""
-        said = (seen_by or node).run("hbmgr status --format json")
-        return json.loads(said.out)["services"][WEB]["cannot_start"][node.name] if said.status == 0 else None
+        status = (seen_by or node).status()
+        return status["services"][WEB]["cannot_start"][node.name] if status else None
 
     def wait_fit(self, node):
         """Return when a node could take the service over again."""
@@ -182,9 +181,8 @@ def test_only_node_with_newest_replica_starts_alone_after_both_lose_power(cluste
     deb1.power_on()
     deb1.wait_booted()
     cluster.wait_unfit(deb1, "data here")
-    rule = "hbmgr status --format json"
     tell(f"deb1 is back alone: {cluster.why_not(deb1)}")
-    wait(lambda: json.loads(deb1.run(rule).out)["services"][WEB]["rule"]["id"] == "F2", STATE_LIMIT_S, "F2")
+    wait(lambda: deb1.status()["services"][WEB]["rule"]["id"] == "F2", STATE_LIMIT_S, "F2")
     assert cluster.states(deb1, WEB)[deb1.name] == "STOPPED"
     deb1.pull_plug()
     deb2.power_on()

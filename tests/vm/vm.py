@@ -5,7 +5,8 @@ of it is a power cut: what the machine had not written to its disk is lost, and 
 It has one processor, which is ten times slower than a real one.
 
 A machine is reached by ssh over a link that is no part of any test. One connection is made when it has
-booted, and every command goes through that.
+booted, and every command goes through that. It also leads to the daemon's control socket: `hbmgr status`
+costs the machine seconds, so a wait that repeats it would take half of the processor from the daemon.
 
 Nothing outlives the test: the process ends with the thread that started it.
 """
@@ -27,11 +28,15 @@ from typing import Callable, Mapping, Optional, Sequence, TypeVar, Union
 
 from image import Image
 
+from opensvc_hb import client
+
 GREETING = b'{"execute": "qmp_capabilities"}\n'
 """qemu tells nothing before it."""
 WAS_RESET = b'"reason": "guest-reset"'
 BOOT_LIMIT_S = 300.0
 POLL_S = 0.1
+POLL_MAX_S = 2.0
+CONTROL_SOCKET = "/run/opensvc/hb.sock"
 KERNEL_SETTINGS = (
     *("console=ttyS0", "quiet", "loglevel=4", "panic=5", "rw", "mitigations=off", "apparmor=0", "audit=0"),
     *("net.ifnames=0", "systemd.firstboot=off"),
@@ -85,17 +90,20 @@ def wait(
 ) -> Answer:
     """Return a condition's answer as soon as it is true.
 
+    A question takes processor time from the machine, so the pause after it is twice as long as it took.
+
     Args:
         shown: what else is told when it does not come true.
     """
     deadline = time.monotonic() + limit_s
     while True:
+        asked_at = time.monotonic()
         answer = condition()
         if answer:
             return answer
         if time.monotonic() > deadline:
             raise VmError(f"not within {limit_s:g} s: {what}\n{shown()}")
-        time.sleep(POLL_S)
+        time.sleep(min(POLL_S + 2 * (time.monotonic() - asked_at), POLL_MAX_S))
 
 
 class Vm:
@@ -305,6 +313,13 @@ class Vm:
         """Return a file's text."""
         return self.run(["cat", path]).check().out
 
+    def status(self) -> Optional[dict]:
+        """Return what `hbmgr status --format json` prints; None while no daemon answers."""
+        try:
+            return client.request(str(self.folder / "control"), {"request": "status"}).get("status")
+        except client.DaemonError:
+            return None
+
     def _login(self) -> str:
         return f"root@{self.ssh_address}"
 
@@ -329,8 +344,9 @@ class Vm:
             raise VmError(f"{self.name} went off while it booted:\n{self.console_tail()}")
         if self._ssh is None or self._ssh.poll() is not None:
             (self.folder / "ssh").unlink(missing_ok=True)
+            forward = ("-o", "StreamLocalBindUnlink=yes", "-L", f"{self.folder}/control:{CONTROL_SOCKET}")
             self._ssh = subprocess.Popen(
-                [*self.network, "ssh", *self._ssh_options(), "-M", "-N", "-T", self._login()],
+                [*self.network, "ssh", *self._ssh_options(), *forward, "-M", "-N", "-T", self._login()],
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,

@@ -72,6 +72,11 @@ class GuardOrder:
         """Return the time at which the lease is `timeout_share` of T old."""
         return self.until + (timeout_share - END_SHARE) * self.timeout_s
 
+    def next_deadline(self, now: float) -> float:
+        """Return when the guardian must next kill, announce or reset; `now` if all of that is past."""
+        deadlines = map(self.at, (KILL_SHARE, NOTICE_SHARE, ABORT_SHARE, RESET_SHARE))
+        return next((deadline for deadline in deadlines if deadline > now), now)
+
 
 @dataclass(frozen=True)
 class StopInstance:

@@ -175,13 +175,3 @@ class Spec:
         """Return the spec as a conversation's `scene` line."""
         changed_fields = [field.name for field in fields(self) if getattr(self, field.name) != field.default]
         return " ".join(["scene", *(f"{name}={getattr(self, name)}" for name in changed_fields)])
-
-
-def parse_spec(assignments: list[str]) -> Spec:
-    default_spec = Spec()
-    field_values: dict[str, object] = {}
-    for assignment in assignments:
-        name, _, value = assignment.partition("=")
-        field_type = type(getattr(default_spec, name))
-        field_values[name] = value == "True" if field_type is bool else field_type(value)
-    return Spec(**field_values)  # type: ignore[arg-type]  # each value has the type of its field's default

@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from opensvc_hb.core.model.guardian_schedule import END_SHARE, KILL_SHARE, GuardOrder
+from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, END_SHARE, KILL_SHARE, STOP_SHARE, GuardOrder
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.loop import GuardianDependencies, GuardianLoop
 from opensvc_hb.guardian.processes import ServiceProcess
@@ -17,7 +17,7 @@ from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.node.ownership import WHOLE_SCRIPT, Holding, HoldingKind
 
-T = 10.0
+T, LONG_T = 10.0, 60.0
 WEB = (("web", "web"),)
 LOOK_S = 0.15
 """So long takes a look at all processes on a slow machine."""
@@ -33,6 +33,7 @@ class OneProcessor:
         self.others_s = 0.0
         self.was_killed = False
         self.seen_dead_at = 0.0
+        self.looked_at = []
 
     def clock(self):
         return self.now
@@ -44,6 +45,7 @@ class OneProcessor:
     # what the loop asks of `ServiceProcesses`
 
     def find(self, svcnames):
+        self.looked_at.append(self.now)
         self.now += LOOK_S
         if self.others_s < DIES_AFTER_S:
             return {name: (ServiceProcess(read_pid(1), name, is_stop=False),) for name in svcnames}
@@ -90,7 +92,7 @@ class Said(list):
         return None
 
 
-def guard(folder, processor, order, happens, held=(), was_shown_gone=False):
+def guard(folder, processor, order, happens, held=(), was_shown_gone=False, stop=("/bin/true",)):
     """Have a guardian obey an order until its daemon is gone, and nothing is left; return what it said.
 
     `happens` is a generator function of what sends a line of the daemon, None for its end: it goes on
@@ -119,7 +121,7 @@ def guard(folder, processor, order, happens, held=(), was_shown_gone=False):
         )
         loop = GuardianLoop(listener, selector, parts, processor.clock, processor.rest)
         daemon.connect(address)
-        for message in (wire.Hello(), wire.Know(1, ("/bin/true",), "/", {}, "none", held=held), order):
+        for message in (wire.Hello(), wire.Know(1, stop, "/", {}, "none", held=held), order):
             send(message)
         loop.run()
     return said
@@ -135,6 +137,34 @@ def test_guardian_yields_processor_so_killed_processes_can_exit(tmp_path):
 
     guard(tmp_path, processor, wire.Ordered(2, order), happens, {"web": (WHOLE_SCRIPT,)})
     assert processor.seen_dead_at < order.at(KILL_SHARE) + 3 * LOOK_S
+
+
+@pytest.mark.parametrize(
+    ("begin_share", "end_share", "scan_share"),
+    [(STOP_SHARE, KILL_SHARE, 0.0), (KILL_SHARE, ABORT_SHARE, 0.2)],
+)
+def test_guardian_leaves_processor_to_its_own_stop_action(tmp_path, begin_share, end_share, scan_share):
+    """Its scans took half of the processor, so its stop came too late, and the node was reset.
+
+    The next deadline is still kept.
+    """
+    processor = OneProcessor()
+    order = GuardOrder(processor.now - (begin_share - END_SHARE) * LONG_T, LONG_T, WEB)
+    processor.others_s = DIES_AFTER_S if begin_share == KILL_SHARE else 0.0
+    begin_at, end_at = order.at(begin_share) + 3 * LOOK_S, order.at(end_share)
+
+    def happens(send):
+        while processor.now < end_at + 1.0:
+            yield
+        yield send(wire.Ordered(3, GuardOrder(processor.now, LONG_T)))
+        yield send(None)
+
+    held = {"web": (Holding(HoldingKind.MOUNT_POINT, "/proc"),)}
+    said = guard(tmp_path, processor, wire.Ordered(2, order), happens, held, stop=("/bin/sleep", "600"))
+    scans = [at for at in processor.looked_at if begin_at < at < end_at]
+    assert len(scans) * LOOK_S <= scan_share * (end_at - begin_at)
+    kill_times = [float(line.split()[2]) for line in said if "kills the processes" in line]
+    assert kill_times[-1] == pytest.approx(end_share * LONG_T, abs=0.3)
 
 
 def test_guardian_resuming_from_pause_reads_pending_lease_renewal_before_acting(tmp_path):
