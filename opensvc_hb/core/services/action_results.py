@@ -12,6 +12,7 @@ from typing import Optional
 from opensvc_hb.core.lease.self_fencing import stop_for_lease
 from opensvc_hb.core.lifecycle.shutdown import stop_to_leave
 from opensvc_hb.core.lifecycle.startup import VERIFY_LIMIT_S, adopt
+from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import (
     ActionFinished,
     ActionResult,
@@ -38,8 +39,6 @@ from opensvc_hb.errors import ExitCode
 
 # Actions that change no resource, so a status report that arrives while they run is valid.
 _READ_ONLY_ACTIONS = frozenset({ActionVerb.VERIFY, ActionVerb.ANNOUNCE, ActionVerb.PREPARE})
-
-
 # Seconds after its time limit at which a hung probe is abandoned.
 PROBE_GRACE_S = 20.0
 
@@ -109,11 +108,16 @@ def abandon_hung_probes(turn: Turn) -> None:
 
 
 def probe_after_guardian(turn: Turn, event: GuardianActed) -> None:
-    """Probe the failed instances that the guardian has stopped, to see whether anything is still active."""
-    for name in () if event.alarm else event.services:
-        instance = turn.instances.get(name)
-        if instance is not None and instance.state in FAILED and instance.action is None:
+    """After the guardian has stopped an instance, probe it if it has failed or a verify is running."""
+    for instance in filter(None, map(turn.instances.get, () if event.alarm else event.services)):
+        action = instance.action
+        if action is None and instance.state in FAILED:
             _verify_resources(turn, instance)
+        elif action is not None and action.verb is ActionVerb.VERIFY and instance.verified:
+            # The running verify may have seen resources that are gone now, so a new one replaces it.
+            turn.effects.append(fx.CancelAction(instance.service, action.action_id))
+            instance = replace(instance, action=None)
+            turn.run(instance, action.verb, action.purpose, action.success_state, VERIFY_LIMIT_S)
 
 
 def _verify_resources(turn: Turn, instance: Instance) -> None:

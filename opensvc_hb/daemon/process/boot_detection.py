@@ -16,6 +16,7 @@ from typing import Callable, Optional, Sequence
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.bounded_io import run_bounded
+from opensvc_hb.linux.tracking import started_flag
 from opensvc_hb.node.atomic_file import replace_file
 
 # This limit is long because a node that shuts down is busy. If a reboot is mistaken for a restart of the
@@ -31,19 +32,14 @@ class BootUnknownError(HbError):
 
 
 def boot_identity(proc_dir: Path = Path("/proc")) -> str:
-    """Return a text that differs between any two boots of this node."""
-    # Source: random(4) for the boot ID; proc(5), field 22 of stat, for the start time of process 1 in clock
-    # ticks since the machine booted. Raises BootUnknownError if either cannot be read.
-    boot_id_path, stat_path = proc_dir / "sys/kernel/random/boot_id", proc_dir / "1/stat"
+    """Return a text that differs between any two boots of this node; raises BootUnknownError."""
     try:
-        boot_id = boot_id_path.read_text().strip()
-        # The second field is the program's name in parentheses, and may hold any character.
-        stat_fields = stat_path.read_bytes().rpartition(b")")[2].split()
-    except OSError as error:
+        identity = started_flag.boot_identity(proc_dir / "sys/kernel/random/boot_id", proc_dir / "1/stat")
+    except (OSError, IndexError) as error:
         raise BootUnknownError(proc_dir, str(error)) from error
-    if not boot_id or len(stat_fields) < 20:
-        raise BootUnknownError(proc_dir, f"{boot_id_path} or {stat_path} is not as proc(5) says")
-    return f"{boot_id} {int(stat_fields[19])}"
+    if identity.startswith(" "):
+        raise BootUnknownError(proc_dir, "the kernel's boot ID is empty")
+    return identity
 
 
 def save_boot_id(path: Path, boot_id: str) -> None:

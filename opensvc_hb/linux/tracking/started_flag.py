@@ -15,17 +15,16 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import bytes_of
 from opensvc_hb.node.paths import Root
 
-BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
-FIRST_PROCESS = Path("/proc/1/stat")
+BOOT_ID, FIRST_PROCESS = Path("/proc/sys/kernel/random/boot_id"), Path("/proc/1/stat")
 _ENDED_PREFIX, _STOPPED_PREFIX = "ended ", "stopped "
 
 
 @functools.cache
-def boot_identity() -> str:
+def boot_identity(boot_id_path: Path = BOOT_ID, stat_path: Path = FIRST_PROCESS) -> str:
     """Identify this boot by the boot id and the start time of process 1, which may be a container's."""
-    boot_id = BOOT_ID.read_text(encoding="ascii").strip()
-    init_ticks = FIRST_PROCESS.read_text(encoding="utf-8", errors="replace").rpartition(")")[2].split()[19]
-    return f"{boot_id} {init_ticks}"
+    # Source: random(4); proc(5), field 22 of stat. The program's name in parentheses may hold any character.
+    init_ticks = int(stat_path.read_bytes().rpartition(b")")[2].split()[19])
+    return f"{boot_id_path.read_text(encoding='ascii').strip()} {init_ticks}"
 
 
 def flag_path(root: Root, svcname: str) -> Path:

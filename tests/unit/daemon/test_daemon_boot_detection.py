@@ -134,6 +134,8 @@ def test_boot_detection_gives_error_without_proc_file_system(tmp_path):
     """A missing or strange /proc is an error that says what to look for."""
     with pytest.raises(BootUnknownError, match="is /proc mounted"):
         boot_identity(tmp_path)
+    with pytest.raises(BootUnknownError, match="boot ID is empty"):
+        boot_identity(make_proc(tmp_path / "masked", boot_id=""))
     (make_proc(tmp_path) / "1/stat").write_text("1 (init) S\n")
     with pytest.raises(BootUnknownError, match="is /proc mounted"):
         boot_identity(tmp_path)

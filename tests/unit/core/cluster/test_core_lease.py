@@ -282,6 +282,26 @@ def test_stop_action_killed_by_guardian_process_is_followed_by_status_probe(avai
     assert after.instances["svc1"].state is state
 
 
+@pytest.mark.parametrize("is_stopping", [True, False])
+def test_verify_that_began_before_guardian_stopped_service_is_replaced(is_stopping):
+    """Its outdated result made the instance STOP_FAILED, and the peer alarmed that it ran on both nodes."""
+    state = running(state=State.STOPPING)
+    action = RunningAction(41, ActionVerb.VERIFY, Purpose.LEASE, State.STOPPED, NOW)
+    if not is_stopping:
+        state = stop_failed(Purpose.LEASE)
+        action = replace(action, purpose=Purpose.PROBE, success_state=State.STOP_FAILED)
+    state = replace(state, instances={"svc1": replace(state.instances["svc1"], action=action)})
+    told = GuardianActed(("svc1",), "the guardian has stopped svc1 in 0.6 s", alarm=False)
+    state, effects = step(state, told, NOW + 0.2)
+    assert only(effects, fx.CancelAction) == [fx.CancelAction("svc1", 41)]
+    (verify,) = only(effects, fx.RunAction)
+    outdated = ActionFinished("svc1", 41, ActionVerb.VERIFY, ActionResult.DONE, Avail.MIXED)
+    state, _ = step(state, outdated, NOW + 0.3)
+    assert state.instances["svc1"].state is (State.STOPPING if is_stopping else State.STOP_FAILED)
+    state, _ = step(state, replace(outdated, action_id=verify.action_id, avail=Avail.DOWN), NOW + 0.4)
+    assert state.instances["svc1"].state is State.STOPPED
+
+
 def stop_failed(purpose):
     """svc1 whose stop for this purpose has left something here."""
     state = running(state=State.STOPPING)
