@@ -31,6 +31,7 @@ ADDRESS = "10.9.0.50"
 UNIT = "postgresql@15-main"
 DATA = "/var/lib/postgresql"
 READY_LIMIT_S = 120.0
+LOG_END_BYTES = 256
 NEEDS = "systemd-sysv dbus iproute2 e2fsprogs postgresql python3-psycopg2"
 OPEN_TO_ALL = """
 pg_conftool 15 main set listen_addresses '*'
@@ -149,9 +150,16 @@ class Database:
         lines = [line.split() for line in self._log.read_text().split("\n")[:-1]]
         return [(int(number), float(at)) for number, at in lines]
 
+    def _last_confirmed_at(self) -> float:
+        """Read only the log's end: parsing all of it at each poll would slow down the starting database."""
+        with self._log.open("rb") as log:
+            log.seek(max(0, self._log.stat().st_size - LOG_END_BYTES))
+            whole_lines = log.read().split(b"\n")[:-1]
+        return float(whole_lines[-1].split()[1]) if whole_lines else 0.0
+
     def _wait_back(self, since: float) -> float:
         """Wait for a row behind a moment; return the longest time without one."""
-        self.wait(lambda: any(at > since for _, at in self._confirmed()[-1:]), "a row is confirmed")
+        self.wait(lambda: self._last_confirmed_at() > since, "a row is confirmed")
         at = [at for _, at in self._confirmed()]
         return max((end - begin for begin, end in zip(at, at[1:]) if end > since), default=0.0)
 

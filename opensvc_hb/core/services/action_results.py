@@ -116,8 +116,8 @@ def probe_after_guardian(turn: Turn, event: GuardianActed) -> None:
         elif action is not None and action.verb is ActionVerb.VERIFY and instance.verified:
             # The running verify may have seen resources that are gone now, so a new one replaces it.
             turn.effects.append(fx.CancelAction(instance.service, action.action_id))
-            instance = replace(instance, action=None)
-            turn.run(instance, action.verb, action.purpose, action.success_state, VERIFY_LIMIT_S)
+            idle_instance = replace(instance, action=None)
+            turn.run(idle_instance, action.verb, action.purpose, action.success_state, VERIFY_LIMIT_S)
 
 
 def _verify_resources(turn: Turn, instance: Instance) -> None:
