@@ -119,10 +119,11 @@ test-agents: venv ## a service inside an OpenSVC agent (root); AGENT=DIR: a real
 can-run-vms: setup-all
 	@packaging/can-run-vms || echo "!!!! all else is tested, then this run ends as failed !!!!"
 
+# A pair of machines needs two processors. With fewer, their heartbeats leave no time for anything else.
 vm-test: venv setup-all ## two machines with kernels of their own, a shared disk, a plug to pull (root; an hour)
 	@packaging/can-run-vms
 	$(BIN)/python tests/vm/image.py
-	$(PYTEST) --timeout 2400 -n 2 --maxschedchunk 1 -p no:randomly tests/vm
+	$(PYTEST) --timeout 2400 -n $$(($$(nproc) >= 4 ? 2 : 0)) --maxschedchunk 1 -p no:randomly tests/vm
 
 vm-clean: ## remove the image of the VM tier's machines (1.3 GB), and the lab's stock Debian
 	rm -rf /var/tmp/opensvc-hb-vm /var/tmp/opensvc-hb-stock*
