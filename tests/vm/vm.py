@@ -317,6 +317,8 @@ class Vm:
 
     def status(self) -> Optional[dict]:
         """Return what `hbmgr status --format json` prints; None while no daemon answers."""
+        if not (self.is_on and self._answers()):  # after a reset the connection is made again
+            return None
         try:
             return client.request(str(self.folder / "control"), {"request": "status"}).get("status")
         except client.DaemonError:
