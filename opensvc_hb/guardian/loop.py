@@ -271,13 +271,9 @@ class GuardianLoop:
         self._report((job.service,), message, alarm=True)
 
     def _reset_node(self, action: schedule.ResetNode, order: GuardOrder, now: float) -> None:
-        old_leftovers = self._active_leftovers  # the next scan omits services that are being killed
         stopped_names = proven_stopped(self._memory, self._observe_services(order, now))
-        active_holdings = {
-            service: self._active_leftovers.get(service) or old_leftovers.get(service, ())
-            for service in action.services
-            if service not in stopped_names
-        }
+        live_names = (service for service in action.services if service not in stopped_names)
+        active_holdings = {service: self._active_leftovers.get(service, ()) for service in live_names}
         if not active_holdings:
             return  # everything has stopped since the last scan
         reason_text = reset_reason(order, active_holdings, now)
@@ -299,7 +295,8 @@ class GuardianLoop:
         }
         scans = self._scanner.scan(frozenset(scan_svcs.values()), order.at(KILL_SHARE)) if scan_svcs else {}
         observations: dict[str, schedule.Observation] = {}
-        self._active_leftovers = {}
+        # A service that is being killed is not scanned, so its last leftovers remain the reason for a reset.
+        self._active_leftovers = {n: v for n, v in self._active_leftovers.items() if n in self._kill_queue}
         for service, svcname in scan_svcs.items():
             scan, was_stopped = scans[svcname], service in self._clean_stops
             busy = scan.has_stop_action or self._stop_actions.is_stopping(service)

@@ -199,6 +199,23 @@ def test_guardian_paused_until_node_reset_is_due_still_reports_active_resources(
     assert reset.endswith("held here: mount point /proc of web: the node is not reset: reset = none")
 
 
+def test_reason_of_reset_names_process_that_survives_the_last_kill(tmp_path):
+    """A process hangs on a disk. The kill still goes on at the reset, and the console must name the cause."""
+    processor = OneProcessor()
+    processor.others_s = float("-inf")  # the process never ends
+    order = GuardOrder(processor.now - (KILL_SHARE - END_SHARE) * LONG_T, LONG_T, WEB)
+
+    def happens(send):
+        while processor.now < order.at(1.0):
+            yield
+        yield send(wire.Ordered(3, GuardOrder(processor.now, LONG_T)))
+        yield send(None)
+
+    said = guard(tmp_path, processor, wire.Ordered(2, order), happens, {"web": (WHOLE_SCRIPT,)})
+    (reset,) = (line for line in said if "is still held here" in line)
+    assert "held here: process 1 (" in reset
+
+
 @pytest.mark.parametrize(("was_shown_gone", "is_renewed"), [(True, False), (False, False), (True, True)])
 def test_service_proven_stopped_by_previous_guardian_causes_no_node_reset(
     tmp_path, was_shown_gone, is_renewed
