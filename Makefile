@@ -68,7 +68,7 @@ test: ## what each change must pass, as CI runs it (root for the lab; 10 minutes
 # Here the lab fills the processors itself: the lanes beside it would starve. After a failure the other stages go on.
 test-all: export SUITE_PART =
 test-all: export LIBRARY_PART = -n 2 tests/unit
-test-all: ## the same and all that `make test` leaves out (root; two hours)
+test-all: ## the same and all that `make test` leaves out (root; two to three hours)
 	@packaging/run-stages 'can-run-vms venv'
 	@status=0; \
 	packaging/run-stages test-lab || status=1; \
@@ -120,7 +120,7 @@ can-run-vms: setup-all
 	@packaging/can-run-vms || echo "!!!! all else is tested, then this run ends as failed !!!!"
 
 # A pair of machines needs two processors. With fewer, their heartbeats leave no time for anything else.
-vm-test: venv setup-all ## two machines with kernels of their own, a shared disk, a plug to pull (root; an hour)
+vm-test: venv setup-all ## two machines with kernels of their own, a shared disk, a plug to pull (root; 80 minutes)
 	@packaging/can-run-vms
 	$(BIN)/python tests/vm/image.py
 	$(PYTEST) --timeout 2400 -n $$(($$(nproc) >= 4 ? 2 : 0)) --maxschedchunk 1 -p no:randomly tests/vm
