@@ -8,11 +8,14 @@ import re
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 from functools import partial
 from itertools import groupby
 from pathlib import Path
 
+from opensvc_hb.cli.folding import fold_table
+from opensvc_hb.cli.hbmgr.asking import line_width
 from opensvc_hb.cli.hbmgr.installation import HBMGR, SHIPPED, SITE_FOLDER
 from opensvc_hb.cli.hbmgr.procedure import Procedure, Step
 from opensvc_hb.cli.openha.console import wait_until
@@ -24,6 +27,9 @@ from opensvc_hb.linux.process.table import SYSTEM_PATH, list_processes, signal_p
 WAIT_LIMIT_S = 60.0
 # Root may signal any process. In a PID namespace, a node of the demo cannot see those of real services.
 ISOLATED = ("unshare", "--pid", "--fork", "--mount-proc", "sh", "-c", '"$@"; exit', "sh")
+NODE_FILES = ("hb/nodes", "hb/monitor", "web.env", "web.sh")  # below etc/opensvc; conf.d/demo has their texts
+STATUS_COMMANDS = ("svcmon", "svcmgr -s web print status")
+INTRODUCTION = "They are real daemons in a temporary folder. A real cluster is not touched."
 
 
 def run_demo(options: argparse.Namespace, _root: object) -> ExitCode:
@@ -36,9 +42,16 @@ def _play(folder: Path, procedure: Procedure) -> ExitCode:
     if not (SITE_FOLDER / "opensvc_hb/drivers/resource/app/simple.py").exists():
         raise HbError("the demo needs the package opensvc-hb-agent; or type make demo in a clone")
     kill_nodes = partial(_kill, f"{folder}/")
-    start = Step("start the nodes n1 and n2", partial(_start_nodes, folder, procedure), kill_nodes)
-    take_over = Step("start web, and cut the power of its node", partial(_take_over, folder, procedure))
-    procedure.run_steps([start, take_over, Step("end the demo, and remove its files", kill_nodes)])
+    steps = [
+        Step("start the nodes n1 and n2", partial(_start_nodes, folder, procedure), kill_nodes),
+        Step(
+            "start the service web on n1; its resource hb#0 is the heartbeat",
+            partial(_start_service, folder, procedure),
+        ),
+        Step("n1 loses power, and n2 takes over", partial(_take_over, folder, procedure)),
+        Step("end the demo, and remove its files", kill_nodes),
+    ]
+    procedure.run_steps(steps)
     return ExitCode.DONE
 
 
@@ -46,41 +59,60 @@ def _start_nodes(folder: Path, procedure: Procedure) -> None:
     with socket.socket(type=socket.SOCK_DGRAM) as first, socket.socket(type=socket.SOCK_DGRAM) as second:
         first.bind(("127.0.0.1", 0))
         second.bind(("127.0.0.1", 0))
-        values = {"folder": folder, "ports": (first.getsockname()[1], second.getsockname()[1])}
+        ports = (first.getsockname()[1], second.getsockname()[1])
     (folder / "disk").write_bytes(bytes(1 << 20))
-    names, key = ("hb/nodes", "hb/monitor", "web.env", "web.sh"), keyring.generate()
-    texts = [text_of(SHIPPED / "demo" / Path(name).name).format(**values) for name in names]
-    procedure.report(text_of(SHIPPED / "demo/introduction").format(*texts))
+    key = keyring.generate()
+    procedure.report(INTRODUCTION)
     prefix = ISOLATED if _spawn(folder / "n1", "env", *ISOLATED).wait() == 0 else ()
     for node in (folder / "n1", folder / "n2"):
         (node / "etc/opensvc/hb").mkdir(parents=True)
         keyring.write(node / "etc/opensvc/hb/key", key)
-        for name, text in zip(names, texts):
+        for name in NODE_FILES:
+            text = text_of(SHIPPED / "demo" / Path(name).name).format(folder=folder, ports=ports)
             (node / "etc/opensvc" / name).write_text(f"{text}\n", encoding="utf-8")
         with (folder / "daemons.log").open("ab") as log:
             _spawn(node, *prefix, *HBMGR, "daemon", output=log.fileno())
 
 
+def _start_service(folder: Path, procedure: Procedure) -> None:
+    n1 = folder / "n1"
+    n2 = folder / "n2"
+    _wait_for_states(n1, "FROZEN_STOP +FROZEN_STOP")
+    _transcript(n1, "hbmgr on web")  # if it fails, the wait below shows the status
+    _wait_for_states(n2, "STARTED +STOPPED")
+    for command in STATUS_COMMANDS:
+        procedure.report(_transcript(n1, command))
+
+
 def _take_over(folder: Path, procedure: Procedure) -> None:
-    def hbmgr(node: str, command: str) -> str:
-        outputs = _spawn(folder / node, *HBMGR, *command.split()).communicate()
-        return f"\n{node}# hbmgr {command}\n{''.join(outputs)}"
-
-    def status_when(node: str, states: str) -> str:
-        if not wait_until(lambda: bool(re.search(states, hbmgr(node, "status"))), WAIT_LIMIT_S):
-            raise HbError(f"the demo is stuck:{hbmgr(node, 'status')}{text_of(folder / 'daemons.log')}")
-        return hbmgr(node, "status")
-
-    status_when("n1", "FROZEN_STOP +FROZEN_STOP")
-    procedure.report(hbmgr("n1", "on web") + status_when("n2", "STARTED +STOPPED") + "\nn1 loses power.")
-    journal_copy = folder / "n2/var/log/opensvc/hb.n1.journal"  # `events --explain` reads it below
+    n2 = folder / "n2"
+    journal_copy = n2 / "var/log/opensvc/hb.n1.journal"  # `hbmgr events` reads it below
     wait_until(lambda: "-> STARTED" in text_of(journal_copy), WAIT_LIMIT_S)
     _kill(f"{folder}/n1")
-    procedure.report(status_when("n2", "UNKNOWN +STARTED") + hbmgr("n2", "events web --explain"))
+    _wait_for_states(n2, "UNKNOWN +STARTED")
+    for command in (*STATUS_COMMANDS, "hbmgr events web"):
+        procedure.report(_transcript(n2, command))
     nodes = [node for node, _lines in groupby(text_of(folder / "web.log").split())]
     if nodes != ["n1", "n2"]:
         raise HbError(f"this was no takeover: the service's own log names {', '.join(nodes)}")
-    procedure.report("The service's own log shows that it ran on n1, then on n2. Never two at once.\n")
+    procedure.report("The service's own log shows that it ran on n1, then on n2. Never two at once.")
+
+
+def _wait_for_states(node: Path, states: str) -> None:
+    """Wait until `hbmgr status` on a node matches a pattern."""
+    if not wait_until(lambda: bool(re.search(states, _transcript(node, "hbmgr status"))), WAIT_LIMIT_S):
+        daemons_log = text_of(node.parent / "daemons.log")
+        raise HbError(f"the demo is stuck:\n{_transcript(node, 'hbmgr status')}\n{daemons_log}")
+
+
+def _transcript(node: Path, command: str) -> str:
+    """Run one of our commands on a node; return the command line and all its output."""
+    program, *arguments = command.split()
+    process = _spawn(node, sys.executable, "-m", f"opensvc_hb.cli.{program}", *arguments)
+    output = "".join(process.communicate())
+    if program == "svcmon" and sys.stdout.isatty():  # as svcmon itself does on a terminal
+        output = fold_table(output, line_width(sys.stdout))
+    return f"{node.name}# {command}\n{output.rstrip()}\n"
 
 
 def _spawn(node: Path, *argv: str, output: int = subprocess.PIPE) -> subprocess.Popen[str]:
@@ -92,7 +124,10 @@ def _spawn(node: Path, *argv: str, output: int = subprocess.PIPE) -> subprocess.
 def _kill(root_prefix: str) -> None:
     """Kill the processes of the nodes whose root directories begin so."""
     tag = os.fsencode(f"OSVC_ROOT={root_prefix}")
-    while found := [one for one in list_processes().values() if tag in bytes_of(f"/proc/{one.pid}/environ")]:
+    while True:
+        found = [one for one in list_processes().values() if tag in bytes_of(f"/proc/{one.pid}/environ")]
+        if not found:
+            return
         for signum in (signal.SIGSTOP, signal.SIGKILL):  # no process may react to the death of another
             for process in found:
                 signal_process(process, signum)
