@@ -11,25 +11,20 @@ BIN := $(VENV)/bin
 # The development environment has the interpreter that runs our packages. A system's own is built for speed, too:
 # it starts a daemon a third sooner than one of pyenv. Another: make venv PYTHON=...
 PYTHON = $(shell packaging/find-python system)
-DEBIAN_PYTHON := /usr/bin/python3
 OLDEST_VERSION := 3.9
 
 QUICK_TESTS := tests/unit tests/property tests/golden tests/sim tests/bench
 PYTEST := $(BIN)/pytest --timeout 300
 FAST := not slow and not patient and not nightly
-# in the same order each time, with the same random numbers: what fails in CI fails here, too
-SUITE_PART ?= -m 'not nightly' --randomly-seed=1
-# what deals with Python's own library: its names are checked by mypy, and each module is imported
-LIBRARY_PART ?= -m '$(FAST)' $(addprefix tests/unit/,project/test_imports.py cli/hbmgr/test_hbmgr_arguments.py \
-	linux/test_linux_*.py links/test_links_threads.py links/test_links_codec.py daemon/test_daemon_control.py \
-	daemon/test_daemon_journal.py daemon/test_daemon_store.py agent/test_agent_in_runner.py \
-	links/test_links_etcd_authorities.py)
+RUN_STAGES := $(BIN)/python tests/run_stages.py
+# the stages of `make test`; tests/stages.ini declares all stages
+EACH_CHANGE := lab suite lint packaging oldest-library newest-library
 TIMES := 20
 TAKEOVERS := tests/lab/failover/test_takeover.py tests/lab/lease/test_lease_takeover.py tests/lab/lease/test_lease_guardian.py
 PROSE := README.md ARCHITECTURE.md CONTRIBUTING.md CHANGELOG.md docs conf.d debian packaging opensvc_hb drivers tests
 
-.PHONY: help setup setup-all venv demo lint test test-all test-quick test-suite test-oldest test-newest test-debian \
-	test-packaging test-lab test-takeovers monkey test-agents can-run-vms vm-test vm-clean sim bench docs site deb rpm clean
+.PHONY: help setup setup-all venv demo lint test test-all test-results test-quick \
+	test-takeovers monkey test-agents vm-clean sim bench docs site deb rpm clean
 
 help: ## show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -60,50 +55,19 @@ lint: venv ## ruff, mypy --strict, import contracts, spelling
 	$(BIN)/lint-imports
 	$(BIN)/codespell $(PROSE)
 
-# The lab goes first: it waits much, and the others take what it leaves of the processors.
-test: ## what each change must pass, as CI runs it (root for the lab; 10 minutes)
-	@packaging/run-stages 'setup venv'
-	@packaging/run-stages test-lab test-suite 'lint test-packaging test-oldest test-newest'
+# Status 3: no stage has failed, but the table shows one that this machine cannot run in full. CI must run the lab.
+test: venv ## what each change must pass, as CI runs it (root for the lab; 10 minutes)
+	@$(RUN_STAGES) --again --at-once 3 --only-these $(EACH_CHANGE) || [ $$? = 3 ]
+	@[ "$$CI" != true ] || packaging/can-run-lab
 
-# Here the lab fills the processors itself: the lanes beside it would starve. After a failure the other stages go on.
-test-all: export SUITE_PART =
-test-all: export LIBRARY_PART = -n 2 tests/unit
-test-all: ## the same and all that `make test` leaves out (root; two to three hours)
-	@packaging/run-stages 'can-run-vms venv'
-	@status=0; \
-	packaging/run-stages test-lab || status=1; \
-	packaging/run-stages lint test-suite 'test-packaging test-oldest test-newest test-debian' || status=1; \
-	packaging/run-stages vm-test || status=1; \
-	[ $$status = 0 ] || echo "!!!! FAILED: see the stages above !!!!"; exit $$status
+test-all: venv setup-all ## each stage that has not passed for this tree (root; hours; STAGE='a b': only these; AGAIN=1: passed ones too)
+	@$(RUN_STAGES) $(if $(AGAIN),--again) $(STAGE)
+
+test-results: venv ## the table of all stages for this tree; runs nothing
+	@$(RUN_STAGES) --table
 
 test-quick: venv ## unit, property and golden tests but the slow ones: no root, under a minute
 	$(PYTEST) -n 3 --dist loadfile -m '$(FAST)' $(QUICK_TESTS)
-
-test-suite: venv
-	@echo "with $$($(BIN)/python --version) ($(VENV))"
-	@$(PYTEST) --collect-only $(QUICK_TESTS) >/dev/null || true # compiles the tests once, and not in each worker
-	packaging/run-tests $(PYTEST) -n 3 --dist loadgroup $(SUITE_PART) $(QUICK_TESTS)
-
-test-oldest: setup
-	@if oldest=$$(packaging/find-python $(OLDEST_VERSION)); then \
-		packaging/test-on-python "$$oldest" $(LIBRARY_PART); \
-	else echo; echo "!!!! NOT TESTED: there is no Python $(OLDEST_VERSION) here, the oldest supported !!!!"; fi
-
-test-newest: setup
-	@packaging/test-on-python "$$(packaging/find-python newest)" $(LIBRARY_PART)
-
-test-debian: setup-all
-	@if [ -x $(DEBIAN_PYTHON) ] && command -v dpkg-buildpackage >/dev/null; then \
-		packaging/test-on-debian -m 'not slow' $(QUICK_TESTS); \
-	else echo; echo "!!!! NOT TESTED: no Debian here, so not with Debian's Python and its packages !!!!"; \
-		[ "$$CI" != true ]; fi
-
-test-packaging: venv ## build the wheel, the Debian and the RPM packages, look inside, run what they install
-	packaging/run-tests $(PYTEST) $(SUITE_PART) tests/packaging
-
-test-lab: venv ## two real nodes in namespaces of this machine (root)
-	@if packaging/can-run-lab; then packaging/run-tests $(PYTEST) -n 6 --dist worksteal $(SUITE_PART) tests/lab; \
-	else echo "!!!! NOT TESTED: the lab, for the reason above !!!!"; [ "$$CI" != true ]; fi
 
 test-takeovers: venv ## the lab's takeover and guardian tests, 20 times over (root; 40 minutes; TIMES=...)
 	LAB_TIMES=$(TIMES) $(PYTEST) -n 4 $(TAKEOVERS)
@@ -115,15 +79,6 @@ monkey: venv ## random use of two real nodes, judged from outside (root; a minut
 
 test-agents: venv ## a service inside an OpenSVC agent (root); AGENT=DIR: a real one, with all that its package installs
 	AGENT=$(if $(AGENT),$(abspath $(AGENT))) $(PYTEST) tests/lab/installation/test_installed_agent.py
-
-can-run-vms: setup-all
-	@packaging/can-run-vms || echo "!!!! all else is tested, then this run ends as failed !!!!"
-
-# A pair of machines needs two processors. With fewer, their heartbeats leave no time for anything else.
-vm-test: venv setup-all ## two machines with kernels of their own, a shared disk, a plug to pull (root; 80 minutes)
-	@packaging/can-run-vms
-	$(BIN)/python tests/vm/image.py
-	$(PYTEST) --timeout 2400 -n $$(($$(nproc) >= 4 ? 2 : 0)) --maxschedchunk 1 -p no:randomly tests/vm
 
 vm-clean: ## remove the image of the VM tier's machines (1.3 GB), and the lab's stock Debian
 	rm -rf /var/tmp/opensvc-hb-vm /var/tmp/opensvc-hb-stock*

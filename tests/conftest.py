@@ -1,4 +1,4 @@
-"""What all tests share: the switch that writes golden files anew, and the release before this tree."""
+"""What all tests share: the evidence of failures, the switch that rewrites golden files, the releases."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import functools
 
 import pytest
 import released
+from evidence import Evidence
 from hypothesis import settings
 
 # A deadline for each example tells how busy the machine is, not whether the code is right.
@@ -14,7 +15,8 @@ settings.register_profile("same examples", deadline=None, derandomize=True)
 
 
 def pytest_configure(config):
-    """In `make test` a failure is the change's doing; `make test-all` draws new examples."""
+    """In `make test` a failure is the change's doing; other stages draw new examples."""
+    config.pluginmanager.register(Evidence(config))
     is_each_change = "not nightly" in config.getoption("-m")
     settings.load_profile("same examples" if is_each_change else "new examples")
 

@@ -8,10 +8,13 @@ import tempfile
 from pathlib import Path
 
 import pytest
+from evidence import copy_files, on_failure
 from installed_lab import SUITE
 from lab import BaseLab, Lab
 
 LABS = pytest.StashKey()
+EVIDENCE = ("*.log", "logs/*", "*/var/log/**/*", "*/var/lib/opensvc/**/*", "*/etc/opensvc/**/*")
+"""The files of a lab that a failed test keeps. Each node has its root directory in the lab's."""
 
 
 def pytest_generate_tests(metafunc):
@@ -23,9 +26,11 @@ def pytest_generate_tests(metafunc):
 
 
 @pytest.fixture
-def workdir():
+def workdir(request):
     """A directory on a file system that knows direct input and output; gone after the test."""
     path = Path(tempfile.mkdtemp(prefix="opensvc-hb-lab-", dir="/var/tmp"))
+    patterns = [*EVIDENCE, *(f"cluster*/{pattern}" for pattern in EVIDENCE)]  # a test may have several labs
+    on_failure(request.node, lambda folder: copy_files(path, patterns, folder))
     yield path
     if not os.environ.get("LAB_KEEP"):
         shutil.rmtree(path)

@@ -7,8 +7,6 @@ looks every two, disks read once in a timeout, five seconds of START_READY.
 from __future__ import annotations
 
 import contextlib
-import tempfile
-from pathlib import Path
 
 import pytest
 from lab import LATE_S, Lab
@@ -191,13 +189,12 @@ CLUSTERS = 5
 
 
 @pytest.fixture
-def clusters(needs_root):
+def clusters(workdir, needs_root):
     """Five labs at a time."""
     with contextlib.ExitStack() as stack:
         made = []
-        for _ in range(CLUSTERS):
-            path = stack.enter_context(tempfile.TemporaryDirectory(prefix="opensvc-hb-lab-", dir="/var/tmp"))
-            made.append(stack.enter_context(Lab(Path(path))))
+        for number in range(CLUSTERS):
+            made.append(stack.enter_context(Lab(workdir / f"cluster{number}")))
         yield made
 
 

@@ -1,0 +1,260 @@
+"""Each test belongs to a stage, and the program that runs the stages reports only what has happened."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+import psutil
+import pytest
+from run_stages import judge, read_stages
+from stage_results import Outcome, Record, Result, row
+from waiting import LIMIT_S, wait_for
+
+TOP = Path(__file__).resolve().parents[3]
+RUNNER = [sys.executable, str(TOP / "tests/run_stages.py")]
+SELECTED_BY_MARKS = {None: {"nightly", "other"}, "nightly": {"nightly"}, "not nightly": {"other"}}
+ONE_AND_TWO = "[one]\nrun = echo one >>../ran\n[two]\nrun = echo two >>../ran\n"
+
+
+def selection(command):
+    """Return (file, "nightly" or "other") for the tests that a command selects."""
+    words = shlex.split(command)
+    assert not {"-k", "--deselect"} & set(words), "a stage selects only by paths and by the mark nightly"
+    marks = None
+    files = set()
+    ignored = set()
+    for before, word in zip(["", *words], words):
+        if before == "-m":
+            marks = word
+        elif word.startswith("tests/"):
+            path = TOP / word
+            assert path.exists(), f"tests/stages.ini names {word}, which does not exist"
+            (ignored if before == "--ignore" else files).update([path, *path.rglob("test_*.py")])
+    return {(file, kind) for file in files - ignored for kind in SELECTED_BY_MARKS[marks]}
+
+
+def test_every_test_belongs_to_exactly_one_stage():
+    """This holds for each file, whether its tests have the mark nightly or not."""
+    stages = [stage for stage in read_stages(TOP).values() if not stage.repeats]
+    selections = {stage.name: selection(stage.run) for stage in stages}
+    wrong = []
+    for file in sorted([*TOP.glob("tests/**/test_*.py"), *TOP.glob("tests/**/*_test.py")]):
+        for kind in ("nightly", "other"):
+            names = [name for name, selected in selections.items() if (file, kind) in selected]
+            if len(names) != 1:
+                wrong.append(f"{file.relative_to(TOP)}, {kind} tests: in the stages {names}")
+    assert wrong == [], "change tests/stages.ini"
+
+
+def test_make_test_runs_every_stage_that_leaves_out_nightly_tests():
+    """A test without the mark nightly runs for each change, unless it needs virtual machines."""
+    [named] = re.findall(r"(?m)^EACH_CHANGE := (.*)$", (TOP / "Makefile").read_text())
+    stages = read_stages(TOP).values()
+    assert set(named.split()) == {"lint", *(stage.name for stage in stages if "not nightly" in stage.run)}
+
+
+class Project:
+    """A git repository with stages. The stages note in the file ../ran that they have run."""
+
+    def __init__(self, top):
+        self.top = top
+        hidden = ("TEST_", "GIT_", "PYTEST_")
+        self.environment = {name: value for name, value in os.environ.items() if not name.startswith(hidden)}
+
+    def git(self, *words):
+        identity = ["-c", "user.name=test", "-c", "user.email=test@example.org", "-c", "commit.gpgsign=false"]
+        argv = ["git", *identity, *words]
+        return subprocess.check_output(argv, cwd=self.top, env=self.environment, text=True).strip()
+
+    def declare(self, stages):
+        (self.top / "tests").mkdir(parents=True)
+        (self.top / "tests/stages.ini").write_text(stages)
+
+    def create(self, stages):
+        self.declare(stages)
+        self.git("init", "--quiet")
+        return self.commit()
+
+    def commit(self):
+        self.git("add", "--all")
+        self.git("commit", "--quiet", "--allow-empty", "--message", "change")
+        return self.git("rev-parse", "--short=8", "HEAD")
+
+    def run(self, *words):
+        options = {"capture_output": True, "text": True, "timeout": LIMIT_S}
+        return subprocess.run([*RUNNER, *words], cwd=self.top, env=self.environment, check=False, **options)
+
+    def ran(self):
+        path = self.top.parent / "ran"
+        return path.read_text().split() if path.exists() else []
+
+
+@pytest.fixture
+def project(tmp_path):
+    return Project(tmp_path / "project")
+
+
+def cells(done, stage):
+    """Return a stage's row of the table, without its name and its time."""
+    [line] = re.findall(rf"(?m)^{stage}  +(.*)$", done.stdout)
+    return [cell for cell in re.split(r"  +", line) if not re.fullmatch(r"\d+:\d\d", cell)]
+
+
+def test_stage_that_has_passed_for_this_tree_runs_again_only_on_request(project):
+    """A new commit with the same files is the same tree."""
+    first = project.create(ONE_AND_TWO)
+    done = project.run("two")
+    assert (done.returncode, cells(done, "one"), cells(done, "two")) == (0, ["to do"], ["passed", first])
+    assert "1 of 2 stages have passed" in done.stdout
+    second = project.commit()
+    done = project.run()
+    assert (done.returncode, cells(done, "two"), project.ran()) == (0, ["passed", second], ["two", "one"])
+    assert project.run("--again", "one,two").returncode == 0
+    assert project.ran() == ["two", "one", "one", "two"]
+
+
+def test_pass_on_another_tree_is_shown_with_its_commit_but_is_not_green(project):
+    """A file that git does not know yet already makes another tree."""
+    commit = project.create(ONE_AND_TWO)
+    project.run()
+    (project.top / "new").write_text("uncommitted")
+    done = project.run("--table")
+    assert (done.returncode, cells(done, "one")) == (3, ["to do", commit, "passed on another tree"])
+    assert "0 of 2 stages have passed" in done.stdout
+    assert cells(project.run("one"), "one") == ["passed", f"{commit}+"]
+    assert project.git("status", "--short") == "?? new"
+
+
+def test_worktrees_of_a_repository_share_their_results(project):
+    """Several worktrees can fill one table."""
+    project.create(ONE_AND_TWO)
+    project.run("one")
+    other = Project(project.top.parent / "other")
+    project.git("worktree", "add", "--quiet", "--detach", str(other.top))
+    assert other.run().returncode == 0
+    assert project.ran() == ["one", "two"]
+    assert project.run("--table").returncode == 0
+
+
+def test_failed_stage_keeps_its_output_and_a_later_pass_does_not_hide_the_failure(project):
+    """The stages after a failed one still run."""
+    project.create("[one]\nrun = echo the reason; test -e ../ran\n[two]\nrun = echo two >>../ran\n")
+    done = project.run()
+    outcome, _commit, note = cells(done, "one")
+    assert (done.returncode, outcome, cells(done, "two")[0]) == (1, "FAILED", "passed")
+    assert cells(project.run(), "one")[::2] == ["passed", f"but it FAILED before on this tree: {note}"]
+    assert Path(note.removeprefix("see "), "output.log").read_text() == "the reason\n"
+
+
+def test_stage_that_cannot_run_here_is_not_run_with_the_reason(project):
+    """The exit status is not 0."""
+    commit = project.create("[one]\nneeds = echo it needs root; false\nrun = echo one >>../ran\n")
+    done = project.run()
+    assert (done.returncode, cells(done, "one")) == (3, ["not run", commit, "it needs root"])
+    assert project.ran() == []
+
+
+@pytest.mark.patient
+def test_stage_with_skipped_tests_is_not_green(project):
+    """The summary is the one that pytest prints with the settings of this repository."""
+    tests = "import pytest\ndef test_runs(): pass\ndef test_skips(): pytest.skip('no IPv6 here')\n"
+    (project.top.parent / "test_some.py").write_text(tests)
+    project.environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
+    command = f"{sys.executable} -m pytest -c {TOP}/setup.cfg --rootdir .. --noconftest ../test_some.py"
+    commit = project.create(f"[some]\nrun = {command}\n[all]\nrun = {command} -k skips\n")
+    done = project.run()
+    assert done.returncode == 3
+    assert cells(done, "some") == ["incomplete", commit, "1 skipped: no IPv6 here"]
+    assert cells(done, "all") == ["not run", commit, "1 skipped: no IPv6 here"]
+
+
+@pytest.mark.parametrize(
+    "summary", ["== 5 passed, 2 skipped, 1 deselected in 61.00s (0:01:01) ==", "5 passed, 2 skipped in 1.00s"]
+)
+def test_skipped_tests_are_noticed_without_their_reasons(summary):
+    """A stage may give pytest options that hide the reasons."""
+    assert judge(0, f"...\n{summary}\n", Path())[0] is Outcome.INCOMPLETE
+
+
+def test_stage_during_which_a_file_changed_counts_for_no_tree(project):
+    """Some of its tests have seen the old file and some the new one."""
+    project.create("[one]\nrun = touch new\n")
+    done = project.run()
+    assert (done.returncode, cells(done, "one")[::2]) == (
+        3,
+        ["incomplete", "files were changed while it ran"],
+    )
+    (project.top / "new").unlink()
+    assert project.run("--table").returncode == 3
+
+
+def test_unknown_stage_is_refused_before_any_stage_runs(project):
+    """One line names the stages."""
+    project.create(ONE_AND_TWO)
+    done = project.run("one", "tow")
+    assert (done.returncode, done.stderr) == (2, "tests/stages.ini has no stage tow. Choose from: one two\n")
+    assert project.ran() == []
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_interrupted_run_ends_its_stage_and_the_next_run_continues_there(project, number):
+    """The interrupted stage has neither passed nor failed."""
+    waits_once = "test -e ../pid || sh -c 'echo $$ >../new; mv ../new ../pid; exec sleep 600'"
+    project.create(f"[one]\nrun = echo one >>../ran\n[two]\nrun = {waits_once} && echo two >>../ran\n")
+    pid_file = project.top.parent / "pid"
+    with subprocess.Popen(
+        RUNNER, cwd=project.top, env=project.environment, stdout=subprocess.PIPE, text=True
+    ) as runner:
+        try:
+            wait_for(pid_file.exists, "the second stage runs")
+            sleeper = psutil.Process(int(pid_file.read_text()))
+        finally:
+            runner.send_signal(number)
+        output = runner.communicate(timeout=LIMIT_S)[0]
+    assert runner.returncode == 130
+    assert re.search(r"(?m)^two +to do$", output)
+    assert not sleeper.is_running()
+    assert project.run().returncode == 0
+    assert project.ran() == ["one", "two"]
+
+
+def test_stages_run_side_by_side_on_request(project):
+    """The first stage ends only after the second has begun."""
+    project.create("[one]\nrun = until test -e ../ran; do sleep 0.05; done\n[two]\nrun = touch ../ran\n")
+    assert project.run("--at-once", "2").returncode == 0
+
+
+def test_variables_of_the_caller_do_not_shorten_a_stage(project):
+    """make passes `STEPS=1` on to every make below it."""
+    project.create('[one]\nrun = test -z "$STEPS$MAKEFLAGS"\n')
+    project.environment.update(STEPS="1", MAKEFLAGS=" -- STEPS=1")
+    assert project.run().returncode == 0
+
+
+def test_without_git_every_stage_runs_each_time(project):
+    """The tree is unknown, so no earlier result is known to be for it."""
+    project.declare(ONE_AND_TWO)
+    project.environment["GIT_CEILING_DIRECTORIES"] = str(project.top.parent)
+    assert [project.run("one").returncode, project.run("one").returncode] == [0, 0]
+    assert project.ran() == ["one", "one"]
+
+
+def test_damaged_line_of_the_record_costs_no_other_result(tmp_path):
+    """A full disk can cut a line short."""
+    record = Record(tmp_path)
+    record.path.write_text('[]\n{"stage": "one", "outc')
+    result = Result("one", Outcome.PASSED, 1.0, "digest", "commit", "")
+    record.add(result)
+    assert record.of_stage("one") == [result]
+
+
+def test_table_points_out_a_stage_that_took_too_long(tmp_path):
+    """Such a stage must be divided."""
+    result = Result("one", Outcome.PASSED, 2465.0, "digest", "commit", "")
+    assert row("one", result, Record(tmp_path))[2:] == ["41:05", "commit", "took more than 40 minutes"]
