@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import functools
+import gc
 
 import pytest
 import released
 from evidence import Evidence
 from hypothesis import settings
+
+GC_THRESHOLD = 20_000
+"""New objects between two collections. With Python's 700, the simulator causes many that find nothing."""
 
 # A deadline for each example tells how busy the machine is, not whether the code is right.
 settings.register_profile("new examples", deadline=None)
@@ -19,6 +23,16 @@ def pytest_configure(config):
     config.pluginmanager.register(Evidence(config))
     is_each_change = "not nightly" in config.getoption("-m")
     settings.load_profile("same examples" if is_each_change else "new examples")
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_collection():
+    """Keep the garbage collector away from the modules and the collected tests, which live until the end."""
+    gc.disable()
+    yield
+    gc.freeze()
+    gc.set_threshold(GC_THRESHOLD)
+    gc.enable()
 
 
 def pytest_addoption(parser):

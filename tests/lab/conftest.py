@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import shutil
 import tempfile
@@ -13,8 +14,12 @@ from installed_lab import SUITE
 from lab import BaseLab, Lab
 
 LABS = pytest.StashKey()
-EVIDENCE = ("*.log", "logs/*", "*/var/log/**/*", "*/var/lib/opensvc/**/*", "*/etc/opensvc/**/*")
-"""The files of a lab that a failed test keeps. Each node has its root directory in the lab's."""
+NODE_ROOTS = ("*", "*/changed", "cluster*/*")
+"""In a test's directory: the files of a node, of a node with an OpenSVC agent, and of one of several labs."""
+NODE_FILES = ("var/log/**/*", "var/lib/opensvc/**/*", "etc/opensvc/**/*")
+LAB_FILES = ("*.log", "logs/*", "cluster*/*.log", "cluster*/logs/*")
+EVIDENCE = (*LAB_FILES, *map("/".join, itertools.product(NODE_ROOTS, NODE_FILES)))
+"""The files that a failed test keeps."""
 
 
 def pytest_generate_tests(metafunc):
@@ -29,8 +34,7 @@ def pytest_generate_tests(metafunc):
 def workdir(request):
     """A directory on a file system that knows direct input and output; gone after the test."""
     path = Path(tempfile.mkdtemp(prefix="opensvc-hb-lab-", dir="/var/tmp"))
-    patterns = [*EVIDENCE, *(f"cluster*/{pattern}" for pattern in EVIDENCE)]  # a test may have several labs
-    on_failure(request.node, lambda folder: copy_files(path, patterns, folder))
+    on_failure(request.node, lambda folder: copy_files(path, EVIDENCE, folder))
     yield path
     if not os.environ.get("LAB_KEEP"):
         shutil.rmtree(path)

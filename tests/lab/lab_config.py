@@ -65,7 +65,7 @@ class ProbeService:
             f"exec {sys.executable} -I -S {probe_service.__file__} --log {log} --service {self.name} \\\n"
             '    ${OSVC_NODENAME:+--node "$OSVC_NODENAME"} \\\n'
             f"    --start-takes {self.start_takes_s} --stop-takes {self.stop_takes_s}"
-            f'{" --start-waits" if self.start_waits else ""}{" --stubborn" if self.stubborn else ""} "$1"\n'
+            f' --start-waits {self.start_waits} --stubborn {self.stubborn} "$1"\n'
         )
 
 

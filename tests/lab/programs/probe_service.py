@@ -10,14 +10,13 @@ kernel, hence one CLOCK_BOOTTIME, which each line begins with:
 RUN is the name of one life of the process: two starts never share it. The process is up
 while it holds a lock on a file of its node, which no crash can leave behind.
 
-With `--stubborn` it is an application at its worst: it ignores SIGTERM, and its stop hangs.
+With `--stubborn True` it is an application at its worst: it ignores SIGTERM, and its stop hangs.
 
 `status` exits 0 when up, 1 when down, as an app script must.
 """
 
 from __future__ import annotations
 
-import argparse
 import fcntl
 import os
 import select
@@ -49,7 +48,7 @@ def lock_path(log, node, service):
 
 
 def go_path(log, service):
-    """The file for which a start waits with `--start-waits`."""
+    """The file for which a start waits with `--start-waits True`."""
     return f"{log}.{service}.go"
 
 
@@ -140,18 +139,25 @@ def status(options):
     return 0 if pid else 1
 
 
+class Options:
+    """`--NAME VALUE` pairs, then the verb. With argparse each call would take a quarter longer."""
+
+    def __init__(self, words):
+        values = dict(zip(words[:-1:2], words[1::2]))
+        self.verb = words[-1]
+        self.log = values.pop("--log")
+        self.service = values.pop("--service")
+        self.node = values.pop("--node", os.environ.get("OSVC_NODENAME") or os.uname().nodename)
+        self.start_takes = float(values.pop("--start-takes", 0))
+        self.stop_takes = float(values.pop("--stop-takes", 0))
+        self.start_waits = values.pop("--start-waits", "") == "True"  # until a test lets the start go on
+        self.stubborn = values.pop("--stubborn", "") == "True"
+        assert not values, f"unknown options: {values}"
+
+
 def main():
     """Do one verb."""
-    parser = argparse.ArgumentParser()
-    parser.add_argument("--log", required=True)
-    parser.add_argument("--service", required=True)
-    parser.add_argument("--node", default=os.environ.get("OSVC_NODENAME") or os.uname().nodename)
-    parser.add_argument("--start-takes", type=float, default=0.0, help="seconds")
-    parser.add_argument("--start-waits", action="store_true", help="until a test lets it go on")
-    parser.add_argument("--stop-takes", type=float, default=0.0, help="seconds")
-    parser.add_argument("--stubborn", action="store_true", help="SIGTERM is ignored, and stop hangs")
-    parser.add_argument("verb", choices=("start", "stop", "status", "info"))
-    options = parser.parse_args()
+    options = Options(sys.argv[1:])
     if options.verb == "info":
         print(f"log: {options.log}")
         return 0

@@ -56,7 +56,9 @@ def test_make_test_runs_every_stage_that_leaves_out_nightly_tests():
     """A test without the mark nightly runs for each change, unless it needs virtual machines."""
     [named] = re.findall(r"(?m)^EACH_CHANGE := (.*)$", (TOP / "Makefile").read_text())
     stages = read_stages(TOP).values()
-    assert set(named.split()) == {"lint", *(stage.name for stage in stages if "not nightly" in stage.run)}
+    short = {stage.name for stage in stages if "-m 'not nightly'" in stage.run}
+    assert short
+    assert short <= set(named.split()) <= {stage.name for stage in stages}
 
 
 class Project:

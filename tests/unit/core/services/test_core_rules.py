@@ -109,6 +109,13 @@ def whole_product():
     return made
 
 
+@pytest.fixture(autouse=True, scope="module")
+def product_is_forgotten():
+    """With the product in its memory, this process takes seven times as long for each later fork."""
+    yield
+    whole_product.cache_clear()
+
+
 def situations(*verdicts):
     """The situations in which one of these verdicts falls."""
     return [situation for situation, rule in whole_product() if rule.verdict in verdicts]

@@ -50,6 +50,14 @@ def returning():
     return tuple((situation, decide(situation)) for situation in situations)
 
 
+@pytest.fixture(autouse=True, scope="module")
+def situations_are_forgotten():
+    """With the situations in its memory, this process takes longer for each later fork."""
+    yield
+    wished.cache_clear()
+    returning.cache_clear()
+
+
 def test_every_rule_for_on_off_and_hold_settings_is_reachable():
     """No row is hidden behind those above it."""
     about = {
