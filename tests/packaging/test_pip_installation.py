@@ -98,6 +98,7 @@ def test_check_reports_a_removed_unit_of_the_daemon(pip_hbmgr, top):
     assert "opensvc-hb.service is out of date: hbmgr install" in check(pip_hbmgr, top)[0]
 
 
+@pytest.mark.nightly
 def test_packages_installed_over_pip_are_reported_and_uninstall_leaves_only_them(pip_hbmgr, top):
     """The units in /etc and the commands in /usr/local would hide those of the packages."""
     pip_hbmgr("install")

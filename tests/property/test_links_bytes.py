@@ -221,6 +221,7 @@ def test_any_bytes_given_as_service_state_list_decode_or_raise_malformed_error(d
             assert isinstance(wire_table.TableDecoder().decode(candidate), tuple)
 
 
+@pytest.mark.nightly
 @given(st.lists(tables, max_size=6), st.randoms(use_true_random=False))
 def test_cached_encoding_of_service_states_equals_uncached_encoding(given_tables, random):
     """One encoder and one decoder, through tables of which parts stay: as if each were the first."""

@@ -75,6 +75,7 @@ def test_simulator_minimizes_prints_and_saves_scenario_that_violates_an_invarian
     assert play.world.nodes_running("svc1") == ["deb1", "deb2"]
 
 
+@pytest.mark.nightly
 def test_simulate_reports_unwritable_output_file_in_one_line(tmp_path):
     """Not a traceback."""
     with pytest.raises(CannotSave, match="No such file or directory"):

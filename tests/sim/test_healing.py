@@ -78,6 +78,7 @@ def test_blocked_service_starts_after_operator_follows_the_printed_advice(lines)
     assert ended(*lines) is None
 
 
+@pytest.mark.nightly
 def test_simulator_flags_service_kept_down_by_rule_not_on_the_allowed_list(monkeypatch):
     """No row may keep it down that is not on the list."""
     monkeypatch.setattr(
@@ -106,7 +107,7 @@ LATE_BESIDES = {
 
 
 @pytest.mark.parametrize("besides", LATE_BESIDES)
-@pytest.mark.parametrize("is_broken", [False, True])
+@pytest.mark.parametrize("is_broken", [False, pytest.param(True, marks=pytest.mark.nightly)])
 def test_simulator_flags_service_that_stays_down_after_its_slow_stop_has_finished(besides, is_broken):
     """It is held by nobody any more, so that no row may have it wait for a person."""
     final = "stop.final_state if state in (State.STOPPING, State.STOP_FAILED) else None"

@@ -375,6 +375,7 @@ BROKEN = {
 }
 
 
+@pytest.mark.nightly
 @pytest.mark.patient
 @pytest.mark.parametrize("rule", BROKEN)
 def test_dependency_scenario_fails_if_the_rule_it_covers_is_broken(rule):

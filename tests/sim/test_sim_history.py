@@ -167,7 +167,10 @@ def _words(runs):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("profile", Profile)
+@pytest.mark.parametrize(
+    "profile",
+    [pytest.param(each, marks=() if each is Profile.CHAOS else pytest.mark.nightly) for each in Profile],
+)
 def test_service_history_from_journals_matches_where_simulator_ran_each_service(profile):
     """Where each service ran, and from when to when; also where that was more than one node."""
     for number in range(int(os.environ.get("HISTORY_TRIALS", "1"))):

@@ -47,7 +47,7 @@ def test_service_keeps_running_through_clean_daemon_restart(lab):
     assert len(lab.spans("web")) == 1
 
 
-@pytest.mark.parametrize("node_dies", [True, False])
+@pytest.mark.parametrize("node_dies", [pytest.param(True, marks=pytest.mark.nightly), False])
 def test_peer_takes_over_if_daemon_is_not_back_within_its_announced_restart_time(lab, node_dies):
     """n1's daemon says that it restarts within 10 s, and never does: n2 waits these 10 s, not longer.
 

@@ -34,6 +34,7 @@ def test_cloned_node_starts_no_service_and_original_node_keeps_running(lab):
     assert [span.node for span in lab.spans("mail")] == ["n2"]
 
 
+@pytest.mark.nightly
 def test_cloned_node_detects_original_node_without_help_of_peer(lab):
     """Networks alone, and the other node is dead: nothing but the clone's own lines tells of n1.
 

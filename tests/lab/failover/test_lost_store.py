@@ -10,6 +10,7 @@ pytestmark = pytest.mark.lab
 TIMEOUT_S = 2.0
 
 
+@pytest.mark.nightly
 def test_nodes_that_lost_stored_state_still_exchange_heartbeats_over_disk(lab):
     """Both lose power and their stores: no record knows of earlier lives, but each slot holds
     its node's second one.

@@ -36,6 +36,7 @@ def test_mismatched_cluster_key_blocks_service_starts_until_key_is_copied(lab):
     assert not lab.overlaps("web")
 
 
+@pytest.mark.nightly
 def test_node_that_missed_a_key_rotation_step_does_not_take_over_services(lab):
     """The next round is refused, also by the reload; after --force the other node knows that we live."""
     lab.configure(TIMEOUT_S, [ProbeService("web")], wait_for_peer_s=0, more="lease = no\n")

@@ -31,6 +31,7 @@ def alarms_of(node):
     return [alarm["text"] for alarm in node.status()["alarms"]]
 
 
+@pytest.mark.nightly
 def test_node_with_read_only_var_directory_raises_alarm_and_still_takes_over(lab):
     """n2's var is read-only: both nodes tell, `check` fails; n2 takes web over, and gives it back.
 

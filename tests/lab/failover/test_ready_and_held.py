@@ -125,6 +125,7 @@ def test_service_stays_starting_until_slow_start_script_is_ready(lab):
     lab.wait_state("n1", "web", "STARTED")
 
 
+@pytest.mark.nightly
 def test_failed_optional_resource_does_not_fail_service_start_and_dead_resource_raises_alarm(lab):
     """The application's process dies, and nobody monitors it: `hbmgr status` says so until it is up again."""
     lab.configure(TIMEOUT_S, [ProbeService("web", more=OPTIONAL)], more="status_interval = 2\n")

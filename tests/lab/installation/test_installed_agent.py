@@ -16,7 +16,7 @@ from lab_config import ProbeService
 from opensvc_hb.node.installed_agent import Family
 
 pytestmark = pytest.mark.lab
-VERSIONS = [REAL] if REAL else ["1.8", "2.1"]
+VERSIONS = [REAL] if REAL else [pytest.param("1.8", marks=pytest.mark.nightly), "2.1"]
 
 
 @pytest.fixture

@@ -70,8 +70,8 @@ def frozen_idle(node):
 @pytest.mark.parametrize(
     ("release", "old", "protocol"),
     [
-        (FIRST, "n1", "native"),
         (LAST, "n2", "native"),
+        pytest.param(FIRST, "n1", "native", marks=pytest.mark.nightly),
         pytest.param(FIRST, "n2", "native", marks=pytest.mark.nightly),
         pytest.param(LAST, "n1", "native", marks=pytest.mark.nightly),
         pytest.param(FIRST, "n1", "both", marks=pytest.mark.nightly),
@@ -131,8 +131,8 @@ def test_guardian_process_of_previous_release_kills_unstoppable_services_when_no
 @pytest.mark.parametrize(
     ("release", "number"),
     [
-        (FIRST, signal.SIGTERM),
         (LAST, signal.SIGKILL),
+        pytest.param(FIRST, signal.SIGTERM, marks=pytest.mark.nightly),
         pytest.param(FIRST, signal.SIGKILL, marks=pytest.mark.nightly),
         pytest.param(LAST, signal.SIGTERM, marks=pytest.mark.nightly),
     ],

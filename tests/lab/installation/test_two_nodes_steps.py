@@ -163,6 +163,7 @@ def read(lab: ReadersLab, todo: Sequence[Step]) -> None:
                 follow(lab, node, step.command)
 
 
+@pytest.mark.nightly
 def test_documented_setup_steps_give_a_running_service_that_fails_over(readers):
     """Every command succeeds; the service is up on n1, its copies are there, and n2 takes it over."""
     n1, n2 = readers.nodes

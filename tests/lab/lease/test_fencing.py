@@ -94,6 +94,7 @@ def test_fence_request_is_cancelled_when_heartbeats_of_target_node_resume(lab, s
     assert [span.node for span in lab.living("web")] == ["n1"]
 
 
+@pytest.mark.nightly
 def test_service_can_define_its_own_fence_device(lab, strip):
     """By its own section, as the agents have it; hb.conf names no device."""
     section = "[stonith#1]\ntype = callout\ncmd@n1 = switch-off n2\ncmd@n2 = switch-off n1\n"
@@ -112,6 +113,7 @@ def shown(node):
     return " ".join(node.hbmgr("status", "--all").out.split())
 
 
+@pytest.mark.nightly
 def test_hbmgr_reports_whether_fence_device_would_work(lab, strip):
     """Before it is needed: what is wrong with a section, with the device, and the way to try it."""
     lab.configure(TIMEOUT_S, more=f"lease = no\n{strip.sections()}")

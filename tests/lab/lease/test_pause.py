@@ -15,7 +15,7 @@ TIMEOUT_S = 2.0
 GAP_S = 1.0
 
 
-@pytest.mark.parametrize("lease", ["auto", "no"])
+@pytest.mark.parametrize("lease", ["auto", pytest.param("no", marks=pytest.mark.nightly)])
 def test_paused_node_on_resume_stops_service_that_peer_has_taken_over(lab, lease):
     """n1, guardian included, is paused for three timeouts; n2 takes web over; n1 wakes and ends it.
 

@@ -26,7 +26,9 @@ def with_a_clock_of_its_own(lab, node):
     return stood_still
 
 
-@pytest.mark.parametrize("resets", [False, True], ids=["ends its services", "is reset"])
+@pytest.mark.parametrize(
+    "resets", [False, pytest.param(True, marks=pytest.mark.nightly)], ids=["ends its services", "is reset"]
+)
 def test_suspended_node_stops_service_on_learning_that_peer_took_over(lab, resets):
     """Its lease is young by its own clock: the other node's word has it end web, or reset itself, at once."""
     n1 = lab.node("n1")

@@ -58,6 +58,7 @@ def test_service_runs_on_the_node_that_still_reaches_etcd_after_split(lab):
     assert len(lab.spans("web")) == 2
 
 
+@pytest.mark.nightly
 def test_etcd_failure_stops_service_only_when_peer_is_also_dead(lab):
     """It hangs, and every beat goes on; n1 dies, and n2 has web; etcd dies as well, and n2 ends web."""
     ready(lab, TIMEOUT_S)
@@ -81,6 +82,7 @@ def test_etcd_failure_stops_service_only_when_peer_is_also_dead(lab):
     assert lab.overlaps() == []
 
 
+@pytest.mark.nightly
 def test_node_connected_to_different_etcd_than_its_peer_gets_no_lease(lab):
     """What n1 reaches by the same URL is not what n2 reads; then all cables between them are cut."""
     ready(lab, TIMEOUT_S)

@@ -204,6 +204,7 @@ def test_migration_back_to_openha_leaves_services_running(lab):
     assert not lab.overlaps()
 
 
+@pytest.mark.nightly
 def test_migrate_command_converts_node_and_reverts_it_while_peer_runs_openha(lab):
     """n2 runs the C program all the while: hbmgr migrate refuses what is too early, and names the step.
 
@@ -295,6 +296,7 @@ def test_interrupted_openha_migration_resumes_when_command_is_run_again(lab, wor
     assert pair.same_instances() == instances
 
 
+@pytest.mark.nightly
 def test_last_migration_step_enables_lease_without_restarting_services(lab):
     """both becomes native by a reload on each node, everything frozen: the processes are the same.
 

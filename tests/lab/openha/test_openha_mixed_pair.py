@@ -127,7 +127,7 @@ def test_state_changes_propagate_between_openha_node_and_our_node(lab, protocol)
     assert len(lab.spans()) == 1, lab.report()
 
 
-@pytest.mark.parametrize("openha", ["n1", "n2"])
+@pytest.mark.parametrize("openha", ["n1", pytest.param("n2", marks=pytest.mark.nightly)])
 def test_takeover_and_freeze_move_service_between_openha_node_and_our_node(lab, openha):
     """n1 runs web and loses its power; n2 takes it over; n1 is back, and a freeze on n2 moves web home.
 
@@ -162,6 +162,7 @@ def test_takeover_and_freeze_move_service_between_openha_node_and_our_node(lab, 
     assert moved_s < BEAT_S + LOOK_S + OFFER_S + LATE_S
 
 
+@pytest.mark.nightly
 def test_freeze_moves_service_between_openha_and_our_node_over_disk_heartbeat_alone(lab):
     """Both networks are cut: the offer stands for a timeout more, and there are never two."""
     pair, c, ours = mixed(lab, "n1")

@@ -50,6 +50,7 @@ def test_new_service_file_is_copied_to_peer_and_later_takeover_appears_in_event_
     assert n2.hbmgr("events", "web").check().out.count("taken over") == 1, "each line once"
 
 
+@pytest.mark.nightly
 def test_hung_service_stop_reports_blocking_process_and_continues_when_it_is_killed(lab):
     """With the program that it waits for; the stop goes on when that is ended."""
     lab.configure(TIMEOUT_S, [ProbeService("web", stubborn=True)])

@@ -52,6 +52,7 @@ def test_service_on_or_off_command_applies_to_both_nodes_and_survives_power_cut(
     assert len(lab.living("web")) == 1
 
 
+@pytest.mark.nightly
 def test_turning_service_off_does_not_wait_for_hung_status_check(lab):
     """A force-stop on n1 looks at web, whose check hangs there."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])
@@ -69,6 +70,7 @@ def test_turning_service_off_does_not_wait_for_hung_status_check(lab):
     assert not lab.living("web")
 
 
+@pytest.mark.nightly
 def test_node_of_previous_release_does_not_start_service_that_was_turned_off(lab, released_source):
     """It reads our beats as ever, starts nothing that is off here, and takes over what is on."""
     n1, n2 = lab.nodes
@@ -109,6 +111,7 @@ def test_service_returns_to_original_node_when_start_fails_on_switch_target(lab)
     assert n1.state("web") == "STARTED"
 
 
+@pytest.mark.nightly
 def test_returning_node_starts_service_that_peer_cannot_start(lab):
     """n1 loses power, and n2 lacks what web needs: web is down until n1 has booted, and no longer."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])

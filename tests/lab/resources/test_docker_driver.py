@@ -174,6 +174,7 @@ def test_service_with_own_docker_daemon_starts_and_stops_leaving_no_processes(si
     assert not any(" create " in line for line in texts(second))
 
 
+@pytest.mark.nightly
 def test_containers_are_still_managed_after_docker_daemon_is_killed(site):
     """Their daemon killed, they are no "down": a status warns, a start begins anew, a stop ends them."""
     node = site.lab.node("n1")
@@ -207,6 +208,7 @@ def test_containers_are_still_managed_after_docker_daemon_is_killed(site):
     site.expect_nothing(node)
 
 
+@pytest.mark.nightly
 def test_peer_starts_containers_that_docker_data_still_marks_as_running_after_crash(site):
     """After a power cut they are marked running in the data; a pid file of before names a stranger."""
     first, second = site.lab.nodes
@@ -224,6 +226,7 @@ def test_peer_starts_containers_that_docker_data_still_marks_as_running_after_cr
     site.expect_nothing(second)
 
 
+@pytest.mark.nightly
 def test_container_with_docker_restart_policy_causes_warning(site):
     """A restart policy, of our container or a stranger's, is a warning; strangers end with the daemon."""
     node = site.lab.node("n1")
@@ -242,6 +245,7 @@ def test_container_with_docker_restart_policy_causes_warning(site):
     site.expect_nothing(node)
 
 
+@pytest.mark.nightly
 def test_failed_start_stops_private_docker_daemon_before_unmounting_its_data(site):
     """The rollback can unmount: a daemon that only the failed start needed has ended before."""
     node = site.lab.node("n1")

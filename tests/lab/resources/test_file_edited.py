@@ -15,6 +15,7 @@ def alarms(node):
     return " ".join(alarm["text"] for alarm in node.status()["alarms"])
 
 
+@pytest.mark.nightly
 def test_briefly_invalid_service_file_does_not_disturb_running_service(lab):
     """Empty, cut and away on both nodes; a copy beside it on both: each takes over, and boots, as ever."""
     lab.configure(TIMEOUT_S, [ProbeService("web")])

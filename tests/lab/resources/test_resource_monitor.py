@@ -57,6 +57,7 @@ def test_failed_application_with_no_restarts_allowed_moves_and_is_frozen_on_old_
     assert "app#1 was down here" in " ".join(page.split())
 
 
+@pytest.mark.nightly
 def test_failed_service_stays_with_alarm_while_other_node_is_frozen(lab):
     """The service is frozen on the other node: it stays here, with an alarm; unfrozen there, it moves."""
     lab.configure(TIMEOUT_S, [watched(restarts=0)], more=PACE)
@@ -91,6 +92,7 @@ def test_resource_monitor_command_restarts_resource_like_opensvc_agent(lab):
     assert [span.node for span in lab.living("web")] == ["n1"]
 
 
+@pytest.mark.nightly
 def test_service_moves_to_node_whose_network_interface_has_carrier(lab):
     """The cable of its interface is out, and the nodes hear each other by the other one. Then both are."""
     address = "[ip#1]\nipname = 10.101.0.50\nipdev = eth1\nnetmask = 24\nmonitor = true\n"

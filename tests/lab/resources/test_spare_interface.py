@@ -12,6 +12,7 @@ ADDRESS = "10.101.0.100"
 TIMEOUT_S = 3.0
 
 
+@pytest.mark.nightly
 def test_arp_reply_from_another_interface_of_same_node_is_not_an_ip_address_conflict(lab):
     """It spoils neither the probe in advance of a switch, nor the takeover from a node that hangs."""
     n1, n2 = lab.nodes

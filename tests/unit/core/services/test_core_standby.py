@@ -55,7 +55,14 @@ class Cluster(Play):
         return [(alarm["subject"], alarm["command"]) for alarm in self.status(node)["alarms"]]
 
 
-@pytest.mark.parametrize("on", ["deb1", "deb2", "deb3"])
+@pytest.mark.parametrize(
+    "on",
+    [
+        "deb1",
+        pytest.param("deb2", marks=pytest.mark.nightly),
+        pytest.param("deb3", marks=pytest.mark.nightly),
+    ],
+)
 def test_standby_command_from_any_node_moves_services_and_is_idempotent(on):
     """The node in standby is no target of a switch until it is online."""
     cluster = Cluster("deb1 deb2 deb3")
@@ -101,7 +108,7 @@ def test_two_nodes_that_enter_standby_at_once_leave_no_service_down():
     assert all(cluster.places())
 
 
-@pytest.mark.parametrize("how", ["kill", "leave"])
+@pytest.mark.parametrize("how", ["kill", pytest.param("leave", marks=pytest.mark.nightly)])
 def test_node_in_standby_can_power_off_without_alarm_and_is_still_in_standby_after_boot(how):
     """The node has lost its store, learns the order from its peers, and stores it again."""
     cluster = Cluster("deb1 deb2 deb3")
