@@ -147,7 +147,7 @@ class Play:
         if any(self._openha):
             made = [replace(config, protocol=Protocol.BOTH) for config in made]
         if fence_s:
-            made = [replace(config, fenced=frozenset(config.peers)) for config in made]
+            made = [replace(config, fenced=frozenset(config.peers), power_off_s=fence_s) for config in made]
         nature = SimSettings(evaluate_every_s=float(evaluate), reboot_s=12.0) if evaluate else SimSettings()
         self._begin(
             World(tuple(made), replace(nature, fence_s=fence_s, watch_s=watch_s, has_twins=has_twins))

@@ -16,13 +16,14 @@ from opensvc_hb.sim.scenarios.cluster_spec import NODES, Spec
 from opensvc_hb.sim.scenarios.script import ScriptRunner
 
 TIMEOUT_S, DEVICE_S = 10.0, 4.0  # of the pairs of `SET_UPS`: T, and what a device takes to switch a node off
+WITHIN_S = 9.0  # the `within` that fits such a device
 COPIES_S = 0.5  # replicated disks are looked at so often
 # A watchdog fires after this share of T, as the guardian has it (`guardian/watchdog.py`).
 WATCHDOG_SHARE = 0.5
 
 _NETWORKS = f"net:{TIMEOUT_S:g},net:{TIMEOUT_S:g}"
 _WITH_DISK = f"{_NETWORKS},dio:{TIMEOUT_S:g}"
-# All that `hb.conf` may say is as it is by default.
+# Except for `within`, all that `hb.conf` may say is as it is by default.
 _USUAL = Spec(
     links=_NETWORKS,
     services=f"svc1@{'+'.join(NODES)},svc2@{'+'.join(reversed(NODES))}",
@@ -30,6 +31,7 @@ _USUAL = Spec(
     restart_within_s=60.0,
     leave_within_s=600.0,
     fence_delay_s=5.0,
+    within_s=WITHIN_S,
     reboot_s=3600.0,
     has_twins=True,
 )
@@ -44,6 +46,7 @@ SET_UPS: Mapping[str, Spec] = {
 
 _FIRST, _SECOND = NODES
 _CUT = f"cut net {_FIRST}<>{_SECOND}"
+_HAS_POWER = f"power {_FIRST} powered"  # a crash or a reset does not cut the power
 _HANG = (f"pause {_FIRST}", "run 60", f"resume {_FIRST}")
 # Deeds (see `deeds`), and `run SECONDS`.
 _PLAYS: Mapping[Failure, tuple[str, ...]] = {
@@ -51,10 +54,10 @@ _PLAYS: Mapping[Failure, tuple[str, ...]] = {
     Failure.ALL_NETWORKS: (_CUT,),
     Failure.LEASE_DISK: ("disk all fails",),
     Failure.NODE_ISOLATED: (_CUT, f"disk {_FIRST} fails"),
-    Failure.CRASH: (f"kill {_FIRST}",),
+    Failure.CRASH: (_HAS_POWER, f"kill {_FIRST}"),
     Failure.POWER_LOSS: (f"kill {_FIRST}", f"power {_FIRST} fails"),
     Failure.HANG: _HANG,
-    Failure.WATCHED_HANG: _HANG,
+    Failure.WATCHED_HANG: (_HAS_POWER, *_HANG),
     Failure.DEVICE: tuple(f"power {node} fails" for node in NODES),
     Failure.DAEMON: (f"daemon-stop {_FIRST}",),
     Failure.ONE_BACK: (f"kill {_FIRST}", f"kill {_SECOND}", "run 30", f"boot {_SECOND}"),
@@ -113,7 +116,7 @@ def fate(scene: Spec, failure: Failure) -> Fate:
 def _settled_s(scene: Spec, failure: Failure) -> float:
     """Return after how many seconds a failure has no further effect."""
     waited_s = {Failure.DAEMON: scene.restart_within_s, Failure.ONE_BACK: scene.wait_for_peer_s}
-    return waited_s.get(failure, 0.0) + 2 * scene.timeout_s + scene.fence_delay_s + 2 * scene.fence_s + 5.0
+    return waited_s.get(failure, 0.0) + 2 * scene.timeout_s + scene.fence_turn_s + 2 * scene.fence_s + 10.0
 
 
 def _begin(world: World, hands: ScriptRunner, scene: Spec) -> dict[str, str]:

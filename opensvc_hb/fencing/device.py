@@ -216,6 +216,14 @@ def can_report_power(devices: Sequence[Device]) -> bool:
     return all(any(levels[node, level] for node, level in levels if node == target) for target, _ in levels)
 
 
+def power_off_limit_s(devices: Sequence[Device]) -> float:
+    """Return the longest time that the power-off of one node may take, through all of its levels."""
+    limits_s: dict[str, float] = {}
+    for device in devices:
+        limits_s[device.node] = limits_s.get(device.node, 0.0) + device.within_s
+    return max(limits_s.values(), default=0.0)
+
+
 def identity(device: Device) -> tuple[str, tuple[tuple[str, str], ...]]:
     """Return the agent and the options that identify a device."""
     options = [(k, v) for k, v in device.options if not (_ACCESS_OPTION.search(k) or _SECRET_NAME.search(k))]

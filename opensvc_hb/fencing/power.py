@@ -63,6 +63,11 @@ def _status_limit_s(device: Device) -> float:
     return min(STATUS_LIMIT_S, STATUS_TIME_SHARE * device.within_s)
 
 
+def off_action_limit_s(device: Device) -> float:
+    """Return the part of `within` that the order itself may take; an agent needs the rest for a query."""
+    return device.within_s if device.command else device.within_s - _status_limit_s(device)
+
+
 class Switch:
     """Powers one node off with its fence devices."""
 

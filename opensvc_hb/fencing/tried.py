@@ -19,10 +19,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Callable, NamedTuple, Optional, Sequence
 
-from opensvc_hb.core.model.config import Config, TakeoverPolicy
-from opensvc_hb.core.peers.fencing import PEER_DEAF_SHARE
-from opensvc_hb.fencing.device import Device, identity
-from opensvc_hb.fencing.power import PowerState
+from opensvc_hb.core.model.config import Config
+from opensvc_hb.core.queries.fence_turns import takes_turns
+from opensvc_hb.fencing.device import DEFAULT_OFF_TIMEOUT_S, Device, identity
+from opensvc_hb.fencing.power import PowerState, off_action_limit_s
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.atomic_file import WriteError, replace_file
 
@@ -49,6 +49,20 @@ class DeviceWarning(NamedTuple):
 
     text: str
     is_bad: bool
+    is_hint: bool = False  # whether the text names a line to change, although nothing is wrong
+
+
+def fitting_within_s(took_s: float) -> int:
+    """Return a `within` for a device that took this long: half as much again, and time for the last query."""
+    return math.ceil(1.5 * took_s + 3.0)
+
+
+def within_advice(device: Device, took_s: float) -> str:
+    """Return the line to write for a device that took this long, and its place."""
+    line = f"within = {fitting_within_s(took_s)}"
+    if not device.line:  # a service's [stonith#N] has no such keyword
+        return f"move the device to a [fence#N] of hb.conf on every node, with {line}"
+    return f"write {line} into [{device.section}] on every node"
 
 
 def first_level_devices(devices: Sequence[Device]) -> list[Device]:
@@ -105,23 +119,19 @@ class FenceLog:
                 self._write_fact(device, "lie", "")
 
     def warning(self, device: Device, config: Config) -> DeviceWarning:
-        """Return a warning if a device is untested, or if `fence_delay` is too short for it."""
-        took_s, delay_s = self.took_s(device), config.policies.fence_delay_s
-        may_race = not config.lease_links and config.policies.takeover is TakeoverPolicy.AUTOMATIC
-        min_s = math.ceil((took_s or 0.0) + max(2.0, PEER_DEAF_SHARE * config.longest_timeout_s))
-        if may_race and delay_s <= (took_s or 0.0):
-            time_text = "" if took_s is None else f"it took {took_s:g} s to switch {device.node} off, and "
-            delay_advice = "more than it takes" if took_s is None else f"fence_delay = {min_s}"
-            text = f"{time_text}fence_delay is {delay_s:g}: two nodes that live would switch each other off"
-            return DeviceWarning(f"{text}: set {delay_advice} in hb.conf of both nodes", is_bad=True)
-        if took_s is not None and may_race and delay_s < took_s + PEER_DEAF_SHARE * config.longest_timeout_s:
-            text = f"fence_delay is {delay_s:g}: if one node stops hearing the other first, both may go off"
-            return DeviceWarning(f"{text}: set fence_delay = {min_s} in hb.conf of both nodes", is_bad=False)
-        if took_s is not None:
-            return DeviceWarning("", is_bad=False)
-        delay_advice = f", nor whether fence_delay = {delay_s:g} is enough" if may_race else ""
-        text = f"nobody knows whether it is {device.node} that it powers off{delay_advice}"
-        return DeviceWarning(f"never tried with --off: {text} (docs/fencing.md)", is_bad=False)
+        """Return a warning if a device is untested, or if its `within` does not fit the time that it took."""
+        took_s = self.took_s(device)
+        if took_s is None:
+            text = f"nobody knows whether it is {device.node} that it powers off, nor how long that takes"
+            return DeviceWarning(f"never tried with --off: {text} (docs/fencing.md)", is_bad=False)
+        is_default = device.within_s == DEFAULT_OFF_TIMEOUT_S
+        if not is_default and took_s > off_action_limit_s(device):
+            text = f"it took {took_s:g} s to power {device.node} off, so within = {device.within_s:g}"
+            return DeviceWarning(f"{text} is too short: {within_advice(device, took_s)}", is_bad=True)
+        if is_default and takes_turns(config) and fitting_within_s(took_s) < device.within_s:
+            text = f"it took {took_s:g} s to power {device.node} off. For a shorter wait before a takeover"
+            return DeviceWarning(f"{text}, {within_advice(device, took_s)}", is_bad=False, is_hint=True)
+        return DeviceWarning("", is_bad=False)
 
     def _read_fact(self, device: Device, fact_name: str) -> str:
         file_name = _file_name(device, fact_name)

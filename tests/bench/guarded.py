@@ -76,13 +76,8 @@ class OpensvcWithDevice(WithStrip, Opensvc):
 
     name = "opensvc_hb with device"
 
-    @property
-    def detection_s(self) -> float:
-        """The node that ran nothing lets the other one go first."""
-        return self.timeout_s + LEAD_S
-
     def _settings(self) -> str:
-        return f"fence_delay = {LEAD_S:g}\n{self._strip.sections()}"
+        return self._strip.sections()
 
 
 class OpensvcWithBoth(WithStrip, OpensvcWithDisk):
@@ -116,5 +111,5 @@ class PacemakerWithDevice(WithStrip, Pacemaker):
 
     @property
     def detection_s(self) -> float:
-        """As ours."""
+        """The node that ran nothing lets the other one go first."""
         return self.timeout_s + LEAD_S

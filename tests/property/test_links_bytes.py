@@ -16,6 +16,7 @@ from opensvc_hb.core.model.messages import (
     Ack,
     Beat,
     Entry,
+    FenceTurn,
     LeaseBlock,
     LinkAck,
     table_digest,
@@ -104,6 +105,7 @@ def beats(draw):
         knows_targets=draw(st.booleans()),
         node_degraded=draw(st.booleans()),
         macs=draw(st.binary(max_size=96)),
+        fence_turn=draw(st.none() | st.builds(FenceTurn, st.integers(0, 31), st.sampled_from([6.0, 66.125]))),
     )
 
 

@@ -17,9 +17,9 @@ from opensvc_hb.cli.hbmgr.asking import WrongInvocation, print_text
 from opensvc_hb.cli.hbmgr.text import duration_text
 from opensvc_hb.errors import ExitCode, HbError
 from opensvc_hb.fencing.agent_metadata import INSTALL_HINT, RESERVED, Description, describe, installed_agents
-from opensvc_hb.fencing.device import Device
-from opensvc_hb.fencing.power import PowerState, with_limits
-from opensvc_hb.fencing.tried import HEARD_WITHIN_S, FenceLog, is_still_heard
+from opensvc_hb.fencing.device import DEFAULT_OFF_TIMEOUT_S, Device
+from opensvc_hb.fencing.power import PowerState, off_action_limit_s, with_limits
+from opensvc_hb.fencing.tried import HEARD_WITHIN_S, FenceLog, fitting_within_s, is_still_heard, within_advice
 from opensvc_hb.fencing.worker import perform
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.node.installed_agent import Driver, choose_agent
@@ -149,7 +149,20 @@ def _test_devices(options: argparse.Namespace, root: Root) -> ExitCode:
         print(json.dumps({"node": node, **{name: getattr(power_info, name) for name in field_names}}))
     else:
         print(f"{node}: {power_info.detail}")
+        if options.off and power_info.is_off:
+            _print_within_advice(devs, fence_log)
     return ExitCode.DONE if (power_info.is_off if options.off else power_info.is_known) else ExitCode.FAILED
+
+
+def _print_within_advice(devices: Sequence[Device], fence_log: FenceLog) -> None:
+    """Print the `within` that fits each measured device, unless its section has one already."""
+    for device in devices:
+        took_s = fence_log.took_s(device)
+        if took_s is None or device.within_s != DEFAULT_OFF_TIMEOUT_S:
+            continue
+        if fitting_within_s(took_s) < device.within_s:
+            print("without a lease, a takeover may wait as long as this device may take; to shorten that,")
+            print(f"{within_advice(device, took_s)}, then: hbmgr reload")
 
 
 def _power_off(
@@ -161,6 +174,9 @@ def _power_off(
     power_state = perform("off", devices)
     power_off_s = boottime() - power_off_at
     if not power_state.is_off:
+        if any(power_off_s >= off_action_limit_s(device) for device in devices):
+            advice = "if the node goes off later, the device needs a longer within in hb.conf"
+            return replace(power_state, detail=f"{power_state.detail}; {advice}")
         return power_state
     if is_still_heard(read_heard_at):
         fence_log.record_failure(devices, power_state)

@@ -218,6 +218,7 @@ class Config:
     # the heartbeat format; only the native format supports a lease, because OpenHA has none
     protocol: Protocol = Protocol.NATIVE
     fenced: frozenset[str] = frozenset()  # the peers that this node can power off
+    power_off_s: float = 0.0  # the longest time that all devices of one such peer may take together
 
     @cached_property
     def peers(self) -> tuple[str, ...]:

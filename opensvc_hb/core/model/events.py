@@ -243,6 +243,14 @@ class FenceResult(Event):
     detail: str
     is_on: bool = False  # a device reports that the node has power
     taken_by: str = ""  # devices that received the cancelled power-off order, and may still carry it out
+    is_able: bool = False  # all devices of some level have answered a query, so a power-off would work
+
+
+@dataclass(frozen=True)
+class FenceLimitFound(Event):
+    """The fence agents have declared their timeouts, with which a power-off may take this long."""
+
+    power_off_s: float
 
 
 @dataclass(frozen=True)

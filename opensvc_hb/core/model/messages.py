@@ -97,6 +97,14 @@ class Ack:
 
 
 @dataclass(frozen=True)
+class FenceTurn:
+    """A node's part in the agreement on who powers whom off (`queries.fence_turns`)."""
+
+    position: int  # the node's position in its own file `nodes`, from 0
+    length_s: float  # the length of a turn that the node's devices and its `fence_delay` need
+
+
+@dataclass(frozen=True)
 class Beat:
     """One beat. `(incarnation, sequence)` never repeats for a sender."""
 
@@ -132,6 +140,7 @@ class Beat:
     # these addresses to recognise its ARP replies.
     macs: bytes = b""
     standby: StandbyOrders = ()  # the nodes' standby orders; sent with `table`, and part of its digest
+    fence_turn: Optional[FenceTurn] = None  # None if the sender powers nobody off, or is of an older release
 
     def ack_for(self, node: str) -> Optional[Ack]:
         """Return the sender's acknowledgement for `node`; None if the beat has none."""

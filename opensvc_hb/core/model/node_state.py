@@ -14,7 +14,7 @@ from opensvc_hb.core.model.duplicate_check import DuplicateCheck
 from opensvc_hb.core.model.events import OpenHaBeatReceived, Order, SlotView, StandbyGiven, StopKind
 from opensvc_hb.core.model.guardian_schedule import GuardOrder
 from opensvc_hb.core.model.instance import Instance
-from opensvc_hb.core.model.messages import Entry, Table
+from opensvc_hb.core.model.messages import Entry, FenceTurn
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.standby import StandbyOrders, order_for
 from opensvc_hb.core.model.states import State
@@ -98,7 +98,7 @@ class Claim:
 class Attempt:
     """Our request to the fencing device of a silent peer, which must be off before a takeover."""
 
-    due_at: float  # when the request is to be sent; a node of lower precedence waits longer
+    due_at: float  # when the request is to be sent; without a lease, in this node's turn
     token: int = 0  # the ID of the open request; 0 for none
     refusal: str = ""  # why the peer is not known to be off, one line; retried at `retry_at`
     retry_at: float = 0.0
@@ -106,6 +106,7 @@ class Attempt:
     last_refusal: str = ""  # the reason for the previous refusal
     was_on: bool = False  # whether a fence device reported power on when the last attempt failed
     powers_off: bool = False  # whether the request is a power-off order, and not only a query
+    is_early_query: bool = False  # whether the open request is a query while this node waits for `due_at`
 
 
 @dataclass(frozen=True)
@@ -228,7 +229,11 @@ class Peer:
     trusted_until: float = 0.0  # until then the peer's permissions hold: it cannot think us dead earlier
     acked_links: Mapping[int, float] = field(default_factory=dict)  # time of the peer's last ack, by link tag
     acked_at: Optional[float] = None  # the time of the peer's last ack of any link of ours
-    last_sent_table: Optional[Table] = None  # our own table at the time of the peer's last beat
+    # When we made the last beat that the peer acknowledged; None if it has never acknowledged this daemon.
+    # Unlike `ack`, it outlasts a restart of the peer. It is kept only if this node has fence devices.
+    contact_at: Optional[float] = None
+    fence_turn: Optional[FenceTurn] = None  # the turn that the peer announces; None from an older release
+    may_fence_us_until: float = 0.0  # until when an order from the last gap in the contact may be under way
     promise: RestartPromise = RestartPromise()  # the peer's restart grace period; stored before we ack it
     left_until: Optional[float] = None  # until when the peer's clean exit permits starts; None if not left
     # the services that the peer runs in maintenance mode (FROZEN_START), or failed to stop when it left
@@ -367,6 +372,7 @@ class NodeState:
     guard_order: Optional[GuardOrder] = None  # the last order sent to the guardian, kept to send only changes
     watched: tuple[tuple[str, str], ...] = ()  # the monitored services, as last reported to the daemon
     degraded_reason: str = ""  # the reason why any start may fail on this node; "" for none
+    agents_limit_s: float = 0.0  # how long a power-off may take with the fence agents' own timeouts
     mac_addresses: bytes = b""  # this node's MAC addresses, 6 bytes each
     # The services that may start here soon, each with the time when its start was prepared.
     prefetched: Mapping[str, float] = field(default_factory=dict)

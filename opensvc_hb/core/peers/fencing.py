@@ -4,11 +4,10 @@ If `hb.conf` names devices that power a node off, silence alone permits no start
 it counts as confirmed dead until it is heard again.
 
 Two nodes that do not hear each other must not power each other off. With a lease on a shared disk only one of
-them gets it, and acts at once. Without a lease the node that ran fewer services waits for `fence_delay`
-first; of two equal nodes the later one in the list waits. So a node that only keeps its services acts as
-well.
+them gets it, and acts at once. Without a lease they take turns (`queries.fence_turns`), and a node that only
+keeps its services acts as well. A node that waits for its turn asks whether the peer is off already.
 
-A node that has not heard its peer since its daemon began may itself be the one that was powered off. Without
+If the peer has never acknowledged this daemon, this node may itself be the one that was powered off. Without
 a lease it only asks whether the peer is off.
 
 An order is called off if the node is heard again or confirmed dead, because a slow device would power it off
@@ -22,14 +21,21 @@ from typing import Iterator
 from opensvc_hb.core.lease import claim, renewal
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import TakeoverPolicy
-from opensvc_hb.core.model.events import FenceResult
-from opensvc_hb.core.model.guardian_schedule import END_SHARE
-from opensvc_hb.core.model.node_state import OVERDUE, Attempt, Liveness, NodeState, Peer, RestartPromise
+from opensvc_hb.core.model.events import FenceLimitFound, FenceResult
+from opensvc_hb.core.model.node_state import (
+    OVERDUE,
+    Attempt,
+    Liveness,
+    NodeState,
+    Peer,
+    Phase,
+    RestartPromise,
+)
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import RUNNING, State
 from opensvc_hb.core.peers.membership import update_liveness
+from opensvc_hb.core.queries import fence_turns
 from opensvc_hb.core.queries.owners import could_run
-from opensvc_hb.core.queries.summarise import summary_of
 from opensvc_hb.core.rules.situation import ProofState
 from opensvc_hb.core.storage import reservations
 from opensvc_hb.core.turn import Turn
@@ -37,9 +43,6 @@ from opensvc_hb.core.turn import Turn
 # The pause before a failed fence device is tried again; it doubles each time, up to the maximum.
 RETRY_MIN_S = 5.0
 RETRY_MAX_S = 60.0
-
-# A peer that stopped hearing us this fraction of the timeout before it fell silent will try to fence first.
-PEER_DEAF_SHARE = 0.25
 
 _LEASE_OK_PROOFS = frozenset({ProofState.NONE, ProofState.PASSED})
 
@@ -72,39 +75,37 @@ def is_pinned_to_peer(state: NodeState, peer: Peer, service: str) -> bool:
 
 
 def order_power_off(turn: Turn, node: str) -> None:
-    """Order the fencing of a silent peer, after a delay if the peer has precedence."""
+    """Order the fencing of a silent peer. If this node must wait for its turn, it asks the device first."""
     peer = turn.peers[node]
     attempt = peer.fence
-    delay_s = fence_delay_s(turn.state, peer) if attempt is None and _may_power_off(turn.state, peer) else 0.0
-    fence = Attempt(turn.now + delay_s)
+    fence = Attempt(order_due_at(turn.state, peer, turn.now))
     if attempt is not None:
         fence = replace(fence, refusals=attempt.refusals, last_refusal=attempt.refusal, was_on=attempt.was_on)
-    if delay_s:
-        reason = "if it lives, it goes first: it ran more services, is listed first, or was not stalled"
-        turn.journal("", "fence", f"{node} is to be powered off in {delay_s:g} s", reason, "U16")
+    if fence.due_at > turn.now:
+        fence = replace(fence, token=turn.new_id(), is_early_query=True)
+        turn.effects.append(fx.FenceNode(fence.token, node, status_only=True))
+        if attempt is None:
+            text = f"{node} is to be powered off in {fence.due_at - turn.now:.0f} s, unless it is off already"
+            turn.journal("", "fence", text, wait_reason(turn.state, peer), "U16")
     turn.put_peer(replace(peer, fence=fence))
     advance_fencing(turn)
 
 
-def fence_delay_s(state: NodeState, peer: Peer) -> float:
-    """Return this node's fencing delay, which keeps two nodes from powering each other off at once."""
-    # This node waits longer in two cases, because the peer may be about to fence it. First, this node was
-    # stalled until its services stopped (if both nodes were, their order decides). Second, the peer stopped
-    # hearing us before we stopped hearing the peer, so its timeout began earlier.
-    delay_s = state.config.policies.fence_delay_s
-    wait_s = 0.0 if _should_fence_first(state, peer) else delay_s
-    heard_times = [link.heard_at for link in peer.links.values() if link.heard_at is not None]
-    heard_at = max(heard_times, default=peer.silent_from)
-    if renewal.uses_lease(state):
-        return wait_s
-    timeout_s = state.config.longest_timeout_s
-    peer_deaf_s = heard_at - (peer.ack.sent_at if peer.ack.sent_at is not None else peer.heard_since)
-    if peer_deaf_s >= PEER_DEAF_SHARE * timeout_s:
-        wait_s = max(wait_s, 2 * delay_s - peer_deaf_s)
-    stalled_s = peer.silent_from - heard_at
-    if stalled_s < END_SHARE * timeout_s:
-        return wait_s
-    return max(wait_s, wait_s + 2 * delay_s - stalled_s)
+def order_due_at(state: NodeState, peer: Peer, now: float) -> float:
+    """Return the first time from `now` on at which the peer's devices may get this node's request."""
+    if renewal.uses_lease(state) or not _may_power_off(state, peer):
+        return now
+    return fence_turns.next_turn_at(state, peer, now)
+
+
+def wait_reason(state: NodeState, peer: Peer) -> str:
+    """Return why this node does not power a silent peer off at once."""
+    risk = f"if {peer.node} lives, it may be powering this node off"
+    if peer.fence_turn is None:
+        return f"{risk}, and it announces no turns (an older release?)"
+    length_s = fence_turns.agreed_length_s(state, peer)
+    first = state.config.node if fence_turns.goes_first(state, peer) else peer.node
+    return f"{risk}: the two take turns of {length_s:g} s, and {first} had the first"
 
 
 def fence_preemptively(turn: Turn) -> None:
@@ -113,15 +114,10 @@ def fence_preemptively(turn: Turn) -> None:
     if renewal.uses_lease(state) or state.config.policies.takeover is TakeoverPolicy.ASK:
         return
     for peer in list(turn.peers.values()):
-        if peer.liveness is not Liveness.UNKNOWN or not peer.heard or _exited_cleanly(peer):
+        if peer.liveness is not Liveness.UNKNOWN or not peer.heard or fence_turns.has_exited_cleanly(peer):
             continue
         if fence_proof(state, peer, turn.now) is ProofState.FENCE and _runs_shared_service(turn, peer):
             order_power_off(turn, peer.node)
-
-
-def _exited_cleanly(peer: Peer) -> bool:
-    """Tell whether the peer's daemon exited cleanly; a new daemon fences only after hearing this node."""
-    return peer.left_until is not None or peer.promise.within_s > 0
 
 
 def _runs_shared_service(turn: Turn, peer: Peer) -> bool:
@@ -131,20 +127,12 @@ def _runs_shared_service(turn: Turn, peer: Peer) -> bool:
 
 def _may_power_off(state: NodeState, peer: Peer) -> bool:
     """Tell whether this node may power a peer off; otherwise it only queries the power state."""
-    return renewal.uses_lease(state) or (peer.heard and peer.liveness is Liveness.UNKNOWN)
-
-
-def _should_fence_first(state: NodeState, peer: Peer) -> bool:
-    """Tell whether this node should win a fencing race against the peer."""
-    # Both nodes must reach the same result, so they count running services from the last exchanged
-    # heartbeats. The peer cannot know what has changed here since.
     if renewal.uses_lease(state):
         return True
-    sent_table = peer.last_sent_table if peer.last_sent_table is not None else summary_of(state).table
-    own = sum(entry.state in RUNNING for entry in sent_table)
-    other = sum(entry.state in RUNNING for entry in peer.table.values())
-    nodes = state.config.nodes
-    return own > other or (own == other and nodes.index(state.config.node) < nodes.index(peer.node))
+    if state.phase in (Phase.RESTARTING, Phase.LEFT):
+        return False  # a peer that knows of our exit does not wait for its turn
+    had_contact = peer.contact_at is not None or peer.is_openha  # OpenHA acknowledges nothing
+    return had_contact and peer.liveness is Liveness.UNKNOWN
 
 
 def advance_fencing(turn: Turn) -> None:
@@ -161,14 +149,28 @@ def advance_fencing(turn: Turn) -> None:
         elif fence.refusal:
             if turn.now >= fence.retry_at:
                 turn.dirty.update(turn.summary().idle)
-        elif not fence.token and turn.now >= fence.due_at:
-            request_id = turn.new_id()
-            powers_off = _may_power_off(turn.state, peer)
-            turn.effects.append(fx.FenceNode(request_id, peer.node, status_only=not powers_off))
-            turn.put_peer(replace(peer, fence=replace(fence, token=request_id, powers_off=powers_off)))
-            if not fence.refusals:
-                text = f"{peer.node} is being powered off" if powers_off else f"is {peer.node} off?"
-                turn.journal("", "fence", text, "it is silent on every link for the timeout", "U16")
+        elif (not fence.token or fence.is_early_query) and turn.now >= fence.due_at:
+            _send_request(turn, peer, fence)
+
+
+def _send_request(turn: Turn, peer: Peer, fence: Attempt) -> None:
+    """Send a request that is due; if this node has missed its turn, wait for the next one."""
+    due_at = order_due_at(turn.state, peer, turn.now)
+    if due_at > turn.now:
+        turn.put_peer(replace(peer, fence=replace(fence, due_at=due_at)))
+        return
+    _cancel(turn, peer, "its device has not answered before this node's turn")
+    powers_off = _may_power_off(turn.state, peer)
+    fence = replace(fence, token=turn.new_id(), powers_off=powers_off, is_early_query=False)
+    turn.effects.append(fx.FenceNode(fence.token, peer.node, status_only=not powers_off))
+    turn.put_peer(replace(peer, fence=fence))
+    if not fence.refusals or (powers_off and not renewal.uses_lease(turn.state)):
+        text = f"{peer.node} is being powered off" if powers_off else f"is {peer.node} off?"
+        turn.journal("", "fence", text, "it is silent on every link for the timeout", "U16")
+
+
+def on_limit_found(turn: Turn, event: FenceLimitFound) -> None:
+    turn.update(agents_limit_s=event.power_off_s)
 
 
 def on_stall(turn: Turn) -> None:
@@ -204,16 +206,29 @@ def on_fence_result(turn: Turn, event: FenceResult) -> None:
         declare_dead(turn, replace(peer, fence=None))
         return
     attempt = peer.fence
-    retry_pause_s = min(RETRY_MAX_S, RETRY_MIN_S * 2.0 ** min(attempt.refusals, 10))
+    if attempt.is_early_query and (event.is_on or event.is_able):
+        turn.put_peer(replace(peer, fence=replace(attempt, token=0, is_early_query=False)))
+        return
+    retry_pause_s = _retry_pause_s(turn, peer, attempt)
     if event.detail != attempt.last_refusal:
         entry_kind = "fence" if peer.liveness is Liveness.WAITING else "alarm"
-        reason = f"{event.detail}; tried again in {retry_pause_s:g} s, then more seldom"
+        reason = f"{event.detail}; tried again in {retry_pause_s:.0f} s, then more seldom"
         turn.journal("", entry_kind, f"{event.node} is not known to be off", reason)
     failed_attempt = Attempt(
         attempt.due_at, 0, event.detail, turn.now + retry_pause_s, attempt.refusals + 1, was_on=event.is_on
     )
     turn.put_peer(replace(peer, fence=failed_attempt))
     turn.mark_all_dirty()
+
+
+def _retry_pause_s(turn: Turn, peer: Peer, attempt: Attempt) -> float:
+    """Return the pause after a failed request; this node's next turn ends it."""
+    pause_s = min(RETRY_MAX_S, RETRY_MIN_S * 2.0 ** min(attempt.refusals, 10))
+    if attempt.is_early_query:
+        return max(0.0, min(pause_s, attempt.due_at - turn.now))
+    after_this_turn = turn.now + RETRY_MIN_S
+    next_turn_at = order_due_at(turn.state, peer, after_this_turn)
+    return pause_s if next_turn_at == after_this_turn else min(pause_s, next_turn_at - turn.now)
 
 
 def declare_dead(turn: Turn, peer: Peer) -> None:
@@ -234,5 +249,5 @@ def declare_dead(turn: Turn, peer: Peer) -> None:
 
 def changes_at(state: NodeState) -> Iterator[float]:
     for peer in state.peers.values():
-        if peer.fence is not None and not peer.fence.token:
+        if peer.fence is not None and (not peer.fence.token or peer.fence.is_early_query):
             yield peer.fence.retry_at if peer.fence.refusal else peer.fence.due_at

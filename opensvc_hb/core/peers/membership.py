@@ -28,6 +28,7 @@ from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import ACTIVE, RUNNING, State
 from opensvc_hb.core.peers import duplicate_node, openha_peer, restart_promises
 from opensvc_hb.core.queries.evidence import age_text
+from opensvc_hb.core.queries.fence_turns import note_contact
 from opensvc_hb.core.queries.owners import is_configured_on
 from opensvc_hb.core.queries.silence_times import (
     claimable_at,
@@ -90,8 +91,8 @@ def on_beat(turn: Turn, event: ev.BeatReceived) -> None:
         turn.ack_promptly()
     if peer.confirmed_dead:
         turn.persist()
-    sent_table = turn.state.summary.table if turn.state.summary is not None else None
-    peer = replace(peer, drain=None, confirmed_dead=False, claim=None, last_sent_table=sent_table)
+    peer = note_contact(turn.state, peer, turn.now)
+    peer = replace(peer, drain=None, confirmed_dead=False, claim=None)
     turn.put_peer(peer)
     update_liveness(turn, peer.node)
 
@@ -166,6 +167,7 @@ def _apply_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:
         services=services,
         key_prints=beat.key_fingerprints,
         mac_addresses=beat.macs,
+        fence_turn=beat.fence_turn,
     )
     if beat.sees_duplicate:
         duplicate_node.on_peer_warning(turn, peer)

@@ -10,6 +10,7 @@ from typing import Optional
 from opensvc_hb.core.model.messages import Ack, Beat, LinkAck, link_tag
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase, Sent
 from opensvc_hb.core.model.stored_state import Stored, StoredPeer
+from opensvc_hb.core.queries.fence_turns import announced_turn
 from opensvc_hb.core.queries.silence_times import claimable_at, may_hold_lease
 from opensvc_hb.core.queries.summarise import summary_of
 
@@ -53,6 +54,7 @@ def make_beat(state: NodeState) -> Beat:
         macs=state.mac_addresses,
         sent_at=state.step_at,
         standby=state.standby,
+        fence_turn=announced_turn(state),
     )
 
 

@@ -13,6 +13,7 @@ from typing import Any, Sequence
 
 from opensvc_hb.core.model.config import Config, TakeoverPolicy
 from opensvc_hb.core.model.guardian_schedule import END_SHARE
+from opensvc_hb.core.queries.fence_turns import configured_turn
 from opensvc_hb.core.reporting.failure_outcomes import Failure, FailureOutcome, Fate
 
 SAFETY_DOC_PATH = "docs/safety.md"
@@ -121,6 +122,8 @@ class _Model:
         self._policies = config.policies
         self._uses_lease = bool(config.lease_links)
         self._can_fence = config.fenced >= set(config.peers)
+        self._first_node = config.nodes[0]
+        self._turn_s = configured_turn(config).length_s
         self._manual = config.policies.takeover is TakeoverPolicy.ASK
         self._has_watchdog = has_watchdog
         self._can_query_power = can_query_power
@@ -161,7 +164,7 @@ class _Model:
             return Case(failure, Fate(FailureOutcome.STAYS), "a person decides")
         if self._can_fence:
             fate = Fate(FailureOutcome.MOVES, round(self._timeout_s), needs_fencing=True)
-            return Case(failure, fate, "the node that runs less is powered off")
+            return Case(failure, fate, f"{self._first_node} goes first, and powers the other node off")
         if self._all_reserve:
             fate = Fate(FailureOutcome.MOVES, round(self._timeout_s))
             return Case(failure, fate, "each node takes the other's disks, and that one stops its services")
@@ -176,9 +179,13 @@ class _Model:
         if self._manual:
             return Case(failure, Fate(FailureOutcome.STOPS), _OPERATOR_DECIDES)
         takeover_s = silent_after_s or self._timeout_s
-        if self._can_fence and not self._uses_lease:
-            takeover_s += self._policies.fence_delay_s
-        return Case(failure, Fate(FailureOutcome.MOVES, round(takeover_s), self._can_fence))
+        remark = ""
+        # A daemon that has announced its exit gives no order, so no turn is awaited.
+        if self._can_fence and not self._uses_lease and failure is not Failure.DAEMON:
+            takeover_s += self._turn_s
+            remark = f"{self._turn_s:g} s less if it is not {self._first_node}"
+            remark += ", or is off" if self._can_query_power else ""
+        return Case(failure, Fate(FailureOutcome.MOVES, round(takeover_s), self._can_fence), remark)
 
     def _power_loss_case(self) -> Case:
         if self._manual or not self._can_fence:

@@ -9,7 +9,7 @@ from opensvc_hb.core.lease.renewal import uses_lease
 from opensvc_hb.core.model.config import Link
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, PeerLink
 from opensvc_hb.core.model.states import State
-from opensvc_hb.core.peers.fencing import fence_proof
+from opensvc_hb.core.peers.fencing import fence_proof, wait_reason
 from opensvc_hb.core.queries.silence_times import unreadable_until
 from opensvc_hb.core.rules.situation import ProofState
 from opensvc_hb.daemon.alarms.alarm_input import WARNING, Alarm, AlarmInput
@@ -150,6 +150,10 @@ def _liveness_alarm(inputs: AlarmInput, peer: Peer) -> Optional[Alarm]:
         return Alarm("peer-left", text, _START_DAEMON)
     if peer.liveness is Liveness.UNKNOWN:
         text = f"{peer.node} is silent on every link: check its power and networks"
+        fence = peer.fence
+        if fence is not None and not fence.refusal and fence.due_at > inputs.now:
+            wait_text = f"it is powered off in {fence.due_at - inputs.now:.0f} s, not earlier"
+            text += f"; {wait_text} ({wait_reason(inputs.state, peer)})"
         return Alarm("peer-silent", f"{text}; there:", _START_DAEMON)
     if peer.liveness is Liveness.NOT_LISTENED:
         errors = "; ".join(f"{link_id}: {link.error}" for link_id, link in peer.links.items() if link.error)

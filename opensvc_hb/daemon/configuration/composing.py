@@ -22,6 +22,7 @@ from opensvc_hb.daemon.configuration.retained_services import FileFacts, merge_s
 from opensvc_hb.daemon.watchers.fences import devices_of
 from opensvc_hb.daemon.watchers.inotify import DirectoryState
 from opensvc_hb.errors import ConfigurationError
+from opensvc_hb.fencing.device import power_off_limit_s
 from opensvc_hb.links.cluster_files import shared_digest
 from opensvc_hb.links.openha.limits import check_services
 from opensvc_hb.node.ownership import Holding
@@ -130,6 +131,7 @@ def compose_config(node: str, files: ClusterFiles, services: tuple[Service, ...]
     if policies.leave_within_s == Policies.leave_within_s:  # by default, wait as long as the slowest stop
         stop_limits_s = (policies.leave_within_s, *(service.stop_limit_s for service in by_name.values()))
         policies = replace(policies, leave_within_s=max(stop_limits_s))
+    devices = devices_of(node, files.settings.fences, by_name.values())
     return Config(
         node=node,
         nodes=files.nodes,
@@ -138,7 +140,8 @@ def compose_config(node: str, files: ClusterFiles, services: tuple[Service, ...]
         policies=policies,
         digest=_config_digest(files, by_name),
         protocol=files.settings.protocol,
-        fenced=frozenset(device.node for device in devices_of(node, files.settings.fences, by_name.values())),
+        fenced=frozenset(device.node for device in devices),
+        power_off_s=power_off_limit_s(devices),
     )
 
 

@@ -236,8 +236,8 @@ OPTIONS: tuple[Option, ...] = (
         "fence_delay",
         _time_parser(0, 3600),
         "5",
-        "Seconds by which a node that ran fewer services lets the other one go first, before it has that one "
-        "powered off: more than a device takes for it.",
+        "Without a lease, the least time in seconds that a node lets the other one go first, before it has "
+        "that one powered off. The node always waits as long as the devices may take (within), plus 6 s.",
     ),
     Option(
         "agent",

@@ -29,6 +29,7 @@ from opensvc_hb.core.queries.summarise import needs_lease
 from opensvc_hb.core.queries.takeover_candidates import failed_check, start_obstacles
 from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.core.services.resource_monitor import matched_rules
+from opensvc_hb.daemon.advice.fence_wait import announced_wait_notes
 from opensvc_hb.daemon.advice.instance_warnings import service_warnings
 from opensvc_hb.daemon.advice.settings import UNGUARDED_TEXT, has_protection, permanent_warnings, safety_notes
 from opensvc_hb.daemon.alarms import alarms
@@ -55,6 +56,8 @@ def status_document(
     alarm_input = AlarmInput(state, now, problems, link_counters)
     peers = {node: _peer_document(state, peer, problems, now) for node, peer in state.peers.items()}
     version_notes = _version_notes(state.config.node, peers)
+    wait_notes = announced_wait_notes(state)
+    guard_notes = safety_notes(state.config) if has_protection(state.config) else []
     return {
         "schema": STATUS_SCHEMA,
         "node": state.config.node,
@@ -81,8 +84,13 @@ def status_document(
             for name, instance in sorted(state.instances.items())
         },
         "alarms": [alarm_document(alarm) for alarm in alarms(alarm_input)],
-        "notes": [*version_notes, *problems.warnings, *permanent_warnings(state.config)],
-        "guards": safety_notes(state.config) if has_protection(state.config) else [],
+        "notes": [
+            *version_notes,
+            *problems.warnings,
+            *permanent_warnings(state.config),
+            *(note.text for note in wait_notes),
+        ],
+        "guards": [*guard_notes, *(note.text for note in wait_notes if not note.is_hint)],
         "takeovers": problems.takeovers,
         "standby": {
             order.node: st.Order(who=order.who, why=order.reason, when=order.wall, node=order.given_on)

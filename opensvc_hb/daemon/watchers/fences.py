@@ -23,10 +23,10 @@ from typing import Callable, Iterable, Mapping, NamedTuple, Optional, Sequence, 
 
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import Service
-from opensvc_hb.core.model.events import FenceResult
+from opensvc_hb.core.model.events import FenceLimitFound, FenceResult
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.daemon.alarms.alarm_input import FenceStatus
-from opensvc_hb.fencing.device import Device, device_of_service
+from opensvc_hb.fencing.device import Device, device_of_service, power_off_limit_s
 from opensvc_hb.fencing.power import PowerState, with_limits
 from opensvc_hb.fencing.run_agent import CANCELLED_TEXT, CancelToken, run, terminate
 from opensvc_hb.fencing.tried import FenceLog, is_still_heard
@@ -73,8 +73,12 @@ def devices_of(node: str, devices: Iterable[Device], services: Iterable[Service]
     # Each service with [stonith#N] adds a fencing level after those of hb.conf. One working level is enough.
     peer_devs = [device for device in devices if device.node != node]
     fenced_services = [service for service in services if service.fences]
+    known_levels = set()  # services often have the same section, and a second try only lengthens a turn
     for level, service in enumerate(sorted(fenced_services, key=lambda service: service.name), STONITH_LEVEL):
-        for peer in (peer for peer in service.nodes if peer != node):
+        for peer in service.nodes:
+            if peer == node or (peer, service.fences) in known_levels:
+                continue
+            known_levels.add((peer, service.fences))
             peer_devs += [device_of_service(peer, fence, service.svcname, level) for fence in service.fences]
     return tuple(peer_devs)
 
@@ -92,7 +96,7 @@ class FenceManager:
     """All devices of a node's hb.conf."""
 
     devices: Sequence[Device]  # the devices of the other nodes
-    put_event: Callable[[FenceResult], None]  # puts an event into the event loop's queue
+    put_event: Callable[[Union[FenceResult, FenceLimitFound]], None]  # feeds the event loop's queue
     # runs a fencing operation on the devices; tests replace this function
     perform: Callable[[str, Sequence[Device], Optional[CancelToken]], PowerState] = perform
     period_s: float = DEVICE_POLL_S  # the interval of the regular check
@@ -107,6 +111,7 @@ class FenceManager:
         # For each node that still sends heartbeats although its devices reported it off: that false report.
         self._false_off_reports: dict[str, PowerState] = {}
         self._off_time_s: Mapping[str, float] = {}
+        self._agents_limit_s = 0.0  # the last limit that the core was told
         self._condition = threading.Condition()
         self._is_poll_due = True
         self._is_closed = False
@@ -177,7 +182,7 @@ class FenceManager:
             power = PowerState(False, f"{type(error).__name__}: {error}", is_known=False)
         finally:
             self._cancel_tokens.pop(effect.token, None)
-            result_fields = (power.is_off, power.detail, power.is_on, power.taken_by)
+            result_fields = (power.is_off, power.detail, power.is_on, power.taken_by, power.is_able)
             self.put_event(FenceResult(effect.token, effect.node, *result_fields))
 
     def _run_operation(self, verb: str, node: str, cancel_token: Optional[CancelToken] = None) -> PowerState:
@@ -210,6 +215,16 @@ class FenceManager:
                     power = PowerState(False, f"{type(error).__name__}: {error}", is_known=False)
                 statuses[node] = FenceStatus(power.detail, boottime(), power.is_known, power.is_able)
             self._status_by_node = statuses
+            self._report_limit()
+
+    def _report_limit(self) -> None:
+        """Tell the core if the agents' own timeouts allow a longer power-off than hb.conf does."""
+        limit_s = power_off_limit_s(with_limits(self.devices, self._off_time_s))
+        if limit_s == power_off_limit_s(self.devices):
+            limit_s = 0.0
+        if limit_s != self._agents_limit_s:
+            self._agents_limit_s = limit_s
+            self.put_event(FenceLimitFound(limit_s))
 
     def _devices_for(self, node: str) -> Sequence[Device]:
         return [device for device in self.devices if device.node == node]

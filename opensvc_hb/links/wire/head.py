@@ -17,9 +17,9 @@ from __future__ import annotations
 
 import math
 import struct
-from typing import Any
+from typing import Any, Optional, Sequence
 
-from opensvc_hb.core.model.messages import Ack, Beat, LinkAck
+from opensvc_hb.core.model.messages import Ack, Beat, FenceTurn, LinkAck
 from opensvc_hb.core.model.replace import replace
 
 NODE_NAME_MAX_BYTES = 127
@@ -43,8 +43,12 @@ _SLOT_UNREADABLE_FLAG = 0x40  # set if true for any listed peer; the flag above 
 # field, `slot_unreadable` in its sequence field. Older releases read only the flags, which is safe.
 _LEASE_BITS_PSEUDO_NODE = "  "
 # Another impossible name. Its pseudo acknowledgement carries `Beat.key_fingerprints` (zero-padded) as
-# incarnation and sequence, `Beat.macs` as digest, and `Beat.sent_at` in milliseconds in its only link.
+# incarnation and sequence, `Beat.macs` as digest, and `Beat.sent_at` in milliseconds in its first link.
 _EXTRAS_NODE = " "
+# A further link with this tag carries `Beat.fence_turn` as its sequence: the length in milliseconds, followed
+# by the bits of the position.
+_FENCE_TURN_TAG = 1
+_POSITION_BITS = 16
 
 
 class MalformedError(ValueError):
@@ -54,7 +58,7 @@ class MalformedError(ValueError):
 def encode_head(beat: Beat, keys: bytes = b"") -> bytes:
     """Encode a heartbeat without its table, and without its sender, which is sent unencrypted."""
     lease_bits = _encode_lease_bits(beat)
-    has_extras_ack = bool(keys or beat.macs or beat.sent_at)
+    has_extras_ack = bool(keys or beat.macs or beat.sent_at or beat.fence_turn)
     flags = sum(bit for name, bit in _FLAG_BY_FIELD.items() if getattr(beat, name))
     flags |= _LEASE_ACQUIRED_FLAG if beat.acks and all(ack.lease_acquired for ack in beat.acks) else 0
     flags |= _SLOT_UNREADABLE_FLAG if any(ack.slot_unreadable for ack in beat.acks) else 0
@@ -73,9 +77,28 @@ def encode_head(beat: Beat, keys: bytes = b"") -> bytes:
     if lease_bits:
         chunks += [_with_len(_LEASE_BITS_PSEUDO_NODE.encode()), lease_bits, _with_len(b""), b"\0"]
     if has_extras_ack:
-        sent = b"\1" + _LINK_ACK_STRUCT.pack(0, round(beat.sent_at * 1000)) if beat.sent_at else b"\0"
-        chunks += [_with_len(_EXTRAS_NODE.encode()), keys.ljust(_ACK.size, b"\0"), _with_len(beat.macs), sent]
+        chunks += [_with_len(_EXTRAS_NODE.encode()), keys.ljust(_ACK.size, b"\0"), _with_len(beat.macs)]
+        extra_links = _extra_links(beat)
+        chunks.append(bytes([len(extra_links)]))
+        chunks.extend(_LINK_ACK_STRUCT.pack(link.tag, link.sequence) for link in extra_links)
     return b"".join(chunks)
+
+
+def _extra_links(beat: Beat) -> list[LinkAck]:
+    """Return the links of the pseudo acknowledgement; an older release reads only the first."""
+    sent = LinkAck(0, round(beat.sent_at * 1000))
+    if beat.fence_turn is None:
+        return [sent] if beat.sent_at else []
+    length_ms = round(beat.fence_turn.length_s * 1000)
+    return [sent, LinkAck(_FENCE_TURN_TAG, length_ms << _POSITION_BITS | beat.fence_turn.position)]
+
+
+def _decode_fence_turn(extra_links: Sequence[LinkAck]) -> Optional[FenceTurn]:
+    for link in extra_links[1:]:
+        if link.tag == _FENCE_TURN_TAG:
+            length_ms, position = divmod(link.sequence, 1 << _POSITION_BITS)
+            return FenceTurn(position, length_ms / 1000)
+    return None
 
 
 def ack_size(ack: Ack) -> int:
@@ -103,6 +126,7 @@ def decode_head(raw_bytes: bytes, sender: str) -> Beat:
     table_digest = reader.read_prefixed()
     config_digest = reader.read_prefixed()
     acks, lease_bits, fingerprints, macs, sent_at = [], None, b"", b"", 0.0
+    fence_turn = None
     for _ in range(reader.read_byte()):
         node = decode_name(reader.read_prefixed(), NODE_NAME_MAX_BYTES)
         ack_incarnation, ack_sequence = reader.unpack(_ACK)
@@ -112,6 +136,7 @@ def decode_head(raw_bytes: bytes, sender: str) -> Beat:
         if node == _EXTRAS_NODE:
             fingerprints, macs = _ACK.pack(ack_incarnation, ack_sequence), ack_digest
             sent_at = link_acks[0].sequence / 1000 if link_acks else 0.0
+            fence_turn = _decode_fence_turn(link_acks)
         elif node == _LEASE_BITS_PSEUDO_NODE:
             lease_bits = ack_incarnation, ack_sequence
         else:
@@ -135,6 +160,7 @@ def decode_head(raw_bytes: bytes, sender: str) -> Beat:
         key_fingerprints=fingerprints,
         macs=macs,
         sent_at=sent_at,
+        fence_turn=fence_turn,
         **flag_fields,
     )
 

@@ -2,7 +2,8 @@
 
 A request reaches the device after half of the fencing time. It is dropped if its sender is off by then, or
 has cancelled it. Once it has reached the device it is carried out, whatever becomes of the sender. A device
-may lie: it powers nothing off, its order fails, and it reports "off".
+may lie: it powers nothing off, its order fails, and it reports "off". With `powered`, a node that has crashed
+still has power, so a query reports "on".
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ def _on_order_arrived(sim: SimState, node: str, run_id: int, order: fx.FenceNode
     if sim.hosts[node].run_id == run_id and not order.status_only:
         sim.on_fence_order(node, order.node)
     half_fence_s, device_mode = sim.settings.fence_s / 2, sim.faults.power.get(order.node, "works")
-    if device_mode == "works":
+    if device_mode in ("works", "powered"):
         sim.timeline.after(half_fence_s, _power_off_or_query, sim, node, run_id, order)
     elif device_mode == "lies":
         is_off = is_proven_off(is_done=False, reports_off=True)
@@ -56,7 +57,10 @@ def _power_off_or_query(sim: SimState, node: str, run_id: int, order: fx.FenceNo
         sim.on_switched_off(node, order.node)
         sim.switch_off(order.node)
         is_on = False
-    _reply(sim, node, run_id, order, not is_on, "its device says on" if is_on else "its device says off")
+    is_on = is_on or (order.status_only and sim.faults.power.get(order.node) == "powered")
+    if sim.hosts[node].run_id == run_id:
+        detail = "its device says on" if is_on else "its device says off"
+        sim.post(node, FenceResult(order.token, order.node, not is_on, detail, is_on, is_able=True))
 
 
 def _reply(sim: SimState, node: str, run_id: int, order: fx.FenceNode, is_off: bool, detail: str) -> None:

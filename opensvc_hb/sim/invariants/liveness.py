@@ -92,7 +92,8 @@ class LivenessPhase:
         spec, timeout_s = self._spec, self._spec.longest_timeout_s
         action_time_s = 2 * spec.limit_s + 2 * spec.start_s
         absence_s = spec.leave_within_s + spec.restart_within_s + spec.reboot_s
-        delays_s = spec.wait_for_peer_s + spec.fence_delay_s + spec.fence_s + 2 * spec.evaluate_every_s
+        fencing_s = 4 * spec.fence_turn_s + spec.fence_s
+        delays_s = spec.wait_for_peer_s + fencing_s + 2 * spec.evaluate_every_s
         return RATE_RATIO_MAX * (action_time_s + absence_s + delays_s + 5 * timeout_s + RETRY_WITHIN_S) + 2.0
 
     def _await_healthy(self, after_operators: bool = False) -> None:

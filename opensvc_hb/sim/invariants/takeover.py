@@ -11,7 +11,7 @@ from opensvc_hb.core.model.config import TakeoverPolicy
 from opensvc_hb.core.model.instance import obstacle
 from opensvc_hb.core.model.node_state import NodeState, Peer, Phase
 from opensvc_hb.core.model.states import State
-from opensvc_hb.core.peers.fencing import fence_delay_s, is_pinned_to_peer
+from opensvc_hb.core.peers.fencing import is_pinned_to_peer
 from opensvc_hb.core.queries.silence_times import last_readable_at
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.hosts import Host
@@ -68,7 +68,7 @@ class TakeoverChecker:
         timeout_s = max(core.config.longest_timeout_s, victim.config.longest_timeout_s, *timeouts)
         limit_s = RATE_RATIO_MAX * (timeout_s + max(policies.wait_for_peer_s, 0.0)) + 0.2 * timeout_s
         if peer.node in core.config.fenced:
-            limit_s += RATE_RATIO_MAX * max(policies.fence_delay_s, fence_delay_s(core, peer))
+            # A device says at once that the peer is off, so no turn is awaited.
             limit_s += self._world.settings.fence_s
         limit_s += beat_delay_s + host.reads_late_s + 0.5  # the last beat may have been delayed or unread
         since = max(stable_since, self._world.switched_at, host.woke_at, self._probing_until.get(node, 0.0))

@@ -12,6 +12,7 @@ from typing import Mapping
 from opensvc_hb.core.model import config as model
 from opensvc_hb.core.model.config import Config, Link, LinkType, Monitored, Monitoring, Policies, Service
 from opensvc_hb.core.model.relations import Relation, RelationKind
+from opensvc_hb.core.queries.fence_turns import configured_turn
 from opensvc_hb.sim.cluster.network import Network
 from opensvc_hb.sim.cluster.shared_state import SimSettings
 from opensvc_hb.sim.cluster.world import World
@@ -63,7 +64,8 @@ class Spec:
     # the poll interval of reserved disks, which all services then have; 0 for none
     watch_s: float = 0.0
     copies_s: float = 0.0  # the poll interval of replicated disks, which all services then have; 0 for none
-    fence_delay_s: float = 0.0  # the fencing delay of hb.conf; 0 for `fence_s` plus one timeout
+    fence_delay_s: float = 0.0  # `fence_delay` of hb.conf
+    within_s: float = 0.0  # the time limit of the devices in hb.conf; 0 for a tenth more than `fence_s`
     watchdog_s: float = 0.0  # the timeout of a hardware watchdog; 0 for none
     # which node stays away for long after the faults, and how, such as `kill@deb1`; "" for none
     gone: str = ""
@@ -78,6 +80,16 @@ class Spec:
     def longest_timeout_s(self) -> float:
         """The largest T of any node."""
         return self.timeout_s * max(1.0, self.uneven)
+
+    @property
+    def power_off_s(self) -> float:
+        """The time limit of a power-off, as the nodes know it."""
+        return self.within_s or 1.1 * self.fence_s
+
+    @property
+    def fence_turn_s(self) -> float:
+        """The length of a node's turn to power another node off; 0 without fencing devices."""
+        return configured_turn(self.config(self.node_names[0])).length_s if self.fence_s else 0.0
 
     @property
     def node_names(self) -> tuple[str, ...]:
@@ -149,14 +161,15 @@ class Spec:
             model.HealPolicy(self.heal),
             self.restart_within_s,
             self.leave_within_s,
-            fence_delay_s=self.fence_delay_s or self.fence_s + self.longest_timeout_s,
+            fence_delay_s=self.fence_delay_s,
             resets_at_once=self.watchdog,
             monitor_interval_s=self.evaluate_every_s,
         )
         conf_digest = b"same    " if self.uneven == 1.0 else node.ljust(8).encode()
         fenced = frozenset(self.node_names) - {node} if self.fence_s else frozenset()
         own_services = {name: services[name] for name in service_names if node in services[name].nodes}
-        return Config(node, self.node_names, tuple(links), own_services, policies, conf_digest, fenced=fenced)
+        config = Config(node, self.node_names, tuple(links), own_services, policies, conf_digest)
+        return replace(config, fenced=fenced, power_off_s=self.power_off_s)
 
     def world(self) -> tuple[World, Network]:
         """Return a world in which nothing has happened yet."""

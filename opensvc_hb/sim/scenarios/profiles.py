@@ -144,7 +144,9 @@ def draw_spec(profile: Profile, random: Random, nodes: int = 2) -> Spec:
     if is_fenced:
         # Fencing must be quicker than a boot: else each order would hit a node that has just come back.
         reboot_time_s = spec.reboot_s + spec.fence_s + 1.2 * max_timeout_s
-        return replace(spec, reboot_s=round(reboot_time_s, 3))
+        # The devices are quicker than `fence_delay` in some runs, and slower in the others.
+        fence_delay_s = round(spec.fence_s * [0.0, 0.5, 1.0, 4.0][seed // 4 % 4], 3)
+        return replace(spec, reboot_s=round(reboot_time_s, 3), fence_delay_s=fence_delay_s)
     if profile is Profile.CLONES:
         return replace(spec, has_twins=True)
     if profile is Profile.SUSPENDED:

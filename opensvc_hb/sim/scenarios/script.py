@@ -32,7 +32,7 @@ does nothing, and says so. That keeps a schedule meaningful when lines are dropp
     copy NODE on OTHER SECONDS   OTHER hears a copy of the cluster, with another key, speak as NODE
     key NODE other|old|same      its cluster key is not that of the other node, or only lacks the newest
     guardian NODE dies|mute|answers
-    power NODE works|fails|hangs|lies what switches this node off
+    power NODE works|fails|hangs|lies what switches this node off; powered: it has power even if it is dead
     VERB SVC on NODE [force]     freeze-stop, freeze-start, unfreeze, force-start, force-stop, start, stop,
                                  switch
     confirm-dead NODE on OTHER

@@ -1,4 +1,4 @@
-"""Docker containers on a real engine: start and stop with the service, engine crashes, and leftovers."""
+"""Real daemons and a power strip: a silent node is off before a takeover, and a split leaves one node on."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from power_strip import PowerStrip
 pytestmark = pytest.mark.lab
 
 TIMEOUT_S = 1.0
-DELAY_S = 3.0
 
 
 @pytest.fixture
@@ -22,7 +21,7 @@ def strip(lab):
 
 
 def begin(lab, strip, *services):
-    lab.configure(TIMEOUT_S, services, more=f"lease = no\nfence_delay = {DELAY_S:g}\n{strip.sections()}")
+    lab.configure(TIMEOUT_S, services, more=f"lease = no\n{strip.sections()}")
     lab.start_daemons()
 
 
@@ -39,7 +38,7 @@ def heal_all(lab):
     lab.disk.mend("n1")
 
 
-def test_network_split_fences_idle_node_and_keeps_node_running_the_service(lab, strip):
+def test_network_split_fences_second_node_and_keeps_first_node_running_the_service(lab, strip):
     """All links are cut while n1's action runner hangs: n2 is off before it starts anything."""
     begin(lab, strip, ProbeService("web"))
     lab.hand_over("web")
@@ -56,9 +55,32 @@ def test_network_split_fences_idle_node_and_keeps_node_running_the_service(lab, 
     lab.boot("n2")
     strip.plug_in(lab.node("n2"))
     lab.node("n2").start_daemon()
-    lab.hold(lambda: strip.switched_off == ["n2"], 3 * TIMEOUT_S + DELAY_S, "n2 does not shoot back")
+    lab.hold(lambda: strip.switched_off == ["n2"], 6 * TIMEOUT_S, "n2 does not shoot back")
     heal_all(lab)
     lab.wait(lambda: lab.node("n2").states("web")["n1"] == "STARTED", "they hear each other again")
+
+
+def test_slow_device_and_too_short_fence_delay_leave_first_node_on(lab, strip):
+    """n2 runs the service, and the strip needs much longer than `fence_delay`: n2 still gives no order."""
+    lab.configure(TIMEOUT_S, [ProbeService("web")], more=f"lease = no\nfence_delay = 1\n{strip.sections()}")
+    lab.start_daemons()
+    lab.hand_over("web")
+    n1, n2 = lab.nodes
+    n1.hbmgr("switch", "web").check()
+    lab.wait(lambda: [span.node for span in lab.living("web")] == ["n2"], "web lives on n2")
+    for command in ("status", "check"):
+        said = " ".join(n2.hbmgr(command).out.split())
+        assert "n2 waits 16 s before it powers n1 off" in said
+        assert "fence_delay = 1 is too short" in said
+    strip.take_long()
+    cut_all(lab)
+    lab.wait(lambda: strip.is_told("n2"), "the strip has the order of n1")
+    lab.wait(lambda: "it is powered off in" in shown(n2), "n2 says how long it waits")
+    lab.hold(lambda: not strip.is_told("n1"), 3.0, "n2 waits for its turn")
+    strip.take_long(is_slow=False)
+    lab.wait(lambda: [span.node for span in lab.living("web")] == ["n1"], "web lives on n1")
+    assert strip.switched_off == ["n2"]
+    assert lab.overlaps() == []
 
 
 def test_takeover_waits_until_power_strip_confirms_failed_node_is_off(lab, strip):
@@ -98,15 +120,17 @@ def test_fence_request_is_cancelled_when_heartbeats_of_target_node_resume(lab, s
 def test_service_can_define_its_own_fence_device(lab, strip):
     """By its own section, as the agents have it; hb.conf names no device."""
     section = "[stonith#1]\ntype = callout\ncmd@n1 = switch-off n2\ncmd@n2 = switch-off n1\n"
-    lab.configure(TIMEOUT_S, [ProbeService("web", more=section)], more="lease = no\nfence_delay = 1\n")
+    lab.configure(TIMEOUT_S, [ProbeService("web", more=section)], more="lease = no\n")
     lab.start_daemons()
     lab.hand_over("web")
     n1, n2 = lab.nodes
-    n2.svcmgr("-s", "web", "stonith", "--cluster").check()
-    assert strip.switched_off == [], "n1 is heard"
-    n1.kill()
+    n1.hbmgr("switch", "web").check()  # a command cannot be asked, so only n1 takes over without a wait
     lab.wait(lambda: [span.node for span in lab.living("web")] == ["n2"], "web lives on n2")
-    assert "says that it is off" in n2.hbmgr("events", "--last", "20").out
+    n1.svcmgr("-s", "web", "stonith", "--cluster").check()
+    assert strip.switched_off == [], "n2 is heard"
+    n2.kill()
+    lab.wait(lambda: [span.node for span in lab.living("web")] == ["n1"], "web lives on n1")
+    assert "says that it is off" in n1.hbmgr("events", "--last", "20").out
 
 
 def shown(node):

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import queue
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from core_builders import make_config
 from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.config import Policies, TakeoverPolicy
+from opensvc_hb.core.model.events import FenceLimitFound
 from opensvc_hb.daemon.watchers.fences import FenceManager
 from opensvc_hb.fencing import tried as tried_module
-from opensvc_hb.fencing.device import Device
+from opensvc_hb.fencing.device import Device, power_off_limit_s
 from opensvc_hb.fencing.power import PowerState
 from opensvc_hb.fencing.tried import FenceLog, first_level_devices, is_still_heard
 
@@ -121,35 +123,38 @@ def test_fence_device_is_distrusted_if_node_it_reported_off_keeps_running(monkey
     assert not site.tried.false_reports([CARD])
 
 
-def test_fence_test_is_recorded_with_its_duration(tmp_path):
-    """Longer than `fence_delay`: both nodes would be off. With a lease one alone acts."""
-    config = SimpleNamespace(lease_links={}, policies=Policies(fence_delay_s=5.0), longest_timeout_s=10.0)
+def test_measured_power_off_names_the_within_to_write(tmp_path):
+    """A default is too long for a quick takeover, and a shorter limit than the measurement is a fault."""
+    config = replace(make_config(), fenced=frozenset({"deb2"}))
     never = FenceLog(tmp_path).warning(CARD, config)
     assert never.text.startswith("never tried with --off: nobody knows whether it is n2 that it powers off")
-    assert "nor whether fence_delay = 5 is enough" in never.text
-    at_once = SimpleNamespace(**{**vars(config), "policies": Policies(fence_delay_s=0.0)})
-    assert FenceLog(tmp_path).warning(CARD, at_once).is_bad, "no device is so quick"
     FenceLog(tmp_path).record_success([CARD], SAYS_OFF, 8.24)
-    text, is_bad = FenceLog(tmp_path).warning(CARD, config)
-    assert is_bad
-    assert text.startswith("it took 8.2 s to switch n2 off, and fence_delay is 5: ")
-    assert text.endswith("set fence_delay = 11 in hb.conf of both nodes")
-    text, is_bad = FenceLog(tmp_path).warning(
-        CARD, SimpleNamespace(**{**vars(config), "policies": Policies(fence_delay_s=9.0)})
-    )
-    assert not is_bad, "it is enough where both stop hearing at once"
-    assert text.endswith("both may go off: set fence_delay = 11 in hb.conf of both nodes")
-    for policies, links in (
-        (Policies(fence_delay_s=11.0), {}),
-        (Policies(fence_delay_s=5.0, takeover=TakeoverPolicy.ASK), {}),
-        (Policies(fence_delay_s=5.0), {"n1": None}),
-    ):
-        assert FenceLog(tmp_path).warning(
-            CARD, SimpleNamespace(lease_links=links, policies=policies, longest_timeout_s=10.0)
-        ) == (
-            "",
-            False,
-        )
+    hint = FenceLog(tmp_path).warning(CARD, config)
+    assert (hint.is_bad, hint.is_hint) == (False, True)
+    assert hint.text.endswith("write within = 16 into [fence#1] on every node")
+    too_short = FenceLog(tmp_path).warning(replace(CARD, within_s=10.0), config)
+    assert too_short.is_bad
+    assert too_short.text.endswith("within = 10 is too short: write within = 16 into [fence#1] on every node")
+    assert not FenceLog(tmp_path).warning(replace(CARD, within_s=16.0), config).text
+    with_lease = replace(make_config(links=("net", "dio")), fenced=config.fenced)
+    assert not FenceLog(tmp_path).warning(CARD, with_lease).text, "with a lease no node waits"
+
+
+def test_core_is_told_if_an_agent_declares_longer_timeouts_than_the_default(monkeypatch):
+    """An order may take that long, so a turn must as well."""
+    site = Site(monkeypatch)
+    site.power = replace(SAYS_ON, needs_s={CARD.name: 133.0})
+    site.fences.start()
+    try:
+        assert site.answers.get(timeout=LIMIT_S) == FenceLimitFound(133.0)
+    finally:
+        site.fences.close()
+
+
+def test_limit_of_a_power_off_adds_up_the_levels_of_the_slowest_node():
+    """A level begins when the previous one has failed; different nodes are powered off side by side."""
+    devices = [CARD, replace(CARD, level=2, within_s=15.0), replace(CARD, node="n3", within_s=70.0)]
+    assert power_off_limit_s(devices) == 75.0
 
 
 def test_recorded_fence_test_result_applies_only_to_same_device(tmp_path):

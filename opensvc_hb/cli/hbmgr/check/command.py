@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Iterable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.adapters.declaration import Declaration, Declarations
@@ -22,7 +22,9 @@ from opensvc_hb.cli.hbmgr.text import standby_notes, takeover_notes, verdict
 from opensvc_hb.client import is_locked
 from opensvc_hb.core.model.config import Config, LinkType, ResetKind, Service
 from opensvc_hb.core.model.relations import RelationKind
+from opensvc_hb.core.queries.fence_turns import takes_turns
 from opensvc_hb.daemon.advice.failure_forecast import Forecast, forecast
+from opensvc_hb.daemon.advice.fence_wait import configured_wait_note
 from opensvc_hb.daemon.advice.settings import machine_pause_notes, permanent_warnings
 from opensvc_hb.daemon.configuration.composing import compose_config, protocol_errors, unmanaged_service_notes
 from opensvc_hb.daemon.configuration.files import ClusterFiles, read_cluster_files
@@ -32,8 +34,9 @@ from opensvc_hb.daemon.openha.beside import openha_warnings, running_daemons
 from opensvc_hb.daemon.watchers.fences import devices_of
 from opensvc_hb.daemon.watchers.node_health import unwritable_dir_error
 from opensvc_hb.errors import ConfigurationError, ConfigurationErrors, HbError
-from opensvc_hb.fencing.agent_metadata import config_errors
-from opensvc_hb.fencing.device import can_report_power
+from opensvc_hb.fencing.agent_metadata import config_errors, off_limit_s
+from opensvc_hb.fencing.device import can_report_power, power_off_limit_s
+from opensvc_hb.fencing.power import with_limits
 from opensvc_hb.fencing.tried import FenceLog, first_level_devices
 from opensvc_hb.guardian.watchdog import read_facts, resets_in_time, watchdog_notes
 from opensvc_hb.node.installed_agent import Driver, choose_agent
@@ -141,6 +144,11 @@ class _ConfigChecker:
         config = compose_config(self._node, files, services)
         self._errors += map(str, protocol_errors(self._root, files, config))
         self._notes += permanent_warnings(config)
+        config = self._with_fence_limits(config, files.settings)
+        wait_note = configured_wait_note(config)
+        if wait_note is not None:
+            self._notes.append(wait_note.text)
+            self._resource_hints += [wait_note.text] if wait_note.is_hint else []
         self._notes += relation_warnings(config)
         self._resource_hints += relation_warnings(config)
         if not self._check_machine:
@@ -165,6 +173,16 @@ class _ConfigChecker:
         self._obstacles += unfenced_nodes(self._root, files.settings, config)
         self._obstacles += unguarded_replicas(config)
 
+    def _with_fence_limits(self, config: Config, settings: Settings) -> Config:
+        """Return the configuration with the limit of the slowest node's devices, this node's included."""
+        if not takes_turns(config):
+            return config
+        devices = [*settings.fences, *devices_of(self._node, (), config.services.values())]
+        if self._check_machine:
+            agent_devices = [device for device in devices if device.agent]
+            devices = with_limits(devices, {device.name: off_limit_s(device) for device in agent_devices})
+        return replace(config, power_off_s=power_off_limit_s(devices))
+
     def _check_etcd(self, cluster_files: ClusterFiles) -> None:
         if any(link.type is LinkType.ETCD for link in cluster_files.links):
             from opensvc_hb.links.etcd.check import check_etcd, local_addresses
@@ -185,6 +203,7 @@ class _ConfigChecker:
             if test is not None and test.text:
                 report_lines = self._obstacles if test.is_bad else self._notes
                 report_lines.append(f"{fence.location}: {fence.section}: {test.text}")
+                self._resource_hints += [report_lines[-1]] if test.is_hint else []
 
     def _check_node(self, disabled_services: Iterable[str]) -> None:
         """Report missing prerequisites, problems known to the daemon, and programs that interfere."""

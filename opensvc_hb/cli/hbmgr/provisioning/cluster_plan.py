@@ -179,9 +179,8 @@ def _etcd_text(etcd: Etcd, folder: str) -> str:
 
 
 _FENCE_HEADER = """# What switches a silent node off, before its services start on the other one.
-# Where both live, isolated from each other, who runs less waits so many seconds.
-[hb]
-fence_delay = 10
+# Without a lease, a takeover may wait as long as a device may take: 60 s, unless its section has `within`.
+# `hbmgr fence test NODE --off` measures the device and prints that line (docs/fencing.md).
 """
 
 

@@ -30,8 +30,8 @@ SAYS_ON = PowerState(
 )
 SAYS_OFF = PowerState(True, "fence#1 (fence_card) says that it is off", says={"fence#1 (fence_card)": True})
 NEVER = (
-    "never tried with --off: nobody knows whether it is n2 that it powers off, nor whether fence_delay = 5 "
-    "is enough (docs/fencing.md)"
+    "never tried with --off: nobody knows whether it is n2 that it powers off, nor how long that takes "
+    "(docs/fencing.md)"
 )
 
 
