@@ -29,7 +29,10 @@ POLL_S = 0.1
 PROGRESS_S = 30.0
 CLEAN_UP_LIMIT_S = 60.0
 """After an interrupt, the time that a stage has to end its nodes and machines."""
-CALLERS_VARIABLES = ("MAKEFLAGS", "MFLAGS", "MAKELEVEL", "SEED", "STEPS", "ROUNDS", "TIMES")
+CALLERS_VARIABLES = (
+    *("MAKEFLAGS", "MFLAGS", "MAKELEVEL", "PYTEST_ADDOPTS", "SEED", "STEPS", "ROUNDS", "TIMES", "AGENT"),
+    *("LAB_SEED", "LAB_STEPS", "LAB_ROUNDS", "LAB_TIMES", "LAB_DEBIAN", "HISTORY_TRIALS"),
+)
 """A stage does not get these: `make test-all STEPS=1` must not record a short run as a pass."""
 
 
@@ -194,6 +197,7 @@ class Run:
                 running.process.wait(CLEAN_UP_LIMIT_S)
             running.signal(signal.SIGKILL)
             running.process.wait()
+            print(f"==== {running.stage.name}: interrupted\n{running.output()}")
 
 
 def parse_arguments() -> argparse.Namespace:

@@ -73,13 +73,22 @@ def results_folder(top: Path) -> Path:
 
 
 def current_tree(top: Path) -> Tree:
-    """Return the tree of all files that git does not ignore. The worktree's own index is not changed."""
+    """Return the tree of all files that git does not ignore.
+
+    Git writes its index and objects to a temporary folder: in a user's repository, root must not own any.
+    """
     try:
         with tempfile.TemporaryDirectory() as folder:
             index = f"{folder}/index"
             shutil.copy2(top / _git(top, "rev-parse", "--git-path", "index"), index)
-            _git(top, "add", "--all", GIT_INDEX_FILE=index)
-            digest = _git(top, "write-tree", GIT_INDEX_FILE=index)
+            objects = (top / _git(top, "rev-parse", "--git-path", "objects")).resolve()
+            apart = {
+                "GIT_INDEX_FILE": index,
+                "GIT_OBJECT_DIRECTORY": folder,
+                "GIT_ALTERNATE_OBJECT_DIRECTORIES": str(objects),
+            }
+            _git(top, "add", "--all", **apart)
+            digest = _git(top, "write-tree", **apart)
         commit = _git(top, "rev-parse", "--short=8", "HEAD")
         is_committed = digest == _git(top, "rev-parse", "HEAD^{tree}")
     except (OSError, subprocess.CalledProcessError):

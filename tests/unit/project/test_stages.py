@@ -126,11 +126,13 @@ def test_pass_on_another_tree_is_shown_with_its_commit_but_is_not_green(project)
     commit = project.create(ONE_AND_TWO)
     project.run()
     (project.top / "new").write_text("uncommitted")
+    objects = project.git("count-objects")
     done = project.run("--table")
     assert (done.returncode, cells(done, "one")) == (3, ["to do", commit, "passed on another tree"])
     assert "0 of 2 stages have passed" in done.stdout
     assert cells(project.run("one"), "one") == ["passed", f"{commit}+"]
     assert project.git("status", "--short") == "?? new"
+    assert project.git("count-objects") == objects
 
 
 def test_worktrees_of_a_repository_share_their_results(project):
@@ -221,6 +223,7 @@ def test_interrupted_run_ends_its_stage_and_the_next_run_continues_there(project
         output = runner.communicate(timeout=LIMIT_S)[0]
     assert runner.returncode == 130
     assert re.search(r"(?m)^two +to do$", output)
+    assert "==== two: interrupted" in output
     assert not sleeper.is_running()
     assert project.run().returncode == 0
     assert project.ran() == ["one", "two"]
@@ -234,8 +237,8 @@ def test_stages_run_side_by_side_on_request(project):
 
 def test_variables_of_the_caller_do_not_shorten_a_stage(project):
     """make passes `STEPS=1` on to every make below it."""
-    project.create('[one]\nrun = test -z "$STEPS$MAKEFLAGS"\n')
-    project.environment.update(STEPS="1", MAKEFLAGS=" -- STEPS=1")
+    project.create('[one]\nrun = test -z "$STEPS$MAKEFLAGS$PYTEST_ADDOPTS"\n')
+    project.environment.update(STEPS="1", MAKEFLAGS=" -- STEPS=1", PYTEST_ADDOPTS="-k one")
     assert project.run().returncode == 0
 
 
