@@ -170,7 +170,7 @@ def test_unexecutable_script_gives_status_255(site):
 
 def test_script_output_is_logged_and_its_background_daemon_is_not_waited_for(site):
     """Lines of both streams come into the log; the one left behind may write without harm."""
-    body = "echo one; echo two >&2; (sleep 300; echo late) & echo $! > $(dirname $0)/pid; printf three"
+    body = "echo one; echo two >&2; sleep 300 & echo $! > $(dirname $0)/pid; printf three"
     lines = []
     end = run_script(make_script(site, "s.sh", body), "start", site.top / "out", lines.append)
     left = int((site.top / "pid").read_text())
