@@ -136,6 +136,10 @@ class Replay:
         """Return the node on which an entry was typed."""
         return next(node for node in self.lab.nodes if node.name.partition(".")[0] == entry.host)
 
+    def pause(self, node: Node, command: str) -> None:
+        """Wait before a command that only looks is repeated."""
+        time.sleep(self.pause_s)
+
     def play(self, group: Sequence[Entry], limit_s: float = LOOK_LIMIT_S) -> list[str]:
         """Run a command until it prints the last output of a group; return what it printed in turn."""
         node, command = self.node_of(group[0]), group[0].command
@@ -153,7 +157,7 @@ class Replay:
             if not any(look in command for look in LOOKS) or time.monotonic() > deadline:
                 shown = f"{node.name}# {command}\n{said.text}[exit {said.status}]"
                 assert right, f"expected:\n{expected}\n{shown}\n{self.lab.report()}"
-            time.sleep(self.pause_s)
+            self.pause(node, command)
         if "ez_svc_status" in command:
             assert in_order(seen), "\n".join(seen)
         return seen

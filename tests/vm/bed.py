@@ -165,6 +165,17 @@ class Bed:
                     parts.append(f"--- {_said(machine, command)}")
         return "\n".join(parts)
 
+    def save_evidence(self, folder: Path) -> None:
+        """Save each machine's console and each node's logs in a folder; the nodes are off afterwards."""
+        for machine in (*self.nodes, self.array):
+            if machine.boots == 0:
+                continue
+            (folder / machine.name).mkdir(parents=True, exist_ok=True)
+            if machine.console.exists():
+                shutil.copy(machine.console, folder / machine.name)
+            if machine is not self.array:
+                machine.save_logs(folder / machine.name)
+
     # -- how they are made ------------------------------------------------------------------------
 
     def _ports(self, name: str, number: int, links: tuple[str, ...]) -> dict[str, str]:

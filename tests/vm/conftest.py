@@ -10,7 +10,7 @@ distributes the tests keeps what they share, and removes it.
 
 from __future__ import annotations
 
-import fcntl
+import contextlib
 import os
 import shutil
 import subprocess
@@ -21,7 +21,8 @@ from pathlib import Path
 
 import pytest
 from bed import NODES, Bed
-from image import ensure_image
+from evidence import on_failure
+from image import CACHE, digest_of, ensure_image, locked
 from vm import File
 
 HERE = Path(__file__).resolve().parent
@@ -78,47 +79,70 @@ def vm_workdir(pytestconfig):
 
 
 @pytest.fixture(scope="session")
-def installed_disk(vm_image, vm_workdir):
-    """The disk of a machine on which our package was installed, by apt, with nothing to download from.
-
-    Made by the process that asks first; the others wait for it.
-    """
-    disk = vm_workdir / "installed.cow"
-    with open(vm_workdir / "lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not disk.exists():
-            install(build_packages(vm_workdir / "packages"), vm_image, vm_workdir / "installing", disk)
-    return disk
-
-
-def build_packages(folder):
-    """Return the Debian packages of a node without an OpenSVC agent, built from the tree."""
+def packages(vm_workdir):
+    """The Debian packages of a node without an OpenSVC agent, built from the tree."""
+    folder = Path(tempfile.mkdtemp(prefix="packages-", dir=vm_workdir))
     subprocess.run([TREE / "packaging/build-deb", folder], check=True, stdout=subprocess.DEVNULL)
     return [*folder.glob("opensvc-hb_*.deb"), *folder.glob("opensvc-hb-agent_*.deb")]
 
 
-def install(packages, image, folder, disk):
-    """Install packages on a machine that boots from an image, and keep the machine's disk."""
-    with Bed(image, folder) as bed:
-        machine = bed.deb1
-        bed.array.power_on()
-        machine.power_on()
-        machine.wait_booted()
-        machine.write(*(File(f"/root/{package.name}", package.read_bytes()) for package in packages))
-        machine.run(INSTALL, INSTALL_LIMIT_S).check()
-        machine.run("systemctl poweroff")
-        machine.wait_off()
-        shutil.move(machine.written, disk)
+@pytest.fixture
+def make_bed(vm_image, vm_workdir, request):
+    """A function that returns a new bed whose machines are off. If the test fails, their logs are kept."""
+    with contextlib.ExitStack() as beds:
+
+        def make(disks=None):
+            made = beds.enter_context(Bed(vm_image, Path(tempfile.mkdtemp(dir=vm_workdir)), disks))
+            request.node.stash[BED] = made
+            return made
+
+        on_failure(request.node, lambda folder: request.node.stash[BED].save_evidence(folder))
+        yield make
 
 
 @pytest.fixture
-def bed(vm_image, vm_workdir, installed_disk, request):
+def installed_disk(vm_image, packages, make_bed):
+    """The disk of a machine on which our packages were installed, by apt, with nothing to download from.
+
+    The disk is kept next to the image, under a digest of the image and the packages. So the other tests and
+    stages do not install the same packages again.
+    """
+    digest = digest_of([bytes(vm_image.directory), *(package.read_bytes() for package in packages)])
+    disk = CACHE / f"installed-{digest}.cow"
+    with locked():
+        if not disk.exists():
+            install(packages, make_bed(), disk)
+        os.utime(disk)  # the cache removes a file that nobody has used for a day
+    return disk
+
+
+def install(packages, bed, disk):
+    """Install packages on one machine of a bed, and keep that machine's disk."""
+    machine = bed.deb1
+    bed.array.power_on()
+    machine.power_on()
+    machine.wait_booted()
+    machine.write(*(File(f"/root/{package.name}", package.read_bytes()) for package in packages))
+    machine.run(INSTALL, INSTALL_LIMIT_S).check()
+    machine.run("systemctl poweroff")
+    machine.wait_off()
+    bed.array.pull_plug()
+    unfinished = disk.with_suffix(".unfinished")
+    shutil.move(machine.written, unfinished)
+    unfinished.rename(disk)
+
+
+@pytest.fixture
+def unbooted_bed(make_bed, installed_disk):
+    """Two nodes that are off, the package installed, nothing configured."""
+    return make_bed(dict.fromkeys(NODES, installed_disk))
+
+
+@pytest.fixture
+def bed(unbooted_bed):
     """Two nodes, booted, the package installed, nothing configured."""
-    folder = Path(tempfile.mkdtemp(prefix="bed-", dir=vm_workdir))
-    with Bed(vm_image, folder, dict.fromkeys(NODES, installed_disk)) as made:
-        request.node.stash[BED] = made
-        made.boot()
-        yield made
+    unbooted_bed.boot()
+    return unbooted_bed
 
 
 @pytest.fixture
@@ -135,5 +159,5 @@ def pytest_runtest_makereport(item, call):
     report = outcome.get_result()
     made = item.stash.get(BED, None)
     is_shown = "--- array: console" in str(report.longrepr)
-    if report.failed and report.when == "call" and made is not None and not is_shown:
+    if report.failed and report.when != "teardown" and made is not None and not is_shown:
         report.sections.append(("machines", made.report()))

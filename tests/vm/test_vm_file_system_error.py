@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import subprocess
 
-from bed import Bed
 from vm import File
 
 DISK_MIB = 320  # mkfs.xfs refuses less than 300
@@ -14,39 +13,34 @@ LINEAR = "linear /dev/vdb 0"
 SHUT_DOWN = "import fcntl, os; fcntl.ioctl(os.open('/srv/db', 0), 0x8004587D, bytes([2, 0, 0, 0]))"
 
 
-def test_file_system_aborted_by_kernel_is_reported_down_until_remounted(
-    vm_image, vm_workdir, installed_disk, tell
-):
+def test_file_system_aborted_by_kernel_is_reported_down_until_remounted(unbooted_bed, tell):
     """The disk of an xfs, then of an ext4, fails for a moment. A freeze or a harmless error is no failure."""
-    folder = vm_workdir / "file-system-error"
-    with Bed(vm_image, folder) as bed:
-        node = bed.deb1
-        subprocess.run(["cp", "--sparse=always", installed_disk, node.written], check=True)
-        with open(folder / f"{node.name}-own.img", "wb") as disk:
-            disk.truncate(DISK_MIB << 20)
-        subprocess.run(["mkfs.xfs", "-q", disk.name], check=True)  # the image has no xfsprogs
-        bed.array.power_on()
-        node.power_on()
-        node.wait_booted()
-        node.run(f"dmsetup create data --table '0 {DISK_MIB << 11} {LINEAR}'").check()
+    node = unbooted_bed.deb1
+    with open(node.disks[0], "wb") as disk:
+        disk.truncate(DISK_MIB << 20)
+    subprocess.run(["mkfs.xfs", "-q", disk.name], check=True)  # the image has no xfsprogs
+    unbooted_bed.array.power_on()
+    node.power_on()
+    node.wait_booted()
+    node.run(f"dmsetup create data --table '0 {DISK_MIB << 11} {LINEAR}'").check()
 
-        for kind in ("xfs", "ext4"):
-            node.write(File.of("/etc/opensvc/db.env", SERVICE.format(kind)))
-            node.run("svcmgr -s db start").check()
-            node.run("fsfreeze -f /srv/db && svcmgr -s db status && fsfreeze -u /srv/db").check()
-            node.run("mkdir /srv/db/unsaved").check()  # a failed read would not end it, a failed write does
-            map_disk(node, "error")
-            node.run("for n in 1 2 3; do chmod 7$n$n /srv/db; sync -f /srv/db; done")
-            map_disk(node, LINEAR)
-            is_down_until_a_start(node)
-            tell(f"{kind}: the failure was seen")
-            if kind == "xfs":
-                node.run("svcmgr -s db stop && mkfs.ext4 -qF -e continue /dev/mapper/data").check()
-
-        node.run(["python3", "-c", SHUT_DOWN]).check()
+    for kind in ("xfs", "ext4"):
+        node.write(File.of("/etc/opensvc/db.env", SERVICE.format(kind)))
+        node.run("svcmgr -s db start").check()
+        node.run("fsfreeze -f /srv/db && svcmgr -s db status && fsfreeze -u /srv/db").check()
+        node.run("mkdir /srv/db/unsaved").check()  # a failed read would not end it, a failed write does
+        map_disk(node, "error")
+        node.run("for n in 1 2 3; do chmod 7$n$n /srv/db; sync -f /srv/db; done")
+        map_disk(node, LINEAR)
         is_down_until_a_start(node)
-        node.run("echo 1 | tee /sys/fs/ext4/dm-*/trigger_fs_error && touch /srv/db/file && sync").check()
-        node.run("grep -vx 0 /sys/fs/ext4/dm-*/errors_count && svcmgr -s db status").check()
+        tell(f"{kind}: the failure was seen")
+        if kind == "xfs":
+            node.run("svcmgr -s db stop && mkfs.ext4 -qF -e continue /dev/mapper/data").check()
+
+    node.run(["python3", "-c", SHUT_DOWN]).check()
+    is_down_until_a_start(node)
+    node.run("echo 1 | tee /sys/fs/ext4/dm-*/trigger_fs_error && touch /srv/db/file && sync").check()
+    node.run("grep -vx 0 /sys/fs/ext4/dm-*/errors_count && svcmgr -s db status").check()
 
 
 def map_disk(node, target):

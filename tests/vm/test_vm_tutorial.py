@@ -33,6 +33,9 @@ PYTHON = "/usr/bin/python3"
 SHORTEST_PAUSE_S = 4.0
 LONGEST_PAUSE_S = 15.0
 PAUSE_PER_LOOK = 3
+STATES_LOOK = "ez_svc_status"
+DAEMON_POLL_S = 2.0
+UNCHANGED_PAUSE_S = 60.0
 COMMAND_PATH = "/etc/opensvc:/usr/sbin:/usr/bin:/sbin:/bin"
 REGISTRY_PROGRAM = """#!/bin/sh
 busybox httpd -p 5000 -h $STORAGE_PATH
@@ -64,7 +67,8 @@ class RealServices(Services):
 
     pause_s = SHORTEST_PAUSE_S
     start_limit_s = 720.0
-    """Longer than an action may take: both took 400 s on an emulated processor that was not always there."""
+    """Longer than an action may take. CONTRIBUTING.md says where the time of a takeover goes."""
+    states_before_look = None
 
     def place(self, node):
         """Return where the node's root directory is: where it should be."""
@@ -82,6 +86,8 @@ class RealServices(Services):
 
         Who looks again and again leaves the processor to what it waits for, most of the time.
         """
+        if STATES_LOOK in command:
+            self.states_before_look = states_of(node)
         began = time.monotonic()
         said = super().run(node, command, timeout_s)
         took_s = time.monotonic() - began
@@ -89,10 +95,33 @@ class RealServices(Services):
         self.pause_s = min(max(SHORTEST_PAUSE_S, PAUSE_PER_LOOK * took_s), LONGEST_PAUSE_S)
         return said
 
+    def pause(self, node, command):
+        """Repeat a look at the states when the daemon reports a change.
+
+        Such a look starts Python on the node's only processor, which the start of the containers needs.
+        """
+        if STATES_LOOK not in command or self.states_before_look is None:
+            super().pause(node, command)
+            return
+        deadline = time.monotonic() + UNCHANGED_PAUSE_S
+        while states_of(node) == self.states_before_look and time.monotonic() < deadline:
+            time.sleep(DAEMON_POLL_S)
+
     def neutral(self, command, output):
         """Published ports are compared, too."""
         ports = sorted(PUBLISHED.findall(output)) if command.endswith("docker ps") else []
         return super().neutral(command, output) + "".join(f"{port}\n" for port in ports)
+
+
+def states_of(node):
+    """Return the states of all instances and links, from the daemon's socket; None if no daemon answers."""
+    status = node.status()
+    if status is None:
+        return None
+    states = [link["status"] for link in status["links"]]
+    for service in status["services"].values():
+        states += [instance["state"] for instance in service["instances"].values()]
+    return states
 
 
 def fetched(node, seen):

@@ -44,6 +44,9 @@ KERNEL_SETTINGS = (
     "norandmaps",
 )
 SHOWN_LINES = 40
+SYNC_LIMIT_S = 30.0
+SAVED_FOLDERS = ("var/log", "var/lib/opensvc", "etc/opensvc")
+"""Of a failed test. systemd's journal is in the first: journalctl --directory var/log/journal."""
 
 Answer = TypeVar("Answer")
 
@@ -366,6 +369,24 @@ class Vm:
         (self.folder / "ssh").unlink(missing_ok=True)
 
     # -- what it leaves to read ---------------------------------------------------------------------
+
+    def save_logs(self, folder: Path) -> None:
+        """Cut the power, and copy the logs, journals and cluster files from the disk into a folder.
+
+        The logs are read from the disk, so they are also saved if the machine is off or does not answer.
+        """
+        if self.is_on:
+            with contextlib.suppress(VmError):
+                self.run("journalctl --sync; sync", SYNC_LIMIT_S)
+        self.pull_plug()
+        disk = self.folder / "disk.raw"
+        subprocess.run(["qemu-img", "convert", "-O", "raw", self.written, disk], check=True)
+        subprocess.run(["e2fsck", "-y", "-E", "journal_only", disk], capture_output=True)
+        for path in SAVED_FOLDERS:  # debugfs skips a folder that does not exist
+            parent = (folder / path).parent
+            parent.mkdir(parents=True, exist_ok=True)
+            subprocess.run(["debugfs", "-R", f'rdump /{path} "{parent}"', disk], capture_output=True)
+        disk.unlink()
 
     def console_tail(self) -> str:
         """Return the end of what its kernel said."""
