@@ -38,6 +38,9 @@ def apply_config(turn: Turn, event: ev.ConfigurationChanged) -> None:
             links = {i: replace(link, timeout_s=peer.links[i].timeout_s) for i, link in links.items()}
             peer = replace(old_peer, links=links, silent_from=turn.now, drain=None)
         peers[node] = peer
+    for node in turn.peers.keys() - peers.keys():
+        for command_id in turn.peers[node].confirmation.command_ids:
+            turn.reply(command_id, ExitCode.FAILED, f"{node}: it is no longer a node of this cluster")
     turn.peers = peers
     # a second forced reload means that the operator has dealt with the abandoned services
     abandoned_before = {} if event.is_final else turn.state.abandoned

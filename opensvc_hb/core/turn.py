@@ -40,7 +40,7 @@ from opensvc_hb.core.model.summary import Summary
 from opensvc_hb.core.queries.evidence import age_text, claim_evidence, lease_evidence
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.snapshot import make_beat, make_stored_state, record_sent
-from opensvc_hb.core.queries.summarise import is_summary_current, summary_of
+from opensvc_hb.core.queries.summarise import is_summary_current, needs_lease, summary_of
 from opensvc_hb.core.queries.takeover_candidates import candidates, outage_reason, why_no_candidate
 from opensvc_hb.core.writers import disk_loss, instance_health, next_start, pending_stop
 from opensvc_hb.errors import ExitCode
@@ -194,6 +194,7 @@ class Turn:
         action_fields["at_once"] = verb is ActionVerb.STOP and purpose in URGENT_PURPOSES
         # Notify the next owner only if the service is healthy: otherwise the notice just delays the move.
         action_fields["gives_notice"] = purpose is Purpose.SWITCHOVER and not instance.health.failed_resources
+        action_fields["is_guarded"] = verb is ActionVerb.STOP and _is_stop_in_time(self, instance)
         self.effects.append(fx.RunAction(name, svcname, action_id, verb, limit_s, deadline, **action_fields))
         return self.put(replace(instance, action=RunningAction(action_id, verb, purpose, ok_state, self.now)))
 
@@ -263,9 +264,9 @@ class Turn:
         """Return the seconds until the next beat, if no event causes one earlier."""
         # A node that runs nothing which needs a lease, and hears a peer, sends later and so lets that peer
         # set the pace. An OpenHA peer does not count: it sends no acknowledgements and keeps no lease.
-        needs_lease = self.state.inherited or self.summary().guarded
+        is_guarded = self.state.inherited or self.summary().guarded
         hears_peer = any(p.liveness is Liveness.ALIVE and not p.is_openha for p in self.peers.values())
-        return self._beat_interval_s() * (FOLLOWER_FACTOR if hears_peer and not needs_lease else 1.0)
+        return self._beat_interval_s() * (FOLLOWER_FACTOR if hears_peer and not is_guarded else 1.0)
 
     def _beat_interval_s(self) -> float:
         """Return the beat interval, shortened if a peer's timeout requires it."""
@@ -350,6 +351,12 @@ def stop_verb(turn: Turn, instance: Instance, purpose: Purpose) -> ActionVerb:
     if purpose is Purpose.LEASE and state.lease.until is not None:  # may end before the guardian's order
         guard_orders.append(GuardOrder(state.lease.until, guardian_timeout_s(state)))
     return ActionVerb.VERIFY if any(turn.now >= o.at(ABORT_SHARE) for o in guard_orders) else ActionVerb.STOP
+
+
+def _is_stop_in_time(turn: Turn, instance: Instance) -> bool:
+    """Tell whether an instance needs the lease, and the guardian's time for its stop is not over."""
+    order = turn.state.guard_order
+    return order is not None and turn.now < order.at(ABORT_SHARE) and needs_lease(turn.state, instance)
 
 
 def guardian_timeout_s(state: NodeState) -> float:

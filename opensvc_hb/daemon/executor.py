@@ -20,7 +20,7 @@ from typing import Callable, Iterable, Optional, Union
 
 from opensvc_hb.core.lifecycle.write_barrier import WriteBarrier
 from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, NodeNotReset, Stored
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, BeatRepeated, NodeNotReset, Stored
 from opensvc_hb.core.model.journal_entry import JournalRecord
 from opensvc_hb.core.model.states import CHANGING_VERBS, ActionVerb, Avail
 from opensvc_hb.core.peers.start_permit import StartPermit
@@ -172,8 +172,7 @@ class EffectExecutor:
         if isinstance(effect, fx.Persist):
             self._persist_state(effect.stored)
         elif isinstance(effect, fx.SendNow):
-            if (allowed_beat := self._write_barrier.beat_to_send(effect)) is not None:
-                self.links.send(allowed_beat.beat, allowed_beat.with_table)
+            self._send_beat(effect)
         elif isinstance(effect, fx.SendNameQuery):
             self.links.send_name_query(effect.beat)
         elif isinstance(effect, fx.DrainLinks):
@@ -219,6 +218,14 @@ class EffectExecutor:
             if effect.reply is not None:
                 self._execute_effect(effect.reply)
             self.exit_reason = effect.reason
+
+    def _send_beat(self, wanted: fx.SendNow) -> None:
+        allowed = self._write_barrier.beat_to_send(wanted)
+        if allowed is None:
+            return
+        if allowed is not wanted:
+            self.inbox.put(BeatRepeated(allowed.beat))  # first, so that it precedes any answer to the beat
+        self.links.send(allowed.beat, allowed.with_table)
 
     def _persist_state(self, stored_state: Stored) -> None:
         self._last_stored_state = stored_state

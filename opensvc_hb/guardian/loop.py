@@ -185,7 +185,7 @@ class GuardianLoop:
             self._report_gone([pair for pair in order.services if pair[0] in self._unstopped & stopped_names])
             self._unstopped = frozenset(service for service, _ in still_running)
             levels = [self._memory.levels.get(service, Level.NOTHING) for service, _ in still_running]
-            if next_at is not None and not self._kill_queue and all(level is Level.RESET for level in levels):
+            if levels and not self._kill_queue and all(level is Level.RESET for level in levels):
                 self._retry_stops(still_running, now)
                 next_at = now + _LEFTOVER_POLL_S
             elif next_at is not None and self._stop_actions.busy:  # the end of a stop action wakes the loop

@@ -135,6 +135,110 @@ KEPT = {
           30.4597  stop svc1 on deb1
           47.7257  force-stop svc1 on deb1
         """,
+    "a node that was confirmed dead boots while the survivor is isolated": """
+        scene links=net:1.0,dio:1.0 start_s=0.1
+           0.0     boot deb1
+           0.0     boot deb2
+           1.0     unfreeze svc1 on deb1
+           1.5     unfreeze svc1 on deb2
+           3.0     kill deb2
+           5.0     confirm-dead deb2 on deb1
+           6.0     cut net deb1<>deb2
+           6.0     disk deb1 fails
+           8.0     boot deb2
+          12.0     heal
+        """,
+    "a node is confirmed dead while the disk has failed, and the operator heeds the warning": """
+        scene links=net:1.0,dio:1.0 services=svc1@deb2+deb1 start_s=0.1 limit_s=3.0 copies_s=0.1
+           0.0     boot deb1
+           0.0     boot deb2
+          19.8547  unfreeze svc1 on deb2
+          38.3958  cut net deb1<>deb2
+          38.3958  disk deb1 fails
+          39.3798  kill deb2
+          39.8980  confirm-dead deb2 on deb1
+          40.8753  boot deb2
+          44.2564  unfreeze svc1 on deb1
+        """,
+    "a daemon is paused between its decision to stop and the stop, until the guardian's time is over": """
+        scene links=dio:2.0 start_s=0.2 limit_s=20.0
+           0.0     boot deb1
+           0.0     boot deb2
+           1.0     unfreeze svc1 on deb2
+           1.6     unfreeze svc1 on deb1
+          10.0     store deb2 takes 3.957
+          10.0     freeze-stop svc1 on deb2
+          10.005   daemon-pause deb2
+          10.005   action svc1 stop on deb2 takes 3.542s
+          11.7     disk deb2 fails
+          11.8     daemon-resume deb2
+        """,
+    "a daemon resumes and begins a slow stop, after the guardian has found the service gone": """
+        scene links=dio:2.0 start_s=0.02 limit_s=20.0
+           0.0     boot deb1
+           0.0     boot deb2
+           1.0     unfreeze svc1 on deb2
+           1.6     unfreeze svc1 on deb1
+          10.0     store deb2 takes 3.957
+          10.0     freeze-stop svc1 on deb2
+          10.005   daemon-pause deb2
+          10.005   action svc1 stop on deb2 fails
+          11.45    disk deb2 fails
+          11.45    action svc1 stop on deb2 takes 3.542s
+          11.5     daemon-resume deb2
+        """,
+    "a slow store repeats an old acknowledgement, so the peer repeats its poison pill": """
+        scene links=dio:2.0 start_s=0.2 limit_s=6.0 restart_within_s=8.0 evaluate_every_s=6.0
+           0.0     boot deb1
+           0.0     boot deb2
+           1.0     unfreeze svc1 on deb2
+           1.6     unfreeze svc1 on deb1
+           4.9142  stop svc1 on deb2
+           5.1142  store deb1 takes 5.453
+           5.2300  disk deb1 fails
+           7.2894  crash deb2 pause 7
+           7.5450  disk deb1 works
+          11.1102  daemon-resume deb2
+        """,
+    "a daemon that has lost its disks resumes, and reads heartbeats from before its pause": """
+        scene seed=2285860105 links=net:1.0 services=svc1,svc2,svc3@deb2+deb1 rates=0.9891,0.9875 \
+            judged=False start_s=0.3 limit_s=10.0 heal=stop lease=no restart_within_s=8.0 leave_within_s=8.0 \
+            evaluate_every_s=1.0 reboot_s=2.414 kill_s=0.0027 watch_s=0.05 gone=kill@deb1
+           0.0     boot deb1
+           0.0     boot deb2
+           1.1     unfreeze svc2 on deb1
+           1.1     unfreeze svc2 on deb2
+          37.1076  action svc2 start on deb1 fails
+          37.1076  cut net deb2<>deb1
+          38.2866  kill deb2
+          40.2442  boot deb2
+          40.7719  heal net deb2<>deb1
+          42.2929  daemon-pause deb2
+          43.6291  cut net deb2<>deb1
+          44.1911  kill deb1
+          44.4945  boot deb1
+          44.6901  daemon-resume deb2
+          45.0920  action svc2 start on deb1 works
+        """,
+    "a check begins to fail on the target of a move after its last run there": """
+        scene links=net:2.0,dio:2.0 start_s=0.6 limit_s=6.0 evaluate_every_s=6.0 check_s=0.5
+           0.0     boot deb1
+           0.0     boot deb2
+           3.7     on svc1 on deb2
+          11.0     check svc1 on deb1 fails
+          12.5     check svc1 on deb1 passes
+          13.2     check svc1 on deb2 fails
+        """,
+    "a third node has another key, so nobody knows which services it runs": """
+        scene nodes=3 links=net:5.0 services=svc1@deb1+deb3 limit_s=15.0 lease=no
+           0.0     boot deb1
+           0.0     boot deb2
+           2.5     unfreeze svc1 on deb1
+          10.0     kill deb1
+          11.0     key deb1 other
+          12.0     boot deb1
+          30.0     key deb1 same
+        """,
 }
 
 

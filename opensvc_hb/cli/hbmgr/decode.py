@@ -183,6 +183,7 @@ def _lease_document(slot: SlotBeat, header: ClearHeader, keyring: Optional[Keyri
         "writes": lease_block.write_count,
         "longest_timeout_s": lease_block.longest_timeout_s,
         "claims": lease_block.claimed_node,
+        "confirmed_dead": len(lease_block.dead_node_tags),
         "problem": problem,
     }
 
@@ -192,6 +193,7 @@ def _lease_line(lease: dict[str, Any]) -> str:
         return f"lease none: {lease['problem']}"
     line = f"lease of {lease['node']!a}, "
     line += f"claims that of {lease['claims']!a}, " if lease["claims"] else "claims nothing, "
+    line += f"confirmed dead: {lease['confirmed_dead']} of the nodes, " if lease["confirmed_dead"] else ""
     line += f"longest timeout {lease['longest_timeout_s']:g} s, incarnation {lease['incarnation']}, "
     line += f"sequence {lease['sequence']}, write {lease['writes']}"
     return line + (f" ({lease['problem']})" if lease["problem"] else "")

@@ -15,7 +15,7 @@ from __future__ import annotations
 from typing import Callable, Mapping
 
 from opensvc_hb.core.commands import target_commands
-from opensvc_hb.core.lease import poison_pill, renewal
+from opensvc_hb.core.lease import poison_pill, renewal, waiver
 from opensvc_hb.core.lifecycle.startup import VERIFY_LIMIT_S
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import CommandGiven, PeerConfirmedDead
@@ -469,6 +469,5 @@ def confirm_dead(turn: Turn, event: PeerConfirmedDead) -> None:
         turn.reply(event.command_id, ExitCode.REFUSED, message)
         return
     turn.journal("", "operator", f"{event.node} confirmed dead by {event.who or 'operator'}", event.reason)
+    peer = waiver.begin(turn, peer, event.command_id)
     declare_dead(turn, poison_pill.record_acquired(turn, peer, announce=False))
-    text = f"{event.node}: confirmed dead; its services may be taken over"
-    turn.reply(event.command_id, ExitCode.DONE, text)

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import Iterator, Optional
 
-from opensvc_hb.core.lease import poison_pill, renewal
+from opensvc_hb.core.lease import poison_pill, renewal, waiver
 from opensvc_hb.core.lease.arrival import backdate_slot
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.events import LinkDrained, SlotWritten
@@ -50,7 +50,9 @@ def lease_proof(state: NodeState, peer: Peer, now: float) -> ProofState:
         is_claim_valid = claim.written_at is not None and now < claim.written_at + _claim_validity_s(state)
         return ProofState.PASSED if is_claim_valid else ProofState.WANTED
     if claim is not None and claim.refusal:
-        return ProofState.REFUSED if now < claim.retry_at else ProofState.WANTED
+        if now >= claim.retry_at:
+            return ProofState.WANTED
+        return ProofState.WAIVED if waiver.is_waived(state, peer) else ProofState.REFUSED
     if claim is not None:
         return ProofState.PENDING
     return ProofState.EARLY if now < claimable_at(state, peer) else ProofState.WANTED
@@ -132,6 +134,8 @@ def on_link_drained(turn: Turn, node: str, event: LinkDrained) -> None:
     lease_link = turn.config.lease_links.get(node)
     if lease_link is not None and lease_link.id == event.link_id:
         peer = replace(peer, slot=backdate_slot(peer, lease_link.id, event.slot))
+        if event.slot is not None and not event.slot.problem:
+            peer = replace(peer, heeds_waivers=event.slot.heeds_waivers)
     claim = peer.claim
     if claim is not None and claim.pending_read is not None and claim.pending_read.token == event.token:
         drain_request = replace(claim.pending_read, pending=claim.pending_read.pending - {event.link_id})
@@ -185,12 +189,20 @@ def _read_slot(turn: Turn, peer: Peer, claim: Claim) -> None:
     turn.put_peer(replace(peer, claim=replace(claim, pending_read=drain_request)))
 
 
+def _claim_obstacle(state: NodeState, peer: Peer) -> str:
+    """Return why the last read of a peer's slot permits no claim; "" if it does."""
+    if waiver.is_waived(state, peer):
+        return f"it says that {state.config.node} was confirmed dead"
+    return slot_problem(peer)
+
+
 def _check_first_read(turn: Turn, peer: Peer, claim: Claim) -> None:
     """Evaluate the first read of the peer's slot: if it was unchanged for T, continue the claim."""
     # Each node writes its own slot before it reads the peer's, so two nodes cannot take each other's lease.
     # If we wrote recently, this read or the next one decides; otherwise a claim is written first. After a
     # failed claim a new one is always written, because the disk must show that it accepts writes.
-    slot, problem_text = peer.slot, slot_problem(peer)
+    slot = peer.slot
+    problem_text = _claim_obstacle(turn.state, peer)
     if slot is None or problem_text:
         _refuse_claim(turn, peer, claim, f"the slot of {peer.node}: {problem_text}")
         return
@@ -215,7 +227,9 @@ def _check_first_read(turn: Turn, peer: Peer, claim: Claim) -> None:
 
 def _check_last_read(turn: Turn, peer: Peer, claim: Claim) -> None:
     """Acquire the lease if the peer's slot is still unchanged in a read that began after our write."""
-    peer_slot, problem_text, first_read = peer.slot, slot_problem(peer), claim.first_read
+    peer_slot = peer.slot
+    problem_text = _claim_obstacle(turn.state, peer)
+    first_read = claim.first_read
     assert first_read is not None, "a claim is written after a first look"
     assert claim.written_at is not None, "the second look follows the write"
     if peer_slot is None or problem_text:

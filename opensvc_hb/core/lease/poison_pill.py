@@ -13,7 +13,8 @@ heard n1's acknowledgement. An old one: the first pill that a new daemon reads, 
 when that daemon started. A superseded one: n1 has acquired n2's lease since, and n2 has neither restarted nor
 sent a beat without the pill after that.
 
-Called by `claim` (lease acquired), `membership` (a beat was read; silence), `startup` (a daemon begins).
+Called by `claim` (lease acquired), `membership` (a beat was read; silence), `startup` (a daemon begins),
+`step` (a beat was repeated).
 """
 
 from __future__ import annotations
@@ -21,9 +22,10 @@ from __future__ import annotations
 from typing import Optional
 
 from opensvc_hb.core.model import effects as fx
+from opensvc_hb.core.model.events import BeatRepeated
 from opensvc_hb.core.model.guardian_schedule import END_SHARE, RESET_SHARE
 from opensvc_hb.core.model.messages import Ack, Beat
-from opensvc_hb.core.model.node_state import AcquiredLease, Peer, Takeover
+from opensvc_hb.core.model.node_state import AcquiredLease, Peer, SeenPill, Takeover
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import RUNNING, RUNS_OR_CHANGES, State
 from opensvc_hb.core.model.stored_state import Stored, StoredPeer
@@ -32,7 +34,7 @@ from opensvc_hb.core.turn import Turn
 
 RESUMED_WITHIN_BEATS = 3  # a returning peer that has sent at most this many more heartbeats was paused
 # Marks `Peer.last_pill` until the peer's first heartbeat, if no service from before this daemon still runs.
-PILL_BEFORE_START = (0, 0, 0)
+PILL_BEFORE_START = SeenPill(0, 0, (0, 0))
 DID_NOT_NOTICE = "was paused, or brought back from a snapshot, and did not notice"
 
 # -- on the node that takes over -----------------------------------------------------------------
@@ -121,10 +123,9 @@ def on_ack(turn: Turn, peer: Peer, beat: Beat, ack: Ack) -> Peer:
         if peer.acquired is not None and not peer.acquired.seen_clean:
             peer = replace(peer, acquired=replace(peer.acquired, seen_clean=True))
         return replace(peer, last_pill=None) if is_first else peer
-    pill_id = (beat.incarnation, ack.incarnation, ack.sequence)
     claim = peer.acquired
     is_stale = claim is not None and not claim.seen_clean and beat.incarnation <= claim.incarnation
-    is_repeat = peer.last_pill is not None and peer.last_pill[0] == pill_id[0] and pill_id < peer.last_pill
+    is_repeat = _is_repeat(peer.last_pill, beat, ack)
     # No peer can have acquired the lease of a daemon that started less than one timeout ago.
     is_old = is_first and turn.now < turn.state.started_at + turn.config.longest_timeout_s
     if not is_stale and not is_repeat and not is_old:
@@ -132,7 +133,34 @@ def on_ack(turn: Turn, peer: Peer, beat: Beat, ack: Ack) -> Peer:
         if peer.acquired is not None:
             turn.persist()  # the peer's pill is newer than ours, so ours is dropped
             peer = replace(peer, acquired=None)
-    return peer if is_repeat else replace(peer, last_pill=(beat.incarnation, *_next_beat_id(turn)))
+    if is_repeat:
+        return peer
+    return replace(peer, last_pill=SeenPill(beat.incarnation, beat.sequence, _next_beat_id(turn)))
+
+
+def _is_repeat(last_pill: Optional[SeenPill], beat: Beat, ack: Ack) -> bool:
+    """Tell whether the peer sent a pill before it can have heard that we acknowledge its last one."""
+    if last_pill is None or last_pill.incarnation != beat.incarnation:
+        return False
+    return (ack.incarnation, ack.sequence) < last_pill.acked_from
+
+
+def on_beat_repeated(turn: Turn, event: BeatRepeated) -> None:
+    """Record that a beat of ours did not acknowledge a pill, so that the peer rightly repeats it."""
+    # No start begins before it is stored, and the stored beat acknowledges the pill. So a pill that is
+    # ignored for this reason cannot concern a service that was started after the first one.
+    beat = event.beat
+    for peer in list(turn.peers.values()):
+        pill = peer.last_pill
+        ack = beat.ack_for(peer.node)
+        if (
+            pill is None
+            or ack is None
+            or (ack.incarnation, ack.sequence) >= (pill.incarnation, pill.sequence)
+        ):
+            continue
+        acked_from = max(pill.acked_from, (beat.incarnation, beat.sequence + 1))
+        turn.put_peer(replace(peer, last_pill=replace(pill, acked_from=acked_from)))
 
 
 def _self_fence(turn: Turn, peer: Peer) -> None:

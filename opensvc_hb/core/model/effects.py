@@ -61,6 +61,8 @@ class RunAction:
     gives_notice: bool = False
     pause_s: float = 0.0  # the delay before a retried stop action begins
     checks_first: bool = False  # whether a stop is skipped (`NOT_RUN`) if a resource would stay busy
+    # whether a stop is skipped (`NOT_RUN`) if the guardian's time for stops is over when it would begin
+    is_guarded: bool = False
 
 
 @dataclass(frozen=True)

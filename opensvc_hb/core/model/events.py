@@ -26,6 +26,7 @@ from opensvc_hb.core.model.link_events import (
     SlotView,
     SlotWritten,
 )
+from opensvc_hb.core.model.messages import Beat
 from opensvc_hb.core.model.standby import StandbyOrder
 from opensvc_hb.core.model.states import ActionVerb, Avail, ProbeStatus, Verb
 from opensvc_hb.core.model.stored_state import Stored, StoredInstance, StoredPeer
@@ -63,6 +64,13 @@ class GuardianActed(Event):
 @dataclass(frozen=True)
 class Ticked(Event):
     """The timer that core armed is due."""
+
+
+@dataclass(frozen=True)
+class BeatRepeated(Event):
+    """The newest state is not stored yet, so a beat was sent with older states and acknowledgements."""
+
+    beat: Beat  # the beat as it was sent
 
 
 @dataclass(frozen=True)

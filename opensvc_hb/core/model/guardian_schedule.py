@@ -183,8 +183,12 @@ def next_actions(
     if now >= order.at(RESET_SHARE) and alive:
         levels.update(dict.fromkeys(alive, Level.RESET))
         actions.append(ResetNode(alive))
-    next_poll_at = now + poll_s if live_svcs else None
-    return replace(memory, levels=levels, killed_at=killed_at), tuple(actions), next_poll_at
+    new_memory = replace(memory, levels=levels, killed_at=killed_at)
+    if live_svcs:
+        return new_memory, tuple(actions), now + poll_s
+    # Everything has stopped, but a daemon that resumes may still begin a stop, which must end in time.
+    abort_at = order.at(ABORT_SHARE)
+    return new_memory, tuple(actions), abort_at if now < abort_at else None
 
 
 def _in_stop(escalation: Level, seen: Optional[Observation]) -> bool:

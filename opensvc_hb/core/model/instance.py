@@ -170,7 +170,8 @@ class DiskLoss:
     released: bool = False  # whether the lost disks are free again
     dead_nodes: frozenset[str] = frozenset()  # the nodes that were confirmed dead after the loss
     foreign_preemptions: tuple[float, ...] = ()  # the recent times when a foreign host took the disks
-    unsure_until: Optional[float] = None  # until then, the disks' new owner may only seem to be alive
+    # a beat that arrives before this time may be older than the loss; None once a later beat has arrived
+    unsure_until: Optional[float] = None
 
 
 @dataclass(frozen=True)

@@ -86,6 +86,8 @@ class SlotView:
     incarnation: int = 0  # the writer's incarnation; 0 if unknown
     sequence: int = 0  # the sequence of the slot's heartbeat, whose creation began the lease; 0 if unknown
     is_blank: bool = False  # the slot has never been written
+    dead_node_tags: frozenset[int] = frozenset()  # the nodes that the writer has confirmed dead
+    heeds_waivers: bool = False  # whether the writer's release reads `dead_node_tags` in our slot
 
 
 @dataclass(frozen=True)

@@ -121,6 +121,8 @@ class Beat:
     # the silent node whose lease the sender claims; "" for none. Written to the lease block of a slot only,
     # never sent over a network.
     claimed_node: str = ""
+    # the `node_tag` of each node that the sender has confirmed dead; written to the lease block only, too
+    dead_node_tags: frozenset[int] = frozenset()
     knows_targets: bool = True  # whether the sender obeys targets; release 0.1.0 and OpenHA do not
     # whether this is only a query, by which a machine that has just booted asks if another machine has its
     # node name. A query does not count as a heartbeat.
@@ -159,6 +161,10 @@ class LeaseBlock:
     claimed_node: str = ""  # the silent node whose lease the writer claims, "" for none
     # whether the lease began before the heartbeat was sent on any link, and not only at this write
     counts_from_beat: bool = False
+    # the `node_tag` of each node that the writer has confirmed dead. The writer's services need no lease
+    # against such a node, so that node must not claim it.
+    dead_node_tags: frozenset[int] = frozenset()
+    heeds_waivers: bool = False  # whether the writer's release reads `dead_node_tags`
 
 
 def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
@@ -189,6 +195,8 @@ def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
         restarting_for_s=newest.restarting_for_s,
         left=newest.left and digest == newest.table_digest,
         claimed_node=newest.claimed_node,
+        # A new daemon would believe a stored confirmation, so the slot keeps it until its end is stored.
+        dead_node_tags=announced.dead_node_tags | newest.dead_node_tags,
         node_degraded=newest.node_degraded,
         sent_at=newest.sent_at,
     )
@@ -197,6 +205,12 @@ def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
 def link_tag(link_id: str) -> int:
     """Return the 32-bit tag by which beats name a link (both ends read the same monitor file)."""
     return zlib.crc32(link_id.encode())
+
+
+def node_tag(node: str) -> int:
+    """Return the 16-bit tag by which a lease block names a node; the names of 63 nodes would not fit."""
+    # If two nodes have the same tag, a takeover waits for a person without need. Nothing runs twice.
+    return zlib.crc32(node.encode()) & 0xFFFF
 
 
 def digest_line(entry: Entry) -> str:

@@ -198,6 +198,24 @@ class RestartPromise:
 
 
 @dataclass(frozen=True)
+class Confirmation:
+    """An operator's `confirm-dead` on its way into our slot. Only `waiver` fills it."""
+
+    sequence: int = 0  # our first beat that carries the confirmation; 0 if an earlier daemon stored it
+    due_at: float = 0.0  # the time by which the slot should have been written
+    command_ids: tuple[int, ...] = ()  # the commands that wait for their answer
+
+
+@dataclass(frozen=True)
+class SeenPill:
+    """The newest poison pill of a peer that this node has handled. Only `poison_pill` fills it."""
+
+    incarnation: int  # the peer's incarnation that sent the pill
+    sequence: int  # the peer's beat in which the pill was read
+    acked_from: tuple[int, int]  # our incarnation, and our first beat that may acknowledge that beat
+
+
+@dataclass(frozen=True)
 class NameQueries:
     """The queries of a machine that was switched on with a peer's name. Only `duplicate_node` fills it."""
 
@@ -240,6 +258,8 @@ class Peer:
     maintenance: frozenset[str] = frozenset()
     failed_to_stop: frozenset[str] = frozenset()  # the services that the peer failed to stop when it left
     confirmed_dead: bool = False  # whether an operator or fencing confirmed its death; a beat clears it
+    confirmation: Confirmation = Confirmation()  # the operator's last `confirm-dead` for the peer
+    heeds_waivers: bool = False  # whether the peer's last valid slot was of a release that reads waivers
     liveness: Liveness = Liveness.UNPROVEN  # the last verdict on whether the peer is alive
     drain: Optional[DrainRequest] = None  # our request that the listeners deliver queued heartbeats
     config_digest: bytes = b""  # the digest of the peer's configuration; b"" if unknown
@@ -255,8 +275,7 @@ class Peer:
     key_prints: bytes = b""  # the fingerprints of the keys with which the peer can decode heartbeats
     mac_addresses: bytes = b""  # the peer's MAC addresses, 6 bytes each
     acquired: Optional[AcquiredLease] = None  # our acquisition of the peer's lease, until acknowledged
-    # The last poison pill handled: (the peer's incarnation, our incarnation, our next heartbeat's sequence).
-    last_pill: Optional[tuple[int, int, int]] = None
+    last_pill: Optional[SeenPill] = None  # the peer's last poison pill that was no repeat
 
     def state_of(self, service: str) -> Optional[State]:
         """Return the state that the peer reports for a service; None if its table lacks the service."""

@@ -1,16 +1,23 @@
-"""May a start that was decided a moment ago still begin?
+"""May a start or a stop that was decided a moment ago still begin?
 
-Its permission (`negotiation`) rests on a peer's report or silence, and is renewed with each turn. If the
-grounds fall, no waiting start may begin: a peer that is back may have the service. The worker asks
-`may_begin` immediately before it changes anything.
+A start's permission (`negotiation`) rests on a peer's report or silence, and is renewed with each turn. If
+the grounds fall, no waiting start may begin: a peer that is back may have the service.
+
+A stop must not begin after the guardian's time for stops, because the peer may then start the service. The
+stop might remove what belongs to the peer, such as an entry in a load balancer.
+
+The worker asks `may_begin` immediately before it changes anything.
 """
 
 from __future__ import annotations
 
-from typing import NamedTuple, Optional
+from typing import NamedTuple
 
 from opensvc_hb.core.lease import renewal
+from opensvc_hb.core.model.effects import RunAction
+from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE
 from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState
+from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.core.peers.membership import PERMISSION_SHARE
 
 NO_DEADLINE = float("inf")
@@ -18,12 +25,13 @@ EXPIRED_DEADLINE = 0.0
 
 
 class StartPermit(NamedTuple):
-    """The permission on which queued starts depend."""
+    """The permission on which queued starts and stops depend."""
 
     until: float = EXPIRED_DEADLINE  # when the permit expires unless it is renewed, by this node's clock
     revoked_up_to: int = 0  # actions up to this id have lost their permission, and must never begin
     silent: frozenset[str] = frozenset()  # the peers that are silent
     left: frozenset[str] = frozenset()  # the peers that left cleanly
+    stops_until: float = NO_DEADLINE  # when the guardian's time for stops is over, unless it is renewed
 
 
 def renew_permit(old_permit: StartPermit, state: NodeState, first_id: int) -> StartPermit:
@@ -43,9 +51,18 @@ def renew_permit(old_permit: StartPermit, state: NodeState, first_id: int) -> St
     left = frozenset(peer.node for peer in peers if peer.liveness is Liveness.LEFT)
     still_valid = silent_nodes == old_permit.silent and left >= old_permit.left and not state.lease.is_expired
     until = min((deadline for deadline in deadlines if deadline is not None), default=NO_DEADLINE)
-    return StartPermit(until, old_permit.revoked_up_to if still_valid else first_id - 1, silent_nodes, left)
+    revoked_up_to = old_permit.revoked_up_to if still_valid else first_id - 1
+    order = state.guard_order
+    stops_until = order.at(ABORT_SHARE) if order is not None and order.services else NO_DEADLINE
+    return StartPermit(until, revoked_up_to, silent_nodes, left, stops_until)
 
 
-def may_begin(permit: StartPermit, action_id: int, begin_by: Optional[float], now: float) -> bool:
-    """Tell whether a start may begin: it is not revoked, and `begin_by` or the permit is still valid."""
-    return begin_by is None or (action_id > permit.revoked_up_to and now < max(begin_by, permit.until))
+def may_begin(permit: StartPermit, action: RunAction, now: float) -> bool:
+    """Tell whether an action may begin now; only a start's deadline is extended by the permit."""
+    if action.is_guarded:
+        return now < permit.stops_until
+    if action.begin_by is None:
+        return True
+    if action.verb is not ActionVerb.START:
+        return now < action.begin_by
+    return action.action_id > permit.revoked_up_to and now < max(action.begin_by, permit.until)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Optional
 
-from opensvc_hb.core.model.messages import Ack, Beat, LinkAck, link_tag
+from opensvc_hb.core.model.messages import Ack, Beat, LinkAck, link_tag, node_tag
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase, Sent
 from opensvc_hb.core.model.stored_state import Stored, StoredPeer
 from opensvc_hb.core.queries.fence_turns import announced_turn
@@ -47,6 +47,7 @@ def make_beat(state: NodeState) -> Beat:
         restarting_for_s=restarting,
         left=state.phase is Phase.LEFT,
         claimed_node=claimed_node(state),
+        dead_node_tags=frozenset(node_tag(peer.node) for peer in state.peers.values() if peer.confirmed_dead),
         sees_duplicate=_sees_duplicate(state),
         node_degraded=bool(state.degraded_reason),
         partial=len(table) < len(state.instances)

@@ -8,6 +8,7 @@ from opensvc_hb.core.rules.situation import Condition, ProofState, Rule, Verdict
 from opensvc_hb.core.rules.state_groups import IDLE, OFFERING, PEER_UNKNOWN
 
 CLAIM_REFUSED = "U13"  # the rule that blocks a start because the peer's lease could not be acquired
+LEASE_WAIVED = "U22"  # the rule that blocks a start because the peer may run services without a lease
 NOT_FENCED = "U18"  # the rule that blocks a start because the silent peer is not known to be off
 
 
@@ -138,6 +139,14 @@ PEER_SILENT_RULES: tuple[Rule, ...] = (
         "the peer is silent and its lease cannot be acquired, so it may still run there: repair the disk "
         "or etcd, then it is tried again",
         Condition(own=IDLE, liveness=OVERDUE, proof=ProofState.REFUSED),
+        alarm=True,
+    ),
+    Rule(
+        LEASE_WAIVED,
+        Verdict.HOLD,
+        "the peer is silent, and may run it without a lease because this node was confirmed dead there: "
+        "repair the peer's networks, or confirm the peer dead if it is off",
+        Condition(own=IDLE, liveness=OVERDUE, proof=ProofState.WAIVED),
         alarm=True,
     ),
     Rule(

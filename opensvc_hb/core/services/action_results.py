@@ -249,7 +249,10 @@ def _start_problem(event: ActionFinished) -> Optional[str]:
 
 def _on_stop_finished(turn: Turn, instance: Instance, action: RunningAction, event: ActionFinished) -> None:
     """Process the end of a stop: it has failed if resources are still active, whatever its exit status."""
-    if event.outcome is ActionResult.NOT_RUN and recover_failed_stop(turn, instance, action, event):
+    # If the guardian's time for a stop is over, that is why the stop did not run, and a verify follows.
+    was_skipped = event.outcome is ActionResult.NOT_RUN
+    was_refused = was_skipped and stop_verb(turn, instance, action.purpose) is ActionVerb.STOP
+    if was_refused and recover_failed_stop(turn, instance, action, event):
         return
     # If the stop's worker died, repeat the stop, but only once.
     if _was_killed(event) and action.started_at == instance.since and action.purpose not in URGENT_PURPOSES:

@@ -26,7 +26,7 @@ from opensvc_hb.core.queries.standby import no_peer_can_run
 from opensvc_hb.core.queries.summarise import is_shared
 from opensvc_hb.core.queries.takeover_candidates import refusal
 from opensvc_hb.core.rules import retry
-from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, NOT_FENCED
+from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, LEASE_WAIVED, NOT_FENCED
 from opensvc_hb.core.rules.related import RULE_SENTENCES, relation_rule, relation_wait_s
 from opensvc_hb.core.rules.situation import (
     LeaseLoss,
@@ -49,6 +49,7 @@ from opensvc_hb.core.turn import Turn, change_state, decision_inputs
 from opensvc_hb.core.writers import disk_loss, next_start
 
 _PROOF_PENDING = (ProofState.WANTED, ProofState.PENDING, ProofState.FENCE, ProofState.FENCING)
+_PROOF_FAILED_RULES = (CLAIM_REFUSED, LEASE_WAIVED, NOT_FENCED)
 _START_VERDICTS = (Verdict.START, Verdict.OFFER, Verdict.CLAIM)
 # For each verdict that stops an instance: the purpose, and the function that stops it.
 _STOPS_BY_VERDICT: Mapping[Verdict, tuple[Purpose, Callable[[Turn, Instance, str, str], object]]] = {
@@ -246,10 +247,10 @@ def apply_verdict(turn: Turn, name: str) -> None:
     if instance.action is not None:
         return
     if instance.disk_loss.unsure_until is not None:
-        disks_taken = rule.when.disks is ReservationState.TAKEN
-        if turn.now < instance.disk_loss.unsure_until and rule.verdict is Verdict.LIFT and disks_taken:
+        if reservations.is_heard_since_loss(turn.current(), instance):
+            instance = turn.put_quiet(disk_loss.distrust_heartbeats(instance, None))
+        elif rule.verdict is Verdict.LIFT and rule.when.disks is ReservationState.TAKEN:
             return
-        instance = turn.put_quiet(disk_loss.distrust_heartbeats(instance, None))
     if instance.next_start.paused_until is not None:
         if turn.now < instance.next_start.paused_until and rule.verdict in _START_VERDICTS:
             return
@@ -296,7 +297,7 @@ def _note_block(turn: Turn, instance: Instance, rule: Rule) -> None:
     elif rule.id == "S4" != instance.holding_rule_id and instance.service in turn.config.relations.of:
         instance = next_start.clear_start_waits(instance)
     # A retried claim is not journaled again until its result changes.
-    is_retry = rule.when.proof in _PROOF_PENDING and instance.holding_rule_id in (CLAIM_REFUSED, NOT_FENCED)
+    is_retry = rule.when.proof in _PROOF_PENDING and instance.holding_rule_id in _PROOF_FAILED_RULES
     rule_key = f"{rule.id} alarm" if is_relation and rule.alarm else rule.id  # journal it again as an alarm
     if rule_key != instance.holding_rule_id and not is_retry:
         instance = turn.put_quiet(replace(instance, holding_rule_id=rule_key))

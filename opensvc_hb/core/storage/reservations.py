@@ -26,6 +26,7 @@ from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import HAS_DISKS, RUNNING, State
 from opensvc_hb.core.queries.owners import rivals
+from opensvc_hb.core.queries.silence_times import last_readable_at
 from opensvc_hb.core.rules.situation import LeaseLoss, ReservationState
 from opensvc_hb.core.turn import Turn
 from opensvc_hb.core.writers import disk_loss
@@ -112,6 +113,20 @@ def reservation_state(state: NodeState, instance: Instance, peer: Peer) -> Reser
     other_has_disks = any(other_peer.state_of(instance.service) in HAS_DISKS for other_peer in rejoined)
     are_disks_free = instance.disk_loss.released or holder_died(instance, peer) or other_has_disks
     return ReservationState.RELEASED if are_disks_free else ReservationState.TAKEN
+
+
+def is_heard_since_loss(state: NodeState, instance: Instance) -> bool:
+    """Tell whether a peer's beat has arrived so late that it cannot have been sent before the disks' loss."""
+    # After a stall, old beats wait in the queues. They make a peer seem alive for one more timeout.
+    unsure_until = instance.disk_loss.unsure_until or 0.0
+    return any(last_readable_at(peer) >= unsure_until for peer in rivals(state, instance))
+
+
+def on_stall(turn: Turn) -> None:
+    """Distrust the heartbeats again for each service that has lost its disks."""
+    for instance in list(turn.instances.values()):
+        if lost_disks(instance):
+            turn.put(disk_loss.distrust_heartbeats(instance, turn.now + turn.config.longest_timeout_s))
 
 
 def holder_died(instance: Instance, peer: Peer) -> bool:

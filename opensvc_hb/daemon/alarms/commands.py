@@ -12,7 +12,7 @@ from opensvc_hb.core.model.monitored_resources import NO_CARRIER
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer
 from opensvc_hb.core.queries.owners import rivals
 from opensvc_hb.core.queries.remedy import command_for_peer, retry_verb
-from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, NOT_FENCED
+from opensvc_hb.core.rules.peer_silent import CLAIM_REFUSED, LEASE_WAIVED, NOT_FENCED
 from opensvc_hb.core.rules.situation import Rule
 from opensvc_hb.links.wire.slot_format import SlotProblem
 
@@ -46,6 +46,10 @@ ADVICE_BY_RULE: Mapping[str, tuple[str, str]] = {
     "U6": _CONFIRM_DEAD_ADVICE,
     "U7": ("to start it here:", "hbmgr start {name}"),
     CLAIM_REFUSED: _CONFIRM_DEAD_ADVICE,
+    LEASE_WAIVED: (
+        f"repair the networks of {{peer}}, or, {_CONFIRM_DEAD_ADVICE[0]}",
+        _CONFIRM_DEAD_ADVICE[1],
+    ),
     NOT_FENCED: _CONFIRM_DEAD_ADVICE,
     "U20": _CONFIRM_DEAD_ADVICE,
     "U14": (_CONFIRM_DEAD_ADVICE[0], f"{_CONFIRM_DEAD_ADVICE[1]} --force"),
@@ -57,7 +61,7 @@ ADVICE_BY_RULE: Mapping[str, tuple[str, str]] = {
 
 # The IDs of the rules whose text ends with advice. In an alarm, a command replaces that advice.
 _RULES_WITH_ADVICE = frozenset({"H3", "D3", "D12", "D13", "O6", "O7", "O15", "O9", "S5", "U7", "U15", "U20"})
-_RULES_WITH_ADVICE |= {"R1", "R2", "R3"}
+_RULES_WITH_ADVICE |= {"R1", "R2", "R3", LEASE_WAIVED}
 
 
 def with_confirm_dead(problem: str, *peers: str) -> Advice:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Iterator, Optional, Sequence
 
+from opensvc_hb.core.lease import waiver
 from opensvc_hb.core.lease.poison_pill import DID_NOT_NOTICE
 from opensvc_hb.core.lease.renewal import uses_lease
 from opensvc_hb.core.model.config import Link
@@ -58,6 +59,7 @@ def removed_node_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
 def unheard_peer_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
     """Report each node that is not heard on every link, or does not hear us."""
     for peer in inputs.state.peers.values():
+        yield from _confirmation_alarms(inputs, peer)
         if inputs.state.in_standby(peer.node) and peer.liveness in (Liveness.UNKNOWN, Liveness.WAITING):
             continue  # a node in standby may be powered off, so its silence is no alarm
         alarm = _liveness_alarm(inputs, peer)
@@ -80,6 +82,14 @@ def unheard_peer_alarms(inputs: AlarmInput) -> Iterator[Alarm]:
             link_names = ", ".join(down_links)
             problem = f"{peer.node} is not heard on {link_names}{_firewall_hint(inputs, peer, down_links)}"
             yield Alarm("link-down", f"{problem}; look:", "hbmgr links", subject=link_names, severity=WARNING)
+
+
+def _confirmation_alarms(inputs: AlarmInput, peer: Peer) -> Iterator[Alarm]:
+    """Report that a peer would not learn at its boot that it was confirmed dead."""
+    state = inputs.state
+    if waiver.is_overdue(state, peer, inputs.now):
+        problem = f"{peer.node} is confirmed dead, but {waiver.risk(state, peer)}; look:"
+        yield Alarm("confirmation-not-written", problem, "hbmgr links", subject=peer.node)
 
 
 def _single_device_alarms(state: NodeState, peer: Peer) -> Iterator[Alarm]:

@@ -207,6 +207,8 @@ class SlotSender(Sender):
             longest_timeout_s=beat.longest_timeout_s,
             claimed_node=beat.claimed_node,
             counts_from_beat=True,
+            dead_node_tags=beat.dead_node_tags,
+            heeds_waivers=True,
         )
         return self._lease_seal.encode(lease_block, datagram)
 

@@ -94,9 +94,15 @@ class SlotWatch:
             return replace(view, problem=lease.reason), Received(slot.datagram, is_baseline)
         is_baseline = is_baseline or self._is_new_baseline(lease)
         problem_text = self._stale_lease_reason(lease, view.digest, is_baseline)
-        sequence = lease.sequence if lease.counts_from_beat else 0
-        lease_fields = (lease.longest_timeout_s, lease.incarnation, sequence)
-        slot_view = SlotView(view.read_at, view.unchanged_since, view.digest, problem_text, *lease_fields)
+        slot_view = replace(
+            view,
+            problem=problem_text,
+            longest_timeout_s=lease.longest_timeout_s,
+            incarnation=lease.incarnation,
+            sequence=lease.sequence if lease.counts_from_beat else 0,
+            dead_node_tags=lease.dead_node_tags,
+            heeds_waivers=lease.heeds_waivers,
+        )
         return slot_view, Received(slot.datagram, is_baseline)
 
     def _is_new_baseline(self, lease: LeaseBlock) -> bool:

@@ -7,8 +7,10 @@ or to a `NoLease` with the reason.
 
 Layout, version 1, numbers big-endian: magic (8 bytes), version (1), flags (1), key id (2), cluster tag (8),
 link tag (4), incarnation (8), sequence (8), write count (8), longest timeout in seconds (8, a double),
-lengths of the node's name (1) and of the claimed node's name (1), both names, zeros, and the seal (last 16).
-Flag 1 is `LeaseBlock.counts_from_beat`; older releases write 0 and ignore it.
+lengths of the node's name (1) and of the claimed node's name (1), both names, the number of nodes that the
+writer has confirmed dead (1), the tag of each (2), zeros, and the seal (last 16). Flag 1 is
+`LeaseBlock.counts_from_beat`, and flag 2 is `LeaseBlock.heeds_waivers`. Older releases write zeros for the
+flags and the tags, and ignore them.
 
 The seal is a keyed BLAKE2b over the block and the digest of the slot's datagram, so a torn write never
 verifies. Its key is derived from the cluster's key for one cluster, node and link. The block has no secret
@@ -36,6 +38,8 @@ LEASE_VERSION = 1
 
 _FIXED_FIELDS = struct.Struct("!8sBBH8sIQQQdBB")
 _FLAG_COUNTS_FROM_BEAT = 1
+_FLAG_HEEDS_WAIVERS = 2
+_TAG = struct.Struct("!H")
 _MAC_BYTES = 16
 _MAC_POS = BLOCK_BYTES - _MAC_BYTES
 _DIGEST_BYTES = 32
@@ -76,10 +80,12 @@ class LeaseSeal:
         assert block.node == self._node, "a node writes its own slot only"
         assert all(len(name) <= NODE_NAME_MAX_BYTES for name in node_names), "names of nodes are short"
         key = self._keyring.sealing_key
+        flags = _FLAG_COUNTS_FROM_BEAT if block.counts_from_beat else 0
+        flags |= _FLAG_HEEDS_WAIVERS if block.heeds_waivers else 0
         packed_fields = _FIXED_FIELDS.pack(
             LEASE_MAGIC,
             LEASE_VERSION,
-            _FLAG_COUNTS_FROM_BEAT if block.counts_from_beat else 0,
+            flags,
             key.id,
             self._keyring.cluster_tag,
             self._link_tag,
@@ -89,7 +95,11 @@ class LeaseSeal:
             block.longest_timeout_s,
             *map(len, node_names),
         )
-        unsigned_block = (packed_fields + b"".join(node_names)).ljust(_MAC_POS, b"\0")
+        packed_tags = bytes([len(block.dead_node_tags)]) + b"".join(
+            map(_TAG.pack, sorted(block.dead_node_tags))
+        )
+        unsigned_block = (packed_fields + b"".join(node_names) + packed_tags).ljust(_MAC_POS, b"\0")
+        assert len(unsigned_block) == _MAC_POS, "the tags of all nodes of a cluster fit"
         return unsigned_block + self._mac(key, unsigned_block, datagram)
 
     def decode(self, block_bytes: bytes, datagram: bytes) -> Union[LeaseBlock, NoLease]:
@@ -144,11 +154,25 @@ def parse_unverified(block_bytes: bytes) -> Union[UnverifiedLease, NoLease]:
     if not math.isfinite(longest_timeout_s) or longest_timeout_s < 0:
         return NoLease("its lease is malformed: its timeout is not a number of seconds")
     node_name_end = _FIXED_FIELDS.size + node_length
+    names_end = node_name_end + claimed_name_len
     try:
         node = block_bytes[_FIXED_FIELDS.size : node_name_end].decode()
-        claimed_node = block_bytes[node_name_end : node_name_end + claimed_name_len].decode()
+        claimed_node = block_bytes[node_name_end:names_end].decode()
     except UnicodeDecodeError:
         return NoLease("its lease is malformed: a name is not UTF-8")
-    from_beat = bool(flags & _FLAG_COUNTS_FROM_BEAT)
-    block = LeaseBlock(node, incarnation, sequence, write_count, longest_timeout_s, claimed_node, from_beat)
+    tags_start = names_end + 1
+    tags_end = tags_start + _TAG.size * block_bytes[names_end]
+    if tags_end > _MAC_POS:
+        return NoLease("its lease is malformed: it lists too many dead nodes")
+    block = LeaseBlock(
+        node,
+        incarnation,
+        sequence,
+        write_count,
+        longest_timeout_s,
+        claimed_node,
+        counts_from_beat=bool(flags & _FLAG_COUNTS_FROM_BEAT),
+        dead_node_tags=frozenset(tag for (tag,) in _TAG.iter_unpack(block_bytes[tags_start:tags_end])),
+        heeds_waivers=bool(flags & _FLAG_HEEDS_WAIVERS),
+    )
     return UnverifiedLease(key_id, cluster_tag, link_tag, block)

@@ -1,4 +1,4 @@
-"""Until when may starts begin? The daemon writes that to a shared page after each turn; workers read it.
+"""Until when may starts and stops begin? The daemon writes that to a shared page after each turn.
 
 An order cannot carry this permit: on a busy machine it may wait longer than a permit lasts.
 `core/peers/start_permit` defines what the page means.
@@ -10,12 +10,11 @@ from __future__ import annotations
 import os
 import struct
 
-from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.core.peers.start_permit import StartPermit, may_begin
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.runner.protocol.messages import Request
 
-_LAYOUT = struct.Struct("=dq")
+_LAYOUT = struct.Struct("=dqd")
 
 
 class PermitShm:
@@ -26,7 +25,7 @@ class PermitShm:
         self.write(StartPermit())
 
     def write(self, permit: StartPermit) -> None:
-        os.pwrite(self.descriptor, _LAYOUT.pack(permit.until, permit.revoked_up_to), 0)
+        os.pwrite(self.descriptor, _LAYOUT.pack(permit.until, permit.revoked_up_to, permit.stops_until), 0)
 
     def __del__(self) -> None:
         """Close the descriptor only at destruction, because the threads that use it end in any order."""
@@ -35,6 +34,7 @@ class PermitShm:
 
 def may_still_begin(permit_fd: int, request: Request) -> bool:
     """Tell whether an action may still begin: neither its permit nor its deadline has expired."""
-    is_start = request.verb is ActionVerb.START
-    permit = StartPermit(*_LAYOUT.unpack(os.pread(permit_fd, _LAYOUT.size, 0))) if is_start else StartPermit()
-    return may_begin(permit, request.action_id, request.begin_by, boottime())
+    # During an upgrade the daemon may be older than its runner, and write a shorter page.
+    page = os.pread(permit_fd, _LAYOUT.size, 0).ljust(_LAYOUT.size, b"\0")
+    until, revoked_up_to, stops_until = _LAYOUT.unpack(page)
+    return may_begin(StartPermit(until, revoked_up_to, stops_until=stops_until), request, boottime())

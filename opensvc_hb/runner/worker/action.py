@@ -142,6 +142,8 @@ def _run_state_change(request: Request, adapter: AgentAdapter, settings: WorkerS
         return RunResult(WorkerReport(late=True, because="; ".join(stop_blockers)))
     if request.verb is ActionVerb.STOP:
         time.sleep(request.pause_s)
+        if request.is_guarded and not may_still_begin(settings.permit, request):
+            return RunResult(WorkerReport(late=True))
         return _result_from_exit(adapter.stop(request.svcname, request.at_once, request.gives_notice))
     if request.verb is ActionVerb.RESTART:
         restart_args = (request.svcname, request.rid, request.attempt)

@@ -24,6 +24,8 @@ def action_ended(sim_state: SimState, node: str, action: Action, event: ActionFi
         sim_state.overlaps.append((sim_state.now, event.service))
     if host.openha is not None:
         host.openha.action_ended(event)
+    elif action.run_id is None:
+        host.guardian.on_stop_finished(event)
     elif action.run_id == host.run_id:
         sim_state.post(node, event)
         if event.verb is ActionVerb.RESTART:

@@ -330,5 +330,13 @@ class SlotReader:
             elif beat.restarting_for_s > 0:
                 beat_id = (beat.incarnation, beat.sequence)
                 self.port.put(ev.PromiseFound(self.link.id, *beat_id, beat.restarting_for_s))
-        lease_fields = (beat.longest_timeout_s, beat.incarnation, beat.sequence)
-        return ev.SlotView(read_at, self._unchanged_since, read_content.digest, "", *lease_fields)
+        return ev.SlotView(
+            read_at,
+            self._unchanged_since,
+            read_content.digest,
+            longest_timeout_s=beat.longest_timeout_s,
+            incarnation=beat.incarnation,
+            sequence=beat.sequence,
+            dead_node_tags=beat.dead_node_tags,
+            heeds_waivers=True,
+        )

@@ -12,11 +12,11 @@ from typing import Callable
 
 from opensvc_hb.core.lifecycle.write_barrier import STORE_WAIT_S
 from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.events import ActionFinished, ActionResult, LinkDrained, StatesStored
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, BeatRepeated, LinkDrained, StatesStored
 from opensvc_hb.core.model.instance import Purpose
 from opensvc_hb.core.model.states import ActionVerb, Avail, State
 from opensvc_hb.core.model.stored_state import Stored
-from opensvc_hb.core.peers.start_permit import StartPermit, may_begin
+from opensvc_hb.core.peers.start_permit import may_begin
 from opensvc_hb.sim.cluster import agents, fences, transport
 from opensvc_hb.sim.cluster.disk_threads import when_running
 from opensvc_hb.sim.cluster.hosts import CrashKind, Host
@@ -85,9 +85,7 @@ class SimExecutor:
     def _dispatch_effect(self, node: str, host: Host, effect: fx.Effect) -> float:
         sim_state = self._sim
         if isinstance(effect, fx.SendNow):
-            send_effect = host.barrier.beat_to_send(effect)
-            if send_effect is not None:
-                transport.send_beat(sim_state, node, send_effect.beat, send_effect.with_table)
+            self._send_beat(node, host, effect)
         elif isinstance(effect, fx.SendNameQuery):
             transport.send_name_query(sim_state, node)
         elif isinstance(effect, fx.ArmTimer):
@@ -128,6 +126,14 @@ class SimExecutor:
             sim_state.log_line(node, "daemon exits")
             sim_state.kill_daemon(node)
         return 0.0
+
+    def _send_beat(self, node: str, host: Host, wanted: fx.SendNow) -> None:
+        allowed = host.barrier.beat_to_send(wanted)
+        if allowed is None:
+            return
+        if allowed is not wanted:
+            self._sim.post_after(0.0, node, BeatRepeated(allowed.beat))
+        transport.send_beat(self._sim, node, allowed.beat, allowed.with_table)
 
     def _persist(self, node: str, host: Host, stored: Stored) -> float:
         host.requested_store = stored
@@ -216,8 +222,7 @@ class SimExecutor:
         if action.verb is ActionVerb.STOP:
             _note_stop_cause(host, action)
         is_start = action.verb is ActionVerb.START
-        start_permit = host.permit if is_start else StartPermit()
-        if not may_begin(start_permit, action.action_id, action.begin_by, self._sim.local_time(node)):
+        if not may_begin(host.permit, action, self._sim.local_time(node)):
             self._report_not_run(node, action, "not begun: what permitted it had run out")
         elif is_start and action.service in host.unguarded_services:
             self._report_not_run(node, action, "not begun: the guardian does not answer")

@@ -1,16 +1,18 @@
 """The guardian of one machine: the process that outlives the daemon, around the pure deadlines.
 
-Carries out `guardian_schedule.next_actions`: runs stop actions, kills, resets the machine. It has the
-machine's clock, is paused only with the whole machine, and is new after a boot.
+Carries out `guardian_schedule.next_actions`: runs stop actions, kills, resets the machine. Like the real
+guardian, it reports each of these, the end of each stop action, and a service that has gone without one. It
+has the machine's clock, is paused only with the whole machine, and is new after a boot.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Callable, Optional
+from typing import Callable, Mapping, Optional
 
 from opensvc_hb.core.model import guardian_schedule as schedule
 from opensvc_hb.core.model.effects import ArmGuardian, RunAction
+from opensvc_hb.core.model.events import ActionFinished, ActionResult, GuardianActed
 from opensvc_hb.core.model.states import ActionVerb
 from opensvc_hb.sim.cluster.actions import Runner
 from opensvc_hb.sim.cluster.timeline import Timeline
@@ -30,6 +32,7 @@ class Guardian:
     clock: Callable[[], float]  # reads the machine's clock
     true_time: Callable[[float], float]  # converts a reading to true time
     acted: Callable[[str, str], None]  # called with a service's name and a text whenever the guardian acts
+    report: Callable[[GuardianActed], bool]  # sends a report to the daemon; returns False if there is none
     reset: Callable[[], None]  # resets the machine
     kill_s: float  # true seconds from a kill to the death of the processes
     holds_more: bool  # whether a killed service keeps resources, such as mounts, until it is stopped
@@ -44,6 +47,8 @@ class Guardian:
         self._is_off = False
         self._missed_order: Optional[ArmGuardian] = None
         self._deferred_calls: list[Callable[[], None]] = []
+        self._unsent_reports: list[GuardianActed] = []
+        self._unstopped: frozenset[str] = frozenset()  # services not proven stopped at the last check
 
     def order(self, guard: ArmGuardian) -> bool:
         """Accept the daemon's order; return False if the guardian is unreachable."""
@@ -72,6 +77,36 @@ class Guardian:
         order = self.memory.order
         return (order.until, order.timeout_s, order.services) if order and order.services else (None, 0.0, ())
 
+    def take_unsent_reports(self) -> tuple[GuardianActed, ...]:
+        """Return the reports that no daemon has read, for a new daemon."""
+        reports = tuple(self._unsent_reports)
+        self._unsent_reports.clear()
+        return reports
+
+    def on_stop_finished(self, event: ActionFinished) -> None:
+        """Report the end of one of the guardian's stop actions."""
+        if event.outcome is ActionResult.DONE:
+            self._report(GuardianActed((event.service,), f"the guardian has stopped {event.service}", False))
+        else:
+            self._report(GuardianActed((event.service,), f"the guardian's stop of {event.service} failed"))
+
+    def _act(self, service: str, text: str) -> None:
+        self.acted(service, text)
+        self._report(GuardianActed((service,) if service else (), text))
+
+    def _report(self, report: GuardianActed) -> None:
+        if not self.report(report):
+            self._unsent_reports.append(report)
+
+    def _report_gone(self, observations: Mapping[str, schedule.Observation]) -> None:
+        """Report the services that have ended since the last check without a successful stop action."""
+        stopped_names = schedule.proven_stopped(self.memory, observations)
+        gone_names = sorted(self._unstopped & stopped_names)
+        self._unstopped = frozenset(observations) - stopped_names
+        for name in gone_names:
+            if not observations[name].was_stopped:
+                self._report(GuardianActed((name,), f"the guardian finds nothing left of {name}", False))
+
     def guards(self, service: str) -> bool:
         """Tell whether the guardian has an unexpired order that includes a service."""
         order = self.memory.order
@@ -88,7 +123,7 @@ class Guardian:
 
     def _watchdog_fires(self, sleep_number: int) -> None:
         if self._is_suspended and not self._is_off and sleep_number == self._sleep_count:
-            self.acted("", "the watchdog resets the node")
+            self._act("", "the watchdog resets the node")
             self.reset()
 
     def wake(self) -> None:
@@ -111,21 +146,22 @@ class Guardian:
         self.memory, actions, next_check_at = schedule.next_actions(self.memory, observations, self.clock())
         for action in actions:
             if isinstance(action, schedule.StopInstance):
-                self.acted(action.service, f"the guardian stops {action.service}")
+                self._act(action.service, f"the guardian stops {action.service}")
                 self.timeline.after(self.kill_s, self._stop_service, action.service, action.svcname)
             elif isinstance(action, schedule.KillInstance):
-                self.acted(action.service, f"the guardian kills {action.service}")
+                self._act(action.service, f"the guardian kills {action.service}")
                 self.timeline.after(self.kill_s, self._kill_service, action.service)
                 if action.then_stops:
                     self.timeline.after(self.kill_s, self._stop_service, action.service, action.svcname)
             else:
-                self.acted("", f"the guardian resets the node: {', '.join(action.services)} held")
+                self._act("", f"the guardian resets the node: {', '.join(action.services)} held")
                 self.reset()
                 if self._is_off:
                     return
         if next_check_at is not None:
             check_due_at = max(self.true_time(next_check_at), self.timeline.now) + ROUNDING_S
             self.timeline.timer(check_due_at, self._on_check_due, self._timer_number)
+        self._report_gone(observations)
 
     def _stop_service(self, service: str, svcname: str) -> None:
         if self._is_suspended:

@@ -55,14 +55,28 @@ def new_guardian(sim: SimState, node: str, runner: Runner) -> Guardian:
     def on_act(service: str, action_text: str) -> None:
         sim.log_line(node, action_text)
         sim.on_guardian(node, service)
-        sim.post(node, GuardianActed((service,) if service else (), action_text))
         if service:
             agents.schedule_probe(sim, node, service, agents.PROBE_AFTER_S)
+
+    def report(event: GuardianActed) -> bool:
+        has_daemon = sim.hosts[node].core is not None
+        if has_daemon:
+            sim.post_after(0.0, node, event)
+        return has_daemon
 
     def to_true_s(local_time: float) -> float:
         return sim.hosts[node].clock.true_time(local_time)
 
     clock, reset, conf = partial(sim.local_time, node), partial(sim.reset, node), sim.settings
     return Guardian(
-        sim.timeline, runner, clock, to_true_s, on_act, reset, conf.kill_s, conf.holds_more, conf.watchdog_s
+        sim.timeline,
+        runner,
+        clock,
+        to_true_s,
+        on_act,
+        report,
+        reset,
+        conf.kill_s,
+        conf.holds_more,
+        conf.watchdog_s,
     )

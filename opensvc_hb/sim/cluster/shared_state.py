@@ -79,6 +79,8 @@ class SimState(ABC):
         # operators' commands by ID, as (node, its daemon's `run_id`, command text)
         self.orders: dict[int, tuple[str, int, str]] = {}
         self.replies: dict[int, fx.Reply] = {}  # the replies to operators, by command ID
+        # by command ID, each `confirm-dead` that may not reach its node, as (confirming node, dead node)
+        self.confirmations: dict[int, tuple[str, str]] = {}
         # called with (link ID, listener, heartbeat); returns the delay in seconds of each copy that arrives:
         # no delay means a lost heartbeat, and two mean a duplicate
         self.on_deliver: Callable[[str, str, Beat], frozenset[float]] = lambda *_args: USUAL_DELAYS

@@ -21,6 +21,7 @@ from opensvc_hb.core.peers.start_permit import StartPermit
 from opensvc_hb.sim.cluster.agents import make_report
 from opensvc_hb.sim.cluster.clocks import Clock
 from opensvc_hb.sim.cluster.clones import CLONE_SUFFIX
+from opensvc_hb.sim.cluster.confirmations import is_kept_off
 from opensvc_hb.sim.cluster.disk_threads import start_disk_threads
 from opensvc_hb.sim.cluster.inboxes import Inboxes
 from opensvc_hb.sim.cluster.machines import new_clock, new_guardian, new_host
@@ -74,7 +75,8 @@ class World(SimState):
         self.log_line(node, "boots" if booted else "daemon starts")
         is_first_run = not host.has_sent_beat
         old_lease, is_boot = host.guardian.lease(), booted or is_first_run
-        self.post(node, ev.DaemonStarted(config, host.stored, is_boot, *old_lease, first_start=is_first_run))
+        started = ev.DaemonStarted(config, host.stored, is_boot, *old_lease, first_start=is_first_run)
+        self.inboxes.give(node, started, *host.guardian.take_unsent_reports())
         if host.is_deaf:
             self.block_ports(node)
         if host.frozen:
@@ -244,5 +246,5 @@ class World(SimState):
             self.timeline.after(self.settings.reboot_s, self._boot_again, node)
 
     def _boot_again(self, node: str) -> None:
-        if not self.hosts[node].is_on:
+        if not self.hosts[node].is_on and not is_kept_off(self, node):
             self.boot(node)

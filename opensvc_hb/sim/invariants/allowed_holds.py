@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Callable, Mapping, Optional
 
 from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.messages import node_tag
 from opensvc_hb.core.model.states import Avail, State
 from opensvc_hb.core.model.target import TargetState
 from opensvc_hb.core.queries.summarise import resources_up
@@ -68,6 +69,13 @@ def _is_slot_stale(world: World, host: Host, _instance: Instance) -> bool:
     return any(beat is None or beat.incarnation < peer.incarnation for beat, peer in slot_beats)
 
 
+def _was_confirmed_dead(world: World, host: Host, _instance: Instance) -> bool:
+    """Tell whether a peer's slot says that this node was confirmed dead."""
+    assert host.core is not None, "it shows a row"
+    slot_beats = [beat_in_slot(world, node) for node in host.core.peers]
+    return any(beat is not None and node_tag(host.config.node) in beat.dead_node_tags for beat in slot_beats)
+
+
 def _may_not_retry(world: World, host: Host, instance: Instance) -> bool:
     """Tell whether a retry is unsafe: a peer may have resources active, or would lose its disks."""
     if _is_active_elsewhere(world, host, instance):
@@ -106,6 +114,7 @@ OUTAGES_WITHOUT_PEER: Mapping[str, Hold] = {
     "U6": Hold("it may run there without a daemon", "confirm-dead {peer} on {node}", _always_true),
     "U5": Hold("it may run there without a daemon", "confirm-dead {peer} on {node}", _always_true),
     "U13": Hold("its slot proves nothing", "confirm-dead {peer} on {node}", _is_slot_stale),
+    "U22": Hold("it may run there without a lease", "confirm-dead {peer} on {node}", _was_confirmed_dead),
     "U20": Hold("it may not know all nodes of the service", "confirm-dead {peer} on {node}", _always_true),
     "K4": Hold("the other node has its disks", "confirm-dead {peer} on {node}", _always_true),
 }

@@ -44,7 +44,9 @@ class TakeoverChecker:
         late_by = {name: self._late_by_s(node, core, calm_since, late_s, host) for name, host in off.items()}
         for name, instance in core.instances.items():
             service = core.config.services[name]
-            other_nodes = [other for other in service.nodes if other != node]
+            # A node that has not reported its services may run this one, even if the file does not list it.
+            unheard_nodes = [peer.node for peer in core.peers.values() if peer.services is None]
+            other_nodes = [other for other in (*service.nodes, *unheard_nodes) if other != node]
             delays = [late_by.get(other) for other in other_nodes]
             if not other_nodes or None in delays or obstacle(service, instance):
                 continue

@@ -42,6 +42,29 @@ class LinkScenarios(NodeScenarios):
             script_lines += self._daemon_crash_lines(node, self._rnd_s(0.0, 0.8), self._rnd_s(0.0, 0.5))
         return script_lines
 
+    def confirmed_and_back(self, node: str) -> list[str]:
+        """A node is off and confirmed dead; it boots again, mostly while the survivor is isolated."""
+        survivor = self.other(node)
+        confirm_at_s = self._rnd_s(1.1, 3.0)
+        boot_at_s = confirm_at_s + self._rnd_s(0.0, 3.0)
+        recover_at_s = boot_at_s + self._rnd_s(0.5, 5.0)
+        fault_at_s = self.random.uniform(confirm_at_s - 0.5 * self.t, boot_at_s + 0.5 * self.t)
+        script_lines = [
+            f"kill {node}",
+            f"+{confirm_at_s:.4f} confirm-dead {node} on {survivor}",
+            f"+{boot_at_s:.4f} boot {node}",
+            f"+{recover_at_s + self.t:.4f} boot {node}",  # the operator may have had to keep it off
+            *self._cut_networks(survivor, recover_at_s, fault_at_s),
+        ]
+        if self.random.random() < 0.8:
+            disk_fault = self.random.choice(["hangs", "fails", "readonly"])
+            script_lines.append(f"+{fault_at_s:.4f} disk {survivor} {disk_fault}")
+            script_lines.append(f"+{recover_at_s:.4f} disk {survivor} works")
+        if self.random.random() < 0.3:
+            kill_at_s = self.random.uniform(confirm_at_s, recover_at_s)
+            script_lines += self._daemon_crash_lines(survivor, kill_at_s, self._rnd_s(0.0, 0.5))
+        return script_lines
+
     def heal_all(self, node: str) -> list[str]:
         return ["heal"]
 

@@ -59,6 +59,8 @@ class Profile(enum.Enum):
     # A node is silent for about the timeout, and another fault comes just before the timeout ends.
     SILENCES = "silences"
     PLACEMENT = "placement"  # checks, failback, standby and relations; plus cuts, crashes and pauses
+    # Nodes that were confirmed dead boot again, while the survivor is isolated, restarts or cannot store.
+    CONFIRMED = "confirmed"
 
 
 # A scenario takes a node's name and returns script lines; the prefix `+S` delays a line by S seconds.
@@ -83,6 +85,7 @@ _NO_LEASE_SHARES: Mapping[Profile, float] = {
     Profile.COPIES: 0.0,
     Profile.SILENCES: 0.1,
     Profile.PLACEMENT: 0.2,
+    Profile.CONFIRMED: 0.0,
 }
 
 
@@ -249,6 +252,10 @@ def _weighted_scenarios(profile: Profile, cases: PlacementScenarios) -> list[tup
     if profile is Profile.SUSPENDED:
         pool += [(cases.suspended, 3.0), (cases.suspended_unheard, 2.0), (cases.suspended_in_turn, 2.0)]
         pool += [(cases.suspended_before_start, 1.0), (cases.both_networks_cut, 1.0), (cases.reverted, 1.5)]
+        return pool
+    if profile is Profile.CONFIRMED:
+        pool += [(cases.confirmed_and_back, 6.0), (cases.isolated, 1.0), (cases.crash, 1.0)]
+        pool += [(cases.daemon_paused, 1.0), (cases.store, 0.7), (cases.slow_store, 1.0)]
         return pool
     if profile is Profile.FENCES:
         pool += [(cases.both_networks_cut, 4.0), (cases.no_power_device, 2.0)]

@@ -77,6 +77,7 @@ from opensvc_hb.core.model.stored_state import Stored
 from opensvc_hb.errors import HbError
 from opensvc_hb.sim.cluster import disk_threads, reloads, transport
 from opensvc_hb.sim.cluster.clones import CLONE_SUFFIX
+from opensvc_hb.sim.cluster.confirmations import is_kept_off
 from opensvc_hb.sim.cluster.disks import Disk
 from opensvc_hb.sim.cluster.hosts import Crash, CrashKind, Host
 from opensvc_hb.sim.cluster.network import NO_FAULTS, NetFaults, Network
@@ -96,7 +97,6 @@ def _is_awake(host: Host) -> bool:
 
 # For each script command on a node: the condition that the machine must meet, and the function to call.
 _NODE_COMMANDS: Mapping[str, tuple[Callable[[Host], bool], Callable[[World, str], object]]] = {
-    "boot": (lambda host: not host.is_on, World.boot),
     "boot-openha": (lambda host: not host.is_on, World.boot_openha),
     "kill": (lambda host: host.is_on, World.kill),
     "daemon-start": (lambda host: _is_awake(host) and host.core is None, partial(World.boot, booted=False)),
@@ -145,8 +145,9 @@ class ScriptRunner:
         network: Optional[Network] = None,  # gets the faults of `faults` lines; None if there is no network
         # the services by name; a service that is not listed gets the default settings
         services: Optional[Mapping[str, Service]] = None,
-        # whether operators respect the lease's assumptions: they confirm a node dead only when it is off, and
-        # erase a store only while its machine is off and the store is not the only record of a restart
+        # whether operators respect the lease's assumptions: they confirm a node dead only when it is off,
+        # heed the answer's warning, and erase a store only while its machine is off and the store is not the
+        # only record of a restart
         is_honest: bool = False,
     ) -> None:
         self.world = world
@@ -182,6 +183,10 @@ class ScriptRunner:
         return self.world.hosts[node]
 
     # -- script commands for nodes and daemons -------------------------------------------------
+
+    def _do_boot(self, node: str) -> None:
+        _require(not self._host(node).is_on and not is_kept_off(self.world, node))
+        self.world.boot(node)
 
     def _do_copy_on(self, node: str) -> None:
         clone_host = self.world.hosts.get(node + CLONE_SUFFIX)
@@ -334,7 +339,11 @@ class ScriptRunner:
     def _do_confirm_dead(self, dead: str, _on: str, node: str) -> None:
         _require(not (self.is_honest and self._host(dead).is_on))
         _require(self._host(node).core)
-        self.world.post(node, PeerConfirmedDead(self.world.timeline.next_id(), dead, "operator", "seen dead"))
+        command = PeerConfirmedDead(self.world.timeline.next_id(), dead, "operator", "seen dead")
+        self.world.orders[command.command_id] = (node, self._host(node).run_id, f"confirm-dead {dead}")
+        if self.is_honest and self._host(node).config.lease_links:
+            self.world.confirmations[command.command_id] = (node, dead)
+        self.world.post(node, command)
 
     def _do_standby(self, standby_node: str, _on: str, node: str, stage: str) -> None:
         _require(self._host(node).core)
@@ -441,6 +450,7 @@ class ScriptRunner:
             world.reservations.remove_foreign_host(name)
         world.replicas.is_cut = False
         world.cuts.clear()
+        world.confirmations.clear()
         world.faults.clear()
         if self.network is not None:
             self.network.faults = NO_FAULTS

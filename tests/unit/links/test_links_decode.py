@@ -44,6 +44,7 @@ def test_decode_shows_lease_stored_in_disk_heartbeat_slot(decoded):
         "writes": 5,
         "longest_timeout_s": 10.0,
         "claims": NODES[1],
+        "confirmed_dead": 0,
         "problem": "",
     }
     json.dumps(document)

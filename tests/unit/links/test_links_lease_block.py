@@ -27,6 +27,15 @@ def test_lease_block_survives_encode_and_decode(claims):
     )
 
 
+def test_lease_block_has_room_for_all_other_nodes_as_dead_next_to_the_longest_names():
+    """A cluster has at most 64 nodes."""
+    name = "n" * 127
+    tags = frozenset(range(2**16 - 63, 2**16))
+    block = make_lease(5, node=name, claimed_node=name, dead_node_tags=tags, heeds_waivers=True)
+    seal = make_seal(LINK, node=name)
+    assert seal.decode(seal.encode(block, DATAGRAM), DATAGRAM) == block
+
+
 def test_every_flipped_bit_of_a_lease_block_is_refused():
     """Whichever of the 4,096 bits is wrong, also in the unused part, the block says nothing."""
     data = SEAL.encode(make_lease(5, claimed_node=NODES[1]), DATAGRAM)

@@ -372,6 +372,16 @@ def test_queued_start_does_not_begin_after_permission_is_revoked(world):
     assert world.finished_of("svc3").outcome is ActionResult.DONE
 
 
+@pytest.mark.parametrize(("left_s", "outcome"), [(60.0, ActionResult.DONE), (-1.0, ActionResult.NOT_RUN)])
+def test_guarded_stop_begins_only_within_the_guardians_time(world, left_s, outcome):
+    """A later stop would run while the peer starts the service."""
+    world.service("svc1", "")
+    runner = world.runner()
+    runner.update_permit(StartPermit(stops_until=boottime() + left_s))
+    runner.run(RunAction("hb-svc1", "svc1", 1, ActionVerb.STOP, 60.0, is_guarded=True))
+    assert world.finished().outcome is outcome
+
+
 @pytest.mark.parametrize(("checks_first", "outcome"), [(True, "not begun"), (False, "done")])
 def test_failed_precondition_blocks_stop_only_if_it_is_part_of_planned_move(world, checks_first, outcome):
     """The answer names the obstacle."""

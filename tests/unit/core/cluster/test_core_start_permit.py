@@ -1,11 +1,14 @@
-"""Starts that wait in the runner: may they begin when their turn comes?"""
+"""Starts and stops that wait in the runner: may they begin when their turn comes?"""
 
 from dataclasses import replace
 
 import pytest
-from core_builders import NOW, make_config, make_node, make_peer
+from core_builders import NOW, TIMEOUT_S, command, make_config, make_instance, make_node, make_peer, only
 
+from opensvc_hb.core.model.effects import RunAction
+from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, GuardOrder
 from opensvc_hb.core.model.node_state import Lease, Liveness
+from opensvc_hb.core.model.states import ActionVerb, State, Verb
 from opensvc_hb.core.peers.start_permit import StartPermit, may_begin, renew_permit
 
 UNTIL = NOW + 6.0
@@ -21,7 +24,7 @@ def leave(before, liveness, until=UNTIL, is_broken=False, **peer):
 
 
 def may(given, now, action_id=7, begin_by=NOW + 1.0):
-    return may_begin(given, action_id, begin_by, now)
+    return may_begin(given, RunAction("svc1", "svc1", action_id, ActionVerb.START, 60.0, begin_by), now)
 
 
 def test_takeover_from_silent_peer_may_begin_while_own_lease_is_valid():
@@ -57,3 +60,19 @@ def test_start_permission_based_only_on_peer_silence_expires_quickly():
     state = replace(make_node(config, [], make_peer(config, [], Liveness.UNKNOWN)), step_at=NOW)
     given = renew_permit(StartPermit(silent=frozenset({"deb2"})), state, FIRST_ID)
     assert (may(given, NOW + 0.5), may(given, NOW + config.longest_timeout_s)) == (True, False)
+
+
+def test_stop_may_begin_only_within_the_guardians_time_which_each_renewal_extends():
+    """A thousand stops take longer than one lease; a daemon that stalls renews nothing."""
+    config = make_config(links=("net", "disk"))
+    order = GuardOrder(NOW + 3.0, TIMEOUT_S, (("svc1", "svc1"),))
+    instances = [make_instance(State.STARTED)]
+    state = make_node(config, instances, make_peer(config), lease=Lease(order.until), guard_order=order)
+    state, effects = command(state, Verb.FREEZE_STOP)
+    (stop,) = only(effects, RunAction)
+    too_late = order.at(ABORT_SHARE)
+    permit = renew_permit(StartPermit(), state, FIRST_ID)
+    assert may_begin(permit, stop, too_late - 0.01)
+    assert not may_begin(permit, stop, too_late)
+    renewed = replace(state, guard_order=replace(order, until=order.until + 1.0))
+    assert may_begin(renew_permit(permit, renewed, FIRST_ID), stop, too_late)

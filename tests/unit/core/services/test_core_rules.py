@@ -123,7 +123,7 @@ def situations(*verdicts):
 
 def test_decision_table_has_a_rule_for_every_situation():
     """Nothing that can happen is left without an answer."""
-    leased = 11 * 10 * 11 * 2 * 2 * 2 * len(LeaseLoss) * 2 * 9
+    leased = 11 * 10 * 11 * 2 * 2 * 2 * len(LeaseLoss) * 2 * len(ProofState)
     legacy = 11 * 2 * 10 * 11 * 4 * 2 * 2
     ailing = 2 * 10 * 11 * 4 * 2 * 2 * 2 * len(ResourceHealth) * 2
     assert len(whole_product()) == 11 * 2 * 10 * 11 * 2 * 4 * 2 * 2 * 2 * 2 + leased + legacy + ailing
@@ -368,6 +368,7 @@ HELD_WHERE_OPENHA_STARTS = {
     "U10": "OpenHA has no lease to claim",
     "U11": "a claim takes as long as the disk does",
     "U13": "a lease that cannot be had permits nothing",
+    "U22": "a peer that has confirmed this node dead needs no lease",
     "U16": "OpenHA switches nobody off",
     "U17": "a device takes its time",
     "U18": "a node that is not known to be off may live",

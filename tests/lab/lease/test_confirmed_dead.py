@@ -1,0 +1,57 @@
+"""A node that was confirmed dead learns of that at its boot, or the command has stated the risk."""
+
+from __future__ import annotations
+
+import pytest
+from lease_scene import alarms, decisions, places, ready
+
+pytestmark = pytest.mark.lab
+
+TIMEOUT_S = 2.0
+
+
+def power_n2_off(lab):
+    ready(lab, TIMEOUT_S)
+    n1, n2 = lab.nodes
+    n2.kill()
+    lab.wait(lambda: n1.states("web")["n2"] == "UNKNOWN", "n1 hears n2 no more")
+
+
+def confirm_dead(node, dead_name):
+    result = node.hbmgr("confirm-dead", dead_name, "--reason", "a repair")
+    assert result.status == 0, result
+    return result.out
+
+
+def test_confirmed_node_that_boots_next_to_an_isolated_survivor_starts_nothing(lab):
+    """n1 runs web without a lease. n2 waits for a person, who finds n1 off and confirms that."""
+    power_n2_off(lab)
+    n1, n2 = lab.nodes
+    assert "twice" not in confirm_dead(n1, "n2")
+    lab.isolate("n1")
+    lab.boot("n2")
+    n2.start_daemon()
+    lab.wait(lambda: decisions(n2, "U22"), "n2 has read the confirmation")
+    assert "this node was confirmed dead there" in " ".join(alarms(n2, "web"))
+    assert places(lab) == ["n1"]
+    n1.kill()
+    confirm_dead(n2, "n1")
+    lab.wait(lambda: places(lab) == ["n2"], "web lives on n2")
+    assert lab.overlaps() == []
+
+
+@pytest.mark.nightly
+def test_confirmation_that_cannot_be_written_is_an_alarm_until_the_disk_is_back(lab):
+    """The command states the risk, and typed again after the repair it no longer does."""
+    power_n2_off(lab)
+    n1 = lab.node("n1")
+    lab.disk.fail("n1")
+
+    def has_alarm():
+        return "confirmation-not-written" in [alarm["id"] for alarm in n1.status()["alarms"]]
+
+    assert "the services may run twice" in confirm_dead(n1, "n2")
+    lab.wait(has_alarm, "the status states the risk")
+    lab.disk.mend("n1")
+    lab.wait(lambda: not has_alarm(), "the confirmation is written")
+    assert "twice" not in confirm_dead(n1, "n2")
