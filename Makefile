@@ -83,8 +83,8 @@ test-agents: venv ## a service inside an OpenSVC agent (root); AGENT=DIR: a real
 vm-clean: ## remove the image of the VM tier's machines (1.3 GB), and the lab's stock Debian
 	rm -rf /var/tmp/opensvc-hb-vm /var/tmp/opensvc-hb-stock*
 
-sim: venv ## 2,000,000 steps of simulated clusters with every kind of fault, on all processors
-	$(BIN)/python -m opensvc_hb.sim
+sim: venv ## simulated clusters with every kind of fault, on fresh seeds (SEED=, STEPS=2000000)
+	$(BIN)/python -m opensvc_hb.sim $(if $(SEED),--seed $(SEED)) $(if $(STEPS),--steps $(STEPS))
 
 bench: venv ## every figure of docs/performance.md, next to Pacemaker (root; half an hour; FULL=1: more samples)
 	@tests/bench/install-peers

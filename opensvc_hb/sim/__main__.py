@@ -1,50 +1,66 @@
 """`make sim`: run every profile with many seeds on all processors; exit status 1 if an invariant fails.
 
-python -m opensvc_hb.sim [--steps 2000000] [--seed 1] [--processes 2] [--run-steps 50000] [--nodes 3]
+python -m opensvc_hb.sim [--steps 2000000] [--seed 1] [--processes 2] [--run-steps 20000] [--nodes 3]
+
+Without `--seed` the first seed is drawn at random, because old seeds find only what has been fixed.
 """
 
 from __future__ import annotations
 
 import argparse
+import math
 import os
+import secrets
 import sys
 import time
+from pathlib import Path
+from typing import Optional, Sequence
 
-from opensvc_hb.sim.campaign import Run, campaign
+from opensvc_hb.sim.campaign import NODE_COUNTS, Run, campaign
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.trial import Tally
 
+FRESH_SEEDS = 10**12  # so many that two runs practically never share a seed
 
-def main() -> int:
+
+def main(arguments: Optional[Sequence[str]] = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m opensvc_hb.sim", description="Many simulated clusters.")
     parser.add_argument("--steps", type=int, default=2_000_000, help="of all runs together, at least")
-    parser.add_argument("--run-steps", type=int, default=25_000, help="of one run: one profile, one seed")
-    parser.add_argument("--seed", type=int, default=1, help="the first seed")
+    parser.add_argument("--run-steps", type=int, default=20_000, help="of one profile and seed, at most")
+    parser.add_argument("--seed", type=int, help="the first seed; else a fresh one")
     parser.add_argument("--processes", type=int, default=os.cpu_count() or 1)
-    parser.add_argument("--nodes", type=int, default=0, help="of each cluster; else two in most, by the seed")
-    options = parser.parse_args()
+    parser.add_argument("--nodes", type=int, default=0, help="of each cluster; else two to five, by the seed")
+    options = parser.parse_args(arguments)
     fault_profiles = list(Profile)
-    seed_count = -(-options.steps // (options.run_steps * len(fault_profiles)))
-    seeds = list(range(options.seed, options.seed + seed_count))
-    print(f"seeds {seeds[0]} to {seeds[-1]}, {len(fault_profiles)} profiles, {options.run_steps} steps each")
+    seed_count = math.ceil(options.steps / (options.run_steps * len(fault_profiles)))
+    if not options.nodes:
+        seed_count = max(seed_count, len(NODE_COUNTS))  # every profile gets every size of cluster
+    run_steps = math.ceil(options.steps / (seed_count * len(fault_profiles)))
+    first_seed = secrets.randbelow(FRESH_SEEDS) if options.seed is None else options.seed
+    seeds = list(range(first_seed, first_seed + seed_count))
+    print(f"seeds {seeds[0]} to {seeds[-1]}, {len(fault_profiles)} profiles, {run_steps} steps each")
+    print(f"the same again: make sim SEED={first_seed} STEPS={options.steps}", flush=True)
     began_at = time.monotonic()
     tally_by_profile: dict[Profile, Tally] = {profile: Tally() for profile in fault_profiles}
     failed_runs: list[str] = []
-    for run_result in campaign(fault_profiles, seeds, options.run_steps, options.processes, options.nodes):
+    for run_result in campaign(fault_profiles, seeds, run_steps, options.processes, options.nodes):
         tally_by_profile[run_result.profile].add(run_result.tally)
         if run_result.failure is not None:
             violation_text = str(run_result.failure.violation)
-            failed_runs.append(f"FAILED: {_rerun_command(run_result)}: {violation_text.splitlines()[0]}")
-            print(f"\nFAILED: {_rerun_command(run_result)}\n{violation_text}", flush=True)
+            print(f"\n{violation_text}\n{_failure_text(run_result)}", flush=True)
+            failed_runs.append(_failure_text(run_result))
     _print_table(tally_by_profile, time.monotonic() - began_at)
     print("\n".join(failed_runs) or f"every invariant held after every step: seeds {seeds[0]} to {seeds[-1]}")
     return 1 if failed_runs else 0
 
 
-def _rerun_command(run: Run) -> str:
-    cmd = f"hbmgr simulate --faults {run.profile.value} --seed {run.seed} --steps {run.tally.steps}"
-    nodes_option = f" --nodes {run.nodes}" if run.nodes > 2 else ""
-    return f"trial {run.failed_trial} of {cmd}{nodes_option}"
+def _failure_text(run: Run) -> str:
+    """Return the violation of a failed run, and the command that replays and shortens it."""
+    assert run.failure is not None, "the run has failed"
+    violation_line = str(run.failure.violation).splitlines()[0]
+    hbmgr = Path(sys.executable).with_name("hbmgr")
+    options = f"--faults {run.profile.value} --seed {run.seed} --steps {run.tally.steps} --nodes {run.nodes}"
+    return f"FAILED in trial {run.failed_trial}: {violation_line}\n  replay: {hbmgr} simulate {options}"
 
 
 def _print_table(tally_by_profile: dict[Profile, Tally], elapsed_s: float) -> None:

@@ -15,6 +15,9 @@ from typing import Iterator, Optional, Sequence
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.trial import Tally, TrialResult, run_trial
 
+# The sizes of the clusters of consecutive seeds. Most real clusters have two nodes.
+NODE_COUNTS = (2, 3, 2, 4, 2, 5)
+
 
 @dataclass(frozen=True)
 class Run:
@@ -50,8 +53,8 @@ def run(profile: Profile, seed: int, step_count: int, scenarios: Sequence[str] =
 
 
 def node_count_for(seed: int) -> int:
-    """Return the number of nodes for a seed: usually two, sometimes three or five."""
-    return {3: 3, 6: 5}.get(seed % 8, 2)
+    """Return the number of nodes for a seed."""
+    return NODE_COUNTS[seed % len(NODE_COUNTS)]
 
 
 def _run_task(run_args: tuple[Profile, int, int, int]) -> Run:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from itertools import product
 from pathlib import Path
 
 import pytest
 from conversation import Play, parse_spec
+from mutants import Mutant, applied
 
+from opensvc_hb.core.rules.situation import Verdict
+from opensvc_hb.sim import __main__ as sim_command
 from opensvc_hb.sim.campaign import campaign, node_count_for, run
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.disks import Disk
@@ -71,6 +75,40 @@ def test_safety_invariants_hold_in_long_simulation(profile, seed):
     """Always these seeds, that a failure is a change's; `make sim` goes through new ones."""
     done = run(profile, seed, LONG_STEPS)
     assert done.failure is None, f"seed {seed}, trial {done.failed_trial}: {done.failure.violation}"
+
+
+def test_make_sim_draws_new_seeds_unless_one_is_given_and_covers_each_profile_and_size(monkeypatch, capsys):
+    """Old seeds find only what has been fixed."""
+    runs = []
+
+    def recorded(profiles, seeds, *_arguments):
+        runs.append({(profile, seed, node_count_for(seed)) for profile in profiles for seed in seeds})
+        return ()
+
+    monkeypatch.setattr(sim_command, "campaign", recorded)
+    for arguments in ([], [], ["--seed", "7", "--steps", "1000"]):
+        assert sim_command.main(arguments) == 0
+    assert runs[0].isdisjoint(runs[1])
+    assert min(seed for _, seed, _ in runs[2]) == 7
+    assert "the same again: make sim SEED=7 STEPS=1000\n" in capsys.readouterr().out
+    for done in runs:
+        assert {(profile, nodes) for profile, _, nodes in done} == set(product(Profile, (2, 3, 4, 5)))
+
+
+def test_make_sim_prints_a_command_that_replays_a_violation(capsys):
+    """The rule that keeps a node from starting next to a running peer is taken away."""
+    with applied(
+        Mutant(
+            "always offer", "a running peer forbids a start", Profile.QUIET, row="S4", verdict=Verdict.START
+        )
+    ):
+        assert sim_command.main(["--seed", "1", "--steps", "1", "--processes", "1", "--nodes", "2"]) == 1
+        failure, replay = capsys.readouterr().out.splitlines()[-2:]
+        options = replay.split(" simulate ")[1].split()
+        values = dict(zip(options[::2], options[1::2]))
+        numbers = [int(values[name]) for name in ("--seed", "--steps", "--nodes")]
+        again = run(Profile(values["--faults"]), numbers[0], numbers[1], nodes=numbers[2])
+    assert str(again.failure.violation).splitlines()[0] in failure
 
 
 def test_simulations_in_worker_processes_give_same_traces_as_in_main_process():
