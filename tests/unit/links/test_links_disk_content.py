@@ -1,5 +1,6 @@
 """A disk's content decides whether a first write to it would damage data."""
 
+import mmap
 import shutil
 import subprocess
 
@@ -24,10 +25,10 @@ EXT = bytes(1080) + b"\x53\xef" + bytes(100)
 
 def disk(*parts, size=4 << 20):
     """A disk on which these were written, one after the other: offset in blocks, bytes."""
-    data = bytearray(size)
+    data = mmap.mmap(-1, size)  # takes no memory where it is empty; a large process forks slowly
     for offset, content in parts:
         data[offset * 512 : offset * 512 + len(content)] = content
-    return bytes(data)
+    return data
 
 
 def look(data, offset, *others):

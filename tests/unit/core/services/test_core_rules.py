@@ -21,6 +21,7 @@ from opensvc_hb.core.rules.situation import (
     Verdict,
 )
 from opensvc_hb.core.rules.table import RULES, decide, strictest_rule
+from opensvc_hb.linux.libc import libc
 
 BOOLEANS = (False, True)
 pytestmark = [pytest.mark.patient, pytest.mark.xdist_group("whole product")]
@@ -114,6 +115,7 @@ def product_is_forgotten():
     """With the product in its memory, this process takes seven times as long for each later fork."""
     yield
     whole_product.cache_clear()
+    libc().malloc_trim(0)  # otherwise the C library keeps the two gigabytes
 
 
 def situations(*verdicts):
