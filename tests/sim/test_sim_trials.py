@@ -111,6 +111,7 @@ def test_make_sim_prints_a_command_that_replays_a_violation(capsys):
     assert str(again.failure.violation).splitlines()[0] in failure
 
 
+@pytest.mark.nightly
 def test_simulations_in_worker_processes_give_same_traces_as_in_main_process():
     """A campaign's parts have the traces of the same runs here."""
     parts = {part.seed: part for part in campaign([Profile.QUIET], [3, 4], 1, 2)}

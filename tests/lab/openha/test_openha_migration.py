@@ -86,6 +86,7 @@ def change_protocol(pair, before, after):
         by_the_guide(lab.nodes[0], "hbmgr on SVC", service.name).check()
 
 
+@pytest.mark.nightly
 def test_running_openha_cluster_migrates_node_by_node_without_service_restart(lab):
     """registry runs on n1, busybox on n2; first n1, then n2 changes over, as the guide says it.
 

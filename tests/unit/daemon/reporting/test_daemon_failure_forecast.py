@@ -32,6 +32,7 @@ PAIRS = {
 }
 
 
+@pytest.mark.nightly
 @pytest.mark.patient
 @pytest.mark.parametrize("scene", PAIRS.values(), ids=PAIRS)
 def test_failure_forecast_matches_simulated_outcome(scene):
