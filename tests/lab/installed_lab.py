@@ -10,8 +10,8 @@ The stock system is made once and kept; `make vm-clean` removes it.
 
 from __future__ import annotations
 
+import fcntl
 import os
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -73,18 +73,15 @@ class CleanSystem:
 def _stock_system(suite: str, packages: Sequence[str]) -> Path:
     """Return the directory of a stock system; made if it is not there."""
     stock = STOCK.with_name(f"{STOCK.name}-{suite}" if packages else f"{STOCK.name}-{suite}-bare")
-    if not stock.exists():
-        unfinished = Path(tempfile.mkdtemp(prefix=f"{STOCK.name}-", dir=STOCK.parent))
-        unfinished.chmod(0o755)
-        wanted = [f"--include={','.join(packages)}"] if packages else []
-        argv = ["mmdebstrap", "--quiet", "--mode=root", "--variant=minbase", *wanted]
-        subprocess.run([*argv, suite, unfinished], check=True)
-        try:
+    with open(f"{stock}.lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # the first test makes the system, and the others wait for it
+        if not stock.exists():
+            unfinished = Path(tempfile.mkdtemp(prefix=f"{STOCK.name}-", dir=STOCK.parent))
+            unfinished.chmod(0o755)
+            wanted = [f"--include={','.join(packages)}"] if packages else []
+            argv = ["mmdebstrap", "--quiet", "--mode=root", "--variant=minbase", *wanted]
+            subprocess.run([*argv, suite, unfinished], check=True)
             unfinished.rename(stock)
-        except OSError:
-            if not stock.exists():
-                raise
-            shutil.rmtree(unfinished)  # a test in another process has made the same system
     return stock
 
 
