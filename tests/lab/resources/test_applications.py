@@ -390,6 +390,7 @@ def test_process_spawned_by_external_process_manager_moves_with_its_service(site
     site.cut(n2)
     site.all_run_on(n1, "all paths of n2 cut")
     print(n2.status(f"grep reset {GUARDIAN_LOG}; systemctl stop reset"))
+    n2.status("systemctl reset-failed run")  # as a reset would: systemd-run refuses the name of a failed unit
     site.mend(n2)
     # Without a real reset, a service whose stop was late needs an operator.
     n2.run("hbmgr retry nameless,script,own", 200.0)
