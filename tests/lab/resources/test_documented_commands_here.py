@@ -88,6 +88,8 @@ def test_each_documented_command_succeeds_on_running_cluster(lab: Lab):
             lab.wait(lambda: n1.states("web")["n2"] == "UNKNOWN", "n1 finds n2 silent")
         where = settle(lab)
         program, *words = [NAMES.get(word, word) for word in shlex.split(line)]
+        if ALONE in words:  # a page may tell of the death of n1
+            words = ["n2" if word == "n1" else word for word in words]
         if "--to" in words:
             words[-1] = lab.peer_of(where.name).name
         ended = getattr(where, program)(*words)
