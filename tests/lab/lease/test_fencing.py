@@ -201,5 +201,7 @@ def test_hundred_network_splits_each_leave_exactly_one_node_running(lab, strip):
         lab.boot(gone)
         strip.plug_in(lab.node(gone))
         lab.node(gone).start_daemon()
-        lab.wait(lambda gone=gone: lab.node(gone).state("web") == "STOPPED", f"{gone} is back")
+        for node in lab.nodes:  # a cut is only a split if the nodes have heard each other before it
+            lab.wait_states(node, "web", {left.name: "STARTED", gone: "STOPPED"})
+        lab.wait(lambda known=known: not known(), f"{left.name} knows that {gone} is back")
     assert lab.overlaps() == []
