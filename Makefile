@@ -56,11 +56,11 @@ lint: venv ## ruff, mypy --strict, import contracts, spelling
 	$(BIN)/codespell $(PROSE)
 
 # Status 3: no stage has failed, but the table shows one that this machine cannot run in full. CI must run the lab.
-test: venv ## what each change must pass, as CI runs it (root for the lab; 10 minutes)
+test: venv ## what each change must pass, as CI runs it (root for the lab; its limit is 10 minutes)
 	@$(RUN_STAGES) --again --at-once 3 --only-these $(EACH_CHANGE) || [ $$? = 3 ]
 	@[ "$$CI" != true ] || packaging/can-run-lab
 
-test-all: venv setup-all ## each stage that has not passed for this tree (root; hours; STAGE='a b': only these; AGAIN=1: passed ones too)
+test-all: venv setup-all ## each stage that has not passed for this tree (root; the limit of each is 40 minutes; STAGE='a b': only these; AGAIN=1: passed ones too)
 	@$(RUN_STAGES) $(if $(AGAIN),--again) $(STAGE)
 
 test-results: venv ## the table of all stages for this tree; runs nothing
