@@ -6,7 +6,7 @@ import pytest
 from links_builders import make_config
 
 from opensvc_hb.core.model import effects as fx
-from opensvc_hb.core.model.events import ActionResult, NodeNotReset, Stored
+from opensvc_hb.core.model.events import ActionResult, BeatRepeated, NodeNotReset, Stored
 from opensvc_hb.core.model.messages import Ack, Beat, Entry, table_digest
 from opensvc_hb.core.model.node_state import new_node
 from opensvc_hb.core.model.states import ActionVerb, State
@@ -108,9 +108,9 @@ def test_last_announced_states_are_repeated_while_storing_fails():
     newest = beat(5, State.STOPPED, State.START_READY, State.STOPPED, acked=9)
     performer.perform([fx.Persist(Stored(incarnation=1)), fx.SendNow(newest, with_table=False)])
     said = beat(5, State.STARTED, State.UNKNOWN, State.STOPPED)
-    assert rest.calls[1:] == [("send", said, True)]
+    assert rest.calls[1:] == [("put", BeatRepeated(said)), ("send", said, True)]
     performer.perform([fx.SendNow(replace(newest, incarnation=2, sequence=1), with_table=False)])
-    assert rest.calls[2:] == []
+    assert rest.calls[3:] == []
 
 
 def test_start_does_not_begin_if_its_state_cannot_be_stored():
@@ -131,10 +131,11 @@ def test_slow_state_write_delays_service_starts_but_not_heartbeats():
     store.late = True
     newest = replace(BEAT, sequence=2)
     performer.perform([fx.Persist(Stored(incarnation=3)), start(), fx.SendNow(newest, with_table=False)])
-    assert [call[0] for call in rest.calls] == ["send", "send"]
+    assert [call[0] for call in rest.calls] == ["send", "put", "send"]
+    assert isinstance(rest.calls[1][1], BeatRepeated)
     store.end()
     performer.perform([fx.SendNow(replace(BEAT, sequence=3), with_table=False)])
-    assert [call[0] for call in rest.calls[2:]] == ["run", "action_began", "send"]
+    assert [call[0] for call in rest.calls[3:]] == ["run", "action_began", "send"]
 
 
 def test_start_waiting_for_state_write_can_be_cancelled():
