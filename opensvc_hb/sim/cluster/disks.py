@@ -324,8 +324,11 @@ class SlotReader:
         if read_content != self._last_content:
             is_first_read, self._is_first_read = self._is_first_read, False
             self._last_content, self._unchanged_since = read_content, now
+            is_known_write = write_id == self._accepted_id
             self._accepted_id, self._is_provisional = write_id, is_first_read
-            if not is_first_read:
+            if is_known_write:
+                pass  # as for the real listener, content from before a failed read is no new beat
+            elif not is_first_read:
                 self.port.put(ev.BeatReceived(self.link.id, beat, now))
             elif beat.restarting_for_s > 0:
                 beat_id = (beat.incarnation, beat.sequence)
