@@ -9,7 +9,7 @@ from typing import AbstractSet, Callable, Mapping, Optional
 
 from opensvc_hb.core.model.config import TakeoverPolicy
 from opensvc_hb.core.model.instance import obstacle
-from opensvc_hb.core.model.node_state import NodeState, Peer, Phase
+from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.peers.fencing import is_pinned_to_peer
 from opensvc_hb.core.queries.silence_times import last_readable_at
@@ -41,12 +41,12 @@ class TakeoverChecker:
         off = {name: host for name, host in hosts.items() if not host.is_on}
         if not off or core.in_standby() or len(hosts) != len(core.config.nodes):
             return
+        if any(_may_run_anything(peer) for peer in core.peers.values()):
+            return
         late_by = {name: self._late_by_s(node, core, calm_since, late_s, host) for name, host in off.items()}
         for name, instance in core.instances.items():
             service = core.config.services[name]
-            # A node that has not reported its services may run this one, even if the file does not list it.
-            unheard_nodes = [peer.node for peer in core.peers.values() if peer.services is None]
-            other_nodes = [other for other in (*service.nodes, *unheard_nodes) if other != node]
+            other_nodes = [other for other in service.nodes if other != node]
             delays = [late_by.get(other) for other in other_nodes]
             if not other_nodes or None in delays or obstacle(service, instance):
                 continue
@@ -88,6 +88,11 @@ class TakeoverChecker:
         if peer.fence is not None and (peer.fence.refusals > 0 or peer.node in self._world.faults.power):
             return None
         return overdue_s
+
+
+def _may_run_anything(peer: Peer) -> bool:
+    """Tell whether a peer is alive and has been unreadable all along, so that its services are unknown."""
+    return peer.liveness is Liveness.NOT_UNDERSTOOD and peer.services is None
 
 
 def _may_be_sending(peer: Peer, now: float, timeout_s: float) -> bool:
