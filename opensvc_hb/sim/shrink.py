@@ -3,6 +3,9 @@
 Delta debugging: drop ever smaller pieces of the schedule as long as the trial still fails in the same way. A
 line that does not apply does nothing, so every subset is a schedule. Then the cluster is simplified as far as
 that does not hide the failure.
+
+A machine's pause keeps its end. A longer pause breaks an assumption of the lease, and so would show two
+instances for another reason than the trial did.
 """
 
 from __future__ import annotations
@@ -61,7 +64,8 @@ class FailureShrinker:
         while offset > 0:
             offset = max(0, offset - chunk_size)
             schedule = list(self._best.schedule)
-            if self._still_fails(self._best.spec, schedule[:offset] + schedule[offset + chunk_size :]):
+            shorter = without_lines(schedule, range(offset, offset + chunk_size))
+            if len(shorter) < len(schedule) and self._still_fails(self._best.spec, shorter):
                 has_dropped = True
         return has_dropped
 
@@ -74,6 +78,22 @@ class FailureShrinker:
     def _try_spec(self, spec: Spec) -> None:
         if spec != self._best.spec:
             self._still_fails(spec, self._best.schedule)
+
+
+def without_lines(schedule: Sequence[ScriptLine], indexes: range) -> list[ScriptLine]:
+    """Return a schedule without some lines; the end of a pause stays as long as the pause does."""
+    kept = []
+    paused_nodes: set[str] = set()
+    for index, script_line in enumerate(schedule):
+        keyword, _, node = script_line.line.partition(" ")
+        if keyword == "resume" and node in paused_nodes:
+            paused_nodes.remove(node)
+        elif index in indexes:
+            continue
+        elif keyword == "pause":
+            paused_nodes.add(node)
+        kept.append(script_line)
+    return kept
 
 
 def _fewer_services(spec: Spec) -> Spec:

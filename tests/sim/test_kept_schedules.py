@@ -239,6 +239,150 @@ KEPT = {
           12.0     boot deb1
           30.0     key deb1 same
         """,
+    "a node is restored from a backup while its peer has a service in maintenance and no daemon": """
+        scene links=net:1.0,dio:1.0 start_s=0.1
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb1
+           1.0     unfreeze svc1 on deb2
+           1.5     backup deb2
+           2.0     freeze-start svc1 on deb1
+           2.5     daemon-kill deb1
+           3.0     kill deb2
+           3.1     restore deb2
+           3.2     boot deb2
+           6.0     daemon-start deb1
+        """,
+    "a node is restored with its memory next to a new daemon that has never heard it": """
+        scene links=net:1.0,dio:1.0 start_s=0.1 watchdog=True reboot_s=9.0
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb2
+           1.0     unfreeze svc1 on deb1
+           2.0     snapshot deb2
+           2.5     switch svc1 on deb2
+           3.5     kill deb2
+           4.0     daemon-kill deb1
+           4.05    daemon-start deb1
+           6.0     action svc1 stop on deb2 takes 3s
+           6.0     revert deb2
+           6.01    resume deb2
+        """,
+    "a daemon is restarted while it listens to a copy that has taken its place": """
+        scene links=net:1.0,dio:1.0 start_s=0.1 has_twins=True
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb2
+           2.0     daemon-kill deb2
+           2.1     copy-on deb2
+           5.0     unfreeze svc1 on deb1
+           6.0     daemon-start deb2
+           7.0     daemon-kill deb2
+           7.1     daemon-start deb2
+        """,
+    "the last beat of a dead node, with its pill, is read only after confirm-dead": """
+        scene links=net:1.0,dio:1.0 start_s=0.1
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb1
+           1.0     unfreeze svc1 on deb2
+           2.0     cut net deb1<>deb2
+           2.0     disk deb1 fails
+           2.1     kill deb2
+           2.2     boot deb2
+           5.0     kill deb2
+           6.0     confirm-dead deb2 on deb1
+           7.0     disk deb1 works
+        """,
+    "takeover = ask, and the dead peer had confirmed this node dead": """
+        scene links=net:1.0,dio:1.0 start_s=0.1 takeover=ask gone=kill@deb1
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb1
+           1.0     unfreeze svc1 on deb2
+           2.0     kill deb2
+           4.0     confirm-dead deb2 on deb1
+        """,
+    "a monitored service dies on the last node, and may not be restarted": """
+        scene links=net:1.0,dio:1.0 start_s=0.1 limit_s=3.0 evaluate_every_s=1.0 monitor=switch gone=kill@deb2
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb1
+           2.0     resources svc1 down on deb1
+        """,
+    "an operator's start waits for a claim, and the silent node returns with the service": """
+        scene links=net:1.0,dio:1.0 start_s=0.1 takeover=ask
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb1
+           1.0     unfreeze svc1 on deb2
+           2.0     cut net deb1<>deb2
+           2.0     disk deb2 hangs
+           4.0     start svc1 on deb2
+           4.05    heal
+        """,
+    "a node that has lost its store raises its incarnation, and its store is slow": """
+        scene links=net:1.0 start_s=0.1
+           0.0     boot deb1
+           0.0     boot deb2
+           1.0     unfreeze svc1 on deb2
+           2.0     kill deb1
+           2.1     lose-store deb1
+           2.2     daemon-kill deb2
+           2.25    daemon-start deb2
+           2.3     cut net deb2>deb1
+           2.3     boot deb1
+           2.35    store deb1 takes 0.6
+           2.4     heal
+        """,
+    "a stopping daemon refuses freeze-stop of a service that is not ready yet": """
+        scene links=net:1.0,dio:1.0 start_s=0.1
+           0.0     boot deb1
+           0.0     boot deb2
+           0.4     action svc1 start on deb1 late 5s
+           0.5     unfreeze svc1 on deb1
+           1.0     cut all deb2>deb1
+           1.0     daemon-stop deb1
+           1.05    freeze-stop svc1 on deb1
+        """,
+    "a node loses its last service while its daemon is down, and the other daemons restart": """
+        scene nodes=3 links=net:2.0 services=svc1@deb1+deb2 start_s=0.1 limit_s=3.0
+           0.0     boot deb1
+           0.0     boot deb2
+           0.0     boot deb3
+           0.5     configure deb3 services=svc1@deb3
+           1.0     daemon-kill deb3
+           1.1     configure deb3 services=svc1@deb1+deb2
+           1.2     daemon-start deb3
+           2.0     unfreeze svc1 on deb1
+        """,
+    "a service that avoids another one starts first after both have lost the lease": """
+        scene links=net:1.0,dio:1.0 services=svc1,svc2 start_s=0.1 relations=svc1/hard_anti_affinity/svc2
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb1
+           1.5     unfreeze svc2 on deb1
+           2.5     action svc2 verify on deb1 takes 2s
+           2.5     kill deb2
+           4.0     confirm-dead deb2 on deb1
+           4.1     daemon-pause deb1
+           5.1     daemon-resume deb1
+           8.0     boot deb2
+        """,
+    "a pill stays unwritten while the other node takes over in turn": """
+        scene links=net:1.0,dio:1.0 start_s=0.1
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb2
+           1.0     unfreeze svc1 on deb1
+           2.0     cut net deb1<>deb2
+           2.0     daemon-pause deb2
+           2.5     crash deb1 pause 0
+           3.5     daemon-resume deb2
+           6.0     cut all deb1>deb2
+           6.1     daemon-resume deb1
+           7.0     heal
+        """,
 }
 
 

@@ -20,7 +20,7 @@ from opensvc_hb.sim.scenarios.cluster_spec import NODES, Spec
 from opensvc_hb.sim.scenarios.nodes import MACHINE_PAUSE_SHARE
 from opensvc_hb.sim.scenarios.profiles import Profile
 from opensvc_hb.sim.scenarios.script import ScriptLine
-from opensvc_hb.sim.shrink import FailureShrinker
+from opensvc_hb.sim.shrink import FailureShrinker, without_lines
 from opensvc_hb.sim.trial import Trial, draw_trial, execute_trial, run_trial
 
 pytestmark = pytest.mark.patient
@@ -295,3 +295,10 @@ def test_failing_fault_schedule_can_be_saved_as_replayable_scenario(shortest):
     seen = [line.split(maxsplit=1)[1] for line in shortest.violation.lines if line.split()[1] != "-"]
     assert seen
     assert [line for line in seen if line not in said] == []
+
+
+def test_shrinking_never_makes_the_pause_of_a_machine_longer():
+    """A machine that never resumes has two instances for a reason that the trial did not have."""
+    schedule = [ScriptLine(1.0, "pause deb1"), ScriptLine(1.1, "resume deb1"), ScriptLine(2.0, "kill deb2")]
+    assert without_lines(schedule, range(1, 3)) == schedule[:2]
+    assert without_lines(schedule, range(2)) == schedule[2:]

@@ -24,9 +24,10 @@ from opensvc_hb.core.model.node_state import OVERDUE, Claim, DrainRequest, NodeS
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.model.states import START_VERBS
 from opensvc_hb.core.queries.silence_times import claimable_at, slot_problem, takeover_timeout_s
+from opensvc_hb.core.queries.summarise import IDLE
 from opensvc_hb.core.rules.situation import ProofState
 from opensvc_hb.core.turn import Turn
-from opensvc_hb.core.writers import next_start
+from opensvc_hb.core.writers import next_start, pending_stop
 from opensvc_hb.errors import ExitCode
 
 # A read of the peer's slot is usable for a claim for this fraction of the timeout; then it is read again.
@@ -264,16 +265,22 @@ def _refuse_claim(turn: Turn, peer: Peer, claim: Claim, why: str, peer_writes: b
         turn.journal("", "alarm", f"the lease of {peer.node} was not acquired", detail)
     turn.put_peer(replace(peer, claim=refused_claim))
     turn.mark_all_dirty()
+    remedy = "" if peer_writes else f". If {peer.node} is off: hbmgr confirm-dead {peer.node} --reason TEXT"
     for instance in list(turn.instances.values()):
-        awaits_start = any(waiter.verb in START_VERBS for waiter in instance.pending)
-        if instance.next_start.takeover_requested or awaits_start:
-            _refuse_takeover(turn, instance, why)
+        if instance.next_start.takeover_requested or awaits_start(instance):
+            refuse_start_order(turn, instance, why + remedy)
 
 
-def _refuse_takeover(turn: Turn, instance: Instance, reason: str) -> None:
-    """Refuse the operator's takeover order, so that the service does not start later unattended."""
+def awaits_start(instance: Instance) -> bool:
+    """Tell whether an operator waits for a start that has not begun."""
+    return instance.state in IDLE and any(waiter.verb in START_VERBS for waiter in instance.pending)
+
+
+def refuse_start_order(turn: Turn, instance: Instance, reason: str) -> Instance:
+    """Refuse an operator's order that waited for a proof, so that nothing starts later unattended."""
     for waiter in instance.pending:
         if waiter.verb in START_VERBS:
             turn.reply(waiter.command_id, ExitCode.REFUSED, f"{instance.service}: not started: {reason}")
     other_waiters = tuple(w for w in instance.pending if w.verb not in START_VERBS)
-    turn.put(replace(next_start.request_takeover(instance, False), pending=other_waiters))
+    instance = pending_stop.freeze_after(next_start.withdraw_order(instance), None)
+    return turn.put(replace(instance, pending=other_waiters))

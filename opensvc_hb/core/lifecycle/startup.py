@@ -20,7 +20,7 @@ from opensvc_hb.core.model.journal_entry import BOOTED, RESTARTED, Facts
 from opensvc_hb.core.model.monitored_resources import MonitoredResources
 from opensvc_hb.core.model.node_state import Lease, NodeState, Peer, Phase
 from opensvc_hb.core.model.replace import replace
-from opensvc_hb.core.model.states import FROZEN, RUNNING, UP, ActionVerb, Avail, State
+from opensvc_hb.core.model.states import FROZEN, PERMISSIVE, RUNNING, UP, ActionVerb, Avail, State
 from opensvc_hb.core.model.stored_state import StoredInstance
 from opensvc_hb.core.model.target import allows_running
 from opensvc_hb.core.peers import duplicate_node, restart_promises
@@ -255,12 +255,22 @@ def keep_orphans(
     # epoch or the guardian's protection. An empty list of services is distrusted too: the directory may be
     # missing. `config_complete` means that every service's file was read. `is_final` means that an operator
     # wants the records dropped, even of running services.
-    config_complete = config_complete and bool(turn.config.services)
     orphans = {name: record for name, record in stored_records.items() if name not in turn.config.services}
+    if config_complete and not turn.config.services:
+        config_complete = False
+        orphans = {name: _left_to_peers(turn, record) for name, record in orphans.items()}
     turn.update(orphans={} if config_complete else orphans, config_is_complete=config_complete)
     for name, record in orphans.items() if config_complete and not is_final else ():
         if record.state in RUNNING:
             _manage_without_file(turn, name, record)
+
+
+def _left_to_peers(turn: Turn, record: StoredInstance) -> StoredInstance:
+    """Return the record of a stopped service such that it starts here only after all peers know of it."""
+    # A node may have no service for good. Its beats must then say so, or the peers would wait for ever.
+    if record.state not in PERMISSIVE:
+        return record
+    return replace(record, uninformed_peers=tuple(sorted(turn.peers)))
 
 
 def _manage_without_file(turn: Turn, name: str, record: StoredInstance) -> None:

@@ -14,6 +14,7 @@ class DuplicateCheck:
     """A node that has booted, or suspects a duplicate, sends no beats until its name proves free."""
 
     since: float  # when the check began
+    is_suspicion: bool = False  # whether a sign of a duplicate caused the check; a new daemon then resumes it
     # for each of this node's own links, the time when listening began; None while listening fails
     listening: Mapping[str, Optional[float]] = field(default_factory=dict)
     evidence_at: Optional[float] = None  # when another machine with this node's name was last noticed

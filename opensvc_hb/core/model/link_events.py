@@ -88,6 +88,7 @@ class SlotView:
     is_blank: bool = False  # the slot has never been written
     dead_node_tags: frozenset[int] = frozenset()  # the nodes that the writer has confirmed dead
     heeds_waivers: bool = False  # whether the writer's release reads `dead_node_tags` in our slot
+    maintenance_tags: frozenset[int] = frozenset()  # the services that the writer has in maintenance mode
 
 
 @dataclass(frozen=True)

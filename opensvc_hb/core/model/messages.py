@@ -17,6 +17,7 @@ from opensvc_hb.core.model.states import PERMISSIVE, UP, State
 from opensvc_hb.core.model.target import TargetOrder
 
 DIGEST_BYTES = 8
+SERVICE_TAGS = 448  # the number of values of `service_tag`; a lease block has room for so many bits
 FILE_DIGEST_CHARS = 3  # base 64 characters; two versions of a file collide once in 262,144 times
 # With more than two nodes, a service without a file gets the digest of its line in the `services` file. This
 # prefix marks such a digest.
@@ -123,6 +124,8 @@ class Beat:
     claimed_node: str = ""
     # the `node_tag` of each node that the sender has confirmed dead; written to the lease block only, too
     dead_node_tags: frozenset[int] = frozenset()
+    # the `service_tag` of each service that the sender may run without a lease; in the lease block only, too
+    maintenance_tags: frozenset[int] = frozenset()
     knows_targets: bool = True  # whether the sender obeys targets; release 0.1.0 and OpenHA do not
     # whether this is only a query, by which a machine that has just booted asks if another machine has its
     # node name. A query does not count as a heartbeat.
@@ -165,6 +168,8 @@ class LeaseBlock:
     # against such a node, so that node must not claim it.
     dead_node_tags: frozenset[int] = frozenset()
     heeds_waivers: bool = False  # whether the writer's release reads `dead_node_tags`
+    # the `service_tag` of each service in maintenance mode. Such a service outlives the writer's lease.
+    maintenance_tags: frozenset[int] = frozenset()
 
 
 def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
@@ -197,6 +202,7 @@ def repeat_beat(announced: Beat, newest: Beat) -> Optional[Beat]:
         claimed_node=newest.claimed_node,
         # A new daemon would believe a stored confirmation, so the slot keeps it until its end is stored.
         dead_node_tags=announced.dead_node_tags | newest.dead_node_tags,
+        maintenance_tags=announced.maintenance_tags | newest.maintenance_tags,
         node_degraded=newest.node_degraded,
         sent_at=newest.sent_at,
     )
@@ -211,6 +217,12 @@ def node_tag(node: str) -> int:
     """Return the 16-bit tag by which a lease block names a node; the names of 63 nodes would not fit."""
     # If two nodes have the same tag, a takeover waits for a person without need. Nothing runs twice.
     return zlib.crc32(node.encode()) & 0xFFFF
+
+
+def service_tag(service: str) -> int:
+    """Return the number of the bit by which a lease block names a service."""
+    # If two services have the same tag, a takeover may wait for a person without need. Nothing runs twice.
+    return zlib.crc32(service.encode()) % SERVICE_TAGS
 
 
 def digest_line(entry: Entry) -> str:

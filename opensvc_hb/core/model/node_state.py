@@ -259,6 +259,7 @@ class Peer:
     failed_to_stop: frozenset[str] = frozenset()  # the services that the peer failed to stop when it left
     confirmed_dead: bool = False  # whether an operator or fencing confirmed its death; a beat clears it
     confirmation: Confirmation = Confirmation()  # the operator's last `confirm-dead` for the peer
+    last_writes_read: frozenset[str] = frozenset()  # the slots that gave a beat since its confirmed death
     heeds_waivers: bool = False  # whether the peer's last valid slot was of a release that reads waivers
     liveness: Liveness = Liveness.UNPROVEN  # the last verdict on whether the peer is alive
     drain: Optional[DrainRequest] = None  # our request that the listeners deliver queued heartbeats

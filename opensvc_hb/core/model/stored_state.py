@@ -63,3 +63,4 @@ class Stored:
     instances: Mapping[str, StoredInstance] = field(default_factory=dict)
     peers: Mapping[str, StoredPeer] = field(default_factory=dict)
     standby: StandbyOrders = ()
+    suspects_duplicate: bool = False  # the daemon was listening for another machine with this node's name

@@ -55,6 +55,7 @@ class Summary:
     # (heartbeat name, OpenSVC name) of instances that have checks, or run with monitored resources
     watched: tuple[tuple[str, str], ...] = ()
     idle: tuple[str, ...] = ()  # instances that a decision may start
+    in_maintenance: tuple[str, ...] = ()  # FROZEN_START instances
     awaiting_exemption: tuple[str, ...] = ()  # FROZEN_START instances not acknowledged by all peers
     # FROZEN_START instances whose target is on: they wait for this node's lease
     awaiting_unfreeze: tuple[str, ...] = ()

@@ -6,8 +6,8 @@ listens to its own lines, reads its own slot and the peers' reports (`DuplicateC
 speaks there, nothing starts here (rows T1 and T2) until that one has been silent for the timeout T.
 
 `SHORT_CHECK_SHARE` of T suffices if a peer's present daemon has missed a node of our name for the timeout and
-saw that its lease was not renewed, or if services run here already. A daemon that restarts makes no check:
-its services need beats.
+saw that its lease was not renewed, or if services run here already. A daemon that restarts makes no check,
+because its services need beats. It only resumes a check that the previous daemon has not finished.
 
 Remaining duplicates are found by numbers: a peer, or our own slot, knows a higher incarnation than we ever
 had. The first time our store was lost, and we begin above it. If the peer had acknowledged us before, it is
@@ -58,6 +58,8 @@ def initial_name_check(event: DaemonStarted, now: float) -> Optional[DuplicateCh
     # store: its incarnation is then lower than any duplicate's, so its heartbeats are not mistaken for
     # theirs, and its slot reveals it to them.
     config = event.config
+    if event.stored.suspects_duplicate and not event.first_start:
+        return DuplicateCheck(now, is_suspicion=True)
     is_blank = event.stored.incarnation == 0 and bool(config.lease_links)
     needs_check = event.first_start and not event.lease_services and config.protocol is Protocol.NATIVE
     return DuplicateCheck(now) if needs_check and not is_blank and config.links_from(config.node) else None
@@ -178,6 +180,8 @@ def end_check_if_due(turn: Turn) -> None:
     check_ended_at = None if state.duplicates.check_done else turn.now
     signs = replace(state.duplicates, check_done=True, check_ended_at=check_ended_at)
     turn.update(dup_check=None, duplicates=signs)
+    if name_check.is_suspicion:
+        turn.persist()
     for peer in list(turn.peers.values()):
         turn.put_peer(replace(peer, heard_since=turn.now))  # the peer could not hear us until now
     text = f"no other machine uses the name {state.config.node}"
@@ -245,7 +249,8 @@ def _end_exemptions(turn: Turn) -> None:
 
 def _start_check(turn: Turn, highest_incarnation: int, reason: str) -> None:
     """Stop sending beats, and begin the duplicate name check."""
-    turn.update(dup_check=DuplicateCheck(turn.now, highest=highest_incarnation))
+    turn.update(dup_check=DuplicateCheck(turn.now, is_suspicion=True, highest=highest_incarnation))
+    turn.persist()
     turn.journal("", "node", f"listens whether another machine uses the name {turn.config.node}", reason)
     turn.mark_all_dirty()
 
@@ -328,7 +333,8 @@ def _reincarnate(turn: Turn, highest_seen: int, why: str, is_duplicate: bool = F
     if state.unconfirmed_from is not None:
         turn.update(unconfirmed_from=turn.next_sequence)
     for peer in list(turn.peers.values()):
-        turn.put_peer(_without_acks(peer))
+        confirmation = replace(peer.confirmation, sequence=0)  # every beat of the new incarnation carries it
+        turn.put_peer(replace(_without_acks(peer), confirmation=confirmation))
     turn.persist()
     turn.send()
 

@@ -1,13 +1,16 @@
 """Which services are under maintenance, and need no lease since every peer leaves them alone?
 
-Services that are FROZEN_START here, once every peer has acknowledged that state.
+Services that are FROZEN_START here, once every peer has acknowledged that state. A peer stores what it
+has acknowledged. It may lose its store, or get an older one, so the slot names these services as well.
 
-Called by `step`, every turn.
+Called by `step`: every turn, and when a slot was read.
 """
 
 from __future__ import annotations
 
+from opensvc_hb.core.model.events import LinkDrained
 from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.messages import service_tag
 from opensvc_hb.core.model.node_state import Peer
 from opensvc_hb.core.model.replace import replace
 from opensvc_hb.core.peers import openha_peer
@@ -34,6 +37,23 @@ def update_exemptions(turn: Turn) -> None:
         if peers and all(_peer_will_not_start(peer, instance, summary.digest) for peer in peers):
             turn.put(replace(instance, lease_exempt=True))
             turn.persist()
+
+
+def on_slot_read(turn: Turn, event: LinkDrained) -> None:
+    """Record the services that a peer's slot shows in maintenance mode, unless its beats report on them."""
+    slot = event.slot
+    if slot is None or not slot.maintenance_tags:
+        return
+    for peer in list(turn.peers.values()):
+        if event.link_id not in peer.links:
+            continue
+        unreported = turn.instances.keys() - peer.table.keys()
+        frozen = {name for name in unreported if service_tag(name) in slot.maintenance_tags}
+        if frozen <= peer.maintenance - peer.failed_to_stop:
+            continue
+        maintenance = peer.maintenance | frozen
+        turn.put_peer(replace(peer, maintenance=maintenance, failed_to_stop=peer.failed_to_stop - frozen))
+        turn.dirty.update(frozen)
 
 
 def _peer_will_not_start(peer: Peer, instance: Instance, digest: bytes) -> bool:

@@ -74,7 +74,11 @@ def on_beat(turn: Turn, event: ev.BeatReceived) -> None:
             turn.journal("", "peer", f"old beats of {peer.node} arrive", "an earlier daemon has read them")
             turn.send()
         return
-    has_restarted = peer.heard and beat.incarnation > peer.incarnation
+    if _may_be_last_write(turn, peer, event.link_id):
+        turn.put_peer(replace(peer, last_writes_read=peer.last_writes_read | {event.link_id}))
+        return
+    was_known = peer.heard or peer.incarnation > 0  # to this daemon, or to an earlier one
+    has_restarted = was_known and beat.incarnation > peer.incarnation
     is_first = not peer.heard or has_restarted or peer.is_openha
     if is_first:
         peer = replace(_on_first_beat(turn, peer, beat), openha=None, awaits_first_table=has_restarted)
@@ -92,7 +96,7 @@ def on_beat(turn: Turn, event: ev.BeatReceived) -> None:
     if peer.confirmed_dead:
         turn.persist()
     peer = note_contact(turn.state, peer, turn.now)
-    peer = replace(peer, drain=None, confirmed_dead=False, claim=None)
+    peer = replace(peer, drain=None, confirmed_dead=False, last_writes_read=frozenset(), claim=None)
     turn.put_peer(peer)
     update_liveness(turn, peer.node)
 
@@ -111,6 +115,15 @@ def on_openha_beat(turn: Turn, event: ev.OpenHaBeatReceived) -> None:
 def _is_replay(peer: Peer, beat: Beat) -> bool:
     """Tell whether a beat is a replay: an earlier daemon here has already read it or a later one."""
     return not peer.heard and beat.incarnation == peer.incarnation and beat.sequence <= peer.stored_sequence
+
+
+def _may_be_last_write(turn: Turn, peer: Peer, link_id: str) -> bool:
+    """Tell whether a beat may be what a dead peer left in its slot; only a second beat proves it alive."""
+    # If our disk failed before the peer died, we read its last beat only now. That beat would void the
+    # confirmation, and its poison pill would stop the services that were started here since.
+    if not peer.confirmed_dead or link_id in peer.last_writes_read:
+        return False
+    return any(link.id == link_id and link.type.is_slot for link in turn.config.links_from(peer.node))
 
 
 def _on_first_beat(turn: Turn, peer: Peer, beat: Beat) -> Peer:

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from typing import Optional
 
-from opensvc_hb.core.model.messages import Ack, Beat, LinkAck, link_tag, node_tag
+from opensvc_hb.core.model.messages import Ack, Beat, LinkAck, link_tag, node_tag, service_tag
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Peer, Phase, Sent
+from opensvc_hb.core.model.states import PERMISSIVE, State
 from opensvc_hb.core.model.stored_state import Stored, StoredPeer
 from opensvc_hb.core.queries.fence_turns import announced_turn
 from opensvc_hb.core.queries.silence_times import claimable_at, may_hold_lease
@@ -48,15 +49,32 @@ def make_beat(state: NodeState) -> Beat:
         left=state.phase is Phase.LEFT,
         claimed_node=claimed_node(state),
         dead_node_tags=frozenset(node_tag(peer.node) for peer in state.peers.values() if peer.confirmed_dead),
+        maintenance_tags=_maintenance_tags(state),
         sees_duplicate=_sees_duplicate(state),
         node_degraded=bool(state.degraded_reason),
-        partial=len(table) < len(state.instances)
-        or bool(state.orphans or state.inherited or state.abandoned),
+        partial=len(table) < len(state.instances) or _may_have_unmanaged_services(state),
         macs=state.mac_addresses,
         sent_at=state.step_at,
         standby=state.standby,
         fence_turn=announced_turn(state),
     )
+
+
+def _maintenance_tags(state: NodeState) -> frozenset[int]:
+    """Return the tags of the services that may keep running here after the lease has expired."""
+    if state.config.policies.takeover_frozen:
+        return frozenset()
+    names = list(summary_of(state).in_maintenance)
+    names += [name for name, record in state.orphans.items() if record.state is State.FROZEN_START]
+    return frozenset(map(service_tag, names))
+
+
+def _may_have_unmanaged_services(state: NodeState) -> bool:
+    """Tell whether a service that is not configured may run here, or may start without the peers' consent."""
+    for record in state.orphans.values():
+        if record.state not in PERMISSIVE or not state.peers.keys() <= set(record.uninformed_peers):
+            return True
+    return bool(state.inherited or state.abandoned)
 
 
 def _link_acks(state: NodeState, peer: Peer) -> tuple[LinkAck, ...]:
@@ -100,7 +118,8 @@ def make_stored_state(state: NodeState) -> Stored:
         )
         for peer in state.peers.values()
     }
-    return Stored(state.incarnation, instances, peers, state.standby)
+    suspects_duplicate = state.dup_check is not None and state.dup_check.is_suspicion
+    return Stored(state.incarnation, instances, peers, state.standby, suspects_duplicate)
 
 
 def record_sent(sent_beats: tuple[Sent, ...], beat_seq: int, at: float, longest_s: float) -> tuple[Sent, ...]:

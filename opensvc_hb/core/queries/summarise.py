@@ -154,6 +154,7 @@ def _groups_of(state: NodeState, instance: Instance) -> dict[str, Any]:
         "watched": service is not None
         and (service.check_timeout_s or (is_started and service.monitoring.resources)),
         "idle": instance.state in IDLE,
+        "in_maintenance": instance.state is State.FROZEN_START,
         "awaiting_exemption": instance.state is State.FROZEN_START and not instance.lease_exempt,
         "awaiting_unfreeze": instance.state is State.FROZEN_START and _is_target_on(instance),
         "awaiting_retry": instance.state is State.START_FAILED and instance.next_start.failure is not None,

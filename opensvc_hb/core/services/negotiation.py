@@ -273,7 +273,19 @@ def apply_verdict(turn: Turn, name: str) -> None:
         _claim_or_fence(turn, instance)
         _note_block(turn, turn.instances[name], rule)
     else:
+        instance = _end_blocked_order(turn, instance, rule)
         _note_block(turn, start_order.defer_start(turn, instance) if rule.when.peer_first else instance, rule)
+
+
+def _end_blocked_order(turn: Turn, instance: Instance, rule: Rule) -> Instance:
+    """If an operator's start waited for a proof and a row now forbids the start, refuse that order."""
+    ends_by_itself = rule.when.proof is ProofState.EARLY or rule.when.peer_first
+    if rule.verdict is not Verdict.HOLD or ends_by_itself:
+        return instance
+    has_unused_consent = instance.next_start.takeover_requested and not instance.pending
+    if has_unused_consent or claim.awaits_start(instance):
+        return claim.refuse_start_order(turn, instance, f"{rule.sentence} (rule {rule.id})")
+    return instance
 
 
 def _claim_or_fence(turn: Turn, instance: Instance) -> None:

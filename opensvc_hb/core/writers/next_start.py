@@ -24,8 +24,14 @@ def with_last_error(instance: Instance, message: Optional[str]) -> Instance:
     return replace(instance, next_start=replace(instance.next_start, last_error=message))
 
 
-def request_takeover(instance: Instance, is_requested: bool = True) -> Instance:
-    return replace(instance, next_start=replace(instance.next_start, takeover_requested=is_requested))
+def request_takeover(instance: Instance) -> Instance:
+    return replace(instance, next_start=replace(instance.next_start, takeover_requested=True))
+
+
+def withdraw_order(instance: Instance) -> Instance:
+    """Forget what an operator has allowed for one start: a takeover, or a start against the relations."""
+    start = replace(instance.next_start, takeover_requested=False, ignores_relations=False)
+    return replace(instance, next_start=start)
 
 
 def ignore_relations(instance: Instance) -> Instance:

@@ -163,8 +163,10 @@ def _encode_payload(stored: Stored, max_chars: Optional[int], record_cache: Reco
         }
     )
     standby_orders = [order._replace(reason=order.reason[:max_chars]) for order in stored.standby]
-    standby_json = f',"standby":{_to_json(standby_orders)}' if standby_orders else ""
-    body = f'{{"incarnation":{stored.incarnation},"instances":{instances},"peers":{peers}{standby_json}}}'
+    optional_keys = f',"standby":{_to_json(standby_orders)}' if standby_orders else ""
+    if stored.suspects_duplicate:
+        optional_keys += ',"suspects_duplicate":true'
+    body = f'{{"incarnation":{stored.incarnation},"instances":{instances},"peers":{peers}{optional_keys}}}'
     # An operator's text may contain command-line bytes that are not valid UTF-8; they are preserved.
     return body.encode("utf-8", "surrogatepass")
 
@@ -175,6 +177,7 @@ def _decode_payload(payload: bytes) -> Stored:
     return Stored(
         incarnation=payload_json["incarnation"],
         standby=orders_from_json(payload_json.get("standby", ())),
+        suspects_duplicate=bool(payload_json.get("suspects_duplicate", False)),
         instances={
             name: StoredInstance(
                 state=State[json_fields["state"]],

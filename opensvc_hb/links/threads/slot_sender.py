@@ -208,6 +208,7 @@ class SlotSender(Sender):
             claimed_node=beat.claimed_node,
             counts_from_beat=True,
             dead_node_tags=beat.dead_node_tags,
+            maintenance_tags=beat.maintenance_tags,
             heeds_waivers=True,
         )
         return self._lease_seal.encode(lease_block, datagram)

@@ -101,6 +101,7 @@ class SlotWatch:
             incarnation=lease.incarnation,
             sequence=lease.sequence if lease.counts_from_beat else 0,
             dead_node_tags=lease.dead_node_tags,
+            maintenance_tags=lease.maintenance_tags,
             heeds_waivers=lease.heeds_waivers,
         )
         return slot_view, Received(slot.datagram, is_baseline)

@@ -8,9 +8,9 @@ or to a `NoLease` with the reason.
 Layout, version 1, numbers big-endian: magic (8 bytes), version (1), flags (1), key id (2), cluster tag (8),
 link tag (4), incarnation (8), sequence (8), write count (8), longest timeout in seconds (8, a double),
 lengths of the node's name (1) and of the claimed node's name (1), both names, the number of nodes that the
-writer has confirmed dead (1), the tag of each (2), zeros, and the seal (last 16). Flag 1 is
-`LeaseBlock.counts_from_beat`, and flag 2 is `LeaseBlock.heeds_waivers`. Older releases write zeros for the
-flags and the tags, and ignore them.
+writer has confirmed dead (1), the tag of each (2), zeros, one bit for each tag of a service in maintenance
+mode (56), and the seal (last 16). Flag 1 is `LeaseBlock.counts_from_beat`, and flag 2 is
+`LeaseBlock.heeds_waivers`. Older releases write zeros for the flags and all tags, and ignore them.
 
 The seal is a keyed BLAKE2b over the block and the digest of the slot's datagram, so a torn write never
 verifies. Its key is derived from the cluster's key for one cluster, node and link. The block has no secret
@@ -28,7 +28,7 @@ import struct
 from dataclasses import dataclass
 from typing import Union
 
-from opensvc_hb.core.model.messages import LeaseBlock
+from opensvc_hb.core.model.messages import SERVICE_TAGS, LeaseBlock
 from opensvc_hb.links.wire.head import NODE_NAME_MAX_BYTES
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
@@ -42,6 +42,8 @@ _FLAG_HEEDS_WAIVERS = 2
 _TAG = struct.Struct("!H")
 _MAC_BYTES = 16
 _MAC_POS = BLOCK_BYTES - _MAC_BYTES
+_BITMAP_BYTES = SERVICE_TAGS // 8
+_BITMAP_POS = _MAC_POS - _BITMAP_BYTES
 _DIGEST_BYTES = 32
 _ZERO_BLOCK = bytes(BLOCK_BYTES)
 _PERSON = b"opensvc_hb lease"
@@ -98,7 +100,8 @@ class LeaseSeal:
         packed_tags = bytes([len(block.dead_node_tags)]) + b"".join(
             map(_TAG.pack, sorted(block.dead_node_tags))
         )
-        unsigned_block = (packed_fields + b"".join(node_names) + packed_tags).ljust(_MAC_POS, b"\0")
+        unsigned_block = (packed_fields + b"".join(node_names) + packed_tags).ljust(_BITMAP_POS, b"\0")
+        unsigned_block += _encode_bitmap(block.maintenance_tags)
         assert len(unsigned_block) == _MAC_POS, "the tags of all nodes of a cluster fit"
         return unsigned_block + self._mac(key, unsigned_block, datagram)
 
@@ -162,7 +165,7 @@ def parse_unverified(block_bytes: bytes) -> Union[UnverifiedLease, NoLease]:
         return NoLease("its lease is malformed: a name is not UTF-8")
     tags_start = names_end + 1
     tags_end = tags_start + _TAG.size * block_bytes[names_end]
-    if tags_end > _MAC_POS:
+    if tags_end > _BITMAP_POS:
         return NoLease("its lease is malformed: it lists too many dead nodes")
     block = LeaseBlock(
         node,
@@ -174,5 +177,15 @@ def parse_unverified(block_bytes: bytes) -> Union[UnverifiedLease, NoLease]:
         counts_from_beat=bool(flags & _FLAG_COUNTS_FROM_BEAT),
         dead_node_tags=frozenset(tag for (tag,) in _TAG.iter_unpack(block_bytes[tags_start:tags_end])),
         heeds_waivers=bool(flags & _FLAG_HEEDS_WAIVERS),
+        maintenance_tags=_decode_bitmap(block_bytes[_BITMAP_POS:_MAC_POS]),
     )
     return UnverifiedLease(key_id, cluster_tag, link_tag, block)
+
+
+def _encode_bitmap(tags: frozenset[int]) -> bytes:
+    return sum(1 << tag for tag in tags).to_bytes(_BITMAP_BYTES, "big")
+
+
+def _decode_bitmap(bitmap: bytes) -> frozenset[int]:
+    bits = int.from_bytes(bitmap, "big")
+    return frozenset(tag for tag in range(bits.bit_length()) if bits & (1 << tag))

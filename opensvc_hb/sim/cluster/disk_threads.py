@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from functools import partial
 from operator import contains
-from typing import Callable, Optional
+from typing import Callable, Iterable, Optional
 
 from opensvc_hb.core.model.config import Link
 from opensvc_hb.core.model.events import Event
-from opensvc_hb.core.model.messages import Beat
+from opensvc_hb.core.model.messages import Beat, service_tag
 from opensvc_hb.sim.cluster.clones import poll_slot
 from opensvc_hb.sim.cluster.disks import DaemonPort, Disk, SlotReader, SlotWriter, run_thread
 from opensvc_hb.sim.cluster.hosts import Host
@@ -46,6 +46,16 @@ def has_restart_notice(sim_state: SimState, node: str) -> bool:
     beat = beat_in_slot(sim_state, node)
     has_lease_link = node in sim_state.hosts[node].config.lease_links
     return not has_lease_link or (beat is not None and beat.restarting_for_s > 0)
+
+
+def has_maintenance_notice(sim_state: SimState, node: str, services: Iterable[str]) -> bool:
+    """Tell whether a node's slot names those of the services that are up there; True without a lease."""
+    host = sim_state.hosts[node]
+    if node not in host.config.lease_links:
+        return True
+    beat = beat_in_slot(sim_state, node)
+    tags = frozenset() if beat is None else beat.maintenance_tags
+    return all(service_tag(name) in tags for name in services if name in host.running)
 
 
 def beat_in_slot(sim_state: SimState, node: str) -> Optional[Beat]:

@@ -341,5 +341,6 @@ class SlotReader:
             incarnation=beat.incarnation,
             sequence=beat.sequence,
             dead_node_tags=beat.dead_node_tags,
+            maintenance_tags=beat.maintenance_tags,
             heeds_waivers=True,
         )

@@ -85,9 +85,9 @@ class DiskReservations:
     def _poll_disks(self) -> None:
         sim_state = self._sim_state
         for node, host in sim_state.hosts.items():
-            if host.core is None or host.asleep:
-                continue
             for name in tuple(self.unreserved_since):
+                if host.core is None or host.asleep:  # the daemon may die while it handles a report
+                    break
                 lost_instance = host.core.instances.get(name)
                 if lost_instance is not None and lost_disks(lost_instance):
                     sim_state.post(node, DisksReleased(name, lost_instance.epoch))

@@ -126,3 +126,29 @@ def current_rule(host: Host, service: str, now: float) -> Optional[Rule]:
     if core_state is None or service not in core_state.instances:
         return None
     return matching_rule(core_state, core_state.instances[service], host.local_time(now))
+
+
+# The resource monitor's rows for a service that may neither be restarted nor moved.
+_REPAIR_RULE_IDS = frozenset({"M6", "M7", "M8", "M9", "M10", "M11", "M12"})
+
+
+def is_left_to_repair(world: World, host: Host, service: str) -> bool:
+    """Tell whether a service has died on a node, and an alarm of the resource monitor asks for its repair."""
+    instance = host.core.instances.get(service) if host.core is not None else None
+    if instance is None or instance.state is not State.STARTED or service in host.running:
+        return False
+    rule_ids = {resource.rule_id for resource in instance.monitored.resources} & _REPAIR_RULE_IDS
+    alarms = tuple(f"{service} [alarm {rule_id}]" for rule_id in rule_ids)
+    return any(line.node == host.name and line.text.startswith(alarms) for line in world.log)
+
+
+def was_told_to_confirm(world: World, host: Host, service: str) -> bool:
+    """Tell whether the answer to the last `start` rightly advises `confirm-dead`."""
+    assert host.core is not None, "it shows a row"
+    start_order = (host.name, host.run_id, f"start {service}")
+    command_ids = [command_id for command_id, order in world.orders.items() if order == start_order]
+    reply = world.replies.get(max(command_ids, default=0))
+    if reply is None or "hbmgr confirm-dead" not in reply.text:
+        return False
+    instance = host.core.instances[service]
+    return _was_confirmed_dead(world, host, instance) or _is_slot_stale(world, host, instance)

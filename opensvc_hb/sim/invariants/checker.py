@@ -17,7 +17,7 @@ from typing import Iterator, Optional
 from opensvc_hb.core.model import effects as fx
 from opensvc_hb.core.model.config import TakeoverPolicy
 from opensvc_hb.core.model.instance import Instance, Purpose
-from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer, Phase
+from opensvc_hb.core.model.node_state import OVERDUE, Liveness, NodeState, Peer, Phase, is_stopping
 from opensvc_hb.core.model.standby import Stage, order_for
 from opensvc_hb.core.model.states import CANCELLABLE, FROZEN, RUNNING, ActionVerb, Avail, ProbeStatus, State
 from opensvc_hb.core.model.target import TargetState
@@ -198,7 +198,9 @@ class Checker:
         if last_state is None:
             self._guarded_by_node.pop(node, None)
             self._failback_checker.on_daemon_start(node)
-        if core_state.dup_check is not None:
+        # A raised incarnation must be stored before it is sent, and the peers ignore the old one.
+        has_reincarnated = last_state is not None and last_state.incarnation != core_state.incarnation
+        if core_state.dup_check is not None or has_reincarnated:
             self._beat_checker.allow_silence(node)
         self._check_time_advances()
         commanded = self._check_effect_order(node, core_state, effects)
@@ -295,6 +297,8 @@ class Checker:
 
     def _check_stop_cancels(self, node: str, last_state: NodeState, effects: tuple[fx.Effect, ...]) -> None:
         """Check that an operator's stop at once cancels a start that only waits for readiness."""
+        if is_stopping(last_state.phase):
+            return  # such a daemon refuses every command, so nothing waits
         cancelled_ids = {effect.action_id for effect in effects if isinstance(effect, fx.CancelAction)}
         for effect in _commands_in(effects):
             old_instance = last_state.instances.get(effect.service)
@@ -429,9 +433,9 @@ class Checker:
         if may_lift_freeze(old, instance):
             return
         may_end_freeze = instance.action is not None and instance.action.purpose in _FREEZE_ENDING_PURPOSES
-        is_stopping = old.state is State.FROZEN_START and instance.state is State.STOPPING
+        begins_stop = old.state is State.FROZEN_START and instance.state is State.STOPPING
         violation_text = f"{name} was {old.state.name} and is {instance.state.name}"
-        self.must(may_end_freeze and is_stopping, violation_text, "frozen moved")
+        self.must(may_end_freeze and begins_stop, violation_text, "frozen moved")
 
 
 _FREEZE_ENDING_PURPOSES = frozenset({Purpose.SPLIT_BRAIN, Purpose.LEAVE, Purpose.LEASE})

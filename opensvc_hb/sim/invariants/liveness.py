@@ -23,7 +23,14 @@ from opensvc_hb.core.services.target_sync import frozen_by_target
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.world import World
-from opensvc_hb.sim.invariants.allowed_holds import HOLDS, OUTAGES_WITHOUT_PEER, Hold, current_rule
+from opensvc_hb.sim.invariants.allowed_holds import (
+    HOLDS,
+    OUTAGES_WITHOUT_PEER,
+    Hold,
+    current_rule,
+    is_left_to_repair,
+    was_told_to_confirm,
+)
 from opensvc_hb.sim.invariants.checker import Checker
 from opensvc_hb.sim.scenarios.cluster_spec import Spec
 
@@ -222,6 +229,8 @@ class LivenessPhase:
         rule = current_rule(host, name, self._world.now)
         assert host.core is not None, "asked by `_problem`"
         assert rule is not None, "the same"
+        if is_left_to_repair(self._world, host, name):
+            return None
         allowed_outage = self._allowed_outages(host).get(rule.id)
         if allowed_outage is None:
             return f"on {node} {rule.id} ({rule.sentence}) keeps it down, and may not"
@@ -265,6 +274,10 @@ class LivenessPhase:
             outage = None if rule is None else self._allowed_outages(host).get(rule.id)
             if rule is not None and rule.id == "O9" and host.core.instances[name].health.force_started:
                 lines.append(f"stop {name} on {node}")  # it was only declared started: stop it to start it
+            elif is_left_to_repair(self._world, host, name):
+                lines.append(f"retry {name} on {node}")
+            elif rule is not None and rule.id == "U7" and was_told_to_confirm(self._world, host, name):
+                lines.append(f"confirm-dead {self._absent_node} on {node}")
             elif rule is not None and rule.id == "U7" and unmet(host.core, name, node):
                 lines.append(f"start {name} on {node} force")  # a relation forbids a plain start
             elif outage is not None and outage.operator_command:

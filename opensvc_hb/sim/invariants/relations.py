@@ -26,6 +26,14 @@ def unmet_here(core: NodeState, name: str) -> list[Relation]:
     return unmet_list
 
 
+def _met_in_between(old: NodeState, relations: set[Relation], later: Sequence[fx.Effect]) -> set[Relation]:
+    """Return the anti-affinities whose service ended its stop in this step, and starts again only later."""
+    actions = [effect for effect in later if isinstance(effect, fx.RunAction)]
+    started = {action.service for action in actions if action.verb is ActionVerb.START}
+    restarted = {name for name in started if old.instances[name].state is State.STOPPING}
+    return {each for each in relations if each.kind is RelationKind.APART and each.other in restarted}
+
+
 def check_relations(
     old: NodeState, core: NodeState, effects: Sequence[fx.Effect], must: Callable[[bool, str, str], None]
 ) -> None:
@@ -42,7 +50,8 @@ def check_relations(
     for act in (effect for effect in effects if isinstance(effect, fx.RunAction)):
         name, instance, old_inst = act.service, core.instances[act.service], old.instances.get(act.service)
         if act.verb is ActionVerb.START and instance.state is State.STARTING and old_inst is not None:
-            unmet = set(unmet_here(core, name)) & set(unmet_here(old, name))  # unmet all through the step
+            unmet = set(unmet_here(core, name)) & set(unmet_here(old, name))
+            unmet -= _met_in_between(old, unmet, effects[effects.index(act) :])
             is_forced = (name, "R9") in logged_rules or old_inst.next_start.ignores_relations
             must(is_forced or not unmet, f"{node} starts {name} against {unmet}", "against a relation")
         elif act.verb is ActionVerb.STOP and instance.since == core.step_at and not core.lease.is_expired:

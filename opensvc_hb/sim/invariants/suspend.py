@@ -4,7 +4,8 @@ While n1 is suspended, n2 takes over, as it must; the frozen services on n1 do n
 and both run a service, n1 has `STOP_WITHIN_S` to read n2's poison pill and to stop. After n1's next beat its
 lease is accurate again, and nothing is excused any more.
 
-A node must not obey a pill that is older than the start of its service.
+A node must not obey a pill that is older than the start of its service. One pill is exempt: a pill that was
+not in its sender's slot when the node took over. Neither node can tell which of the two takeovers came last.
 
 Called by `checker`.
 """
@@ -18,6 +19,7 @@ from opensvc_hb.core.model.guardian_schedule import POLL_MAX_S
 from opensvc_hb.core.model.node_state import Phase
 from opensvc_hb.core.turn import FOLLOWER_FACTOR
 from opensvc_hb.sim.cluster.clocks import RATE_RATIO_MAX
+from opensvc_hb.sim.cluster.disk_threads import beat_in_slot
 from opensvc_hb.sim.cluster.disks import READ_PAUSE_MAX_S, TRANSFER_MAX_S
 from opensvc_hb.sim.cluster.hosts import Host
 from opensvc_hb.sim.cluster.inboxes import LAG_MAX_S
@@ -45,6 +47,8 @@ class SuspendChecker:
         # Nodes that were reverted to an older incarnation than their peers have heard.
         self._reverted_nodes: set[str] = set()
         self._up_since: dict[tuple[str, str], float] = {}
+        # By node, whether a pill for it was still unwritten at its last takeover.
+        self._has_missed_pill: dict[str, bool] = {}
         world.on_resumed = self._on_resumed
 
     def allows_double_run(self, service: str, nodes: list[str]) -> bool:
@@ -66,6 +70,8 @@ class SuspendChecker:
     def on_revert(self, node: str) -> None:
         """Record that a node is reverted to a snapshot, and whether peers know a newer incarnation."""
         self._reverted_at[node] = self._world.now
+        for service in self._world.hosts[node].config.services:
+            self._up_since.pop((node, service), None)  # what runs there now was started before the snapshot
         core_state = self._world.hosts[node].core
         peer_cores = [host.core for name, host in self._world.hosts.items() if name != node and host.core]
         incarnations = [other.peers[node].incarnation for other in peer_cores if node in other.peers]
@@ -77,8 +83,12 @@ class SuspendChecker:
         """Record acquired leases from the journal, and check that no node obeys an outdated poison pill."""
         now, service = self._world.now, entry.service
         if entry.rule == "U10" and entry.text.endswith("is ours"):
-            self._lease_lost_at[entry.text.split()[3]] = now
+            peer = entry.text.split()[3]
+            self._lease_lost_at[peer] = now
+            self._has_missed_pill[node] = self._has_unwritten_pill(peer, node)
         elif entry.rule == "P1" and service and len(self._world.hosts) <= 2:  # checked for two nodes only
+            if self._has_missed_pill.get(node):
+                return
             is_loss_older = self._lease_lost_at.get(node, 0.0) <= self._up_since.get((node, service), 0.0)
             other_nodes = [other for other in self._world.nodes_running(service) if other != node]
             is_aware = node not in self._unaware
@@ -88,6 +98,17 @@ class SuspendChecker:
             is_latest_loss = all(loss_at >= at for other, at in self._lease_lost_at.items() if other != node)
             message = f"{node} ends {service}, and was the last one to take over"
             self._require(is_latest_loss, message, "old word obeyed")
+
+    def _has_unwritten_pill(self, sender: str, node: str) -> bool:
+        """Tell whether `sender` has acquired the lease of `node`, and its slot does not show that yet."""
+        core = self._world.hosts[sender].core
+        beat = beat_in_slot(self._world, sender)
+        if core is None or beat is None or node not in core.peers:
+            return False
+        acquired = core.peers[node].acquired
+        if acquired is None or acquired.sent_from is None or not acquired.announce:
+            return False
+        return (beat.incarnation, beat.sequence) < acquired.sent_from
 
     def _on_resumed(self, node: str) -> None:
         host = self._world.hosts[node]

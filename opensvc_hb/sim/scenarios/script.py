@@ -147,7 +147,7 @@ class ScriptRunner:
         services: Optional[Mapping[str, Service]] = None,
         # whether operators respect the lease's assumptions: they confirm a node dead only when it is off,
         # heed the answer's warning, and erase a store only while its machine is off and the store is not the
-        # only record of a restart
+        # only record of a restart or of maintenance mode
         is_honest: bool = False,
     ) -> None:
         self.world = world
@@ -231,7 +231,11 @@ class ScriptRunner:
         return host.core is None and not (self.is_honest and self._is_store_needed(host))
 
     def _is_store_needed(self, host: Host) -> bool:
-        """Tell whether a store must be kept: its machine is on, or only it holds a restart promise."""
+        """Tell whether a store must be kept: its machine is on, or only it holds a promise to a peer."""
+        for node, record in host.stored.peers.items():
+            is_on_disk = disk_threads.has_maintenance_notice(self.world, node, record.maintenance)
+            if node in self._disk_fault_nodes and not is_on_disk:
+                return True
         restarting_nodes = [node for node, record in host.stored.peers.items() if record.restarting_for_s > 0]
         bad_disk = [node for node in restarting_nodes if node in self._disk_fault_nodes]
         cores = [self._host(n).core for n in bad_disk if not disk_threads.has_restart_notice(self.world, n)]

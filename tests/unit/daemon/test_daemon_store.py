@@ -101,6 +101,12 @@ def test_stored_state_is_read_back_by_next_daemon(path):
         assert reread(path) == record(incarnation)
 
 
+def test_suspicion_of_a_duplicate_node_is_read_back_by_next_daemon(path):
+    with closing(Store.open(path, 2)) as store:
+        store.write(Stored(3, suspects_duplicate=True))
+    assert reread(path).suspects_duplicate
+
+
 def test_store_is_written_in_place_without_changing_file_size(path):
     """A write happens in place: same inode, same size."""
     with closing(Store.open(path, 2)) as store:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from links_builders import KEYRING, NODES, make_lease, make_link, make_seal
 
+from opensvc_hb.core.model.messages import SERVICE_TAGS
 from opensvc_hb.links.wire.keyring import ClusterKey, Keyring
 from opensvc_hb.links.wire.lease_block import LeaseSeal, NoLease, UnverifiedLease, parse_unverified
 from opensvc_hb.links.wire.slot_format import BLOCK_BYTES
@@ -32,6 +35,7 @@ def test_lease_block_has_room_for_all_other_nodes_as_dead_next_to_the_longest_na
     name = "n" * 127
     tags = frozenset(range(2**16 - 63, 2**16))
     block = make_lease(5, node=name, claimed_node=name, dead_node_tags=tags, heeds_waivers=True)
+    block = replace(block, maintenance_tags=frozenset({0, 9, SERVICE_TAGS - 1}))
     seal = make_seal(LINK, node=name)
     assert seal.decode(seal.encode(block, DATAGRAM), DATAGRAM) == block
 
