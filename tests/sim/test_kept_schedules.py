@@ -356,19 +356,6 @@ KEPT = {
            1.2     daemon-start deb3
            2.0     unfreeze svc1 on deb1
         """,
-    "a service that avoids another one starts first after both have lost the lease": """
-        scene links=net:1.0,dio:1.0 services=svc1,svc2 start_s=0.1 relations=svc1/hard_anti_affinity/svc2
-           0.0     boot deb1
-           0.0     boot deb2
-           0.5     unfreeze svc1 on deb1
-           1.5     unfreeze svc2 on deb1
-           2.5     action svc2 verify on deb1 takes 2s
-           2.5     kill deb2
-           4.0     confirm-dead deb2 on deb1
-           4.1     daemon-pause deb1
-           5.1     daemon-resume deb1
-           8.0     boot deb2
-        """,
     "a pill stays unwritten while the other node takes over in turn": """
         scene links=net:1.0,dio:1.0 start_s=0.1
            0.0     boot deb1
@@ -382,6 +369,20 @@ KEPT = {
            6.0     cut all deb1>deb2
            6.1     daemon-resume deb1
            7.0     heal
+        """,
+    "a service that avoids another one starts first after both have lost the lease": """
+        scene links=dio:1.0 services=svc1,svc2 relations=svc1/hard_anti_affinity/svc2,svc2/soft_affinity/svc1
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb1
+           1.5     unfreeze svc2 on deb1
+           2.5     action svc1 verify on deb1 takes 1.5s
+           2.5     action svc2 verify on deb1 takes 2s
+           2.5     kill deb2
+           4.0     confirm-dead deb2 on deb1
+           4.1     daemon-pause deb1
+           5.1     daemon-resume deb1
+           8.0     boot deb2
         """,
 }
 
