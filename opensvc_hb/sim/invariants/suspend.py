@@ -70,8 +70,6 @@ class SuspendChecker:
     def on_revert(self, node: str) -> None:
         """Record that a node is reverted to a snapshot, and whether peers know a newer incarnation."""
         self._reverted_at[node] = self._world.now
-        for service in self._world.hosts[node].config.services:
-            self._up_since.pop((node, service), None)  # what runs there now was started before the snapshot
         core_state = self._world.hosts[node].core
         peer_cores = [host.core for name, host in self._world.hosts.items() if name != node and host.core]
         incarnations = [other.peers[node].incarnation for other in peer_cores if node in other.peers]
@@ -89,12 +87,13 @@ class SuspendChecker:
         elif entry.rule == "P1" and service and len(self._world.hosts) <= 2:  # checked for two nodes only
             if self._has_missed_pill.get(node):
                 return
-            is_loss_older = self._lease_lost_at.get(node, 0.0) <= self._up_since.get((node, service), 0.0)
+            # A revert counts as a lost lease: the services' memory is older than their data.
+            loss_at = max(self._lease_lost_at.get(node, 0.0), self._reverted_at.get(node, 0.0))
+            is_loss_older = loss_at <= self._up_since.get((node, service), 0.0)
             other_nodes = [other for other in self._world.nodes_running(service) if other != node]
             is_aware = node not in self._unaware
             message = f"{node} ends {service}, which it began after it was last taken over from"
             self._require(not is_loss_older or bool(other_nodes) or not is_aware, message, "old word obeyed")
-            loss_at = max(self._lease_lost_at.get(node, 0.0), self._reverted_at.get(node, 0.0))
             is_latest_loss = all(loss_at >= at for other, at in self._lease_lost_at.items() if other != node)
             message = f"{node} ends {service}, and was the last one to take over"
             self._require(is_latest_loss, message, "old word obeyed")
