@@ -125,6 +125,24 @@ class HbmgrParser(argparse.ArgumentParser):
         return lines
 
 
+class _SingleValue(argparse.Action):
+    """Stores an option's value, and refuses a second, different one; argparse would drop the first."""
+
+    def __call__(
+        self,
+        parser: argparse.ArgumentParser,
+        namespace: argparse.Namespace,
+        values: object,
+        option_string: Optional[str] = None,
+    ) -> None:
+        first_values = vars(namespace).setdefault("first_values", {})
+        first = first_values.setdefault(self.dest, values)
+        if first != values:
+            text = f"{option_string} is given twice, as '{first}' and as '{values}': give one of them"
+            parser.exit(ExitCode.USAGE, f"{parser.prog}: {text}\n")
+        setattr(namespace, self.dest, values)
+
+
 def make_parser(handlers: Mapping[str, CommandHandler]) -> HbmgrParser:
     """Return the parser of the command line."""
     # `handlers` maps each command to its function; all service commands share the key `verb_parser`.
@@ -137,6 +155,7 @@ def make_parser(handlers: Mapping[str, CommandHandler]) -> HbmgrParser:
 
     def add_command(name: str, text: str) -> Any:
         command = subparsers.add_parser(name, help=text, description=text[0].upper() + text[1:] + ".")
+        command.register("action", None, _SingleValue)
         command.add_argument("--format", choices=("text", "json"), default="text", help="default text")
         command.set_defaults(run=handlers["verb" if name in SERVICE_VERBS else name])
         help_texts[name] = text
@@ -215,7 +234,9 @@ def _add_service(add_command: AddCommandParser) -> None:
     _add_repeated(parser, "--kw", "SECTION.KEYWORD=TEXT", "what else it says")
     _add_repeated(parser, "--check", "COMMAND", "exits with 0 on a fit node")
     _value(parser, "--failback", "SECONDS", "after which it returns to its first node")
-    _add_repeated(parser, "--after", "SVC", "start it after that one")
+    _value(
+        parser, "--after", "SVC[,SVC...]", "start it after these", action="extend", type=_as_list, default=[]
+    )
     _add_flag(parser, "--start", "start it, too")
     _add_flag(parser, "--dry-run", "show the file and the steps; write nothing")
     remove_parser = add_command("remove", "stop a service on all nodes and remove its file; its data stay")
@@ -339,6 +360,10 @@ def _add_setup(add_command: AddCommandParser) -> None:
 
 
 _COMMAND_ADDERS = (_add_show_cmds, _add_service, _add_node, _add_check, _add_openha, _add_fence, _add_setup)
+
+
+def _as_list(text: str) -> list[str]:
+    return text.replace(",", " ").split()
 
 
 def _as_count(text: str) -> int:

@@ -210,3 +210,9 @@ def test_each_key_rotation_step_prints_its_number(root, steps, key_ids, heard_wi
     with daemon(root, knowing(key_ids, heard_with=heard_with)):
         ended = hbmgr(root, "keygen", "--rotate", "--format", "json")
     assert f"step {steps + 1} of 3" in json.loads(ended.stdout)["text"]
+
+
+def test_option_with_two_different_values_is_refused_in_one_line(root):
+    result = hbmgr(root, "add", "files", "--unit", "smbd", "--unit", "winbind")
+    assert result.returncode == 2
+    assert result.stderr == "hbmgr add: --unit is given twice, as 'smbd' and as 'winbind': give one of them\n"

@@ -8,6 +8,7 @@ import tarfile
 
 import pytest
 
+from opensvc_hb.cli import masking
 from opensvc_hb.cli.hbmgr import support
 from opensvc_hb.cli.hbmgr.command import run
 from opensvc_hb.errors import ExitCode, HbError
@@ -150,4 +151,39 @@ def test_long_log_in_support_archive_is_truncated_at_line_boundary(node, monkeyp
 )
 def test_text_that_only_resembles_a_secret_is_not_redacted(text):
     """The reader needs file names, counts and addresses."""
-    assert support.mask_secrets(text, ["n1"]) == text
+    assert masking.mask_secrets(text, ["n1"]) == text
+
+
+@pytest.mark.usefixtures("no_commands")
+@pytest.mark.parametrize(
+    "section",
+    [
+        "[check#1]\ncheck = /bin/sh -w Zq7-xK2mVw && /bin/sh ; exit $?",
+        "[check#1]\ncheck = /bin/sh -c 'probe -wZq7-xK2mVw'",
+        "[check#1]\r\nCheck@n2: /bin/sh\r\n  -U admin%Zq7-xK2mVw\r",
+        "[container#1]\nrun_args = -e AUTH=admin/Zq7-xK2mVw",
+        "[container#1]\nenv_files = TOP/variables",
+        "[app#1]\nocf_login = Zq7-xK2mVw",
+        "[env]\nword = Zq7-xK2mVw",
+    ],
+)
+def test_argument_or_variable_is_masked_everywhere_whatever_its_name(node, section):
+    """A program has printed the value alone, wrapped, and cut short."""
+    (node / "variables").write_text("export LOGIN='Zq7-xK2mVw'\n")
+    (node / "etc/opensvc/shop.env").write_text(section.replace("TOP", str(node)) + "\n")
+    log = "shop: /bin/sh start: Zq7-xK2mVw!\nZq7-\n    xK2mVw!\nZq7-xK2m\n"
+    (node / "var/log/opensvc/shop.log").write_text(log)
+    _, texts = pack(node)
+    assert [name for name in texts if "xK2m" in texts[name]] == []
+    assert texts["n1/var/log/opensvc/shop.log"] == "shop: /bin/sh start: ***!\n***!\n***\n"
+
+
+@pytest.mark.usefixtures("no_commands")
+def test_secret_that_one_log_names_is_masked_in_the_others(node):
+    (node / "var/log/opensvc/shop.log").write_text("refused planted-journal\n")
+    assert pack(node)[1]["n1/var/log/opensvc/shop.log"] == "refused ***\n"
+
+
+def test_short_argument_is_left_out_of_the_file_and_the_program_stays():
+    text = "[app#1]\nstart = /bin/sh --pin 123\ntimeout = 123\n"
+    assert masking.without_private_values(text) == "[app#1]\nstart = /bin/sh --pin ***\ntimeout = 123\n"

@@ -1,0 +1,163 @@
+"""Which words of a node's files and logs must not leave the node?
+
+No list of names finds every password. So each argument of a command and each value of a variable counts as a
+secret, unless it is known to be harmless. Names such as `password` find further secrets, also in logs. A
+secret is masked wherever it appears.
+
+Called by `hbmgr support`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shlex
+from pathlib import Path
+from typing import Collection, Iterable, Iterator
+
+from opensvc_hb.fencing.device import encodings
+from opensvc_hb.parsing.ini import Configuration, Entry, LineKind, classify_lines
+
+MASK = "***"
+SECRET_CHARS_MIN = 4  # a shorter secret is not masked by its value, which would match ordinary words
+SECRET_FILE_BYTES_MAX = 16384  # a larger file is assumed not to be a password file
+CUT_CHARS_MIN = 6  # the shortest beginning of a secret that is masked at the end of a shortened text
+_PW_WORDS = r"(?:passw(?:or)?d|passphrase|pass(?![a-z])|pwd|secret|token|community|(?:[_-]|api)(?:key|kg)\b)"
+_SECRET_NAME = rf"{_PW_WORDS}(?![\w-]*[_-](?:file|path|script))[\w@.-]{{0,80}}"
+_VALUE_RE = r"""(\\?"[^"\n]*"|'[^'\n]*'|(?:[^\s"\\]|\\[^"\n])+)"""
+_SECRET_PATTERNS = (  # in each regex, group 2 is the secret to mask
+    rf"(?im)^([ \t]*[\w-]{{0,80}}{_SECRET_NAME}[ \t]*[=:][ \t]*)(.+)",  # a line such as `password = word`
+    rf"""(?i)(["'][\w-]{{0,80}}{_SECRET_NAME} ?[=:] ?)([^"'\n]*[^"'\n\\])""",  # 'PASSWORD=two words'
+    rf"""(?i)({_SECRET_NAME}\\?["']?[ \t]*[=:][ \t]*){_VALUE_RE}""",  # password=word, "password": "word"
+    rf"(?i)(\s-[\w-]{{0,80}}{_SECRET_NAME}[ \t]+|\s(?-i:-P)[ \t]+|\bBearer ){_VALUE_RE}",  # --password word
+    rf"(\b(?:mysql|mariadb)[^\n]{{0,200}}? -p){_VALUE_RE}",
+    rf"(\b(?:redis|valkey)-cli[^\n]{{0,200}}? -a +|\s(?:-u|--user)[ =]+[\w.-]+:){_VALUE_RE}",
+    r"(://[^\s/:@]*:)([^\s/]+)(?=@)",  # the password in a URL
+    r"(PRIVATE KEY-----)([\w\s+/=\\]{64,})",
+)
+# The keywords whose value is a command line, a part of one, or the value of a variable.
+_PRIVATE_KEYWORD = re.compile(
+    r"(script|cmd|command|environment|args|entrypoint|options|opts|pre_monitor_action)$"
+    r"|^(check|start|stop|info|notify|comment)$"
+    r"|^(blocking_)?(pre|post)_|^ocf_"
+)
+# Words of command lines that the logs need, and that are no passwords.
+_HARMLESS_WORDS = re.compile(
+    r"--[a-z][a-z-]*|start|stop|status|restart|reload|check|true|false|exit|test|echo|then|else|done|null"
+)
+
+
+def secrets_of(file: Configuration, public_names: Collection[str]) -> Iterator[str]:
+    """Yield the secrets of a configuration, and of the files that it names."""
+    # `public_names` are names of nodes and services, which the archive shows anyway.
+    for section in file.sections:
+        for entry in file.entries(section):
+            yield from _secrets_by_name(entry)
+            if _is_private(section, entry.key) and entry.keyword != "comment":
+                yield from (word for word in _words(entry.value) if not _is_harmless(word, public_names))
+
+
+def _secrets_by_name(entry: Entry) -> Iterator[str]:
+    line = f"{entry.keyword} = {entry.value}"
+    yield from named_secrets(line)
+    if re.fullmatch(rf"key|uuid|[\w-]*{_SECRET_NAME}", entry.keyword):
+        yield from (value.strip("\"'") for value in entry.value.splitlines())
+    if re.search(rf"(?i){_PW_WORDS}|credentials|identity|^key|env.file", line):
+        for path in re.findall(r"/[^\s,\"']+", entry.value):
+            yield from secrets_in_file(Path(path))
+
+
+def named_secrets(text: str) -> Iterator[str]:
+    """Yield the values that follow a name or an option such as `password`."""
+    for pattern in _SECRET_PATTERNS:
+        for match in re.finditer(pattern, text):
+            value = match[2].strip("\\\"' \r")
+            yield value
+            yield value.partition(",")[0]  # further mount options may follow
+
+
+def secrets_in_file(path: Path) -> list[str]:
+    """Return each line of a file with passwords, keys or variables, and the value at the end of that line."""
+    if not path.is_file() or path.stat().st_size > SECRET_FILE_BYTES_MAX:
+        return []
+    text = path.read_text("utf-8-sig", "replace")
+    if text.startswith("#!"):
+        return []
+    values = re.findall(r"(?m)^(?:key \d+ |[\w ]+=)(.+)", text)
+    return [part.strip("\"' \t") for part in (*text.splitlines(), *values)]
+
+
+def _is_private(section: str, key: str) -> bool:
+    keyword = key.partition("@")[0].lower()
+    return section.lower() == "env" or _PRIVATE_KEYWORD.search(keyword) is not None
+
+
+def _words(line: str) -> set[str]:
+    """Return the words of a command line, and those parts of them that a program may print alone."""
+    words = set(re.split(r"""[\s"']+""", line))
+    with contextlib.suppress(ValueError):  # a quote is not closed
+        words.update(shlex.split(line))
+    for word in list(words):
+        if re.match(r"-[^-]", word):
+            words.add(word[2:])  # -pWORD
+        value = word.split("=", 1)[-1]  # NAME=WORD
+        words.add(value)
+        if not value.startswith("/"):
+            words.update(re.split(r"[=:/@,;%]", value))  # user:WORD@host
+    return words
+
+
+def _is_harmless(word: str, public_names: Collection[str]) -> bool:
+    """Tell whether a word is a long option, a verb, a public name, or a path that exists."""
+    is_path = word.startswith("/") and os.path.lexists(word)
+    return is_path or word in public_names or _HARMLESS_WORDS.fullmatch(word) is not None
+
+
+def without_private_values(text: str) -> str:
+    """Return a configuration without arguments, variables and unreadable lines; line numbers stay."""
+    lines = text.split("\n")
+    for line in classify_lines(text):
+        is_private = bool(line.key) and _is_private(line.section, line.key)
+        if line.kind is LineKind.INVALID:
+            lines[line.number - 1] = MASK
+        elif is_private and line.kind is LineKind.CONTINUATION:
+            lines[line.number - 1] = f"    {MASK}"
+        elif is_private:
+            words = [word if _is_harmless(word, ()) else MASK for word in line.text.split()]
+            lines[line.number - 1] = f"{line.key} = {' '.join(words)}"
+    return "\n".join(lines)
+
+
+def mask_secrets(text: str, secrets: Iterable[str]) -> str:
+    """Return a text with `MASK` in the place of each secret."""
+    forms: set[str] = set()
+    for secret in secrets:
+        if len(secret) >= SECRET_CHARS_MIN and not _HARMLESS_WORDS.fullmatch(secret):
+            forms.update(encodings(secret, ()))
+    unwrapped = re.sub(r"\n *", "", text)
+    for form in sorted(forms, key=len, reverse=True):
+        if form in unwrapped or form in text:
+            text = re.sub(_pattern_of(form), MASK, text)
+    for form in forms:
+        text = _mask_beginning(text, form)
+    for pattern in _SECRET_PATTERNS:
+        text = re.sub(pattern, rf"\1{MASK}", text)
+    return text
+
+
+def _pattern_of(secret: str) -> str:
+    """Return a regex for a secret, which a command may have wrapped at any place."""
+    pattern = r"(?:\n *)?".join(map(re.escape, secret))
+    # A port number must not spoil the times in the journal.
+    return rf"(?<![\d.]){pattern}(?!\.?\d)" if secret.isdigit() else pattern
+
+
+def _mask_beginning(text: str, secret: str) -> str:
+    """Mask the beginning of a secret at the end of a line or a quotation; heartbeats shorten their texts."""
+    if secret[:CUT_CHARS_MIN] not in text:
+        return text
+    for length in range(len(secret) - 1, CUT_CHARS_MIN - 1, -1):
+        if secret[:length] in text:
+            text = re.sub(rf"""(?m){re.escape(secret[:length])}(?=["';:)]|\.\.\.|$)""", MASK, text)
+    return text
