@@ -384,6 +384,31 @@ KEPT = {
            5.1     daemon-resume deb1
            8.0     boot deb2
         """,
+    "a start fails on the other node, and the copy on the node that has booted may be old": """
+        scene links=net:1.0,dio:1.0 start_s=0.1 copies_s=0.04
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb2
+           1.0     unfreeze svc1 on deb1
+           2.01    copies apart
+           2.011   action svc1 start on deb1 fails
+           2.011   kill deb2
+           2.012   boot deb2
+        """,
+    "a node is restored with two services in its memory, of which one has moved since": """
+        scene links=dio:1.0 services=svc1,svc2 start_s=0.1
+           0.0     boot deb1
+           0.0     boot deb2
+           0.5     unfreeze svc1 on deb2
+           0.5     unfreeze svc2 on deb2
+           1.0     unfreeze svc2 on deb1
+           2.0     snapshot deb2
+           2.1     switch svc2 on deb2
+           3.0     suspend deb1
+           3.1     revert deb2
+           3.11    resume deb2
+           4.5     resume deb1
+        """,
 }
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from typing import Callable
 
+from opensvc_hb.core.model.instance import obstacle
 from opensvc_hb.core.model.node_state import Liveness, NodeState, Phase
 from opensvc_hb.core.model.states import State
 from opensvc_hb.core.model.target import TargetState
@@ -58,7 +59,7 @@ class FailbackChecker:
                 and not core_state.lease.is_expired
                 and core_state.dup_check is None
                 and not core_state.in_standby()
-                and not core_state.config.services[service].obstacle
+                and not obstacle(core_state.config.services[service], instance)
                 and (target_order is None or target_order.state is TargetState.ON)
             )
             live = [(peer.node, entry) for peer, entry in peer_entries if peer.liveness is Liveness.ALIVE]
