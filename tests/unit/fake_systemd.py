@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import json
+import re
+import shlex
+
 from driver_loader import Recorder
 
 from opensvc_hb.linux.process.bounded_io import CommandResult
@@ -16,6 +20,24 @@ REVERSE = {
 SPECIAL = {"Documentation": '"man:systemd.special(7)"'}
 
 
+def shown_command(line, status=0):
+    """A command line of a unit, as `systemctl show` has it."""
+    words = shlex.split(line.lstrip("-"))
+    optional = "yes" if line.startswith("-") else "no"
+    last_run = f"start_time=[n/a] ; stop_time=[n/a] ; pid=0 ; code=exited ; status={status}"
+    return f"{{ path={words[0]} ; argv[]={' '.join(words)} ; ignore_errors={optional} ; {last_run} }}"
+
+
+def _loaded(name, text):
+    """The values of each setting in a unit's file."""
+    text = text.replace("\\\n", " ").replace("%n", name).replace("%N", name.rpartition(".")[0])
+    settings = {}
+    for key, value in re.findall(r"^(\w+)=(.*)", text, re.MULTILINE):
+        values = value.replace("\\n", "\n").split(" ; ")
+        settings[key] = [*settings.get(key, ()), *values] if value else []
+    return settings
+
+
 class FakeSystemd(Recorder):
     """Has `units`: for each its properties, and under the key `text` the content of its file."""
 
@@ -24,6 +46,8 @@ class FakeSystemd(Recorder):
         self.units = {
             name: {"LoadState": "loaded", "ActiveState": "inactive", **it} for name, it in units.items()
         }
+        self.has_bus = True
+        self._settings = {name: _loaded(name, unit.get("text", "")) for name, unit in units.items()}
         for name, unit in self.units.items():
             unit["FragmentPath"] = str(folder / name)
             (folder / name).write_text(unit.pop("text", ""))
@@ -35,6 +59,8 @@ class FakeSystemd(Recorder):
     def run(self, argv, timeout_s, environment=None):
         """Answer as `systemctl` does; a stop leaves the properties `after_stop` of a unit."""
         self.ran.append(" ".join(argv))
+        if argv[0] == "busctl":
+            return self._get_property(argv)
         assert argv[0] == "systemctl"
         names = argv[argv.index("--") + 1 :] if "--" in argv else ()
         for name in names if argv[1] == "start" else ():
@@ -43,6 +69,28 @@ class FakeSystemd(Recorder):
             unit.update(unit.get("after_stop", {"ActiveState": "inactive"}))
         text = "\n\n".join(map(self._shown, names)) if argv[1] == "show" else ""
         return CommandResult(tuple(argv), 0, f"{text}\n", "")
+
+    def _get_property(self, argv):
+        if not self.has_bus:
+            return CommandResult(tuple(argv), 1, "", "Failed to connect to bus: No such file or directory")
+        name = re.sub("_(..)", lambda match: chr(int(match[1], 16)), argv[4].rpartition("/")[2])
+        answers = []
+        for key in argv[6:]:
+            data = []
+            for line in self._settings[name].get(key, ()):
+                words = shlex.split(line.lstrip("-"))
+                data += words if key == "Environment" else [[words[0], words, line.startswith("-"), 0]]
+            answers.append(json.dumps({"data": data}))
+        return CommandResult(tuple(argv), 0, "\n".join(answers), "")
+
+    def _shown_settings(self, name):
+        for key, values in self._settings.get(name, {}).items():
+            for value in values:
+                if key == "EnvironmentFile":
+                    optional = "yes" if value.startswith("-") else "no"
+                    yield f"EnvironmentFiles={value.lstrip('-')} (ignore_errors={optional})"
+                else:
+                    yield f"{key}={shown_command(value) if key.startswith('Exec') else value}"
 
     def _start(self, name):
         if name in self.units and name not in self.active:
@@ -56,7 +104,7 @@ class FakeSystemd(Recorder):
             shown[reverse] = " ".join(
                 it for it, unit in self.units.items() if name in unit.get(key, "").split()
             )
-        return "\n".join(f"{key}={value}" for key, value in shown.items())
+        return "\n".join([*(f"{key}={value}" for key, value in shown.items()), *self._shown_settings(name)])
 
 
 SYSTEMCTL = """#!/bin/sh

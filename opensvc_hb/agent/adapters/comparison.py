@@ -32,10 +32,10 @@ from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import excluded_paths, local_data_warnings, read_paths, service_pids
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.kernel_files import command_line, text_of
-from opensvc_hb.linux.managers.systemd_unit import paths_of_unit
+from opensvc_hb.linux.managers.systemd_unit import Run, paths_of_unit
+from opensvc_hb.linux.managers.unit_graph import SAMPLE_INSTANCE, UnitGraph
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.tracking.data_paths import is_below
-from opensvc_hb.linux.tracking.unit_file import UnitFile
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
 from opensvc_hb.parsing.printable import printable
 
@@ -137,27 +137,32 @@ def probe(fact: Fact) -> object:
     return ""
 
 
-def unit_prerequisites(unit: str) -> Iterator[Fact]:
-    """Yield the programs, files and accounts without which systemd cannot start a unit."""
-    conf = UnitFile(unit, paths_of_unit(unit))
-    exec_lines = (*(cmd for cmd in conf.values("ExecStartPre") if cmd[0] != "-"), *conf.values("ExecStart"))
-    needed = [("program", line.lstrip("-+!:@").partition(" ")[0]) for line in exec_lines]
-    needed += [("file", path) for path in conf.values("EnvironmentFile")]
-    # With one of these settings, systemd creates the working directory itself.
-    if not any(conf.last(f"{key}Directory") for key in ("State", "Cache", "Logs")):
-        needed.append(("directory", conf.last("WorkingDirectory")))
-    if not (conf.last("RootDirectory") or conf.last("RootImage")):
-        yield from (Fact(*it, must_exist=True) for it in needed if re.fullmatch(r"/(?!run/)[^%$*\\]*", it[1]))
-    for account_key in () if conf.last("DynamicUser") in ("yes", "true", "on", "1") else ("User", "Group"):
-        if re.fullmatch(r"[^\d%][^%]*", conf.last(account_key)):
-            yield Fact(account_key.lower(), conf.last(account_key), must_exist=True)
+def unit_prerequisites(unit: str, run_tool: Run) -> Iterator[Fact]:
+    """Yield the programs, files and accounts without which systemd cannot start a unit; asks systemd."""
+    settings = UnitGraph(run_tool).settings_of(unit)
+    paths = []
+    for command in settings.commands:
+        if command.key == "ExecStart" or not command.is_optional:
+            paths.append(("program", command.argv[0]))
+    paths += [("file", file.path) for file in settings.environment_files if not file.is_optional]
+    if settings.needs_folder:
+        paths.append(("directory", settings.folder))
+    accounts = [("user", settings.user), ("group", settings.group)]
+    needed = []
+    if not settings.has_own_root:
+        needed += [(kind, path) for kind, path in paths if re.fullmatch(r"/(?!run/)[^*]*", path)]
+    if not settings.has_dynamic_user:
+        needed += [(kind, name) for kind, name in accounts if name and not name.isdigit()]
+    for kind, name in needed:
+        if "@." not in unit or SAMPLE_INSTANCE not in name:
+            yield Fact(kind, name, must_exist=True)
 
 
 def _unit_facts(unit: str, running_programs: Iterable[str]) -> list[Fact]:
     """Return a unit's prerequisites, the packages of its file and programs, and its package's settings."""
     unit_files = paths_of_unit(unit)[:1]
     is_installed = any(not path.startswith("/run/") for path in unit_files)  # units in /run are temporary
-    facts = [Fact("unit", unit, must_exist=is_installed), *unit_prerequisites(unit)]
+    facts = [Fact("unit", unit, must_exist=is_installed), *unit_prerequisites(unit, run)]
     paths = (*unit_files, *running_programs, *(fact.name for fact in facts if fact.kind == "program"))
     facts += [Fact("package of", it) for it in paths if _package(it)[0] and not _SHELL.match(_package(it)[0])]
     return facts + [Fact("file", path) for file in unit_files for path in _package(file)[1]]

@@ -6,6 +6,7 @@ service is meant for this node under another name. Changes nothing. Called by `h
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import traceback
@@ -19,7 +20,7 @@ from opensvc_hb.agent.config.resolve import scopes_of
 from opensvc_hb.agent.config.sections import KEYS
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
 from opensvc_hb.agent.monitoring.checks import run_checks
-from opensvc_hb.agent.resource import Concern
+from opensvc_hb.agent.resource import Concern, Fact
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.model import Service, ServiceResource
 from opensvc_hb.agent.service.writable_programs import permission_notices
@@ -92,7 +93,7 @@ def _service_findings(loader: Loader, service: Service, file: Configuration) -> 
     for rid, status, detail in run_checks(service):
         text = f"{CHECK_RESULTS[status]} here ({detail})"
         yield Finding(_with_location(file, scopes, rid, "check", text), status == "unknown", status == "down")
-    yield from _command_findings(service, file, scopes)
+    yield from _command_findings(loader, service, file, scopes)
     yield from (Finding(str(notice)) for notice in permission_notices(service, file))
 
 
@@ -113,14 +114,22 @@ def _member_concerns(loader: Loader, svcname: str, rsc: ServiceResource) -> tupl
         return (f"{type(error).__name__}: {error}",)
 
 
-def _command_findings(service: Service, file: Configuration, scopes: Sequence[str]) -> Iterator[Finding]:
+def _unit_needs(loader: Loader, resource: ServiceResource) -> Iterator[Fact]:
+    with contextlib.suppress(HbError):  # the resource's concerns report that systemd does not answer
+        for unit in units_of(resource.resource.holds()):
+            yield from unit_prerequisites(unit, loader.run)
+
+
+def _command_findings(
+    loader: Loader, service: Service, file: Configuration, scopes: Sequence[str]
+) -> Iterator[Finding]:
     """Report missing commands and what units need, except those on the service's own file systems."""
     holdings = (holding for rsc in service.enabled for holding in rsc.resource.holds())
     mount_points = [Path(holding.name) for holding in holdings if holding.kind is HoldingKind.MOUNT_POINT]
     keyword_commands = [(DEFAULT, "pre_monitor_action", tuple(service.defaults["pre_monitor_action"]))]
     for rsc in service.enabled:
         keyword_commands.extend((rsc.rid, name, argv) for name, argv in rsc.triggers.items())
-        for fact in (need for unit in units_of(rsc.resource.holds()) for need in unit_prerequisites(unit)):
+        for fact in _unit_needs(loader, rsc):
             if not any(map(Path(fact.name).resolve().is_relative_to, mount_points)) and not probe(fact):
                 fix_hint = KINDS[fact.kind][1].format(name=fact.name, owner="a node that has it")
                 text = f"{fact.kind} {fact.name} {UNIT_NEEDS_TEXT}: {fix_hint}"

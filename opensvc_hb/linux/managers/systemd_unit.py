@@ -52,6 +52,9 @@ _UNIT_FOLDERS = (
     *("/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"),
 )
 _NAME = re.compile(r"[A-Za-z0-9:_.\\@-]+")  # the characters that systemd.unit(5) allows in a unit name
+# A property in `systemctl show`; the words of a command may have line breaks.
+_SHOWN_PROPERTY = re.compile(r"^(\w+)=(\{ path=(?s:.*?) ; status=\S+ \}$|.*)", re.MULTILINE)
+_TRIGGER_SETTING = re.compile(r"^\s*(Accept|Unit|Service)\s*=[ \t]*(\S*)", re.MULTILINE)
 _TIME_SPAN = re.compile(r"([\d.]+)(y|month|w|d|h|min|s|ms|us)\b")
 _SECONDS_PER_UNIT = {"y": 31557600, "month": 2629800, "w": 604800, "d": 86400, "h": 3600, "min": 60, "s": 1}
 _LOAD_ERRORS = {
@@ -86,7 +89,7 @@ def unit_and_triggered(name: str, folders: Sequence[str] = _UNIT_FOLDERS) -> tup
     stem, _, unit_type = name.rpartition(".")
     if unit_type in ("service", "target"):
         return (name,)
-    props = {key.strip(): value.strip() for key, value in parse_properties(unit_text(name, folders)).items()}
+    props = dict(_TRIGGER_SETTING.findall(unit_text(name, folders)))
     prefix, _, instance = stem.partition("@")
     if props.get("Accept", "").lower() in ("yes", "true", "on", "1"):
         return (name, f"{prefix}@.service")
@@ -273,12 +276,23 @@ def timespan_s(text: str) -> float:
 
 
 def parse_properties(show_output: str) -> dict[str, str]:
-    return dict(line.split("=", 1) for line in show_output.splitlines() if "=" in line)
+    """Parse the properties of one unit; one with several values, as `ExecStart`, has a line for each."""
+    properties: dict[str, str] = {}
+    for match in _SHOWN_PROPERTY.finditer(show_output):
+        key, value = match.groups()
+        properties[key] = f"{properties[key]}\n{value}" if key in properties else value
+    return properties
+
+
+def unit_blocks(show_output: str) -> list[str]:
+    """Split the output of `systemctl show` at the empty lines between units."""
+    one_line_each = _SHOWN_PROPERTY.sub(lambda match: match[0].replace("\n", " "), show_output)
+    return one_line_each.strip().split("\n\n")
 
 
 def parse_units(show_output: str) -> dict[str, dict[str, str]]:
     """Parse the output of `systemctl show` into the properties of each unit, by `Id`."""
-    units = (parse_properties(block) for block in show_output.split("\n\n"))
+    units = (parse_properties(block) for block in unit_blocks(show_output))
     return {unit.get("Id", ""): unit for unit in units}
 
 

@@ -13,13 +13,18 @@ import re
 from typing import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from opensvc_hb.errors import ActionError
-from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, parse_properties
+from opensvc_hb.linux.managers import unit_settings
+from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, parse_properties, unit_blocks
 from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
 from opensvc_hb.node.ownership import UNIT_SUFFIXES, HoldingKind
 
+SAMPLE_INSTANCE = "opensvc"  # stands for the instances of a template, which systemd cannot show itself
 _DEP_KEYS = ("Requires", "Wants", "BindsTo", "Upholds", "Triggers")
 _RDEP_KEYS = ("RequiredBy", "WantedBy", "BoundBy", "UpheldBy", "TriggeredBy")
-_PROPS = ("Names", "LoadState", "ActiveState", "Documentation", "FragmentPath", "DropInPaths")
+_PROPS = (
+    *("Names", "LoadState", "ActiveState", "Documentation", "FragmentPath", "DropInPaths"),
+    *unit_settings.PROPERTIES,
+)
 # Units that always belong to the node, never to a service. Listing the targets here only saves a query.
 _NODE_UNITS = re.compile(
     r"(docker|snap\.docker\..*|containerd|podman|crio|libvirtd.*|virt[a-z]+d(-.*)?|dbus(-broker)?|polkit"
@@ -35,22 +40,30 @@ class UnitGraph:
         self._run_command = run
         self._named_units = named  # units named in service files; they may not have our drop-in yet
         self._unit_props: dict[str, Mapping[str, str]] = {}
+        self._settings: dict[str, unit_settings.UnitSettings] = {}
 
     def fetch(self, units: Iterable[str]) -> None:
         """Query these units in one call."""
         unseen_units = [unit for unit in dict.fromkeys(units) if unit not in self._unit_props]
         if unseen_units:
             show_result = self._run_command(graph_argv(unseen_units), ORDER_LIMIT_S)
-            unit_blocks = show_result.stdout.strip().split("\n\n")
-            if show_result.status != 0 or len(unit_blocks) != len(unseen_units):
+            blocks = unit_blocks(show_result.stdout)
+            if show_result.status != 0 or len(blocks) != len(unseen_units):
                 raise ActionError(f"systemd does not answer: {' '.join(show_result.stderr.split())}")
-            self._unit_props.update(zip(unseen_units, map(parse_properties, unit_blocks)))
+            self._unit_props.update(zip(unseen_units, map(parse_properties, blocks)))
 
     def values_of(self, unit: str, *property_names: str) -> list[str]:
         """Return the words of a unit's properties; systemd quotes a name that has a backslash."""
         self.fetch([unit])
         prop_words = (word for key in property_names for word in self._unit_props[unit].get(key, "").split())
         return [word[1:-1].replace("\\\\", "\\") if word.startswith('"') else word for word in prop_words]
+
+    def settings_of(self, unit: str) -> unit_settings.UnitSettings:
+        if unit not in self._settings:
+            self.fetch([unit])
+            shown = unit_settings.shown_settings(self._unit_props[unit])
+            self._settings[unit] = unit_settings.with_exact_words(_instance(unit), shown, self._run_command)
+        return self._settings[unit]
 
     def pulled_in(
         self, units: Sequence[str], node_units: Collection[str], former: Sequence[str] = ()
@@ -115,8 +128,12 @@ class UnitGraph:
         return "systemd.special" in words or "default.target" in words.split()
 
 
+def _instance(unit: str) -> str:
+    return unit.replace("@.", f"@{SAMPLE_INSTANCE}.")
+
+
 def graph_argv(units: Iterable[str]) -> list[str]:
-    names = (unit.replace("@.", "@opensvc.") for unit in units)  # systemctl cannot show a bare template
+    names = map(_instance, units)
     return ["systemctl", "show", f"--property={','.join((*_PROPS, *_DEP_KEYS, *_RDEP_KEYS))}", "--", *names]
 
 

@@ -12,27 +12,30 @@ from __future__ import annotations
 import contextlib
 import functools
 import math
+import os
 import re
 from pathlib import Path
 from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.errors import ActionError, HbError
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.containers.commands import ContainerCommand, container_command
+from opensvc_hb.linux.containers.commands import ContainerCommand, container_command, parse_variables
 from opensvc_hb.linux.containers.declared import DEFAULT_GRACE_S, Containers
 from opensvc_hb.linux.containers.docker_engine import restart_warnings
+from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers import external_manager, unit_groups
 from opensvc_hb.linux.managers.external_manager import LogLine, ReportedState
 from opensvc_hb.linux.managers.systemd_unit import Run, Unit
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
+from opensvc_hb.linux.managers.unit_settings import UnitSettings
 from opensvc_hb.linux.tracking import former_holdings
 from opensvc_hb.linux.tracking.hand_offs import HandOff, HandOffScanner, script_text
-from opensvc_hb.linux.tracking.unit_file import UnitFile
 from opensvc_hb.node.ownership import CONTAINER_KINDS, UNIT_SUFFIXES, Holding, HoldingKind, identity_of
 
 UNDECLARED = "which the cluster does not follow, so it may run on two nodes"
 _CONTAINER_SPEC = re.compile(r"(?:(docker|podman|compose):)?([A-Za-z0-9][\w.-]*)")
+_RESTART_LINE = re.compile(r"^\s*Restart\s*=[ \t]*(always|on-)", re.MULTILINE)
 _KEYWORD_COMMENT = re.compile(r"^\s*#\s*opensvc-hb:\s*(\w+)\s*=(.*)$", re.MULTILINE)
 
 
@@ -65,6 +68,14 @@ def unit_list(config_text: str) -> tuple[str, ...]:
     return tuple(word if word.endswith((*UNIT_SUFFIXES, ".target")) else f"{word}.service" for word in words)
 
 
+def _guessed_variables(settings: UnitSettings) -> dict[str, str]:
+    """Return the variables that a unit seems to have; they may cause a warning, and declare nothing."""
+    variables = dict(assignment.split("=", 1) for assignment in settings.environment)
+    for file in settings.environment_files:
+        variables.update(parse_variables(text_of(file.path)))
+    return variables
+
+
 class Application(NamedTuple):
     """What a service declares of one application."""
 
@@ -94,7 +105,7 @@ class Belongings:
         application = self._application
         if application.has_section:
             return application
-        app_text = self._unit_file(self.units[0]).text if self.units else script_text(application.command[0])
+        app_text = self._unit_text(self.units[0]) if self.units else script_text(application.command[0])
         keyword_values: dict[str, str] = {}
         for keyword, value in _KEYWORD_COMMENT.findall(app_text):
             keyword_values[keyword] = f"{keyword_values.get(keyword, '')} {value}"
@@ -117,16 +128,20 @@ class Belongings:
     def _recorded_of(self, units: Iterable[str], kinds: Sequence[HoldingKind]) -> Iterator[Holding]:
         return (h for unit in units for h in former_holdings.read(self._runtime_dir, unit) if h.kind in kinds)
 
-    def _unit_file(self, unit: str) -> UnitFile:
-        return UnitFile(unit, self.graph.values_of(unit, "FragmentPath", "DropInPaths"))
+    def _unit_text(self, unit: str) -> str:
+        """Return a unit's files, for what systemd does not report: comments, and overridden lines."""
+        return "\n".join(map(text_of, self.graph.values_of(unit, "FragmentPath", "DropInPaths")))
 
     def _ctr_cmds(self, units: Iterable[str]) -> Iterator[ContainerCommand]:
         """Yield the `ExecStart` lines that declare containers; root cannot see those of a user's podman."""
-        for file in map(self._unit_file, units):
-            for argv in filter(None, file.commands("ExecStart")):
-                command = container_command(argv, file.folder, file.variables)
-                is_rootless = command and command.engine == "podman" and file.last("User") not in ("", "root")
-                if command is not None and command.declares and not is_rootless:
+        for settings in map(self.graph.settings_of, units):
+            folder = settings.folder and os.path.realpath(settings.folder)
+            for line in settings.commands:
+                command = container_command(line.argv, folder, _guessed_variables(settings))
+                if command is None or line.key != "ExecStart" or not settings.are_words_exact:
+                    continue
+                is_rootless = command.engine == "podman" and settings.user not in ("", "root")
+                if command.declares and not is_rootless:
                     yield command
 
     def containers_of(self, units: Sequence[str]) -> tuple[Holding, ...]:
@@ -149,11 +164,13 @@ class Belongings:
     @property
     def restarts_container(self) -> bool:
         """Whether the unit runs a container, and has a `Restart=` that the cluster's drop-in overrides."""
-        return any(
-            set(file.values("Restart")) - {"no"}
-            and any(argv and argv[0].endswith(("docker", "podman")) for argv in file.commands("ExecStart"))
-            for file in map(self._unit_file, self.units)
-        )
+        for unit in self.units:
+            commands = self.graph.settings_of(unit).commands
+            programs = [command.argv[0] for command in commands if command.key == "ExecStart"]
+            runs_container = any(program.endswith(("docker", "podman")) for program in programs)
+            if runs_container and _RESTART_LINE.search(self._unit_text(unit)):
+                return True
+        return False
 
     @functools.cached_property
     def holdings(self) -> tuple[Holding, ...]:
@@ -174,12 +191,13 @@ class Belongings:
         command = self._application.command
         hand_offs = [*HandOffScanner(command[0]).scan_argv(command)] if command else []
         for unit in (*self.units, *self.pulled_in):
-            unit_file = self._unit_file(unit)
-            scanner = HandOffScanner(unit, unit_file.folder, unit_file.variables)
-            if unit_file.last("PAMName"):
+            settings = self.graph.settings_of(unit)
+            folder = settings.folder and os.path.realpath(settings.folder)
+            scanner = HandOffScanner(unit, folder, _guessed_variables(settings))
+            if settings.pam_name:
                 hand_offs.append(HandOff(unit, "PAMName", remedy="the unit without PAMName="))
-            for argv in unit_file.commands("ExecStartPre", "ExecStart", "ExecStartPost"):
-                hand_offs += scanner.scan_argv(argv)
+            for line in settings.commands:
+                hand_offs += scanner.scan_argv(line.argv)
         return tuple(dict.fromkeys(hand_offs))
 
     def _uncovered(self, holdings: Callable[[], Iterable[Holding]]) -> list[HandOff]:

@@ -9,6 +9,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from fake_systemd import FakeSystemd
 
 from opensvc_hb.agent.adapters import comparison
 from opensvc_hb.agent.adapters.preflight import node_findings
@@ -51,6 +52,16 @@ class Nodes:
         path.write_text(text)
         path.chmod(0o755)
         return path
+
+    def has_unit(self, text):
+        """Install shop.service, and return a function that runs the tools of a node with that unit."""
+        systemd = FakeSystemd(self.write("units/shop.service").parent, {"shop.service": {"text": text}})
+
+        def run(argv, *_):
+            is_for_systemd = argv[0] in ("systemctl", "busctl")
+            return systemd.run(argv, 1) if is_for_systemd else CommandResult(argv, 1, "", "")
+
+        return run
 
     def configure(self, lines):
         self.write(
@@ -133,7 +144,7 @@ def test_systemd_unit_is_compared_between_nodes_by_program_user_and_files(nodes,
     """Optional commands, files on the service's disk and our own drop-ins are left out."""
     program, shared, optional = map(nodes.write, ("bin/shop", "disk/prepare", "bin/optional"))
     lines = f"User=root\nExecStartPre={shared}\nExecStartPre=-{optional}\nExecStart={program} --password=x"
-    nodes.write("units/shop.service", f"[Service]\n{lines}\n")
+    monkeypatch.setattr(comparison, "run", nodes.has_unit(f"[Service]\n{lines}\n"))
     nodes.held = [("unit", "shop.service"), ("mount point", str(shared.parent))]
     nodes.describe()
     shared.unlink(), optional.unlink(), nodes.write("units/shop.service.d/zz-opensvc-hb.conf", "[Unit]\n")
@@ -152,9 +163,8 @@ def test_systemd_unit_is_compared_between_nodes_by_program_user_and_files(nodes,
 
 def test_check_reports_missing_program_and_user_of_systemd_unit_that_never_ran(nodes, monkeypatch):
     """No description is needed for that."""
-    nodes.write("units/shop.service", f"[Service]\nUser=no-such-user\nExecStart={nodes.top}/shop\n")
+    run = nodes.has_unit(f"[Service]\nUser=no-such-user\nExecStart={nodes.top}/shop\n")
     nodes.configure("[app#1]\nunit = shop")
-    run = lambda argv, *_: CommandResult(argv, 0, "ActiveState=inactive\n", "")  # noqa: E731 - a fake systemctl
     errors = [each.text for each in node_findings(Loader(nodes.root, "n1", run)) if each.prevents]
     assert any(f"program {nodes.top}/shop is missing" in text for text in errors)
     assert any(text.endswith("useradd --system no-such-user") for text in errors)
@@ -165,7 +175,7 @@ def test_package_version_and_config_of_unit_are_compared_between_nodes(nodes, mo
     """The package manager names the configuration files."""
     settings, version = nodes.write("shop.conf", "1"), ["1.0"]
 
-    def dpkg(argv):
+    def dpkg(argv, *_):
         text = (
             f"shop: {argv[2]}\n"
             if "-S" in argv
@@ -279,8 +289,9 @@ def test_permissions_of_a_file_or_its_directory_are_compared(nodes, changed):
     assert " 700 (n1: " in nodes.compare()["warnings"]
 
 
-def test_masked_systemd_unit_is_reported_as_error(nodes):
+def test_masked_systemd_unit_is_reported_as_error(nodes, monkeypatch):
     """No keyword may accept that."""
+    monkeypatch.setattr(comparison, "run", nodes.has_unit(""))
     unit = nodes.write("units/shop.service", "[Service]\n")
     nodes.held = [("unit", "shop.service")]
     nodes.describe()

@@ -174,6 +174,8 @@ def test_stop_fails_when_systemd_does_not_answer(node):
         ("/usr/bin/docker run --memory-swap -1 --name web etcd --name redis", "docker:web"),
         ("/usr/bin/docker compose -p shop -f /opt/shop.yaml up -d", "shop"),
         ("/usr/bin/docker-compose --project-name=shop up", "shop"),
+        ("/bin/true ; docker run -d --name a work ; docker run -d --name b work", "docker:a docker:b"),
+        ("/usr/bin/docker run -e 'A=1\\n\\nUser=app' --name web work", "docker:web"),
         ("/usr/bin/docker run etcd --name redis", ""),
         ("/usr/bin/docker run --name ${NAME} work", ""),
         ("/usr/bin/docker -H tcp://elsewhere run --name redis work", ""),
@@ -190,6 +192,16 @@ def test_container_is_attributed_to_unit_only_if_its_command_line_literally_star
     """A word that is merely mentioned declares nothing."""
     node.has({"app.service": runs(line)})
     assert " ".join(thing.name for thing in node.app().belongings.own_containers) == declared
+
+
+def test_without_dbus_a_command_line_declares_nothing_and_causes_an_alarm(node):
+    """`systemctl show` does not tell where an argument ends, so the name may be that of a bystander."""
+    node.has({"app.service": runs("/usr/bin/docker run --name web -e 'A=b --name redis' work")})
+    node.systemd.has_bus = False
+    assert node.app().belongings.unseen(tuple)
+    assert "containers = " in node.app().belongings.dangers(tuple)[0]
+    node.app().stop()
+    assert node.containers() == {"redis": ("running", "always")}
 
 
 @pytest.mark.parametrize(
