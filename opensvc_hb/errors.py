@@ -10,7 +10,7 @@ from __future__ import annotations
 import enum
 from typing import Sequence
 
-# The exit status by which an agent's start tells the daemon that a retry is useless (EX_DATAERR).
+# The exit status by which an agent's action tells the daemon that a retry is useless (EX_DATAERR).
 NEEDS_A_PERSON = 65
 
 

@@ -14,6 +14,7 @@ from opensvc_hb.agent.resource import ActionError, Concern, PersonNeededError, R
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.managers import external_manager
 from opensvc_hb.linux.managers.external_manager import ExternallyManaged, ManagerError, ReportedState
+from opensvc_hb.linux.managers.unit_stop import UnprovenStopError
 
 CHECK_LIMIT_S = 10.0
 HUNG_STOP_S = 30.0  # how long a hung application may take to end before it is started again
@@ -148,7 +149,7 @@ def _as_action_errors() -> Iterator[None]:
     """Convert errors of the external manager, and OSError, into errors of the action."""
     try:
         yield
-    except external_manager.CannotStartError as error:
+    except (external_manager.CannotStartError, UnprovenStopError) as error:
         raise PersonNeededError(str(error)) from error
     except ManagerError as error:
         raise ActionError(str(error)) from error

@@ -10,10 +10,12 @@ from __future__ import annotations
 
 import os
 import sys
+from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
 from opensvc_hb.agent.run_tool import run
+from opensvc_hb.agent.support.daemon_link import ask_daemon, is_stop_ordered
 from opensvc_hb.cli.command_end import print_error
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
@@ -64,7 +66,10 @@ def _unit_status(unit: Unit) -> int:
     if package_manager:
         print_error(f"somebody has stopped it while {package_manager} is at work: that is no failure")
     if reply.state is ReportedState.DOWN:
-        return EXIT_UNKNOWN if processes_left or package_manager else EXIT_DOWN
+        stop_failure = _belongings(unit).stop_record.failure  # an agent skips the stop of what is down
+        if stop_failure:
+            print_error(stop_failure)
+        return EXIT_UNKNOWN if processes_left or package_manager or stop_failure else EXIT_DOWN
     try:
         container_failure = _container_failure(unit)
     except HbError as error:
@@ -82,6 +87,7 @@ def _start_unit(unit: Unit, svcname: str) -> None:
         external_manager.stop(unit, boottime() + STOP_LIMIT_S, print_error)
     if unit.query().state is not ReportedState.UP:
         external_manager.start(unit, START_LIMIT_S, print_error)
+    unit_belongings.stop_record.remove()
     unit_belongings.protect(svcname)
 
 
@@ -96,12 +102,12 @@ def _container_failure(unit: Unit) -> str:
     return _belongings(unit).crash_report(_svcname_of(Path.cwd() / sys.argv[0]), not unit.processes())[0]
 
 
-def _stop_unit(unit: Unit, _svcname: str) -> None:
-    unit_groups.withdraw(str(paths.root().run), unit.names)
-    at_once, unit_belongings = bool(os.environ.get(AT_ONCE_VARIABLE)), _belongings(unit)
+def _stop_unit(unit: Unit, svcname: str) -> None:
+    at_once = bool(os.environ.get(AT_ONCE_VARIABLE))
     deadline = boottime() + (external_manager.GRACE_S if at_once else STOP_LIMIT_S)
-    was_up = unit.query().state is not ReportedState.DOWN
+    unit_belongings = _belongings(unit)
+    unit_belongings.begin_stop(unit.query().state is not ReportedState.DOWN)
     external_manager.stop(unit, deadline, print_error)
     unit_belongings.stop(deadline, print_error)
-    if was_up or at_once:
-        unit_belongings.check_stop(unit, at_once, tuple)
+    send_request = partial(ask_daemon, paths.root())
+    unit_belongings.check_stop(at_once, tuple, partial(is_stop_ordered, send_request, svcname))

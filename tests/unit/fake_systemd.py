@@ -47,6 +47,7 @@ class FakeSystemd(Recorder):
             name: {"LoadState": "loaded", "ActiveState": "inactive", **it} for name, it in units.items()
         }
         self.has_bus = True
+        self.sessions = {}  # by id: PAM's service, and when it opened the session
         self._settings = {name: _loaded(name, unit.get("text", "")) for name, unit in units.items()}
         for name, unit in self.units.items():
             unit["FragmentPath"] = str(folder / name)
@@ -61,8 +62,13 @@ class FakeSystemd(Recorder):
         self.ran.append(" ".join(argv))
         if argv[0] == "busctl":
             return self._get_property(argv)
+        if argv[0] == "loginctl":
+            text = "Id={}\nService={}\nTimestampMonotonic={}".format(argv[2], *self.sessions[argv[2]])
+            return CommandResult(tuple(argv), 0, text, "")
         assert argv[0] == "systemctl"
         names = argv[argv.index("--") + 1 :] if "--" in argv else ()
+        if "session-*.scope" in names:
+            names = [f"session-{name}.scope" for name in self.sessions]
         for name in names if argv[1] == "start" else ():
             self._start(name)
         for unit in (self.units[name] for name in names if argv[1] == "stop"):

@@ -64,10 +64,13 @@ def service_holdings(resource: Resource) -> Callable[[], Iterator[Holding]]:
     return holdings
 
 
+def has_heartbeat(resource: Resource) -> bool:
+    return any(sibling.group == "hb" for sibling in resource.context.service_resources())
+
+
 def dangers_of(resource: Resource, belongings: Belongings) -> tuple[str, ...]:
     """Return the alarms for undeclared work and restart policies; only a service that moves has any."""
-    has_heartbeat = any(sibling.group == "hb" for sibling in resource.context.service_resources())
-    return belongings.dangers(service_holdings(resource)) if has_heartbeat else ()
+    return belongings.dangers(service_holdings(resource)) if has_heartbeat(resource) else ()
 
 
 def active_of(resource: Resource, belongings: Belongings) -> tuple[str, ...]:

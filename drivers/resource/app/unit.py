@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import ClassVar, Iterator, Mapping, Union
 
 from opensvc_hb.agent.resource import ActionError, Concern, Holding, HoldingKind, Status
+from opensvc_hb.agent.support.daemon_link import is_stop_ordered
 from opensvc_hb.linux.managers import systemd_unit, unit_groups
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import QUERIES_S, Unit, timespan_s, unit_name
@@ -21,7 +22,15 @@ from opensvc_hb.linux.tracking.belongings import Belongings
 
 from .._external_manager import ExternallyManagedResource
 from .._keywords import CHECK, TIMEOUT_KEYWORD, required_word
-from ._belongings import KEYWORDS, active_of, belongings_of, container_status, dangers_of, service_holdings
+from ._belongings import (
+    KEYWORDS,
+    active_of,
+    belongings_of,
+    container_status,
+    dangers_of,
+    has_heartbeat,
+    service_holdings,
+)
 from ._start_order import POSITION_KEYWORDS, start_sort_key, stop_sort_key
 
 # The runtime directory of a real node. A node that runs under another root directory shares systemd with
@@ -58,7 +67,6 @@ class UnitApp(ExternallyManagedResource):
         *KEYWORDS,
     )
 
-    _was_up = False  # whether the unit was active when the stop began
     timer_stamps: ClassVar[Path] = Path("/var/lib/systemd/timers")
 
     @functools.cached_property
@@ -105,6 +113,7 @@ class UnitApp(ExternallyManagedResource):
                 if unit_groups.is_permitted(self.context.runtime, self.managed.name):
                     self.belongings.withdraw()
             raise
+        self.belongings.stop_record.remove()
         self.protect()
 
     def held(self) -> tuple[str, ...]:
@@ -121,16 +130,18 @@ class UnitApp(ExternallyManagedResource):
 
     def before_stop(self) -> None:
         """Forbid any further start of the unit; do the lookups of `after_stop` before the outage."""
-        unit_groups.withdraw(self.context.runtime, self.managed.names)
-        self._was_up = self.managed.is_active or bool(self.managed.processes())
-        if self._was_up and self.stop_by is not None:
+        is_up = self.managed.is_active or bool(self.managed.processes())
+        self.belongings.begin_stop(is_up)
+        if is_up and self.stop_by is not None:
             with contextlib.suppress(ActionError):  # `after_stop` asks again, and reports the error
                 self.belongings.unseen(service_holdings(self))
 
     def after_stop(self) -> None:
         self.belongings.stop(self._stop_deadline(), self.context.info)
-        if self._was_up or self.stop_by is None:
-            self.belongings.check_stop(self.managed, self.stop_by is None, service_holdings(self))
+        self.belongings.check_stop(self.stop_by is None, service_holdings(self), self._is_stop_ordered)
+
+    def _is_stop_ordered(self) -> bool:
+        return not has_heartbeat(self) or is_stop_ordered(self.context.ask_daemon, self.context.svcname)
 
     def holds(self) -> tuple[Holding, ...]:
         return tuple(Holding(HoldingKind.UNIT, name) for name in self.managed.names)
@@ -181,5 +192,4 @@ class UnitApp(ExternallyManagedResource):
     @property
     def _is_hb_managed(self) -> bool:
         """Whether the cluster controls the unit, and not a person who calls svcmgr."""
-        has_heartbeat = any(sibling.group == "hb" for sibling in self.context.service_resources())
-        return has_heartbeat and self.context.runtime == SYSTEM_RUNTIME
+        return has_heartbeat(self) and self.context.runtime == SYSTEM_RUNTIME

@@ -22,7 +22,7 @@ from opensvc_hb.core.services.switchover import is_up_on_peer
 from opensvc_hb.core.storage import reservations
 from opensvc_hb.core.turn import Turn, change_state
 from opensvc_hb.core.writers import next_start, pending_stop
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import NEEDS_A_PERSON, ExitCode
 
 STOP_RETRY_S, TRY_GAP_S = 15.0, 2.0  # how long a failed stop is tried again, and the pause before each try
 
@@ -45,6 +45,8 @@ def recover_failed_stop(turn: Turn, instance: Instance, action: RunningAction, e
         for waiter in _revert_to_started(turn, instance, "B1", event.detail):
             turn.reply(waiter.command_id, ExitCode.REFUSED, f"{name}: {waiter.note}")
         return True
+    if event.exit_status == NEEDS_A_PERSON:  # no retry can succeed, and a start might run a second copy here
+        return False
     if reservations.lease_loss(state, instance, turn.now) is not LeaseLoss.NONE:
         return False
     until, limit_s = instance.pending_stop.retry_until or turn.now + STOP_RETRY_S, service.stop_limit_s

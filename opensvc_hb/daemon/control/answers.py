@@ -15,10 +15,10 @@ from typing import Any, Callable, Iterable, Mapping, Optional, Sequence
 from opensvc_hb.core.model import events as ev
 from opensvc_hb.core.model.config import Service
 from opensvc_hb.core.model.effects import Reply
-from opensvc_hb.core.model.instance import Instance
+from opensvc_hb.core.model.instance import Instance, Purpose
 from opensvc_hb.core.model.node_state import NodeState
 from opensvc_hb.core.model.standby import Stage, StandbyOrder
-from opensvc_hb.core.model.states import Avail, ProbeStatus, Verb
+from opensvc_hb.core.model.states import FAILED, Avail, ProbeStatus, Verb
 from opensvc_hb.core.storage.replica import DRBD_EXIT_STATUS, write_permit
 from opensvc_hb.daemon.access.connection import PeerCredentials, error_answer
 from opensvc_hb.daemon.access.rights import ROOT_ONLY, AccessRights
@@ -159,7 +159,17 @@ class RequestHandler:
         service = state.config.services[instance.service]
         nodes = {node: shown_state(state, instance, node).name for node in service.nodes}
         allowed_nodes = list(may_run_on(state, instance))
-        return {"ok": True, "nodes": nodes, "may_run_on": allowed_nodes, **instance_document(state, instance)}
+        # Whether a stop that runs now is an operator's. Without an action of ours, somebody calls the agent.
+        by_operator = instance.state in FAILED
+        if instance.action is not None:
+            by_operator = instance.action.purpose in (Purpose.OPERATOR, Purpose.TARGET)
+        return {
+            "ok": True,
+            "nodes": nodes,
+            "may_run_on": allowed_nodes,
+            "by_operator": by_operator,
+            **instance_document(state, instance),
+        }
 
     def _query_last_run(self, state: NodeState, request: Mapping[str, object]) -> dict[str, Any]:
         """Answer `{"request": "ran", "service": S}`; see `Sources.ran_elsewhere_at`."""

@@ -22,6 +22,7 @@ PROPERTIES = (
     *_MADE_FOLDER_KEYS,
     *("WorkingDirectory", "RootDirectory", "RootImage", "EnvironmentFiles"),
     *("User", "Group", "DynamicUser", "PAMName", "InvocationID"),
+    *("InactiveExitTimestampMonotonic", "ActiveEnterTimestampMonotonic"),
 )
 _SHOWN_COMMAND = re.compile(
     r"\{ path=(?P<path>.*?) ; argv\[\]=(?P<words>.*?) ; ignore_errors=(?P<optional>yes|no) ; "
@@ -62,6 +63,8 @@ class UnitSettings(NamedTuple):
     has_own_root: bool  # True if the unit's paths are not those of the node
     pam_name: str
     invocation: str  # an id that changes with each start
+    start_began_us: int  # when the last start began, by the monotonic clock; 0 for an inactive unit
+    start_ended_us: int  # when that start succeeded; 0 if it has not
 
 
 def shown_commands(properties: Mapping[str, str], *keys: str) -> tuple[Command, ...]:
@@ -80,6 +83,9 @@ def shown_settings(properties: Mapping[str, str]) -> UnitSettings:
     commands = shown_commands(properties, *START_KEYS)
     files = _SHOWN_FILE.findall(properties.get("EnvironmentFiles", ""))
     folder = properties.get("WorkingDirectory", "")  # begins with "!" if it is optional
+    is_inactive = properties.get("ActiveState") == "inactive"
+    began_us = 0 if is_inactive else int(properties.get("InactiveExitTimestampMonotonic") or 0)
+    active_us = int(properties.get("ActiveEnterTimestampMonotonic") or 0)
     return UnitSettings(
         commands=commands,
         are_words_exact=not commands,
@@ -93,6 +99,8 @@ def shown_settings(properties: Mapping[str, str]) -> UnitSettings:
         has_own_root=bool(properties.get("RootDirectory") or properties.get("RootImage")),
         pam_name=properties.get("PAMName", ""),
         invocation=properties.get("InvocationID", ""),
+        start_began_us=began_us,
+        start_ended_us=active_us if 0 < began_us <= active_us else 0,
     )
 
 

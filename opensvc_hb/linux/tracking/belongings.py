@@ -25,10 +25,12 @@ from opensvc_hb.linux.containers.docker_engine import restart_warnings
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers import external_manager, unit_groups
 from opensvc_hb.linux.managers.external_manager import LogLine, ReportedState
+from opensvc_hb.linux.managers.login_sessions import LOGIN_PROGRAMS, may_have_session
 from opensvc_hb.linux.managers.systemd_unit import Run, Unit
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
-from opensvc_hb.linux.managers.unit_settings import UnitSettings
+from opensvc_hb.linux.managers.unit_settings import Command, UnitSettings
+from opensvc_hb.linux.managers.unit_stop import StopRecord, UnprovenStopError, stop_failure
 from opensvc_hb.linux.tracking import former_holdings
 from opensvc_hb.linux.tracking.hand_offs import HandOff, HandOffScanner, script_text
 from opensvc_hb.node.ownership import CONTAINER_KINDS, UNIT_SUFFIXES, Holding, HoldingKind, identity_of
@@ -76,6 +78,22 @@ def _guessed_variables(settings: UnitSettings) -> dict[str, str]:
     return variables
 
 
+def _is_preparation(line: Command, hand_off: HandOff) -> bool:
+    """Tell whether a unit's start waits for the end of a hand-off: a login, or an attached container."""
+    command = container_command(line.argv, "", {})
+    is_attached = command is not None and command.declares and not command.is_detached
+    return line.key != "ExecStart" and (is_attached or hand_off.program in LOGIN_PROGRAMS)
+
+
+class _UnitWork(NamedTuple):
+    """A hand-off in one of a unit's commands."""
+
+    unit: str
+    hand_off: HandOff
+    may_last: bool = True  # False for a preparation that has left nothing
+    has_ended: bool = False  # True if, in addition, the unit's start is over
+
+
 class Application(NamedTuple):
     """What a service declares of one application."""
 
@@ -97,6 +115,8 @@ class Belongings:
         self._application = application
         self._runtime_dir = runtime
         self._run = run
+        self._was_permitted = False  # whether the unit was permitted to run when its stop began
+        self._was_up = False  # whether the unit was up when this stop began, or an unfinished stop before it
 
     # -- declared units and containers -----------------------------------------------------------
 
@@ -190,15 +210,37 @@ class Belongings:
     def hand_offs(self) -> tuple[HandOff, ...]:
         command = self._application.command
         hand_offs = [*HandOffScanner(command[0]).scan_argv(command)] if command else []
-        for unit in (*self.units, *self.pulled_in):
-            settings = self.graph.settings_of(unit)
-            folder = settings.folder and os.path.realpath(settings.folder)
-            scanner = HandOffScanner(unit, folder, _guessed_variables(settings))
-            if settings.pam_name:
-                hand_offs.append(HandOff(unit, "PAMName", remedy="the unit without PAMName="))
-            for line in settings.commands:
-                hand_offs += scanner.scan_argv(line.argv)
+        hand_offs += [work.hand_off for work in self._unit_work if not work.has_ended]
         return tuple(dict.fromkeys(hand_offs))
+
+    @functools.cached_property
+    def _unit_work(self) -> list[_UnitWork]:
+        return [work for unit in (*self.units, *self.pulled_in) for work in self._scan_unit(unit)]
+
+    def _scan_unit(self, unit: str) -> Iterator[_UnitWork]:
+        settings = self.graph.settings_of(unit)
+        folder = settings.folder and os.path.realpath(settings.folder)
+        scanner = HandOffScanner(unit, folder, _guessed_variables(settings))
+        if settings.pam_name:
+            yield _UnitWork(unit, HandOff(unit, "PAMName", remedy="the unit without PAMName="))
+        # A timer or a socket may begin the next start at any moment.
+        is_start_over = bool(settings.start_ended_us) and not self.graph.values_of(unit, "TriggeredBy")
+        for line in settings.commands:
+            hand_offs = list(scanner.scan_argv(line.argv))
+            program = Path(line.argv[0]).name
+            if program in LOGIN_PROGRAMS and program in self._app_spec.untracked:
+                hand_offs.append(HandOff(unit, program))
+            for hand_off in hand_offs:
+                is_awaited = _is_preparation(line, hand_off)
+                may_last = not is_awaited or self._has_session(settings, hand_off.program)
+                yield _UnitWork(unit, hand_off, may_last, has_ended=is_start_over and not may_last)
+
+    def _has_session(self, settings: UnitSettings, program: str) -> bool:
+        """Tell whether a login of a unit's start may be left; with `untracked`, also any later login."""
+        if program not in LOGIN_PROGRAMS or not settings.start_ended_us:
+            return False
+        until_us = math.inf if program in self._app_spec.untracked else settings.start_ended_us
+        return may_have_session(program, settings.start_began_us, until_us, self._run)
 
     def _uncovered(self, holdings: Callable[[], Iterable[Holding]]) -> list[HandOff]:
         """Return the hand-offs that no declaration covers; `holdings` returns all that the service has."""
@@ -216,13 +258,19 @@ class Belongings:
 
     def unseen(self, service_holdings: Callable[[], Iterable[Holding]]) -> tuple[Holding, ...]:
         """Return a holding for each manager that may run something that the guardian cannot see."""
-        programs = (*self._app_spec.untracked, *(work.program for work in self._uncovered(service_holdings)))
+        ended_programs = {work.hand_off.program for work in self._unit_work if work.has_ended}
+        ended_logins = ended_programs.intersection(LOGIN_PROGRAMS)
+        untracked = [program for program in self._app_spec.untracked if program not in ended_logins]
+        programs = (*untracked, *(work.program for work in self._uncovered(service_holdings)))
         return tuple(Holding(HoldingKind.UNSEEN, program) for program in dict.fromkeys(programs))
 
     def _undeclared(self, holdings: Callable[[], Iterable[Holding]]) -> Iterator[str]:
         """Yield a message with the line to write for each hand-off that is neither declared nor accepted."""
         has_section = self._application.has_section
         found = [item for item in self._uncovered(holdings) if item.program not in self._app_spec.untracked]
+        lasting = {work.hand_off for work in self._unit_work if work.may_last}
+        preparations = {work.hand_off for work in self._unit_work} - lasting
+        found = [item for item in found if item not in preparations]
         # If a keyword occurs twice, only the last line counts, so each message suggests the complete line.
         new_specs = (item.remedy.partition("= ")[2] for item in found if item.remedy.startswith("containers"))
         containers = " ".join(dict.fromkeys((*map(_container_spec, self._app_spec.containers), *new_specs)))
@@ -323,13 +371,28 @@ class Belongings:
         unit_groups.withdraw(self._runtime_dir, units)
         return units
 
+    @property
+    def stop_record(self) -> StopRecord:
+        return StopRecord(self._runtime_dir, self.units[0])
+
+    def begin_stop(self, is_up: bool) -> None:
+        """Forbid any further start of the application's unit, and note what `check_stop` needs."""
+        self._was_permitted = any(map(self._is_permitted, self.units))
+        self._was_up = is_up or self.stop_record.exists
+        unit_groups.withdraw(self._runtime_dir, self.units)
+        if is_up:
+            self.stop_record.write(self.stop_record.failure)
+
     def held(self) -> tuple[str, ...]:
         """Return the containers and the pulled-in units that still run."""
+        # The embedded agent knows by itself whether a stop has succeeded.
+        failure = self.stop_record.failure if self.units and not self._application.has_section else ""
         units = self._exclusive_units()
         containers = (*self.own_containers, *self.containers_of(units))
         return (
             *(f"unit {unit}" for unit in units if unit_groups.processes_of(unit)),
             *(str(holding) for holding in containers if Containers([holding], self._run).processes()),
+            *([f"perhaps untracked work, as {failure}"] if failure else []),
         )
 
     def stop(self, deadline: float, log: LogLine) -> None:
@@ -349,16 +412,35 @@ class Belongings:
             raise ActionError(str(error)) from error
         former_holdings.forget(self._runtime_dir, (*self.units, *units))
 
-    def check_stop(self, unit: Unit, at_once: bool, holdings: Callable[[], Iterable[Holding]]) -> None:
-        """Raise ActionError if the unit has untracked work, and its own stop has failed or was killed."""
-        unseen_work = self.unseen(holdings)
-        props = unit.properties() if unseen_work else {}
-        # Many programs exit nonzero on SIGTERM, which is normal, unless an emergency stop (`at_once`) killed
-        # them.
-        exited_ok = props.get("Result") == "exit-code" and props.get("ExecMainStatus") != "0" and not at_once
-        if props.get("ActiveState") == "failed" and not exited_ok:
-            problem = f"the {unseen_work[0]} may still run; end it, then stop the service again"
-            raise ActionError(f"the stop of {unit.name} has failed ({props.get('Result')}), so {problem}")
+    def check_stop(
+        self, at_once: bool, holdings: Callable[[], Iterable[Holding]], is_ordered: Callable[[], bool]
+    ) -> None:
+        """Raise UnprovenStopError if the unit has untracked work, and its stop has failed now or earlier.
+
+        `is_ordered` tells whether an operator has ordered this stop, which ends an earlier failure.
+        """
+        failure = self.stop_record.failure
+        is_confirmed = bool(failure) and not at_once and is_ordered()
+        needs_check = self._was_up or self._was_permitted or at_once
+        unseen_work = self.unseen(holdings) if needs_check and not is_confirmed else ()
+        if unseen_work and not failure:
+            failure = self._stop_failure(at_once, holdings)
+        if failure and not is_confirmed:
+            self.stop_record.write(failure)
+            work = unseen_work[0] if unseen_work else "untracked work"
+            remedy = "end it, then stop the service again"
+            raise UnprovenStopError(f"{failure}, so the {work} may still run; {remedy}")
+        self.stop_record.remove()
+
+    def _stop_failure(self, at_once: bool, holdings: Callable[[], Iterable[Holding]]) -> str:
+        """Return the first failure among the stops of the units that may have untracked work."""
+        uncovered = self._uncovered(holdings)
+        units = [work.unit for work in self._unit_work if work.hand_off in uncovered]
+        for unit in dict.fromkeys((*self.units, *(units or self.pulled_in))):
+            failure = stop_failure(unit, self._run, self._was_up, at_once)
+            if failure:
+                return failure
+        return ""
 
     def _stop_containers(self, holdings: Sequence[Holding], deadline: float, log: LogLine) -> None:
         containers = Containers(holdings, self._run)

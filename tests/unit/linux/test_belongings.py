@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import functools
 from datetime import datetime, timedelta, timezone
+from types import SimpleNamespace
 
 import pytest
 from driver_loader import context, converted, driver
 from fake_engine import FakeContainer, FakeEngine, short_directory
-from fake_systemd import SPECIAL, FakeSystemd
+from fake_systemd import SPECIAL, FakeSystemd, shown_command
 
-from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
+from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, PersonNeededError, Status
 from opensvc_hb.linux.containers.declared import PROJECT, Containers
 from opensvc_hb.linux.managers import unit_drop_ins, unit_groups
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.tracking import belongings
-from opensvc_hb.linux.tracking.belongings import container_list
+from opensvc_hb.linux.tracking.belongings import Application, Belongings, container_list
 
 NODE = {
     "multi-user.target": {**SPECIAL, "Wants": "redis.service monitor.service timers.target"},
@@ -26,6 +27,7 @@ NODE = {
     "rotate.service": {"Requires": "spool.service"},
     **{f"{name}.service": {} for name in ("redis", "spool", "collector", "chrony-wait", "docker", "queue")},
 }
+HEARTBEAT = SimpleNamespace(group="hb", holds=tuple, belongings=None)
 
 
 def runs(line, more=""):
@@ -38,6 +40,7 @@ class Node:
     def __init__(self, top, engine):
         self.top, self.engine = top, engine
         self.runtime = str(top / "run")
+        self.daemon_reply = {"ok": True}
 
     def has(self, units, *containers):
         self.systemd = FakeSystemd(self.top, {**NODE, **units})
@@ -45,7 +48,15 @@ class Node:
 
     def app(self, unit="app", **written):
         kind = driver("app.unit")
-        lent = context(self.top, self.systemd, runtime=self.runtime, svcname=unit, default=lambda _: None)
+        lent = context(
+            self.top,
+            self.systemd,
+            runtime=self.runtime,
+            svcname=unit,
+            default=lambda _: None,
+            ask_daemon=lambda _: self.daemon_reply,
+            service_resources=lambda: [HEARTBEAT],
+        )
         resource = kind("app#1", converted(kind, unit=unit, **written), lent)
         resource.stop_by = float("inf")
         return resource
@@ -339,6 +350,7 @@ SU = runs("/usr/bin/su - app -c /srv/dbstart")
     [
         pytest.param("success", "0", True, True, id="it succeeded"),
         pytest.param("exit-code", "143", False, True, id="the program answers SIGTERM so"),
+        pytest.param("exit-code", "143", True, True, id="also on an isolated node"),
         pytest.param("exit-code", "0", False, False, id="ExecStop failed"),
         pytest.param("timeout", "0", False, False, id="systemd gave up"),
         pytest.param("exit-code", "137", True, False, id="the guardian may have killed it"),
@@ -364,3 +376,79 @@ def test_processes_outside_service_cgroup_count_as_gone_only_after_successful_st
             resource.stop()
     resource.is_unstopped = plain.is_unstopped = True
     assert (resource.held(), plain.held()) == (("perhaps the work of su, as no stop has succeeded",), ())
+
+
+STOP_FAILS = {
+    "ActiveState": "failed",
+    "Result": "exit-code",
+    "ExecMainStatus": "143",
+    "ExecStop": shown_command("/srv/dbshut", status=1),
+}
+
+
+@pytest.mark.parametrize("unit", ["app.service", "db.service"])
+@pytest.mark.parametrize("ended_by", ["an operator", "a new start"])
+def test_failed_stop_of_untracked_work_fails_each_automatic_retry(node, unit, ended_by):
+    """The retry runs no ExecStop, even if systemd has forgotten the failure. A plain unit has stopped."""
+    units = {"app.service": {"Requires": "db.service"}, "db.service": {}}
+    units[unit].update(SU, after_stop=STOP_FAILS)
+    node.has({**units, "plain.service": {"after_stop": STOP_FAILS}})
+    node.app(untracked="su").start()
+    node.app("plain").start()
+    of_installed_agent = Belongings(
+        Application(("app.service",), has_section=False), node.runtime, node.systemd.run
+    )
+    for reply in ({"by_operator": True}, {"by_operator": False}, {"ok": False, "running": False}):
+        node.daemon_reply = reply
+        with pytest.raises(PersonNeededError, match=f"the stop of {unit} has failed"):
+            node.app(untracked="su").stop()
+        assert of_installed_agent.held()
+        node.app("plain").stop()
+        node.systemd.units[unit].update(ActiveState="inactive", after_stop={"ActiveState": "inactive"})
+    if ended_by == "an operator":
+        node.daemon_reply = {"by_operator": True}
+    else:
+        node.app(untracked="su").start()
+    node.app(untracked="su").stop()
+    assert not of_installed_agent.held()
+
+
+def test_stop_that_failed_without_us_is_a_failed_stop(node):
+    """An administrator has typed systemctl stop, or our stop was killed. A crash is no failed stop."""
+    node.has({f"{name}.service": SU for name in ("typed", "killed", "crashed")})
+    for name in ("typed", "killed", "crashed"):
+        node.app(name, untracked="su").start()
+    node.app("killed", untracked="su").belongings.begin_stop(True)
+    node.systemd.units["typed.service"].update(STOP_FAILS)
+    node.systemd.units["killed.service"].update(ActiveState="failed", Result="timeout")
+    node.systemd.units["crashed.service"].update(ActiveState="failed", Result="signal")
+    for name in ("typed", "killed"):
+        with pytest.raises(ActionError, match="may still run"):
+            node.app(name, untracked="su").stop()
+    node.app("crashed", untracked="su").stop()
+
+
+STARTED = {"ActiveState": "active", "InactiveExitTimestampMonotonic": 10, "ActiveEnterTimestampMonotonic": 20}
+
+
+@pytest.mark.parametrize(
+    ("line", "untracked", "session", "is_left"),
+    [
+        ("ExecStartPre=su app -c /srv/prepare", "su", ("su", 5), False),
+        ("ExecStartPost=sudo -u app /srv/prepare", "sudo", ("sshd", 15), False),
+        ("ExecStartPre=su - app -c /srv/dbstart", "su", ("su-l", 15), True),
+        pytest.param("ExecStartPre=su app -c /srv/prepare", "su", ("su", 25), True, id="a later login"),
+        ("ExecStartPre=docker run --rm work", "", ("su", 15), False),
+        ("ExecStartPre=docker run --rm -d work", "", ("su", 5), True),
+        ("ExecStartPre=docker run --rm work\nExecStart=docker run --rm work", "", ("su", 5), True),
+    ],
+)
+def test_preparation_that_has_ended_is_no_untracked_work(node, line, untracked, session, is_left):
+    """It counts until the start is over. An administrator's session is not the unit's."""
+    node.has({"app.service": runs("/bin/work", line)})
+    node.systemd.sessions["c1"] = session
+    assert node.app(untracked=untracked).belongings.unseen(tuple)
+    node.systemd.units["app.service"].update(STARTED)
+    started = node.app(untracked=untracked).belongings
+    assert bool(started.unseen(tuple)) is is_left
+    assert bool(started.dangers(tuple)) is (is_left and not untracked)

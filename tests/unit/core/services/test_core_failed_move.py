@@ -24,7 +24,7 @@ from opensvc_hb.core.model.target import TargetState, next_target
 from opensvc_hb.core.services import failed_move
 from opensvc_hb.core.step import step
 from opensvc_hb.core.writers import next_start, pending_stop
-from opensvc_hb.errors import ExitCode
+from opensvc_hb.errors import NEEDS_A_PERSON, ExitCode
 
 BUSY = (ActionResult.FAILED, Avail.MIXED, 1, "fs#1 is busy")
 REFUSED = (ActionResult.NOT_RUN, Avail.UNKNOWN, 0, "a swap file")
@@ -91,6 +91,13 @@ def test_failed_stop_during_switch_is_retried_while_service_stays_in_stopping_st
     assert (stop.verb, stop.pause_s, stop.checks_first) == (ActionVerb.STOP, failed_move.TRY_GAP_S, False)
     assert (own(state).state, answers(effects)) == (State.STOPPING, [])
     assert announced(end(state, (ActionResult.DONE, Avail.DOWN))[1]) is State.STOPPED
+
+
+def test_stop_that_needs_an_operator_is_neither_retried_nor_followed_by_a_start():
+    """The work that the stop has left would get a second copy next to it."""
+    state, effects = end(switching(), (ActionResult.FAILED, Avail.MIXED, NEEDS_A_PERSON, "su may still run"))
+    assert (own(state).state, verbs(effects)) == (State.STOP_FAILED, [])
+    assert [reply.code for reply in answers(effects)] == [ExitCode.FAILED]
 
 
 def test_failed_switch_returns_its_error_only_after_service_has_restarted_locally():

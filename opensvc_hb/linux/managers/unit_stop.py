@@ -1,0 +1,76 @@
+"""Has a unit's own stop succeeded? If the unit has untracked work, nothing else shows that this work ended.
+
+systemd runs `ExecStop=` once. A second stop finds the unit inactive and does nothing, so it proves nothing. A
+failure is therefore recorded until the unit has started again, or an operator has ordered another stop.
+Runs in: the process of an action or a query.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import signal
+from pathlib import Path
+from typing import Mapping
+
+from opensvc_hb.errors import ActionError
+from opensvc_hb.linux import run_file
+from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, parse_units
+from opensvc_hb.linux.managers.unit_settings import STOP_KEYS, shown_commands
+
+_PROPERTIES = ("Id", "ActiveState", "Result", "ExecMainStatus", "KillSignal", *STOP_KEYS)
+_SIGNAL_STATUS_BASE = 128  # a shell or Java exits with this plus the number of the signal that ended it
+
+
+class UnprovenStopError(ActionError):
+    """Untracked work may still run, and only an operator can tell that it has ended."""
+
+
+def stop_failure(unit: str, run: Run, was_running: bool, at_once: bool) -> str:
+    """Return why the stop of a unit has failed, "" if it has not; raises ActionError without an answer."""
+    instances = unit.replace("@.", "@*.")
+    reply = run(["systemctl", "show", f"--property={','.join(_PROPERTIES)}", "--", instances], ORDER_LIMIT_S)
+    if reply.status != 0:
+        raise ActionError(f"systemd does not answer: {' '.join(reply.stderr.split())}")
+    for name, properties in parse_units(reply.stdout).items():
+        if _has_failed(properties, was_running, at_once):
+            return f"the stop of {name} has failed ({properties.get('Result')})"
+    return ""
+
+
+def _has_failed(properties: Mapping[str, str], was_running: bool, at_once: bool) -> bool:
+    if properties.get("ActiveState") != "failed":
+        return False
+    if any(command.status and not command.is_optional for command in shown_commands(properties, *STOP_KEYS)):
+        return True
+    if not was_running and not at_once:  # the program or its start has failed, and not a stop
+        return False
+    exit_status = int(properties.get("ExecMainStatus") or 0)
+    if properties.get("Result") != "exit-code" or exit_status == 0:
+        return True
+    # Many programs exit nonzero at their stop signal. In an urgent stop, another status may follow a kill.
+    stop_signal = int(properties.get("KillSignal") or signal.SIGTERM)
+    return at_once and exit_status != _SIGNAL_STATUS_BASE + stop_signal
+
+
+class StopRecord:
+    """The record of a stop that has begun and has not succeeded; it lasts until the node boots."""
+
+    def __init__(self, runtime_dir: str, unit: str) -> None:
+        self._path = f"{runtime_dir}/{unit}.unstopped"
+
+    @property
+    def exists(self) -> bool:
+        return Path(self._path).exists()
+
+    @property
+    def failure(self) -> str:
+        """Why the stop has failed; "" if it has no result, for example because its process was killed."""
+        return text_of(self._path)
+
+    def write(self, failure: str = "") -> None:
+        with contextlib.suppress(OSError):  # a full /run must not prevent a stop
+            run_file.put(self._path, failure.encode())
+
+    def remove(self) -> None:
+        run_file.remove(self._path)
