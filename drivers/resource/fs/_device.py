@@ -14,12 +14,12 @@ from typing import Callable, ClassVar, Optional, Sequence
 from opensvc_hb.agent.resource import ActionError, Concern, Fact, Status
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.storage.disk_names import device_number, disk_name, disks_with
+from opensvc_hb.linux.storage.loop_devices import is_backed_by, loop_devices_of
 from opensvc_hb.linux.storage.mounts import Mount, mount_points_of, mounts_at, real_path
 from opensvc_hb.linux.tracking.busy import THAW_WAIT_S, frozen
 
 from .._commands import run_logged, wait_for_release
-from .._disk_names import device_number, disk_name, disks_with
-from .._loop_devices import is_backed_by, loop_devices_of
 from .._path_mounts import hidden_files_warning, locate, sibling_mounts_of
 from .._reservation_check import disks_of_arrays
 from ..disk._scsi_disks import is_claimed
@@ -320,7 +320,7 @@ class DeviceFileSystem(FileSystem):
         label, now = disk_name(self.dev), boottime()
         if label is not None and (force_refresh or now >= self._cache[0]):
             try:
-                disks = disks_with(self.context, label, self.sys_path)
+                disks = disks_with(self.context.run, label, self.sys_path)
             except ActionError:  # the search timed out on a hung disk: fall back on udev's link
                 disks = (label.link,) if device_number(label.link) else ()
             local = {mount.device for mount in mounts_at(self.mounts(), self.mnt)} if disks[1:] else set()

@@ -13,12 +13,7 @@ from pathlib import Path
 from typing import Callable, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, Holding, HoldingKind, ResourceContext
-from opensvc_hb.linux.storage.mounts import Mount, hidden_by, read_mounts, unmount_order
-from opensvc_hb.linux.tracking.busy import stop_obstacles
-
-from .._commands import run_logged
-from ..share._exports import ETAB
-from ._mount_users import (
+from opensvc_hb.linux.storage.mount_users import (
     HolderTest,
     device_user_test,
     find_holders,
@@ -26,6 +21,11 @@ from ._mount_users import (
     mount_user_test,
     signal_holders,
 )
+from opensvc_hb.linux.storage.mounts import Mount, hidden_by, read_mounts, unmount_order
+from opensvc_hb.linux.tracking.busy import stop_obstacles
+
+from .._commands import run_logged
+from ..share._exports import ETAB
 from ._namespaces import Namespace, namespace_of, other_namespaces, read_ns_mounts, unmount_in
 from ._nfs_server import NfsServer
 

@@ -9,9 +9,9 @@ from __future__ import annotations
 import os
 from typing import Callable, Sequence
 
+from opensvc_hb.linux.storage.disk_names import device_number
 from opensvc_hb.linux.storage.mounts import Mount
 
-from .._disk_names import device_number
 from .._path_mounts import sibling_mounts_of
 from ._device import DeviceFileSystem
 from ._file_system import fs_keywords, parse_device

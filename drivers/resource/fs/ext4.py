@@ -5,8 +5,9 @@ from __future__ import annotations
 import time
 from typing import Callable, ClassVar, Optional
 
+from opensvc_hb.linux.storage.disk_names import device_number
+
 from .._commands import run_ok
-from .._disk_names import device_number
 from ._device import DeviceFileSystem
 from ._file_system import fs_keywords, parse_device
 from ._superblock import Superblock, read_superblock

@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import Optional
 
 from opensvc_hb.agent.resource import ActionError, Concern
+from opensvc_hb.linux.storage.disk_names import device_number
 
-from .._disk_names import device_number
 from ._device import DeviceFileSystem
 from ._file_system import PROBE_TIMEOUT_S, fs_keywords, parse_device
 

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from opensvc_hb.agent.resource import ActionError, Status
 from opensvc_hb.linux.process.terminate import is_our_cmd
-from opensvc_hb.linux.storage import mounts
+from opensvc_hb.linux.storage import disk_names, mount_users, mounts
 
 GIVEN_UP = "fs is not writable: the kernel has given it up after an error, see its log"
 BLKID = "blkid -c /dev/null -o device -t"
@@ -438,11 +438,10 @@ def test_mount_that_a_system_call_holds_for_a_moment_is_unmounted(machine):
 
 def test_error_of_a_busy_mount_can_name_the_parent_of_its_holder():
     """A loop that starts a new holder after each kill is what the operator must stop."""
-    users = module("fs._mount_users")
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as child:
-        holders = [users.Holder(child.pid, "cat", may_kill=True)]
-        assert users.holders_text(holders) == f"{child.pid} (cat)"
-        text = users.holders_text(holders, with_parents=True)
+        holders = [mount_users.Holder(child.pid, "cat", may_kill=True)]
+        assert mount_users.holders_text(holders) == f"{child.pid} (cat)"
+        text = mount_users.holders_text(holders, with_parents=True)
     assert text.startswith(f"{child.pid} (cat), started by {os.getpid()} (")
 
 
@@ -870,8 +869,7 @@ def test_mount_is_refused_when_two_disks_have_same_label_or_uuid(machine, tmp_pa
 @pytest.mark.parametrize("begins", ["", r"\x2f"])
 def test_devices_sharing_one_udev_link_name_are_reduced_to_distinct_disks(machine, monkeypatch, begins):
     """Below a volume or a multipath is the same disk, two paths to it are one, and no disk is read."""
-    names = module("_disk_names")
-    monkeypatch.setattr(names, "UDEV_CLAIMS", machine.tmp_path)
+    monkeypatch.setattr(disk_names, "UDEV_CLAIMS", machine.tmp_path)
     claims = machine.tmp_path / rf"{begins}disk\x2fby-label\x2fmy\x5cx20data"
     claims.mkdir()
     for number, inside, text in (
@@ -886,7 +884,7 @@ def test_devices_sharing_one_udev_link_name_are_reduced_to_distinct_disks(machin
         (claims / f"b{number}").symlink_to("0:/dev/sdx")
     (claims / "b7:9").touch()  # it is gone
     lent = context(machine.tmp_path, Recorder())
-    found = names.disks_with(lent, names.DiskName("LABEL", "my data"), machine.sys)
+    found = disk_names.disks_with(lent.run, disk_names.DiskName("LABEL", "my data"), machine.sys)
     assert found == ("/dev/8:16", "/dev/mapper/vg-data")
 
 

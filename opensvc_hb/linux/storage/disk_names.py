@@ -10,10 +10,10 @@ import os
 import re
 import stat
 from pathlib import Path
-from typing import NamedTuple, Optional
+from typing import Callable, NamedTuple, Optional
 
-from opensvc_hb.agent.resource import ResourceContext
 from opensvc_hb.linux.kernel_files import names_in, text_of
+from opensvc_hb.linux.process.bounded_io import CommandResult
 
 FIND_TIMEOUT_S = 10.0
 DEV_DISK = Path("/dev/disk")
@@ -48,13 +48,13 @@ def disk_name(device_spec: str) -> Optional[DiskName]:
     return DiskName(tag_names[0], tag_value) if tag_names else None
 
 
-def disks_with(context: ResourceContext, name: DiskName, sys_path: Path) -> tuple[str, ...]:
+def disks_with(run: Callable[..., CommandResult], name: DiskName, sys_path: Path) -> tuple[str, ...]:
     """Return one path for each disk with this name; if udev knows none, blkid scans all disks."""
     dev_paths = {major_minor: _dev_path(major_minor, sys_path) for major_minor in _claiming_devices(name)}
     dev_paths = {major_minor: path for major_minor, path in dev_paths.items() if path}
     if not dev_paths:
         argv = ["blkid", "-c", "/dev/null", "-o", "device", "-t", str(name)]
-        devices = context.run(argv, FIND_TIMEOUT_S).stdout.splitlines()
+        devices = run(argv, FIND_TIMEOUT_S).stdout.splitlines()
         dev_paths = {device_number(path) or path: path for path in devices}
     path_by_wwid: dict[str, str] = {}
     for major_minor, path in sorted(dev_paths.items(), key=lambda pair: pair[1]):
