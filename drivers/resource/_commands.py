@@ -4,16 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import time
-from typing import Any, Callable, Iterator, Mapping, Optional, Sequence, TypeVar
+from typing import Any, Callable, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import ActionError, CommandResult, PersonNeededError, ResourceContext
-from opensvc_hb.linux.clock import boottime
 
 REASON_CHARS_MAX = 2000
-RELEASE_WAIT_S = 1.0  # how long udev, or a mount namespace that just ended, may take to release a device
-RELEASE_STEP_S = 0.02
-
-Held = TypeVar("Held")
 
 
 def run_logged(context: ResourceContext, argv: Sequence[str], timeout_s: float) -> CommandResult:
@@ -72,14 +67,6 @@ def run_retrying(
         time.sleep(pause_s)
         result = run_logged(context, argv, timeout_s)
     return result
-
-
-def wait_for_release(find_holders: Callable[[], Held]) -> Held:
-    """Return the devices that `find_holders` still finds after a short wait for their release."""
-    deadline = boottime() + RELEASE_WAIT_S
-    while (holders := find_holders()) and boottime() < deadline:
-        time.sleep(RELEASE_STEP_S)  # poll: the kernel sends no event when a device is released
-    return holders
 
 
 def require_ok(

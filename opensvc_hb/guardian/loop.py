@@ -26,10 +26,11 @@ from opensvc_hb.core.model import guardian_schedule as schedule
 from opensvc_hb.core.model.config import ResetKind
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, STOP_SHARE, GuardOrder, Level, proven_stopped
 from opensvc_hb.guardian import wire
-from opensvc_hb.guardian.container_query import ContainerQuery
+from opensvc_hb.guardian.devices import DeviceProofs
 from opensvc_hb.guardian.log import Log
 from opensvc_hb.guardian.notice import ResetNotice, reset_reason
 from opensvc_hb.guardian.processes import ServiceProcesses
+from opensvc_hb.guardian.queries import ChildQuery, find_containers, find_device_uses
 from opensvc_hb.guardian.reset import Resetter
 from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
 from opensvc_hb.guardian.server import DaemonConnection, GuardianServer
@@ -60,6 +61,7 @@ class GuardianDependencies:
     # records for the daemon that a service is gone; gets the svcname, and whether its stop succeeded
     record_stopped: Callable[[str, bool], None]
     was_proven_stopped: Callable[[str], bool]  # tells whether an earlier guardian recorded a clean stop
+    runtime: str  # the directory of the files that do not outlive a boot
 
 
 class GuardianLoop:
@@ -75,8 +77,12 @@ class GuardianLoop:
     ) -> None:
         self._selector = selector
         self._processes = deps.processes
-        containers = ContainerQuery(selector, clock)
-        self._scanner = LeftoverScanner(deps.processes, deps.holdings, containers, deps.is_started, clock)
+        containers = ChildQuery(selector, clock, find_containers)
+        device_query = ChildQuery(selector, clock, partial(find_device_uses, deps.runtime), interval_s=0.0)
+        devices = DeviceProofs(device_query, clock)
+        self._scanner = LeftoverScanner(
+            deps.processes, deps.holdings, containers, devices, deps.is_started, clock
+        )
         self._resetter = deps.resetter
         self._hang_reset_timer = HungGuardianReset(deps.resetter, clock)
         self._log = deps.log
@@ -300,9 +306,12 @@ class GuardianLoop:
         for service, svcname in scan_svcs.items():
             scan, was_stopped = scans[svcname], service in self._clean_stops
             busy = scan.has_stop_action or self._stop_actions.is_stopping(service)
-            is_active, is_visible = bool(scan.active), not scan.unknown
+            is_active = bool(scan.active or scan.unanswered)
+            is_visible = not scan.unknown
             observations[service] = schedule.Observation(scan.alive, is_active, busy, was_stopped, is_visible)
-            unverified_items = () if was_stopped or now < order.at(schedule.ABORT_SHARE) else scan.unknown
+            unverified_items: tuple[str, ...] = ()
+            if now >= order.at(schedule.ABORT_SHARE):
+                unverified_items = scan.unanswered if was_stopped else (*scan.unanswered, *scan.unknown)
             if scan.active or unverified_items:
                 self._active_leftovers[service] = (*scan.active, *unverified_items)
         return observations
@@ -370,6 +379,7 @@ class GuardianLoop:
             if was_stopping:
                 self._log.write("the daemon has renewed its order: nothing more is ended")
             self._notice.cancel("the daemon has renewed its order")
+            self._scanner.devices.forget_others(frozenset())
             unchanged_names = set()
         if not order.services:
             self._notice.cancel("the daemon has ended it")

@@ -93,6 +93,7 @@ def _build_dependencies(root: Root, log: Log, selector: selectors.BaseSelector) 
         is_started=lambda svcname: is_started(root, svcname),
         record_stopped=lambda svcname, was_stopped: set_terminated(root, svcname, was_stopped),
         was_proven_stopped=lambda svcname: was_proven_stopped(root, svcname),
+        runtime=run_dir,
     )
 
 

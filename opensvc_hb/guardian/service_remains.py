@@ -3,7 +3,7 @@
 The guardian sees mounts, addresses, disks, units, virtual machines and tagged processes through the kernel.
 It sees declared containers once their engine has answered. It sees the program of a start script only if a
 process with the script's tag was alive when the lease began to expire: otherwise somebody else started it.
-For everything else only a successful stop is proof.
+For everything else only a successful stop is proof. No stop replaces the proof for a device (`devices`).
 
 Runs in: the guardian process.
 """
@@ -11,12 +11,13 @@ Runs in: the guardian process.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Callable, Iterator, Mapping, NamedTuple
+from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
 
-from opensvc_hb.guardian.container_query import ContainerQuery
+from opensvc_hb.guardian.devices import DeviceProofs
 from opensvc_hb.guardian.processes import ServiceProcesses, ServiceProcs
+from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
-from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
+from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
 
 HoldingsMap = Mapping[str, tuple[Holding, ...]]  # the resources that each service may hold, by svcname
 _UNKNOWN = (Holding(HoldingKind.UNSEEN, "a file that cannot be read"),)
@@ -30,6 +31,7 @@ class Leftovers(NamedTuple):
     # whether the service still has a live process, and whether one of its stop actions is still running
     alive: bool = False
     has_stop_action: bool = False
+    unanswered: tuple[str, ...] = ()  # devices without an answer yet; they count even after a successful stop
 
 
 @dataclass(eq=False)
@@ -38,7 +40,8 @@ class LeftoverScanner:
 
     processes: ServiceProcesses
     holdings: NodeHoldings
-    containers: ContainerQuery
+    containers: ChildQuery[Holding, Sequence[Found]]
+    devices: DeviceProofs
     is_started: Callable[[str], bool]  # tells whether a service was started here
     clock: Callable[[], float]
 
@@ -91,6 +94,7 @@ class LeftoverScanner:
 
     def forget_others(self, svcnames: frozenset[str]) -> None:
         """Forget all services except these."""
+        self.devices.forget_others(svcnames)
         self._started_rids = {name: rids for name, rids in self._started_rids.items() if name in svcnames}
 
     def scan(self, svcnames: frozenset[str], since: float) -> dict[str, Leftovers]:
@@ -105,7 +109,26 @@ class LeftoverScanner:
             active = (*(holding for holding in self._holdings_of(name) if holding in still_held), *living)
             unverifiable = tuple(self._unverifiable_texts(name, max(since, self._killed_at.get(name, since))))
             leftovers_by_name[name] = Leftovers(active, unverifiable, bool(living), len(living) < len(procs))
-        return leftovers_by_name
+        return self._with_devices(leftovers_by_name)
+
+    def _with_devices(self, leftovers_by_name: Mapping[str, Leftovers]) -> dict[str, Leftovers]:
+        """Add the devices of those services of which nothing else is active."""
+        devices = []
+        for name, leftovers in leftovers_by_name.items():
+            if not leftovers.active:
+                devices += [
+                    ServiceDevice(name, dev) for dev in names_of(self._holdings_of(name), HoldingKind.DEVICE)
+                ]
+        completed = dict(leftovers_by_name)
+        for device, uses in self.devices.uses(devices).items():
+            leftovers = completed[device.svcname]
+            if uses is None:
+                unanswered = (*leftovers.unanswered, f"perhaps device {device.dev} (no answer yet)")
+                completed[device.svcname] = leftovers._replace(unanswered=unanswered)
+            else:
+                active = (*leftovers.active, f"a device ({'; '.join(uses)})")
+                completed[device.svcname] = leftovers._replace(active=active)
+        return completed
 
     def _holdings_of(self, svcname: str) -> tuple[Holding, ...]:
         return self._holdings.get(svcname, _UNKNOWN)

@@ -40,6 +40,7 @@ class HoldingKind(enum.Enum):
     """The kinds of object, other than processes, that a resource can hold; the value is used in messages."""
 
     MOUNT_POINT = "mount point"
+    DEVICE = "device"  # the block device or image file of a file system, by its path or a tag such as LABEL=
     ADDRESS = "address"
     VOLUME_GROUP = "volume group"
     POOL = "pool"  # a ZFS pool
@@ -59,9 +60,10 @@ class HoldingKind(enum.Enum):
     def endangers(self) -> bool:
         """Tell whether the kernel lists such an object, and it forbids a start on another node."""
         # A loop device writes nothing by itself; only the file system on it does. Containers, virtual
-        # machines and the like are detected by their processes instead.
+        # machines and the like are detected by their processes instead. A device is in no list, and
+        # needs a probe (`linux/storage/device_use`).
         process_kinds = (HoldingKind.GROUP, *CONTAINER_KINDS, HoldingKind.MACHINE, HoldingKind.LAUNCHER)
-        return self not in (HoldingKind.LOOP_FILE, HoldingKind.UNSEEN, *process_kinds)
+        return self not in (HoldingKind.LOOP_FILE, HoldingKind.DEVICE, HoldingKind.UNSEEN, *process_kinds)
 
 
 CONTAINER_KINDS = (HoldingKind.CONTAINER, HoldingKind.PROJECT)
@@ -80,6 +82,10 @@ class Holding(NamedTuple):
 
 WHOLE_SCRIPT = Holding(HoldingKind.LAUNCHER, "")  # stands for a service that only its own script starts
 UNKNOWN_HOLDING = Holding(HoldingKind.UNSEEN, "a manager that has not answered")
+
+
+def names_of(holdings: Iterable[Holding], kind: HoldingKind) -> list[str]:
+    return [holding.name for holding in holdings if holding.kind is kind]
 
 
 def identity_of(holding: Holding) -> Holding:

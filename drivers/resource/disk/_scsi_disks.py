@@ -1,12 +1,11 @@
 """Which SCSI disks are below a block device, on which paths, and is anything above them in use?
 
-Answers from sysfs alone, but for `is_claimed`. A volume, a partition or an encrypted device leads down to
+Answers from sysfs alone. A volume, a partition or an encrypted device leads down to
 its disks; a multipath device is one disk with several paths.
 """
 
 from __future__ import annotations
 
-import errno
 import os
 from dataclasses import dataclass
 from pathlib import Path
@@ -65,15 +64,6 @@ def claimed_above(disk: ScsiDisk, sys_path: Path, is_claimed: Callable[[str], bo
         if not upper_devices and is_claimed(f"/dev/{name}"):
             claimed_devices.append(text_of(sys_dir / "dm/name") or name)
     return tuple(sorted(claimed_devices))
-
-
-def is_claimed(device: str) -> bool:
-    """Tell whether a block device is in exclusive use, as by a mount; no I/O is done."""
-    try:
-        os.close(os.open(device, os.O_RDONLY | os.O_EXCL | os.O_NONBLOCK))
-    except OSError as error:
-        return error.errno == errno.EBUSY
-    return False
 
 
 def _visit_devices(pending_names: list[str], sys_path: Path) -> Iterator[tuple[str, Path]]:

@@ -18,9 +18,10 @@ from opensvc_hb.agent.resource import (
     Status,
     scoped,
 )
+from opensvc_hb.linux.storage.device_use import wait_for_release
 from opensvc_hb.linux.storage.loop_devices import loop_devices_of, loop_number
 
-from .._commands import run_ok, wait_for_release
+from .._commands import run_ok
 from .._keywords import regex_converter, required_path
 from .._path_mounts import locate, sibling_mounts_of
 from .._reservation_check import require_reservation

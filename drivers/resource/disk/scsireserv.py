@@ -16,10 +16,11 @@ from typing import Callable, ClassVar, Optional, Sequence
 from opensvc_hb.agent.resource import ActionError, Concern, Keyword, Resource, Status
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.process.table import SYSTEM_PATH
+from opensvc_hb.linux.storage.device_use import is_claimed
 
 from ._reservation_poller import Poll, ReservationPoller
 from ._reservations import OUR_TYPE_TEXT, DiskView, Reservations, key_of_node, key_text
-from ._scsi_disks import FoundDisks, ScsiDisk, claimed_above, disks_below, is_claimed
+from ._scsi_disks import FoundDisks, ScsiDisk, claimed_above, disks_below
 from ._sg_io import read_reservation
 
 NO_DISK_LABEL = "preserv 0 scsi disk"

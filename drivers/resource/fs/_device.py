@@ -1,7 +1,8 @@
 """The common part of the drivers for file systems on a block device.
 
 Only one node at a time may mount the device. So its mounts are found by device number, not by name, anywhere
-on the node; and a stop finally asks the kernel whether the device is still in use.
+on the node; and a stop finally asks the kernel whether the device is still in use
+(`linux/storage/device_use`).
 """
 
 from __future__ import annotations
@@ -11,24 +12,25 @@ import time
 from pathlib import Path
 from typing import Callable, ClassVar, Optional, Sequence
 
-from opensvc_hb.agent.resource import ActionError, Concern, Fact, Status
+from opensvc_hb.agent.resource import ActionError, Concern, Fact, Holding, HoldingKind, Status
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.kernel_files import text_of
+from opensvc_hb.linux.storage.device_use import DeviceProbe, is_claimed, wait_for_release
 from opensvc_hb.linux.storage.disk_names import device_number, disk_name, disks_with
 from opensvc_hb.linux.storage.loop_devices import is_backed_by, loop_devices_of
 from opensvc_hb.linux.storage.mounts import Mount, mount_points_of, mounts_at, real_path
 from opensvc_hb.linux.tracking.busy import THAW_WAIT_S, frozen
 
-from .._commands import run_logged, wait_for_release
+from .._commands import run_logged
 from .._path_mounts import hidden_files_warning, locate, sibling_mounts_of
 from .._reservation_check import disks_of_arrays
-from ..disk._scsi_disks import is_claimed
 from ._boot_mounts import system_mounts
 from ._file_system import PROBE_TIMEOUT_S, FileSystem
 
 CACHE_S = 5.0  # how long a label's devices are cached: without udev, a lookup reads every disk
 DEVICE_POLL_S = 0.05
 HANG_POLL_S = 0.1
+SYSFS_FOLDERS = ("ext4", "xfs", "btrfs/*/devices")  # where /sys/fs lists the devices of open file systems
 LOOP_MAJOR = "7:"
 # The errors of a mount point whose file system was shut down, or has lost its device for good.
 SHUTDOWN_ERRORS = ("Input/output error", "No such device", "Transport endpoint is not connected")
@@ -91,9 +93,12 @@ class DeviceFileSystem(FileSystem):
     def is_our_subtree(self, mount: Mount, on_mnt: Sequence[Mount]) -> bool:
         return True
 
+    def holds(self) -> tuple[Holding, ...]:
+        return (*super().holds(), Holding(HoldingKind.DEVICE, self.dev))
+
     def held(self) -> tuple[str, ...]:
         """Return every mount of the device, and the device itself while the kernel reports it as in use."""
-        return super().held() or self._usage_messages()
+        return super().held() or self._uses(self.mount_lock.is_claimed)
 
     def stop(self) -> None:
         """Unmount the file system everywhere, and verify that the kernel has released the device.
@@ -110,6 +115,9 @@ class DeviceFileSystem(FileSystem):
         super().stop()
         if self._busy_devices():
             self._release_device(old_mounts)
+        uses = self._uses(is_claimed)  # the service's lock excludes a start
+        if uses:
+            raise ActionError(f"{'; '.join(uses)}: end that use, then stop the service again")
         wait_for_release(self._autoclear_loops)  # a bound loop device keeps the image's own fs busy
 
     def _autoclear_loops(self) -> list[str]:
@@ -119,15 +127,12 @@ class DeviceFileSystem(FileSystem):
         return [loop for loop in loop_devices if text_of(sys_blk / Path(loop).name / "loop/autoclear") == "1"]
 
     def _release_device(self, old_mounts: Sequence[Mount]) -> None:
-        """Unmount the device in other namespaces and end its users; raise ActionError if any is left."""
+        """Unmount the device in other namespaces, and end the users of its files."""
         is_own = self.own_mount_test(())
         unmounter = self.unmounter()
         unmounter.unmount_elsewhere(lambda mount: is_own(mount) and self.is_our_subtree(mount, old_mounts))
         for major_minor, path in wait_for_release(self._busy_devices).items():
             unmounter.kill_users(major_minor, path)
-        busy_texts = self._usage_messages()
-        if busy_texts:
-            raise ActionError("; ".join(busy_texts))
 
     def health(self, mount: Mount) -> tuple[Status, str]:
         """Also detect a hung device, and a shutdown that only `stat` reveals."""
@@ -185,7 +190,7 @@ class DeviceFileSystem(FileSystem):
         return [Fact(kind, self.rid, str(value), fix, must_match=True) for kind, value, fix in fact_rows]
 
     def dangers(self) -> tuple[str, ...]:
-        """Report system mounts of the disk or on our mount point, and a name that several disks have."""
+        """Report system mounts of the disk or on our mount point, hidden uses, and an ambiguous name."""
         boot_mounts = (mount for mount in system_mounts(self.machine_path) if len(self.context.nodes) > 1)
         messages = [
             f"{mount.location} has this node mount {mount.source} on {mount.mount_point} by itself, "
@@ -193,6 +198,7 @@ class DeviceFileSystem(FileSystem):
             for mount in boot_mounts
             if self._is_our_mount_point(mount.mount_point) or self._is_our_disk(mount.source)
         ]
+        messages += self._hidden_use_warnings()
         clone_warning = self._clone_warning()
         return (*messages, clone_warning) if clone_warning else tuple(messages)
 
@@ -254,48 +260,43 @@ class DeviceFileSystem(FileSystem):
             and device_number(self.device_path()) is None
         )
 
-    def _busy_devices(self) -> dict[str, str]:
-        """Return this file system's devices that are still in exclusive use, by device number."""
-        path = self.device_path()
-        major_minor = device_number(path)
-        if path is None or major_minor is None:
-            return {}
-        loop_paths = loop_devices_of(path, self.sys_path)
-        path_by_number = {device_number(loop) or "": loop for loop in loop_paths}
-        if major_minor:
-            path_by_number[major_minor] = path
-        busy_devices = {
-            major_minor: path
-            for major_minor, path in path_by_number.items()
-            if is_claimed(path) and not any((self.sys_path / "dev/block" / major_minor / "holders").glob("*"))
-        }
-        if not busy_devices:
-            return {}
+    def _path_to_release(self) -> str:
+        """Return the device's path; "" if it is missing, or if only other resources still mount it."""
         mounts = self.mounts()
         is_own = self.own_mount_test(mounts)
-        mnts = {mount.mount_point for mount in mounts if is_own(mount)}
-        # The device may stay busy if it is the node's root disk, or if only other resources still mount it.
-        is_foreign = "/" in mnts or (mnts and mnts <= set(sibling_mounts_of(self.context, self.rid, mounts)))
-        return {} if is_foreign else busy_devices
+        mount_points = {mount.mount_point for mount in mounts if is_own(mount)}
+        if mount_points and mount_points <= set(sibling_mounts_of(self.context, self.rid, mounts)):
+            return ""
+        return self.device_path() or ""
 
-    def _usage_messages(self) -> tuple[str, ...]:
-        """Return a message for each device of the file system that is still in use, naming its users.
+    def _busy_devices(self) -> dict[str, str]:
+        """During a stop, return the devices that are still in exclusive use, by device number."""
+        return DeviceProbe(is_claimed, self.proc_path, self.sys_path).claimed(self._path_to_release())
 
-        Nodes that share a kernel see each other's loop devices.
+    def _uses(self, claim_test: Callable[[str], bool]) -> tuple[str, ...]:
+        """Return a message for each device of the file system that is still in use, naming its users."""
+        probe = DeviceProbe(claim_test, self.proc_path, self.sys_path)
+        return wait_for_release(lambda: probe.uses(self._path_to_release()))
+
+    def _hidden_use_warnings(self) -> list[str]:
+        """Report a file system that is open without a mount here.
+
+        The device is probed only if sysfs lists its file system, so a status never claims a free device.
         """
-        lines = []
-        mount_list = self.mounts()
-        is_own = self.own_mount_test(mount_list)
-        paths = [mount.mount_point for mount in mount_list if is_own(mount)]
-        for major_minor, path in wait_for_release(self._busy_devices).items():
-            usage_texts = self.unmounter().users_of(major_minor)
-            if paths:
-                lines.append(f"{path} is still in use: mounted on {', '.join(paths)}")
-            elif usage_texts:
-                lines.append(f"{path} is still in use: held by {usage_texts}")
-            elif path == self.device_path():
-                lines.append(f"{path} is still in use: mounted where it cannot be seen from here, or claimed")
-        return tuple(lines)
+        name = disk_name(self.dev)
+        number = device_number(self.dev if name is None else name.link)
+        if not number or self.own_mounts(self.mounts()):
+            return []
+        kernel_name = (self.sys_path / "dev/block" / number).resolve().name
+        if not any(any(self.sys_path.glob(f"fs/{folder}/{kernel_name}")) for folder in SYSFS_FOLDERS):
+            return []
+        try:
+            uses = self._uses(self.mount_lock.is_claimed)
+        except ActionError:  # a start is mounting it, or the caller is not root
+            return []
+        if self.own_mounts(self.mounts()):  # a start has mounted it meanwhile
+            return []
+        return [f"{self.mnt} is not mounted, but {use}: end that use" for use in uses]
 
     def _hang_message(self, mount: Mount) -> str:
         """Return a message if the device has pending requests and completes none for `hung_s`."""

@@ -6,6 +6,7 @@ report that. Each driver says how it recognises its own mounts, and what it chec
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import re
@@ -26,6 +27,7 @@ from opensvc_hb.agent.resource import (
 )
 from opensvc_hb.linux.managers.package_manager import install_command
 from opensvc_hb.linux.storage import mounts as mount_table
+from opensvc_hb.linux.storage.device_use import MountLock
 from opensvc_hb.linux.storage.mounts import READ_ONLY_TYPES, Mount, mount_points_of, mounts_at, real_path
 from opensvc_hb.linux.storage.writable import is_given_up
 
@@ -151,6 +153,10 @@ class FileSystem(Resource):
     def mount_options(self) -> tuple[str, ...]:
         return tuple(_MOUNT_OPTION.findall(str(self.options.get("mnt_opt") or "")))
 
+    @property
+    def mount_lock(self) -> MountLock:
+        return MountLock(self.context.runtime, self.context.svcname)
+
     def status(self) -> Status:
         """Read the mount table: up, down, or a warning if the file system takes no writes."""
         mount_list = self.mounts()
@@ -210,16 +216,20 @@ class FileSystem(Resource):
 
     def _launch_mount(self) -> Callable[[], None]:
         """Begin the mount; return a function that waits for it, or raises the error of this step."""
-        try:
-            if self._prepare_mount():
-                return lambda: None
-            wait_for_mount = self.mount()
-        except ActionError as error:
-            return functools.partial(_reraise, error)
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(self.mount_lock.mounting())
+            try:
+                if self._prepare_mount():
+                    return lambda: None
+                wait_for_mount = self.mount()
+            except ActionError as error:
+                return functools.partial(_reraise, error)
+            held_lock = stack.pop_all()
 
         def finish_mount() -> None:
             self.activated = None
-            wait_for_mount()
+            with held_lock:
+                wait_for_mount()
             self.activated = True
             for mount in mounts_at(self.mounts(), self.mnt)[-1:] if not self.is_shared else ():
                 if "ro" in mount.options - {*self.mount_options} and mount.fs_type not in READ_ONLY_TYPES:

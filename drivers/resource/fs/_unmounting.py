@@ -94,10 +94,6 @@ class Unmounter:
             if not self._signal_holders(is_holder, signum, f"{name}, mounted nowhere,"):
                 return
 
-    def users_of(self, device: str) -> str:
-        """Return, as text, the processes that use files on the device with this number."""
-        return holders_text(find_holders(device_user_test(device), self._proc_path))
-
     def _force_unmount(self, mount: Mount, ns: Optional[Namespace]) -> None:
         """Remove one mount, with more force at each attempt."""
         if self._try_unmount(mount, ns):

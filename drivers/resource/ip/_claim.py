@@ -89,10 +89,10 @@ class ServiceAddress:
             return
         self._write(IpRecord(self.name, address, self.interface, sent_at=boottime()))
 
-    def record_removed(self, deleted: Sequence[InterfaceAddress]) -> None:
-        """Record that the address was removed; the address of a name is remembered."""
+    def record_removed(self, deleted: Sequence[InterfaceAddress], network: NetState) -> None:
+        """Record that the address was removed; the address of a name, or a misplaced one, is remembered."""
         record = self.record()
-        if self.literal is not None:
+        if self.literal is not None and not self.misplaced_entries(network):
             addresses.remove_record(self._record_path)
         elif record is not None and record.is_active:
             self._write(replace(record, is_active=False))
@@ -127,6 +127,18 @@ class ServiceAddress:
         if ip_entry is not None and ip_entry not in ip_entries and not self.node_ip_error(network, ip_entry):
             ip_entries.append(ip_entry)
         return ip_entries
+
+    def misplaced_entries(self, network: NetState) -> list[InterfaceAddress]:
+        """Return where somebody has put the address on another interface; a stop leaves it there."""
+        record = self.record()
+        address = self.literal or (record.address if record is not None else None)
+        if address is None:
+            return []
+        was_added_here = record is not None and record.address == address
+        if not was_added_here and self.any_node_address_error(network, address):
+            return []
+        others = (entry for entry in network.entries_of(address) if entry.interface != self.interface)
+        return list(filter(network.is_advertised, others))
 
     def __str__(self) -> str:
         record = self.record()

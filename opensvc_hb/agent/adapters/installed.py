@@ -36,6 +36,7 @@ from opensvc_hb.linux import run_file
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import is_held_by_ours, try_lock
 from opensvc_hb.linux.managers.external_manager import GRACE_S
+from opensvc_hb.linux.storage.device_use import MountLock
 from opensvc_hb.linux.tracking import former_holdings, started_flag
 from opensvc_hb.node.installed_agent import TOO_SLOW_TEXT, Family, InstalledAgent
 from opensvc_hb.node.ownership import HoldingKind
@@ -45,7 +46,15 @@ from opensvc_hb.parsing.ini import DEFAULT
 READY_TIMEOUT_S = 30.0  # how long a resource may take to be up after the start has finished
 STATUS_TIMEOUT_S = 8.0
 CONTAINER_STOP_S = 60.0  # time limit to stop the containers that a stop script left running
-_KINDS_TO_SAVE = (HoldingKind.ADDRESS, HoldingKind.MOUNT_POINT, HoldingKind.VOLUME_GROUP)
+_KINDS_TO_SAVE = (
+    HoldingKind.ADDRESS,
+    HoldingKind.MOUNT_POINT,
+    HoldingKind.DEVICE,
+    HoldingKind.VOLUME_GROUP,
+    HoldingKind.POOL,
+    HoldingKind.ARRAY,
+    HoldingKind.REPLICATED_DISK,
+)
 DOWN_EXIT_CODES = (1, 3)  # exit statuses of a start script's `status` that mean down
 
 RunProgram = Callable[[Sequence[str], Path, Callable[[str], None]], ScriptExit]  # like `run_program`
@@ -157,7 +166,9 @@ class InstalledAdapter(InstalledServices):
 
         argv = installed_commands.action_argv(self._agent, svcname, verb, rid)
         output_path = self._root.run / f"{svcname}.{verb}.out"
-        with tagged(self._root, svcname, verb), _set_caller_env():
+        mount_lock = MountLock(str(self._root.run), svcname)
+        no_probes = mount_lock.mounting() if verb == "start" else contextlib.nullcontext()
+        with no_probes, tagged(self._root, svcname, verb), _set_caller_env():
             agent_exit = self._run(argv, output_path, on_line)
         if agent_exit.status != 0:
             log.error(errors[0] if errors else f"{' '.join(argv)}: exit status {agent_exit.status}")
@@ -254,7 +265,9 @@ class InstalledAdapter(InstalledServices):
         health = health_of(probes_of(status_doc), has_started_flag)
         awaited = tuple((report.rid, READY_TIMEOUT_S) for report in health.down) if awaits else ()
         # Do not trust "down": OpenSVC 1.5 and 1.6 report it for a mounted file system if `dev` is a link.
-        res = external_use.probe_leftovers() if health.avail is Avail.DOWN else ProbeResult(health.avail)
+        res = ProbeResult(health.avail)
+        if health.avail is Avail.DOWN:
+            res = external_use.probe_leftovers(self._root, svcname)
         if res.avail is Avail.DOWN:
             former_holdings.forget(str(self._root.run), [svcname])
         up_text = f"{still_up(probes_of(status_doc))}; " if health.avail is Avail.MIXED and not awaits else ""

@@ -17,6 +17,7 @@ from opensvc_hb.agent.config.sections import KEYS, read_setting
 from opensvc_hb.core.model.config import MonitorAction, Monitored, Monitoring
 from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.managers.systemd_unit import unit_and_triggered
+from opensvc_hb.linux.storage.disk_names import disk_name
 from opensvc_hb.linux.tracking.belongings import Application
 from opensvc_hb.node.installed_agent import InstalledAgent, object_path
 from opensvc_hb.node.ownership import UNIT_SUFFIXES, Holding, HoldingKind
@@ -27,6 +28,15 @@ from opensvc_hb.parsing.values import Kind
 KeywordEvaluator = Callable[[str, str, str], str]  # asks the agent for a value: (service, section, keyword)
 _DATA_DIR_KEYS = ("docker_data_dir", "container_data_dir")
 _STANDBY_KEYWORDS = ("always_on", "standby", "disable", "disable_on")
+# For each type of disk: the kind of its holding, and the keywords that may name it.
+_DISK_HOLDINGS = {
+    "vg": (HoldingKind.VOLUME_GROUP, ("vgname", "name")),
+    "lvm": (HoldingKind.VOLUME_GROUP, ("vgname", "name")),
+    "pool": (HoldingKind.POOL, ("poolname", "name")),
+    "zpool": (HoldingKind.POOL, ("poolname", "name")),
+    "md": (HoldingKind.ARRAY, ("uuid",)),
+    "drbd": (HoldingKind.REPLICATED_DISK, ("res",)),
+}
 HB_TYPE = "openha"
 # The families of sections that can be monitored, in start order.
 _SECTION_FAMILIES = ("ip", "volume", "loop", "drbd", "vg", "pool", "disk", "fs", "share", "container", "app")
@@ -57,7 +67,7 @@ def value_of(config: ResolvedConfig, section: str, keyword: str) -> str:
 def holdings_of(
     conf: ResolvedConfig, evaluator: Optional[KeywordEvaluator] = None, path: str = ""
 ) -> Iterator[Holding]:
-    """Yield the mounts, addresses, volume groups and containers that a stop of the service releases.
+    """Yield the mounts, devices, addresses, disks and containers that a stop of the service releases.
 
     Without `evaluator` nobody is asked: references that we cannot resolve, and host names, are left out.
     """
@@ -71,18 +81,23 @@ def holdings_of(
                 return text
         return ""
 
+    staying_devices = {value_of(conf, name, "dev") for name in conf.file.sections if _may_stay_up(conf, name)}
     base_name, at_sign, namespace = conf.svcname.partition("@")
     for section in _sections_to_stop(conf):
         family, _, index = section.partition("#")
         rtype = value_of(conf, section, "type").lower()
+        disk_type = rtype if family == "disk" else family
         if family == "fs" and (mount_point := value(section, "mnt")).startswith("/"):
             yield Holding(HoldingKind.MOUNT_POINT, mount_point.rstrip("/") or "/")
+            dev = value(section, "dev")
+            if _is_device(dev, rtype, value_of(conf, section, "mnt_opt")) and dev not in staying_devices:
+                yield Holding(HoldingKind.DEVICE, dev)
         elif family == "ip":
             addresses = _resolve_addresses(value(section, "ipname"), use_dns=evaluator is not None)
             yield from (Holding(HoldingKind.ADDRESS, address) for address in addresses)
-        elif family == "vg" or (family == "disk" and rtype in ("lvm", "vg")):
-            for name in value(section, "vgname", "name").split():
-                yield Holding(HoldingKind.VOLUME_GROUP, name)
+        elif disk_type in _DISK_HOLDINGS:
+            kind, keywords = _DISK_HOLDINGS[disk_type]
+            yield from (Holding(kind, name) for name in value(section, *keywords).split())
         elif family == "volume" and evaluator is not None:
             name = value(section, "name") or f"{base_name}-vol-{index}"
             with contextlib.suppress(HbError):  # the agent reports a volume that does not exist
@@ -95,6 +110,13 @@ def holdings_of(
         elif family == "container" and rtype in ("docker", "podman") and not value(DEFAULT, *_DATA_DIR_KEYS):
             name = value(section, "name") or f"{namespace and f'{namespace}..'}{base_name}.container.{index}"
             yield Holding(HoldingKind.CONTAINER, f"{rtype}:{name}")
+
+
+def _is_device(dev: str, fs_type: str, mount_options: str) -> bool:
+    """Tell whether `dev` names a disk or an image file, and not a directory, a dataset or a share."""
+    if {fs_type, *mount_options.split(",")} & {"bind", "rbind", "none"} or dev.startswith("//"):
+        return False
+    return dev.startswith("/") or disk_name(dev) is not None
 
 
 def applications_of(config: ResolvedConfig) -> Iterator[tuple[str, Application]]:

@@ -221,7 +221,7 @@ class NodeAdapter:
     def _probe_by_flag(self, svcname: str) -> ProbeResult:
         if started_flag.is_started(self._root, svcname):
             return ProbeResult(Avail.UP, "its script has started it, and has not stopped it since")
-        return self.external_use(svcname).probe_leftovers()
+        return self.external_use(svcname).probe_leftovers(self._root, svcname)
 
     def _script_service(self, line: ServiceLine) -> ScriptService:
         return ScriptService(self._root, line, self._loader.log(line.name))

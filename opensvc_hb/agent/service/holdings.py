@@ -42,7 +42,15 @@ def file_holdings(service: Optional[Service], errors: Optional[list[str]] = None
             rsc.resource.context.error(error_text)
             if errors is not None and service is not None:
                 errors.append(f"{service.path}: {rsc.rid}: {error_text}")
-    return tuple(holds)
+    staying = _standby_devices(service)
+    return tuple(holding for holding in holds if holding not in staying)
+
+
+def _standby_devices(service: Optional[Service]) -> list[Holding]:
+    """Return the devices that a stop leaves in use; one device may have several btrfs subvolumes."""
+    members = () if service is None else service.enabled
+    staying = (member for member in members if member.group == "fs" and member.standby)
+    return [Holding(HoldingKind.DEVICE, str(member.resource.options.get("dev"))) for member in staying]
 
 
 def _undeclared(rsc: ServiceResource) -> tuple[Holding, ...]:

@@ -83,6 +83,14 @@ class NetState:
     def entries_of(self, address: Address) -> tuple[InterfaceAddress, ...]:
         return tuple(ip_entry for ip_entry in self.addresses if ip_entry.address == address)
 
+    def is_advertised(self, entry: InterfaceAddress) -> bool:
+        """Tell whether an address draws clients to this node, whichever interface it was meant for.
+
+        Servers behind a load balancer keep its address on `lo` or on a dummy interface, which have no ARP.
+        """
+        interface = self.interface(entry.interface)
+        return interface is not None and interface.has_arp and not entry.address.is_link_local
+
     def entry_on(self, address: Address, interface: str) -> Optional[InterfaceAddress]:
         return next((entry for entry in self.entries_of(address) if entry.interface == interface), None)
 

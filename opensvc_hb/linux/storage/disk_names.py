@@ -48,11 +48,16 @@ def disk_name(device_spec: str) -> Optional[DiskName]:
     return DiskName(tag_names[0], tag_value) if tag_names else None
 
 
-def disks_with(run: Callable[..., CommandResult], name: DiskName, sys_path: Path) -> tuple[str, ...]:
-    """Return one path for each disk with this name; if udev knows none, blkid scans all disks."""
+def disks_with(
+    run: Callable[..., CommandResult], name: DiskName, sys_path: Path, trusts_udev: bool = False
+) -> tuple[str, ...]:
+    """Return one path for each disk with this name; if udev knows none, blkid scans all disks.
+
+    With `trusts_udev`, only a node without udev is scanned: any disk that hangs would block the scan.
+    """
     dev_paths = {major_minor: _dev_path(major_minor, sys_path) for major_minor in _claiming_devices(name)}
     dev_paths = {major_minor: path for major_minor, path in dev_paths.items() if path}
-    if not dev_paths:
+    if not dev_paths and not (trusts_udev and names_in(UDEV_CLAIMS)):
         argv = ["blkid", "-c", "/dev/null", "-o", "device", "-t", str(name)]
         devices = run(argv, FIND_TIMEOUT_S).stdout.splitlines()
         dev_paths = {device_number(path) or path: path for path in devices}

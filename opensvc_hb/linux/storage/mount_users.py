@@ -14,9 +14,10 @@ import contextlib
 import ctypes
 import os
 import signal
+import stat
 import struct
 from pathlib import Path
-from typing import Callable, Iterable, NamedTuple, Optional, Sequence
+from typing import Callable, Iterable, NamedTuple, Optional, Sequence, Union
 
 from opensvc_hb.linux.kernel_files import command_line, names_in, text_of
 from opensvc_hb.linux.libc import libc
@@ -31,6 +32,9 @@ _AT_FDCWD = -100
 _AT_STATX_DONT_SYNC = 0x4000  # use cached attributes, so that a dead NFS server cannot block the call
 _STATX_BYTES = 256
 _STATX_DEVICE = struct.Struct("=II")
+_STATX_MODE = struct.Struct("=H")
+_STATX_MODE_OFFSET = 28
+_STATX_RDEV_OFFSET = 128
 _STATX_DEV_OFFSET = 136  # the offset of stx_dev_major and stx_dev_minor; see statx(2), linux/stat.h
 
 
@@ -73,6 +77,24 @@ def device_user_test(device: str) -> HolderTest:
     return is_holder
 
 
+def device_writer_test(device: str) -> HolderTest:
+    """Return a function that tells whether a process has this block device itself open for writing."""
+
+    def is_holder(pid_dir: Path) -> bool:
+        fd_links = (f"{pid_dir}/fd/{fd}" for fd in names_in(pid_dir / "fd"))
+        return any(_block_device_of_link(link) == device and is_open_for_writing(link) for link in fd_links)
+
+    return is_holder
+
+
+def is_open_for_writing(fd_link: str) -> bool:
+    """Tell whether a descriptor may write; the mode of its link in /proc shows that."""
+    try:
+        return bool(os.lstat(fd_link).st_mode & stat.S_IWUSR)
+    except OSError:
+        return False  # the descriptor was closed
+
+
 def find_holders(is_holder: HolderTest, proc_path: Path) -> list[Holder]:
     spared_pids = with_ancestors(os.getpid())
     holders = []
@@ -111,12 +133,30 @@ def holders_text(holders: Sequence[Holder], with_parents: bool = False) -> str:
     return ", ".join([*map(str, holders), *(f"started by {each.pid} ({each.name})" for each in parents)])
 
 
-def _device_of_link(proc_link: Path) -> str:
-    """Return `major:minor` of the file behind a magic link of procfs, without any I/O."""
+def _statx(proc_link: Union[str, Path]) -> bytes:
+    """Return the attributes of the file behind a magic link of procfs, without I/O; empty if it is gone."""
     statx_buffer = ctypes.create_string_buffer(_STATX_BYTES)
     if libc().statx(_AT_FDCWD, os.fsencode(proc_link), _AT_STATX_DONT_SYNC, 0, statx_buffer) != 0:
+        return b""
+    return statx_buffer.raw
+
+
+def _device_of_link(proc_link: Path) -> str:
+    """Return `major:minor` of the file system that has the file behind a magic link."""
+    attributes = _statx(proc_link)
+    return _number_at(attributes, _STATX_DEV_OFFSET) if attributes else ""
+
+
+def _block_device_of_link(proc_link: str) -> str:
+    """Return `major:minor` of the block device behind a magic link; "" for any other file."""
+    attributes = _statx(proc_link)
+    if not attributes or not stat.S_ISBLK(_STATX_MODE.unpack_from(attributes, _STATX_MODE_OFFSET)[0]):
         return ""
-    major, minor = _STATX_DEVICE.unpack_from(statx_buffer.raw, _STATX_DEV_OFFSET)
+    return _number_at(attributes, _STATX_RDEV_OFFSET)
+
+
+def _number_at(attributes: bytes, offset: int) -> str:
+    major, minor = _STATX_DEVICE.unpack_from(attributes, offset)
     return f"{major}:{minor}"
 
 

@@ -72,7 +72,7 @@ class NodeHoldings:
                 except OSError:
                     names_by_kind[holding.kind] = None
             active_names = names_by_kind[holding.kind]
-            if active_names is None or _comparable_name(holding) in active_names:
+            if active_names is None or not active_names.isdisjoint(_comparable_names(holding)):
                 still_active.append(holding)
         return tuple(still_active)
 
@@ -88,8 +88,13 @@ class NodeHoldings:
         addresses = [(str(entry.address), entry.interface) for entry in network.addresses]
         up_ips = {f"{address} on {interface}" for address, interface in addresses}
         records = all_records(self._runtime_dir) if with_host_names else ()
-        hosts = {f"{rec.name} on {rec.interface}" for rec in records if rec.is_active and str(rec) in up_ips}
-        return frozenset(up_ips | hosts | {address for address, _ in addresses})
+        advertised = {f"{entry.address} on *" for entry in network.addresses if network.is_advertised(entry)}
+        hosts = {
+            f"{record.name} on {record.interface}"
+            for record in records
+            if (record.is_active and str(record) in up_ips) or f"{record.address} on *" in advertised
+        }
+        return frozenset(up_ips | advertised | hosts | {address for address, _ in addresses})
 
     def _volume_groups(self) -> Names:
         return frozenset(volume_group(device) for device in (self._sys_dir / "block").iterdir())
@@ -119,11 +124,13 @@ class NodeHoldings:
 
 
 @functools.lru_cache(maxsize=4096)
-def _comparable_name(holding: Holding) -> str:
-    """Return a holding's name in the form that `NodeHoldings` reads, with IP addresses normalised."""
-    address, separator, interface = holding.name.partition(" on ")
-    is_address = holding.kind is HoldingKind.ADDRESS and not _is_host(holding)
-    return f"{ipaddress.ip_address(address)}{separator}{interface}" if is_address else holding.name
+def _comparable_names(holding: Holding) -> tuple[str, ...]:
+    """Return the names under which `NodeHoldings` may read a holding; `*` is any interface with ARP."""
+    if holding.kind is not HoldingKind.ADDRESS or _is_host(holding):
+        return (holding.name,)
+    address_text, separator, interface = holding.name.partition(" on ")
+    address = ipaddress.ip_address(address_text)
+    return (f"{address}{separator}{interface}", f"{address} on *")
 
 
 @functools.lru_cache(maxsize=4096)

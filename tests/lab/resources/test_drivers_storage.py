@@ -284,7 +284,7 @@ def scenario_image_that_is_read(work):
     made = Made("fs.ext4", "fs#2", work, type="ext4", dev=str(path), mnt=str(work / "mnt"))
     made.start()
     with open(sh("findmnt", "--noheadings", "--output", "SOURCE", str(work / "mnt")).strip(), "rb") as udev:
-        with mock.patch("opensvc_hb.drivers.resource._commands.time") as time:
+        with mock.patch("opensvc_hb.linux.storage.device_use.time") as time:
             time.sleep.side_effect = lambda _s: udev.close()  # udev ends while the stop waits
             made.stop()
         below.stop()

@@ -430,3 +430,22 @@ def test_failed_resource_is_restarted_through_installed_agent(tmp_path, monkeypa
     assert len(site.calls) == len(verbs)
     site.status = {rid: "down"}
     assert site.adapter.restart("web", rid, "1/1") == 1
+
+
+@pytest.mark.parametrize(
+    ("section", "expected"),
+    [
+        ("[fs#1]\nmnt = /a\ndev = LABEL=web", ["device LABEL=web"]),
+        ("[fs#1]\nmnt = /a\ndev = /dev/sdb\n[fs#2]\nmnt = /b\ndev = /dev/sdb\nstandby = true", []),
+        ("[fs#1]\nmnt = /a\ndev = /srv/web\nmnt_opt = rw,bind", []),
+        ("[fs#1]\nmnt = /a\ndev = nas:/web", []),
+        ("[disk#1]\ntype = zpool\nname = tank", ["pool tank"]),
+        ("[drbd#1]\nres = web", ["replicated disk web"]),
+    ],
+)
+def test_disks_of_installed_agent_need_the_proof_of_the_kernel(tmp_path, section, expected):
+    """A directory, a share and a device that stays mounted have no such proof."""
+    site = Site(tmp_path, "2.1")
+    (site.root.etc / "web.conf").write_text(f"[DEFAULT]\nnodes = n1 n2\n{section}\n")
+    names = map(str, site.adapter.look_up("web").holdings)
+    assert [name for name in names if name.startswith(("device", "pool", "replicated"))] == expected

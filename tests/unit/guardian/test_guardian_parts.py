@@ -207,7 +207,8 @@ def test_leftover_loop_device_causes_no_node_reset_and_long_resource_lists_are_s
     """A node is not reset for an image file that nobody has mounted."""
     others = [HoldingKind.GROUP, HoldingKind.CONTAINER, HoldingKind.PROJECT, HoldingKind.MACHINE]
     others += [HoldingKind.LAUNCHER, HoldingKind.UNSEEN]
-    assert [kind for kind in HoldingKind if not kind.endangers] == [HoldingKind.LOOP_FILE, *others]
+    unlisted = [HoldingKind.DEVICE, HoldingKind.LOOP_FILE]  # a device has a probe of its own
+    assert [kind for kind in HoldingKind if not kind.endangers] == [*unlisted, *others]
     assert describe("abcdefghi") == "a, b, c, d, e, f and 3 more"
     assert str(Holding(HoldingKind.MOUNT_POINT, "/srv/web")) == "mount point /srv/web"
 

@@ -118,6 +118,7 @@ def guard(folder, processor, order, happens, held=(), was_shown_gone=False, stop
             lambda _svcname: False,
             lambda _svcname, _was_stopped: None,
             lambda _svcname: was_shown_gone,
+            str(folder),
         )
         loop = GuardianLoop(listener, selector, parts, processor.clock, processor.rest)
         daemon.connect(address)

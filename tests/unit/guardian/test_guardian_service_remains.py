@@ -9,8 +9,9 @@ from types import SimpleNamespace
 import pytest
 from waiting import LIMIT_S
 
-from opensvc_hb.guardian.container_query import ContainerQuery, Found
+from opensvc_hb.guardian.devices import DeviceProofs
 from opensvc_hb.guardian.processes import ServiceProcess
+from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
 from opensvc_hb.guardian.service_remains import LeftoverScanner
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
@@ -41,10 +42,13 @@ class Processes:
         return found
 
 
-def after_kill(processes, *declared, answer=None, asked_at=KILLED_AT, others=None, started=()):
+def after_kill(processes, *declared, answer=None, asked_at=KILLED_AT, others=None, started=(), uses=None):
     """Return what is seen of the service when its processes were killed."""
     query = SimpleNamespace(begin=lambda _declared: None, answer=answer or {}, queried_at=asked_at)
-    eyes = LeftoverScanner(processes, NodeHoldings(), query, started.__contains__, lambda: KILLED_AT)
+    devices = DeviceProofs(
+        SimpleNamespace(begin=list, answer=uses or {}, queried_at=asked_at), lambda: KILLED_AT
+    )
+    eyes = LeftoverScanner(processes, NodeHoldings(), query, devices, started.__contains__, lambda: KILLED_AT)
     eyes.select(WEB, {"web": declared, **(others or {})}, query_engines=True)
     eyes.record_new_services(WEB)
     eyes.kill(WEB)
@@ -70,7 +74,7 @@ def test_resources_that_cannot_be_checked_do_not_count_as_released():
     """Neither a file that cannot be read nor untracked work has gone because some process was killed."""
     assert after_kill(Processes("app#1")).unknown
     assert after_kill(Processes("app#1"), LAUNCHER, Holding(HoldingKind.UNSEEN, "su")).unknown
-    assert after_kill(Processes(), ELSEWHERE) == ((), (), False, False)
+    assert after_kill(Processes(), ELSEWHERE) == ((), (), False, False, ())
     assert after_kill(Processes(), ROOT).active == (ROOT,)
 
 
@@ -106,9 +110,40 @@ def test_failing_container_engine_leaves_only_its_own_containers_unknown():
         return {SHOP: [Found("a", False)]}[declared]
 
     with selectors.DefaultSelector() as selector:
-        query = ContainerQuery(selector, time.monotonic, find)
+        query = ChildQuery(selector, time.monotonic, find)
         query.begin([Holding(HoldingKind.CONTAINER, "podman:web"), SHOP])
         while selector.get_map():
             ((key, _),) = selector.select(LIMIT_S)
             key.data()
     assert query.answer == {SHOP: [Found("a", False)]}
+
+
+DISK = Holding(HoldingKind.DEVICE, "/dev/sdb")
+WEB_DISK = ServiceDevice("web", DISK.name)
+
+
+def test_device_counts_as_released_only_by_an_answer_from_after_the_end_of_the_service():
+    """No answer is no proof. The device of another service has no part in it."""
+    answer = {WEB_DISK: (), ServiceDevice("db", "/dev/sdc"): ("in use",)}
+    assert not any(after_kill(Processes(), DISK, uses=answer))
+    assert after_kill(Processes(), DISK, uses=answer, asked_at=KILLED_AT - 0.1).unanswered
+    assert after_kill(Processes(), DISK).unanswered
+
+
+def test_device_in_use_is_active_with_its_holder():
+    """A successful stop would excuse only what is unknown."""
+    assert after_kill(Processes(), DISK, uses={WEB_DISK: ("held by 7",)}).active == ("a device (held by 7)",)
+
+
+def test_proof_of_release_lasts_until_the_service_may_have_started_again():
+    """Later answers are about other devices."""
+    now = KILLED_AT
+    query = SimpleNamespace(begin=list, answer={WEB_DISK: ()}, queried_at=now)
+    devices = DeviceProofs(query, lambda: now)
+    assert devices.uses([WEB_DISK]) == {}
+    query.answer = {}
+    assert devices.uses([WEB_DISK]) == {}
+    devices.forget_others(frozenset())
+    query.answer = {WEB_DISK: ()}
+    now += 1
+    assert devices.uses([WEB_DISK]) == {WEB_DISK: None}

@@ -129,14 +129,14 @@ def test_guardian_watches_mount_point_also_by_its_resolved_path(tmp_path):
     type(fs).proc_path, before = tmp_path / "proc", type(fs).proc_path
     try:
         names = [holding.name for holding in fs.holds()]
-        assert names == [f"{link}/data", f"{real}/data"]
+        assert names == [f"{link}/data", f"{real}/data", "/dev/x"]
         mounts.mount_points_of.cache_clear()
         table.write_text(f"23 1 0:21 / {tmp_path} rw - nfs host:/x rw\n")
-        assert [holding.name for holding in fs.holds()] == [f"{link}/data"]
+        assert [holding.name for holding in fs.holds()] == [f"{link}/data", "/dev/x"]
     finally:
         type(fs).proc_path = before
         mounts.mount_points_of.cache_clear()
-    assert {holding.kind for holding in fs.holds()} == {HoldingKind.MOUNT_POINT}
+    assert {holding.kind for holding in fs.holds()} == {HoldingKind.MOUNT_POINT, HoldingKind.DEVICE}
 
 
 def test_guardian_watches_address_as_configured_or_as_in_hosts_file(tmp_path):

@@ -1,0 +1,56 @@
+"""Has the kernel released the devices of a service? Without that proof the service has not ended.
+
+The kernel is asked when nothing else is left of the service, and only an answer from after that moment
+counts. Runs in: the guardian process.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Callable, Mapping, Optional, Sequence
+
+from opensvc_hb.guardian.queries import ChildQuery, ServiceDevice
+
+HELD_RETRY_S = 0.05  # the pause after an answer that proves no release
+
+
+@dataclass(eq=False)
+class DeviceProofs:
+    """The answers about the devices of services that seem to have ended."""
+
+    query: ChildQuery[ServiceDevice, Sequence[str]]
+    clock: Callable[[], float]
+
+    def __post_init__(self) -> None:
+        self._asked_since: dict[ServiceDevice, float] = {}
+        self._released: set[ServiceDevice] = set()
+        self._last_queried_at = 0.0
+        self._retry_at = 0.0
+
+    def uses(self, devices: Sequence[ServiceDevice]) -> Mapping[ServiceDevice, Optional[Sequence[str]]]:
+        """Return the uses of each device that is not proven released, None if unknown; forget all others."""
+        now = self.clock()
+        self._asked_since = {device: self._asked_since.get(device, now) for device in devices}
+        self._released.intersection_update(devices)
+        if self.query.queried_at != self._last_queried_at:
+            self._last_queried_at = self.query.queried_at
+            self._retry_at = now + HELD_RETRY_S
+        unreleased = {}
+        has_new_device = False
+        for device in devices:
+            is_current = self.query.queried_at >= self._asked_since[device]
+            has_new_device = has_new_device or not is_current
+            uses = self.query.answer.get(device) if is_current else None
+            if uses is not None and not uses:
+                self._released.add(device)
+            elif device not in self._released:
+                unreleased[device] = uses
+        if has_new_device or now >= self._retry_at:
+            self.query.begin(list(unreleased))
+        return unreleased
+
+    def forget_others(self, svcnames: frozenset[str]) -> None:
+        """Forget the answers for all services except these, because the others may start again."""
+        for device in [device for device in self._asked_since if device.svcname not in svcnames]:
+            del self._asked_since[device]
+            self._released.discard(device)

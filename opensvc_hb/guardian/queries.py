@@ -1,0 +1,115 @@
+"""Which declared containers exist, and who uses a device? A child asks, and is never waited for.
+
+An engine or a disk may hang, and the guardian must not. Runs in: the guardian process.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import pickle
+import selectors
+from dataclasses import dataclass
+from typing import Callable, Generic, Mapping, NamedTuple, Sequence, TypeVar
+
+from opensvc_hb.guardian.stops import close_inherited_fds, fork
+from opensvc_hb.linux.process import priority as realtime
+from opensvc_hb.linux.process.bounded_io import CommandResult
+from opensvc_hb.linux.process.table import SYSTEM_PATH
+from opensvc_hb.linux.storage.device_use import DeviceProbe, MountLock
+from opensvc_hb.node.ownership import Holding
+
+QUERY_INTERVAL_S = 0.1  # the shortest time between the starts of two queries
+_LOCK_WAIT_S = 0.02  # short, because the devices of other services wait meanwhile
+Subject = TypeVar("Subject")
+Reply = TypeVar("Reply")
+
+
+class Found(NamedTuple):
+    """A container that exists."""
+
+    id: str
+    restarts: bool  # the container has a restart policy, so a kill does not end it
+
+
+class ServiceDevice(NamedTuple):
+    """The device of a service's file system."""
+
+    svcname: str
+    dev: str  # the device as the service's file names it
+
+
+def _run_command(argv: Sequence[str], timeout_s: float) -> CommandResult:
+    import subprocess  # only the child needs it
+
+    run_result = subprocess.run(argv, capture_output=True, text=True, timeout=timeout_s, check=False)
+    return CommandResult(tuple(argv), run_result.returncode, run_result.stdout, run_result.stderr)
+
+
+def find_containers(holding: Holding) -> Sequence[Found]:
+    from opensvc_hb.linux.containers.declared import Containers  # only the child needs it
+
+    containers = Containers([holding], _run_command).existing()
+    return [Found(ctr.id, ctr.engine == "docker" and ctr.restart_policy != "no") for ctr in containers]
+
+
+def find_device_uses(runtime: str, device: ServiceDevice) -> Sequence[str]:
+    realtime.make_thread_realtime(1)  # on a busy node, a late answer would cause a reset
+    lock = MountLock(runtime, device.svcname, wait_s=_LOCK_WAIT_S)
+    return DeviceProbe(lock.is_claimed).uses_by_name(device.dev, _run_command)
+
+
+@dataclass(eq=False)
+class ChildQuery(Generic[Subject, Reply]):
+    """The newest answer of a child. A subject is missing in that answer if `find` has failed for it."""
+
+    selector: selectors.BaseSelector
+    clock: Callable[[], float]
+    find: Callable[[Subject], Reply]  # runs in the child
+    interval_s: float = QUERY_INTERVAL_S
+
+    def __post_init__(self) -> None:
+        self.answer: Mapping[Subject, Reply] = {}
+        self.queried_at = 0.0  # when the query that gave the latest answer began
+        self._query_began_at = 0.0
+        self._child_pid = 0
+
+    def begin(self, subjects: Sequence[Subject]) -> None:
+        """Begin a query, unless one is running or has just begun."""
+        if not subjects or self._child_pid or self.clock() < self._query_began_at + self.interval_s:
+            return
+        self._query_began_at = self.clock()
+        buffer = bytearray()
+        with contextlib.suppress(OSError):  # if the fork fails, nothing is counted as gone
+            read_fd, write_fd = os.pipe2(os.O_CLOEXEC)
+            try:
+                self._child_pid = fork(lambda: self._write_answer(subjects, write_fd))
+            finally:
+                os.close(write_fd)
+                if not self._child_pid:
+                    os.close(read_fd)
+            self.selector.register(read_fd, selectors.EVENT_READ, lambda: self._receive(read_fd, buffer))
+
+    def _write_answer(self, subjects: Sequence[Subject], write_fd: int) -> None:
+        os.dup2(write_fd, 1)
+        close_inherited_fds()
+        realtime.drop_priority()
+        os.environ["PATH"] = SYSTEM_PATH
+        answer = {}
+        for subject in subjects:
+            with contextlib.suppress(Exception):  # after any error, this subject's state stays unknown
+                answer[subject] = self.find(subject)
+        with open(1, "wb", closefd=False) as stdout:
+            pickle.dump(answer, stdout)
+
+    def _receive(self, read_fd: int, buffer: bytearray) -> None:
+        chunk = os.read(read_fd, 65536)
+        buffer += chunk
+        if chunk:
+            return
+        self.selector.unregister(read_fd)
+        os.close(read_fd)
+        _, status = os.waitpid(self._child_pid, 0)  # does not block: the pipe closes when the child exits
+        self._child_pid = 0
+        self.answer = pickle.loads(buffer) if status == 0 else {}  # noqa: S301  # written by our own fork
+        self.queried_at = self._query_began_at
