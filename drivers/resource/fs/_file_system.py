@@ -334,7 +334,8 @@ class FileSystem(Resource):
         return mount_table.read_mounts(self.proc_path)
 
     def unmounter(self) -> Unmounter:
-        return Unmounter(self.context, self.proc_path, self.grace_s, self.run_umount, self.etab)
+        is_urgent = self.stop_by is None
+        return Unmounter(self.context, self.proc_path, self.grace_s, self.run_umount, self.etab, is_urgent)
 
     def make_mount_point(self) -> None:
         path = Path(self.mnt)

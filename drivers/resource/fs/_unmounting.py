@@ -30,6 +30,7 @@ from ._namespaces import Namespace, namespace_of, other_namespaces, read_ns_moun
 from ._nfs_server import NfsServer
 
 SYNC_TIMEOUT_S = 30.0
+URGENT_GRACE_S = 0.5  # the wait after SIGTERM when the lease ends; a longer one would end in a reset
 # The signals sent in turn to processes that keep a mount busy. SIGKILL is repeated for new processes.
 SIGNAL_SEQUENCE = (signal.SIGTERM, signal.SIGKILL, signal.SIGKILL)
 # A system call holds a mount until it returns, for example after a thaw. /proc does not show such a holder.
@@ -46,10 +47,12 @@ class Unmounter:
         grace_s: float = 5.0,
         umount: Optional[Callable[[str], CommandResult]] = None,
         etab: Path = ETAB,
+        is_urgent: bool = False,
     ) -> None:
         self._context = context
         self._proc_path = proc_path
         self._grace_s = grace_s
+        self._term_grace_s = min(grace_s, URGENT_GRACE_S) if is_urgent else grace_s
         self._umount = umount or (lambda mnt: run_logged(context, ["umount", mnt], context.limit_s("stop")))
         self._server = NfsServer(context, proc_path, etab)
 
@@ -130,7 +133,8 @@ class Unmounter:
         if killable_holders:
             self._context.warning(f"{busy_object} is held by {holders_text(holders)}")
             self._context.info(f"send {signum.name} to {holders_text(killable_holders)}")
-            signal_holders(holders, signum, self._grace_s, is_holder, self._proc_path)
+            grace_s = self._term_grace_s if signum is signal.SIGTERM else self._grace_s
+            signal_holders(holders, signum, grace_s, is_holder, self._proc_path)
         return bool(killable_holders)
 
     def _mount_ids(self, mount: Mount) -> frozenset[int]:
