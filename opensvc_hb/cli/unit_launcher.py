@@ -87,7 +87,7 @@ def _start_unit(unit: Unit, svcname: str) -> None:
         external_manager.stop(unit, boottime() + STOP_LIMIT_S, print_error)
     if unit.query().state is not ReportedState.UP:
         external_manager.start(unit, START_LIMIT_S, print_error)
-    unit_belongings.stop_record.remove()
+    unit_belongings.note_start()
     unit_belongings.protect(svcname)
 
 

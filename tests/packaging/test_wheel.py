@@ -31,6 +31,7 @@ def test_wheel_contains_every_module_and_driver_and_nothing_else(wheel):
         if path.is_file() and "__pycache__" not in path.parts
     }
     shipped.add("opensvc_hb/drivers/resource/container/packet-filter")
+    shipped.add("opensvc_hb/linux/containers/variables.yaml")
     shipped.add("opensvc_hb/agent/released_imports.ini")
     names = zipfile.ZipFile(wheel).namelist()
     beside = {name.partition(".data/data/")[2] for name in names if ".data/" in name}

@@ -26,6 +26,13 @@ def image_id(number):
     return f"{number:02x}" * 32
 
 
+def compose_variables(**values):
+    """What `compose config` prints for the file `variables.yaml`."""
+    names = ("files", "host", "profiles", "project", "separator")
+    labels = "".join(f"      {name}: <{values.get(name, '')}>\n" for name in names)
+    return f"services:\n  variables:\n    image: none\n    labels:\n{labels}"
+
+
 class FakeContainer:
     """A container: what it is, and what will become of it.
 

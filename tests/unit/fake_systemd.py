@@ -47,6 +47,7 @@ class FakeSystemd(Recorder):
             name: {"LoadState": "loaded", "ActiveState": "inactive", **it} for name, it in units.items()
         }
         self.has_bus = True
+        self.transient = None  # answers the command line of a `systemd-run`
         self.sessions = {}  # by id: PAM's service, and when it opened the session
         self._settings = {name: _loaded(name, unit.get("text", "")) for name, unit in units.items()}
         for name, unit in self.units.items():
@@ -65,6 +66,8 @@ class FakeSystemd(Recorder):
         if argv[0] == "loginctl":
             text = "Id={}\nService={}\nTimestampMonotonic={}".format(argv[2], *self.sessions[argv[2]])
             return CommandResult(tuple(argv), 0, text, "")
+        if argv[0] == "systemd-run":
+            return CommandResult(tuple(argv), *self.transient(argv))
         assert argv[0] == "systemctl"
         names = argv[argv.index("--") + 1 :] if "--" in argv else ()
         if "session-*.scope" in names:

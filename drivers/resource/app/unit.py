@@ -113,7 +113,7 @@ class UnitApp(ExternallyManagedResource):
                 if unit_groups.is_permitted(self.context.runtime, self.managed.name):
                     self.belongings.withdraw()
             raise
-        self.belongings.stop_record.remove()
+        self.belongings.note_start()
         self.protect()
 
     def held(self) -> tuple[str, ...]:

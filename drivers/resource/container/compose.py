@@ -166,7 +166,10 @@ class ComposeProject(ExternallyManagedResource):
 
     def _missing_files(self) -> Iterator[Concern]:
         compose = self.managed.compose
-        for keyword, paths in (("file", compose.files), ("env_files", compose.env_files)):
+        files: tuple[str, ...] = (compose.file,)
+        with contextlib.suppress(ActionError):  # the next call of compose reports the error
+            files = compose.files
+        for keyword, paths in (("file", files), ("env_files", compose.env_files)):
             file_errors = (file_error(self.context, str(compose.folder / path)) for path in paths)
             yield from (Concern(text, keyword, prevents=True) for text in file_errors if text)
 

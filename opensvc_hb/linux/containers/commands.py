@@ -1,16 +1,15 @@
 """Which containers does a command line of docker, podman or compose start?
 
 The options are parsed as the program parses them. So a name in another option, or among the arguments of the
-container's own program, does not count. Source: docker-run(1), podman-run(1), `docker compose --help`.
+container's own program, does not count. No file is read: `unit_project` asks compose for its project.
+Source: docker-run(1), podman-run(1), `docker compose --help`.
 """
 
 from __future__ import annotations
 
 import re
-from pathlib import Path
 from typing import Mapping, NamedTuple, Optional, Sequence
 
-from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 # The docker, podman and compose options that take no value; every other option takes one.
@@ -19,11 +18,21 @@ _VALUELESS_OPTIONS = re.compile(
     r"|init|interactive|no-[a-z]+|oom-kill-disable|passwd|privileged|publish-all|quiet|read-only(-tmpfs)?"
     r"|remote|replace|rmi?|rootfs|sig-proxy|syslog|tls-?verify|tty|unsetenv-all|use-api-socket|verbose)"
 )
+_COMPOSE_LONG_OPTIONS = {"-f": "--file", "-p": "--project-name"}
 _REMOTE_OPTIONS = {"-H", "--host", "-c", "--context", "--connection", "--remote", "--url", "--root"}
-COMPOSE_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
-_YAML_PROJECT_NAME = re.compile(r"""^name:\s*["']?([^\s"']+)""", re.MULTILINE)
 _ENV_ASSIGNMENT = re.compile(r"""^\s*(?:export\s+)?(\w+)=("[^"\n]*"|'[^'\n]*'|\S*)""", re.MULTILINE)
 _CONTAINER_NAME = re.compile(r"[A-Za-z0-9][\w.-]*")
+
+
+class ComposeCall(NamedTuple):
+    """A command line of compose, up to its verb."""
+
+    program: tuple[str, ...]
+    options: tuple[str, ...]  # all options, as they are written; the other fields have the values of some
+    project: str
+    files: tuple[str, ...]
+    directory: str
+    env_files: tuple[str, ...]
 
 
 class ContainerCommand(NamedTuple):
@@ -34,12 +43,11 @@ class ContainerCommand(NamedTuple):
     declares: bool = False  # True for `run` and `compose up`, which create containers; False for `start`
     is_nameless: bool = False  # True without --name: the engine picks a random name, which we cannot track
     is_detached: bool = False  # True if the containers outlive the command or have a restart policy
+    compose: Optional[ComposeCall] = None  # the call, if only compose can tell its project
 
 
-def container_command(
-    argv: Sequence[str], cwd: str, env_vars: Mapping[str, str]
-) -> Optional[ContainerCommand]:
-    """Parse a command that runs in `cwd`; None if the kernel's control group covers all that it starts."""
+def container_command(argv: Sequence[str], env_vars: Mapping[str, str]) -> Optional[ContainerCommand]:
+    """Parse a command; None if the kernel's control group covers all that it starts."""
     program = argv[0].rpartition("/")[2]
     engine = program.partition("-")[0].partition(".")[0]
     options: dict[str, list[str]] = {}
@@ -51,7 +59,7 @@ def container_command(
         return None
     subcommand, *args = args[args[:1] == ["container"] :] or [""]
     if subcommand == "compose":
-        command = _parse_compose(engine, args, cwd, env_vars)
+        command = _parse_compose(engine, argv[: len(argv) - len(args)], args)
     elif subcommand == "run":
         command = _parse_run(engine, args)
     elif subcommand in ("start", "restart") or subcommand.startswith("$"):
@@ -78,51 +86,29 @@ def _as_holdings(engine: str, names: Sequence[str]) -> tuple[Holding, ...]:
     return tuple(Holding(HoldingKind.CONTAINER, f"{engine}:{name}") for name in names if are_names_literal)
 
 
-def _parse_compose(
-    engine: str, args: Sequence[str], cwd: str, env_vars: Mapping[str, str]
-) -> Optional[ContainerCommand]:
+def _parse_compose(engine: str, program: Sequence[str], args: Sequence[str]) -> Optional[ContainerCommand]:
     options, operands = _split_options(args, short=True)
-    if not operands or not (operands[0] in ("up", "start", "restart") or operands[0].startswith("$")):
+    verb = "".join(operands[:1])
+    if verb not in ("up", "start", "restart") and not verb.startswith("$"):
         return None
-    name = _project_name(options, cwd, env_vars) if engine == "docker" and "$" not in operands[0] else ""
-    project_holdings = (Holding(HoldingKind.PROJECT, name),) if name and not set("$%") & set(name) else ()
-    return ContainerCommand(engine, project_holdings, operands[0] == "up", is_detached=True)
-
-
-def _project_name(options: Mapping[str, list[str]], cwd: str, env_vars: Mapping[str, str]) -> str:
-    """Return `NAME`, or `NAME from PLACE` if other files of the folder may share the name.
-
-    If the file cannot be read, the name is `?`. Without a folder the result is "".
-    """
-
-    def option_values(*option_names: str) -> list[str]:
-        return [value for name in option_names for value in options.get(name, ())]
-
-    if option_values("-p", "--project-name"):
-        return option_values("-p", "--project-name")[-1]
-    file_args = option_values("-f", "--file") or env_vars.get("COMPOSE_FILE", "").split(":")
-    if not (cwd or file_args[0].startswith("/")):
-        return ""
-    f_paths = [Path(cwd, name) for name in file_args if name]
-    directory = Path(cwd, *option_values("--project-directory")[-1:])
-    default_paths = (parent / name for parent in (directory, *directory.parents) for name in COMPOSE_FILES)
-    yamls = f_paths or [path for path in default_paths if path.exists()][:1]
-    if not yamls or not yamls[0].exists():
-        return f"? from {f_paths[0] if f_paths else directory}"
-    home = directory if option_values("--project-directory") else yamls[0].parent
-    env_files = (Path(cwd, name) for name in option_values("--env-file") or [str(home / ".env")])
-    env_vars = {**parse_variables("\n".join(map(text_of, env_files))), **env_vars}
-    if not f_paths:
-        yamls += [yamls[0].with_name(f"{yamls[0].stem}.override.{ext}") for ext in ("yml", "yaml")]
-    yaml_project_names = _YAML_PROJECT_NAME.findall("\n".join(map(text_of, yamls)))
-    given = env_vars.get("COMPOSE_PROJECT_NAME") or "".join(yaml_project_names[-1:])
-    name = "?" if "$" in given else re.sub(r"[^a-z0-9_-]", "", (given or home.name).lower()).lstrip("_-")
-    # An explicit name stays the same if the project's folder changes with a release.
-    return name if given and not f_paths and name != "?" else f"{name} from {f_paths[0] if f_paths else home}"
+    command = ContainerCommand(engine, declares=verb == "up", is_detached=True)
+    if engine != "docker" or verb.startswith("$") or _REMOTE_OPTIONS & options.keys():
+        return command
+    call = ComposeCall(
+        program=tuple(program),
+        options=tuple(args[: -len(operands)]),
+        project=options.get("--project-name", [""])[-1],
+        files=tuple(options.get("--file", ())),
+        directory=options.get("--project-directory", [""])[-1],
+        env_files=tuple(options.get("--env-file", ())),
+    )
+    if _CONTAINER_NAME.fullmatch(call.project):
+        return command._replace(started=(Holding(HoldingKind.PROJECT, call.project),))
+    return command._replace(compose=call)
 
 
 def _split_options(args: Sequence[str], short: bool = False) -> tuple[dict[str, list[str]], list[str]]:
-    """Split off the leading options; with `short`, a short option always has a value."""
+    """Split off the leading options; with `short` they are compose's, whose short options have a value."""
     options: dict[str, list[str]] = {}
     remaining_args = list(args)
     while remaining_args and remaining_args[0].startswith("-"):
@@ -137,10 +123,10 @@ def _split_options(args: Sequence[str], short: bool = False) -> tuple[dict[str, 
                 remaining_args.insert(0, f"-{value}")
         elif not has_value and remaining_args and not remaining_args[0].startswith("--"):
             value = remaining_args.pop(0)
-        options.setdefault(name, []).append(value)
+        options.setdefault(_COMPOSE_LONG_OPTIONS.get(name, name) if short else name, []).append(value)
     return options, remaining_args
 
 
 def parse_variables(script_text: str) -> dict[str, str]:
-    """Return the assignments in a script or an environment file."""
+    """Guess the assignments in a script or an environment file; the result may only cause a warning."""
     return {name: value.strip("\"'") for name, value in _ENV_ASSIGNMENT.findall(script_text)}

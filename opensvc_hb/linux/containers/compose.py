@@ -12,10 +12,9 @@ import json
 import re
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Mapping, Sequence
+from typing import Any, Callable, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.errors import ActionError
-from opensvc_hb.linux.containers.commands import COMPOSE_FILES, parse_variables
 from opensvc_hb.linux.containers.declared import PROJECT, SYSTEM_SOCKET
 from opensvc_hb.linux.containers.docker_api import parsing_docker_reply
 from opensvc_hb.linux.containers.docker_engine import Container
@@ -25,10 +24,43 @@ from opensvc_hb.linux.process.bounded_io import CommandResult
 
 LIMIT_S = 30.0
 NONE = "none"  # the value in `overrides` that means: use no override file
-_OVERRIDES = [f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yml", "yaml")]
+DEFAULT_FILES = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+OVERRIDES = [f"{stem}.override.{end}" for stem in ("compose", "docker-compose") for end in ("yml", "yaml")]
+_VARIABLES_FILE = Path(__file__).with_name("variables.yaml")
+_FILLED_LABEL = re.compile(r"""^ +(\w+): ['"]?<(.*?)>['"]?$""", re.MULTILINE | re.DOTALL)
 # Patterns for the YAML that compose 1 prints: a service with its lines, and a service's profiles.
 _SERVICE_BLOCK = re.compile(r"^  '?([\w.-]+)'?:\n((?:    .*\n|\n)*)", re.MULTILINE)
 _PROFILES_BLOCK = re.compile(r"^    profiles:\n((?:    - .*\n)*)", re.MULTILINE)
+
+
+class Variables(NamedTuple):
+    """The variables by which compose chooses a project."""
+
+    files: tuple[str, ...] = ()
+    profiles: tuple[str, ...] = ()
+    project: str = ""
+    docker_host: str = ""
+
+
+def query_variables(
+    call: Callable[[Sequence[str]], str], folder: Path, env_files: Sequence[str]
+) -> Variables:
+    """Have compose read its environment files; `call` runs it with arguments. Raises ActionError."""
+    env_options = (f"--env-file={path}" for path in env_files)
+    output = call([f"--file={_VARIABLES_FILE}", f"--project-directory={folder}", *env_options, "config"])
+    labels = {name: re.sub(r"\n +", " ", folded) for name, folded in _FILLED_LABEL.findall(output)}
+    with parsing_docker_reply():
+        return Variables(
+            files=tuple(filter(None, labels["files"].split(labels["separator"] or ":"))),
+            profiles=tuple(filter(None, labels["profiles"].split(","))),
+            project=labels["project"],
+            docker_host=labels["host"],
+        )
+
+
+def normal_name(text: str) -> str:
+    """Return a folder's name with only the characters that a project's name may have."""
+    return re.sub(r"[^a-z0-9_-]", "", text.lower())
 
 
 def paths_of(container: Container, label: str = "config_files") -> tuple[str, ...]:
@@ -60,16 +92,24 @@ class Compose:
         """The compose files; by default those that compose reads if it finds `file` by itself."""
         if self.overrides:
             return (self.file, *(str(self.folder / name) for name in self.overrides if name != NONE))
-        env_compose_files = [str(self.folder / name) for name in self._env_setting("COMPOSE_FILE").split(":")]
-        if env_compose_files[0] == self.file:
+        env_compose_files = [str(self.folder / name) for name in self._variables().files]
+        if env_compose_files[:1] == [self.file]:
             return tuple(env_compose_files)
         file = Path(self.file)
-        override_files = map(file.with_name, _OVERRIDES if file.name in COMPOSE_FILES else ())
+        override_files = map(file.with_name, OVERRIDES if file.name in DEFAULT_FILES else ())
         return (self.file, *[str(path) for path in override_files if path.exists()][:1])
 
-    def _env_setting(self, name: str) -> str:
+    def _variables(self) -> Variables:
+        """Return the project's variables; compose is asked only if a file mentions one of its own."""
         env_texts = (text_of(self.folder / env_file) for env_file in self.env_files or (".env",))
-        return parse_variables("\n".join(env_texts)).get(name, "")
+        return self._queried_variables if any("COMPOSE_" in text for text in env_texts) else Variables()
+
+    @functools.cached_property
+    def _queried_variables(self) -> Variables:
+        def call(arguments: Sequence[str]) -> str:
+            return self._checked((*self._prefix, *arguments)).stdout
+
+        return query_variables(call, self.folder, [str(self.folder / name) for name in self.env_files])
 
     @functools.cached_property
     def _program(self) -> tuple[str, ...]:
@@ -85,11 +125,15 @@ class Compose:
         is_binary = len(self._program) == 1
         return is_binary and self.run([*self._program, "version", "--short"], LIMIT_S).stdout.startswith("1.")
 
+    @property
+    def _prefix(self) -> tuple[str, ...]:
+        variables = (f"PWD={self.folder}", f"DOCKER_HOST=unix://{self.socket}")
+        return ("env", f"--chdir={self.folder}", *variables, *self._program)
+
     def command(self, *args: str) -> tuple[str, ...]:
         """Return a command line that runs compose in the project's directory."""
         return (
-            *("env", f"--chdir={self.folder}", f"PWD={self.folder}", f"DOCKER_HOST=unix://{self.socket}"),
-            *self._program,
+            *self._prefix,
             *([f"--project-name={self.project}"] if self.project else ()),
             *([f"--project-directory={self.directory}"] if self.directory else ()),
             *(f"--file={path}" for path in self.files),
@@ -99,7 +143,10 @@ class Compose:
         )
 
     def query(self, *args: str) -> CommandResult:
-        reply = self.run(self.command(*args), LIMIT_S)
+        return self._checked(self.command(*args))
+
+    def _checked(self, argv: Sequence[str]) -> CommandResult:
+        reply = self.run(argv, LIMIT_S)
         if reply.status != 0:
             raise ActionError(f"compose cannot use {self.file}: {' '.join(reply.stderr.split())[-400:]}")
         return reply
@@ -111,7 +158,7 @@ class Compose:
             with parsing_docker_reply():
                 project_json = json.loads(compose_result.stdout.replace("$$", "$"))
                 return {**project_json, "services": project_json.get("services") or {}}
-        active_profiles = {*(self.profiles or self._env_setting("COMPOSE_PROFILES").split(","))}
+        active_profiles = {*(self.profiles or self._variables().profiles)}
         yaml_text = re.split(r"\n(?=\S)", f"\n{self.query('config').stdout}".partition("\nservices:")[2])[0]
         services: dict[str, Any] = {}
         for name, block_text in _SERVICE_BLOCK.findall(f"{yaml_text}\n"):
@@ -119,5 +166,5 @@ class Compose:
             scale_match = re.search(r"^(?:    scale|      replicas): (\d+)", block_text, re.MULTILINE)
             if all_profiles or not profiles or active_profiles.intersection(profiles):
                 services[name] = {"profiles": profiles, "scale": int(scale_match[1]) if scale_match else 1}
-        name = self.project or self._env_setting("COMPOSE_PROJECT_NAME") or self.folder.name
-        return {"name": re.sub(r"[^a-z0-9_-]", "", name.lower()), "services": services}
+        name = self.project or self._variables().project or self.folder.name
+        return {"name": normal_name(name), "services": services}

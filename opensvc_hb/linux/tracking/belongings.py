@@ -12,16 +12,21 @@ from __future__ import annotations
 import contextlib
 import functools
 import math
-import os
 import re
 from pathlib import Path
-from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Sequence
+from typing import Callable, Iterable, Iterator, Mapping, NamedTuple, Optional, Sequence
 
 from opensvc_hb.errors import ActionError, HbError
 from opensvc_hb.linux.clock import boottime
-from opensvc_hb.linux.containers.commands import ContainerCommand, container_command, parse_variables
+from opensvc_hb.linux.containers.commands import (
+    ComposeCall,
+    ContainerCommand,
+    container_command,
+    parse_variables,
+)
 from opensvc_hb.linux.containers.declared import DEFAULT_GRACE_S, Containers
 from opensvc_hb.linux.containers.docker_engine import restart_warnings
+from opensvc_hb.linux.containers.unit_project import ProjectAnswer, ProjectQuery
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers import external_manager, unit_groups
 from opensvc_hb.linux.managers.external_manager import LogLine, ReportedState
@@ -80,7 +85,7 @@ def _guessed_variables(settings: UnitSettings) -> dict[str, str]:
 
 def _is_preparation(line: Command, hand_off: HandOff) -> bool:
     """Tell whether a unit's start waits for the end of a hand-off: a login, or an attached container."""
-    command = container_command(line.argv, "", {})
+    command = container_command(line.argv, {})
     is_attached = command is not None and command.declares and not command.is_detached
     return line.key != "ExecStart" and (is_attached or hand_off.program in LOGIN_PROGRAMS)
 
@@ -90,8 +95,9 @@ class _UnitWork(NamedTuple):
 
     unit: str
     hand_off: HandOff
-    may_last: bool = True  # False for a preparation that has left nothing
-    has_ended: bool = False  # True if, in addition, the unit's start is over
+    # False for a preparation that has left nothing, and for a project whose files may come with the service
+    is_reported: bool = True
+    has_ended: bool = False  # True for such a preparation once the unit's start is over
 
 
 class Application(NamedTuple):
@@ -115,6 +121,7 @@ class Belongings:
         self._application = application
         self._runtime_dir = runtime
         self._run = run
+        self._projects: dict[tuple[str, ComposeCall], ProjectAnswer] = {}  # by unit and command line
         self._was_permitted = False  # whether the unit was permitted to run when its stop began
         self._was_up = False  # whether the unit was up when this stop began, or an unfinished stop before it
 
@@ -152,16 +159,33 @@ class Belongings:
         """Return a unit's files, for what systemd does not report: comments, and overridden lines."""
         return "\n".join(map(text_of, self.graph.values_of(unit, "FragmentPath", "DropInPaths")))
 
+    def _project_of(self, unit: str, call: ComposeCall) -> ProjectAnswer:
+        if (unit, call) not in self._projects:
+            query = ProjectQuery(call, self.graph.settings_of(unit), self._run)
+            runs_here = self._was_permitted or self._is_permitted(unit)
+            self._projects[unit, call] = query.answer(f"{self._runtime_dir}/{unit}", runs_here)
+        return self._projects[unit, call]
+
+    def _container_command(self, unit: str, line: Command) -> Optional[ContainerCommand]:
+        """Return which containers a unit's command starts; None for none, or if its words are a guess."""
+        settings = self.graph.settings_of(unit)
+        if not settings.are_words_exact:
+            return None
+        command = container_command(line.argv, _guessed_variables(settings))
+        if command is None or command.compose is None:
+            return command
+        project = self._project_of(unit, command.compose).holding
+        return command._replace(started=(project,) if project else ())
+
     def _ctr_cmds(self, units: Iterable[str]) -> Iterator[ContainerCommand]:
         """Yield the `ExecStart` lines that declare containers; root cannot see those of a user's podman."""
-        for settings in map(self.graph.settings_of, units):
-            folder = settings.folder and os.path.realpath(settings.folder)
+        for unit in units:
+            settings = self.graph.settings_of(unit)
             for line in settings.commands:
-                command = container_command(line.argv, folder, _guessed_variables(settings))
-                if command is None or line.key != "ExecStart" or not settings.are_words_exact:
+                command = self._container_command(unit, line) if line.key == "ExecStart" else None
+                if command is None or not command.declares:
                     continue
-                is_rootless = command.engine == "podman" and settings.user not in ("", "root")
-                if command.declares and not is_rootless:
+                if command.engine != "podman" or settings.user in ("", "root"):
                     yield command
 
     def containers_of(self, units: Sequence[str]) -> tuple[Holding, ...]:
@@ -192,14 +216,22 @@ class Belongings:
                 return True
         return False
 
-    @functools.cached_property
-    def holdings(self) -> tuple[Holding, ...]:
+    @property
+    def _unit_holdings(self) -> tuple[Holding, ...]:
         return (
             *(Holding(HoldingKind.UNIT, unit) for unit in self.units),
             *(Holding(HoldingKind.PULLED_UNIT, unit) for unit in self.pulled_in),
-            *self.own_containers,
-            *self.containers_of(self.pulled_in),
         )
+
+    @functools.cached_property
+    def holdings(self) -> tuple[Holding, ...]:
+        return (*self._unit_holdings, *self.own_containers, *self.containers_of(self.pulled_in))
+
+    def _forget_answers(self) -> None:
+        self.graph = UnitGraph(self._run)
+        self._projects.clear()
+        for property_name in ("pulled_in", "holdings", "lasting_containers", "hand_offs", "_unit_work"):
+            vars(self).pop(property_name, None)
 
     def _all_containers(self) -> Containers:
         return Containers([held for held in self.holdings if held.kind in CONTAINER_KINDS], self._run)
@@ -219,13 +251,16 @@ class Belongings:
 
     def _scan_unit(self, unit: str) -> Iterator[_UnitWork]:
         settings = self.graph.settings_of(unit)
-        folder = settings.folder and os.path.realpath(settings.folder)
-        scanner = HandOffScanner(unit, folder, _guessed_variables(settings))
+        scanner = HandOffScanner(unit, _guessed_variables(settings))
         if settings.pam_name:
             yield _UnitWork(unit, HandOff(unit, "PAMName", remedy="the unit without PAMName="))
         # A timer or a socket may begin the next start at any moment.
         is_start_over = bool(settings.start_ended_us) and not self.graph.values_of(unit, "TriggeredBy")
         for line in settings.commands:
+            command = self._container_command(unit, line)
+            if command is not None and command.compose is not None:
+                yield self._compose_work(unit, command.compose)
+                continue
             hand_offs = list(scanner.scan_argv(line.argv))
             program = Path(line.argv[0]).name
             if program in LOGIN_PROGRAMS and program in self._app_spec.untracked:
@@ -234,6 +269,15 @@ class Belongings:
                 is_awaited = _is_preparation(line, hand_off)
                 may_last = not is_awaited or self._has_session(settings, hand_off.program)
                 yield _UnitWork(unit, hand_off, may_last, has_ended=is_start_over and not may_last)
+
+    def _compose_work(self, unit: str, call: ComposeCall) -> _UnitWork:
+        answer = self._project_of(unit, call)
+        if not answer.problem:
+            remedy = f"containers = compose:{answer.name.partition(' ')[0]}"
+            return _UnitWork(unit, HandOff(unit, "docker", answer.holding, remedy))
+        source = f"{unit}, whose compose project is unknown ({answer.problem}),"
+        hand_off = HandOff(source, "docker", remedy="containers = compose:PROJECT")
+        return _UnitWork(unit, hand_off, is_reported=self._is_permitted(unit) or "$" in "".join(call.options))
 
     def _has_session(self, settings: UnitSettings, program: str) -> bool:
         """Tell whether a login of a unit's start may be left; with `untracked`, also any later login."""
@@ -250,7 +294,7 @@ class Belongings:
 
         def is_covered(hand_off: HandOff) -> bool:
             # If the command does not show the container's name, trust the keyword `containers`.
-            has_no_name = hand_off.holding is None or hand_off.holding.name.startswith("?")
+            has_no_name = hand_off.holding is None
             trusted = has_no_name and hand_off.remedy.startswith("containers") and self._app_spec.containers
             return bool(trusted) or (hand_off.holding is not None and identity_of(hand_off.holding) in known)
 
@@ -268,9 +312,9 @@ class Belongings:
         """Yield a message with the line to write for each hand-off that is neither declared nor accepted."""
         has_section = self._application.has_section
         found = [item for item in self._uncovered(holdings) if item.program not in self._app_spec.untracked]
-        lasting = {work.hand_off for work in self._unit_work if work.may_last}
-        preparations = {work.hand_off for work in self._unit_work} - lasting
-        found = [item for item in found if item not in preparations]
+        reported = {work.hand_off for work in self._unit_work if work.is_reported}
+        unreported = {work.hand_off for work in self._unit_work} - reported
+        found = [item for item in found if item not in unreported]
         # If a keyword occurs twice, only the last line counts, so each message suggests the complete line.
         new_specs = (item.remedy.partition("= ")[2] for item in found if item.remedy.startswith("containers"))
         containers = " ".join(dict.fromkeys((*map(_container_spec, self._app_spec.containers), *new_specs)))
@@ -306,12 +350,19 @@ class Belongings:
             drop_ins = DropIns(self._runtime_dir, self._run)
             if properties.get("NeedDaemonReload") == "yes":  # the unit's dependencies may have changed
                 drop_ins.reload()
-                self.graph = UnitGraph(self._run)
-                for property_name in ("pulled_in", "holdings", "lasting_containers"):
-                    vars(self).pop(property_name, None)
-            drop_ins.ensure(self.holdings, svcname, properties)
+                self._forget_answers()
+            drop_ins.ensure(self._unit_holdings, svcname, properties)
         for unit in (*self.units, *self.pulled_in):
             unit_groups.permit(self._runtime_dir, unit, svcname)
+
+    def note_start(self) -> None:
+        """Note that the unit has started: an earlier stop no longer counts, and compose has its files."""
+        self.stop_record.remove()
+        for unit in (*self.units, *self.pulled_in):
+            commands = (container_command(line.argv, {}) for line in self.graph.settings_of(unit).commands)
+            if any(command and command.compose for command in commands):
+                self._forget_answers()
+                return
 
     def adopt(self, svcname: str) -> None:
         """If the application's unit runs here, permit all its units: a restart would otherwise stop them."""

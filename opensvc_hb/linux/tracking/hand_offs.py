@@ -67,10 +67,9 @@ class HandOff(NamedTuple):
 class HandOffScanner:
     """Follows the commands of one unit or start script, and the scripts that these call."""
 
-    def __init__(self, source: str, folder: str = "", variables: Optional[dict[str, str]] = None) -> None:
+    def __init__(self, source: str, variables: Optional[dict[str, str]] = None) -> None:
         self._caller = source
         self._is_unit = source.endswith(UNIT_SUFFIXES)
-        self._cwd = folder
         self._variables = dict(variables or {})
 
     def scan_argv(self, argv: Sequence[str], depth: int = 0) -> Iterator[HandOff]:
@@ -82,9 +81,7 @@ class HandOffScanner:
         program, arguments = argv[0].rpartition("/")[2], " ".join(argv[1:])
         if self._is_unit and _LOGIN_COMMAND.fullmatch(f"{program} {arguments}"):
             yield HandOff(self._caller, program, remedy="User=  in the unit, instead of the login")
-        if program == "cd" and arguments.startswith("/"):
-            self._cwd = arguments
-        elif _WRAPPER_COMMAND.fullmatch(program):
+        if _WRAPPER_COMMAND.fullmatch(program):
             i = next((i for i, word in enumerate(argv) if i and _is_command(word)), len(argv))
             is_inline = " " in "".join(argv[i : i + 1])
             yield from self._scan_text(argv[i], depth) if is_inline else self.scan_argv(argv[i:], depth + 1)
@@ -109,14 +106,14 @@ class HandOffScanner:
 
     def _scan_container_cmd(self, argv: Sequence[str]) -> Iterator[HandOff]:
         args = [part for word in argv for part in (word.split() if word.startswith("-") else [word])]
-        cmd = container_command(args, self._cwd, self._variables)
+        cmd = container_command(args, self._variables)
         if cmd is None:
             if re.search(r" exec( -\S+)* (-[a-z]*d[a-z]*|--detach) ", " ".join(args)):
                 yield HandOff(self._caller, argv[0].rpartition("/")[2])
             return
         for ctr in cmd.started:
-            word = f"compose:{ctr.name.split()[0]}" if ctr.kind is HoldingKind.PROJECT else ctr.name
-            yield HandOff(self._caller, cmd.engine, ctr, f"containers = {word.replace('?', 'PROJECT')}")
+            word = f"compose:{ctr.name}" if ctr.kind is HoldingKind.PROJECT else ctr.name
+            yield HandOff(self._caller, cmd.engine, ctr, f"containers = {word}")
         if cmd.is_nameless:
             hint = "" if self._caller.endswith(UNIT_SUFFIXES) else f"  and  containers = {cmd.engine}:NAME"
             yield HandOff(self._caller, cmd.engine, remedy=f"--name NAME  after '{cmd.engine} run'{hint}")

@@ -6,13 +6,13 @@ import json
 
 import pytest
 from driver_loader import Recorder, context, converted, driver, module
-from fake_engine import FakeContainer, FakeEngine, short_directory
+from fake_engine import FakeContainer, FakeEngine, compose_variables, short_directory
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
 from opensvc_hb.core.model.monitored_resources import WatchedResource, record_probe
 from opensvc_hb.core.model.states import ProbeStatus
 from opensvc_hb.core.queries.health import down_status
-from opensvc_hb.linux.containers import declared
+from opensvc_hb.linux.containers import compose, declared
 from opensvc_hb.linux.managers import external_manager
 from opensvc_hb.linux.process.table import read_pid
 
@@ -99,7 +99,7 @@ def test_stopped_container_of_another_compose_profile_is_not_a_failure(shop):
     [
         ({"compose.override.yaml": ""}, {}, "--file={0}/compose.override.yaml "),
         ({"compose.override.yaml": ""}, {"overrides": "none"}, ""),
-        ({".env": "COMPOSE_FILE=compose.yaml:b.yml", "b.yml": ""}, {}, "--file={0}/b.yml "),
+        ({".env": "COMPOSE_FILE = compose.yaml:b.yml", "b.yml": ""}, {}, "--file={0}/b.yml "),
         (
             {"b.yml": "", "c.env": ""},
             {"overrides": "b.yml", "env_files": "c.env", "profiles": "x y"},
@@ -112,7 +112,11 @@ def test_compose_is_called_with_configured_files_and_options(shop, present, writ
     _, make, file = shop
     for name, text in present.items():
         file.with_name(name).write_text(text)
-    command = make([PLUGIN], **written).managed.compose.command("up")
+    program = call(file, "").partition(" --project-name")[0]
+    question = f"{program} --file={compose._VARIABLES_FILE} --project-directory={file.parent} config"
+    answer = (0, compose_variables(files="compose.yaml:b.yml"), "")
+    transcript = [PLUGIN, (question, answer)] if ".env" in present else [PLUGIN]
+    command = make(transcript, **written).managed.compose.command("up")
     assert " ".join(command) == call(file, "up", options.format(file.parent))
 
 

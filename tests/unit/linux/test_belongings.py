@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import functools
+import json
 from datetime import datetime, timedelta, timezone
 from types import SimpleNamespace
 
 import pytest
 from driver_loader import context, converted, driver
-from fake_engine import FakeContainer, FakeEngine, short_directory
+from fake_engine import FakeContainer, FakeEngine, compose_variables, short_directory
 from fake_systemd import SPECIAL, FakeSystemd, shown_command
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, PersonNeededError, Status
@@ -60,6 +61,18 @@ class Node:
         resource = kind("app#1", converted(kind, unit=unit, **written), lent)
         resource.stop_by = float("inf")
         return resource
+
+    def compose_reports(self, name, version="2.26.1", **variables):
+        """Let compose answer with this project; with None it finds an error in the project's file."""
+
+        def answer(argv):
+            if argv[-1] == "config":
+                return 0, compose_variables(**variables), ""
+            if argv[-1] == "--short":
+                return 0, version, ""
+            return (0, json.dumps({"name": name}), "") if name else (15, "", "yaml: line 2: no key")
+
+        self.systemd.transient = answer
 
     def containers(self):
         return {each.name: (each.state, each.policy) for each in self.engine.containers}
@@ -216,24 +229,76 @@ def test_without_dbus_a_command_line_declares_nothing_and_causes_an_alarm(node):
 
 
 @pytest.mark.parametrize(
-    ("files", "name"),
+    ("command", "reported", "name"),
     [
-        ({"compose.yaml": "services: {}"}, "myshop from {}"),
-        ({"docker-compose.yml": "name: 'store'\r\nservices: {}"}, "store"),
-        ({"compose.yaml": "name: store", ".env": "COMPOSE_PROJECT_NAME=live"}, "live"),
-        ({"compose.yaml": "name: ${STAGE}"}, "? from {}"),
-        ({"compose.yaml": "name: store", "compose.override.yaml": "name: live"}, "live"),
-        pytest.param({}, "? from {}", id="its file system is not mounted"),
+        ("docker compose", {"name": "myshop"}, "myshop from {}/My.Shop"),
+        ("docker compose", {"name": "store"}, "store"),
+        ("docker compose", {"name": "live", "files": "live/a.yml:b.yml"}, "live from {}/My.Shop/live/a.yml"),
+        ("docker compose --file ../stack.yml -f b.yml", {"name": "top"}, "top from {}/stack.yml"),
+        ("docker-compose", {"name": None, "version": "1.29.2"}, "myshop from {}/My.Shop"),
+        ("docker-compose", {"name": None, "version": "1.29.2", "project": "Live"}, "live"),
+        ("docker compose -f absent.yml", {"name": None}, "? from {}/My.Shop/absent.yml"),
+        ("docker compose", {"name": "store", "host": "unix:///run/other.sock"}, ""),
+        ("docker compose", {"name": None}, ""),
     ],
 )
-def test_unnamed_compose_project_takes_folder_name(node, files, name):
-    """Its name is found as compose finds it. A name that is written holds in any folder."""
+def test_compose_tells_which_project_a_command_line_means(node, command, reported, name):
+    """A name that somebody has chosen holds in any folder."""
     folder = node.top / "My.Shop"
     folder.mkdir()
-    for file, text in files.items():
-        (folder / file).write_text(text)
-    node.has({"app.service": runs("/usr/bin/docker compose up -d", f"WorkingDirectory={folder}")})
-    assert node.app().belongings.own_containers == (Holding(HoldingKind.PROJECT, name.format(folder)),)
+    (folder / "compose.yaml").touch()
+    (node.top / "stack.yml").touch()
+    node.has({"app.service": runs(f"/usr/bin/{command} up -d", f"WorkingDirectory={folder}")})
+    node.compose_reports(**reported)
+    assert "".join(each.name for each in node.app().belongings.own_containers) == name.format(node.top)
+
+
+@pytest.mark.parametrize(
+    "missing", ["all files", "the compose file", "an environment file", "a link's target"]
+)
+def test_project_is_unknown_where_compose_would_fall_back_to_that_of_the_node(node, missing):
+    """The service's disk is not mounted. That is no alarm, and the node's own project is left alone."""
+    folder = node.top / "shop"
+    folder.mkdir()
+    (node.top / "compose.yaml").touch()
+    lines = f"WorkingDirectory={folder}"
+    if missing == "the compose file":
+        (folder / "NOT_MOUNTED").touch()
+    elif missing == "an environment file":
+        lines = f"WorkingDirectory={node.top}\nEnvironmentFile=-{folder}/settings"
+    elif missing == "a link's target":
+        lines = f"WorkingDirectory={node.top}"
+        (node.top / ".env").symlink_to(folder / "settings")
+    labels = {PROJECT: "stacks", f"{PROJECT}.working_dir": str(node.top)}
+    proxy = FakeContainer("proxy", 1, policy="always", labels=labels)
+    node.has({"app.service": runs("/usr/bin/docker compose up -d", lines)}, proxy)
+    node.compose_reports("stacks")
+    assert node.app().belongings.unseen(tuple)
+    assert node.app().dangers() == ()
+    node.app().stop()
+    assert node.containers()["proxy"] == ("running", "always")
+
+
+def test_project_of_a_running_unit_is_asked_once_and_stays_known(node):
+    """Compose runs as the unit does. Without its answer there is an alarm that names the line to write."""
+    file = node.top / "compose.yaml"
+    file.touch()
+    lines = f"WorkingDirectory={node.top}\nUser=app\nEnvironment=A=b\nEnvironmentFile=-/absent"
+    node.has({"app.service": {**runs("/usr/bin/docker compose up -d", lines), "InvocationID": "1"}})
+    node.compose_reports(None)
+    node.app().start()
+    (alarm,) = node.app().dangers()
+    assert "unknown (yaml: line 2: no key)" in alarm
+    assert "containers = compose:PROJECT" in alarm
+    assert node.app(containers="compose:shop").dangers() == ()
+    node.compose_reports("shop")
+    assert node.app().dangers() == ()
+    asked = "User=app --property=EnvironmentFile=-/absent --setenv=A=b -- /usr/bin/docker compose config"
+    assert any(asked in line for line in node.systemd.ran)
+    node.compose_reports("stacks")
+    assert node.app().belongings.own_containers == container_list("compose:shop")
+    file.unlink()
+    assert node.app().belongings.own_containers == container_list("compose:shop")
 
 
 def test_stop_covers_only_containers_of_own_compose_file(node):
@@ -249,6 +314,7 @@ def test_stop_covers_only_containers_of_own_compose_file(node):
         FakeContainer("wiki", 2, policy="always", labels=labels("stacks", "wiki.yaml")),
         FakeContainer("trial", 3, policy="always", labels=labels("trial", "shop.yaml")),
     )
+    node.compose_reports("stacks")
     before = node.containers()
     node.app().stop()
     assert node.containers() == {**before, "shop": ("exited", "no")}

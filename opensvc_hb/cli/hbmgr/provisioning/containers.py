@@ -51,7 +51,7 @@ def _unit_containers() -> Iterator[str]:
     """Yield the containers that a docker client in a unit of the system is attached to."""
     for pid in list_processes():
         argv = command_line(pid)
-        command = container_command(argv, "", {}) if argv else None
+        command = container_command(argv, {}) if argv else None
         if command is not None and "/system.slice/" in text_of(f"/proc/{pid}/cgroup"):
             yield from (holding.name.removeprefix("docker:") for holding in command.started)
 

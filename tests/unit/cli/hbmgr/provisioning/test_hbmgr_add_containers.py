@@ -5,7 +5,7 @@ import shlex
 
 import pytest
 from driver_loader import module
-from fake_engine import FakeContainer, FakeEngine, short_directory
+from fake_engine import FakeContainer, FakeEngine, compose_variables, short_directory
 
 from opensvc_hb.cli.hbmgr.provisioning import containers
 from opensvc_hb.cli.hbmgr.provisioning.run_options import docker_keywords, podman_keywords
@@ -137,6 +137,8 @@ def test_compose_version_1_services_are_read_from_yaml(tmp_path):
     text += "  tool:\n    profiles:\n    - debug\nversion: '3'\n"
 
     def run(argv, _limit_s):
+        if any(word.endswith("variables.yaml") for word in argv):
+            return CommandResult(argv, 0, compose_variables(project="Shop"), "")
         return CommandResult(argv, int(argv[0] == "docker"), "1.29.2" if "version" in argv else text, "")
 
     (tmp_path / ".env").write_text("COMPOSE_PROJECT_NAME=Shop\n")
