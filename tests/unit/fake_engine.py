@@ -74,6 +74,7 @@ class FakeContainer:
         self.started_at = self.finished_at = "0001-01-01T00:00:00Z"
         self.stop_signal = None
         self.signals = []
+        self.earlier_signal = None  # the number of a signal that the daemon's events show
 
     def inspected(self):
         return {
@@ -182,6 +183,10 @@ class FakeEngine:
             return 200, [
                 {"Id": it.id, "Names": [f"/{it.name}"], "Labels": it.labels} for it in self.containers
             ]
+        if path == "/events":
+            (wanted_id,) = json.loads(parse_qs(query)["filters"][0])["container"]
+            (number,) = (each.earlier_signal for each in self.containers if each.id == wanted_id)
+            return 200, number and {"Actor": {"Attributes": {"signal": str(number)}}}
         if path.startswith("/images/"):
             return self.image(path[len("/images/") : -len("/json")])
         verbs = "json|start|stop|kill|unpause|wait|rename|update"

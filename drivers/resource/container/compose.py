@@ -201,6 +201,7 @@ class ComposeProject(ExternallyManagedResource):
             for rival in sorted(project_names - {self.managed.name}) if not self.options["project"] else ():
                 text = f"the project {rival} was also made from {path}, and the service has other volumes"
                 concerns.append(Concern(f"{text}: write project = {rival} or project = {self.managed.name}"))
+            concerns += self._grace_concerns()
             if path.exists() and not any(self._missing_files()):
                 self.managed.read_services()
         except EngineDownError:
@@ -209,3 +210,10 @@ class ComposeProject(ExternallyManagedResource):
         except ActionError as error:
             concerns.append(Concern(str(error)))
         return tuple(concerns)
+
+    def _grace_concerns(self) -> Iterator[Concern]:
+        limit_s = self._timeout_s("stop")
+        for container in self.managed.existing():
+            if (container.stop_grace_s or 0) > limit_s:
+                times = f"{container.stop_grace_s} s to stop, the service {limit_s:.0f} s"
+                yield Concern(f"compose gives {container.name} {times}: raise stop_timeout in [DEFAULT]")

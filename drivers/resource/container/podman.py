@@ -15,7 +15,7 @@ import hashlib
 import json
 import re
 import shutil
-from typing import Any, Iterator, Mapping, Sequence
+from typing import Any, Iterator, Mapping, Optional, Sequence
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -79,8 +79,6 @@ def parse_env_list(text: str) -> tuple[str, ...]:
 class ManagedContainer(ExternallyManaged):
     """A container as `podman create` gets it: options, then the image and its command."""
 
-    repeat_stop_s = 30.0  # repeat the stop signal only rarely: after a second one a program may not save
-
     def __init__(
         self,
         name: str,
@@ -97,6 +95,7 @@ class ManagedContainer(ExternallyManaged):
         self._context = context
         self._records_dir = container_notes(context.runtime, context.svcname)
         self._container_id = ""
+        self._signalled_start: Optional[str] = None  # the start time of the run that has had its stop signal
         self.restart_warning = ""  # a warning if the last inspect found a restart policy, else ""
 
     def inspect(self) -> Mapping[str, Any]:
@@ -158,8 +157,11 @@ class ManagedContainer(ExternallyManaged):
         run_ok(self._context, ("podman", "start", self.name), limit_s)
 
     def order_stop(self) -> None:
-        """Send the stop signal; with a restart policy use `podman stop`, which prevents a restart."""
+        """Send the stop signal once; with a restart policy use `podman stop`, which prevents a restart."""
         inspect_json = self.inspect()
+        started_at = str(inspect_json.get("State", {}).get("StartedAt"))
+        if started_at == self._signalled_start:  # after a second signal a program may not save
+            return
         if _state_of(inspect_json) == "paused":  # a paused container would not get the signal
             self._context.run(["podman", "unpause", self.name], COMMAND_LIMIT_S)
         signal = str(inspect_json.get("Config", {}).get("StopSignal") or "TERM")
@@ -167,6 +169,7 @@ class ManagedContainer(ExternallyManaged):
         result = self._context.run(["podman", *args, self.name], COMMAND_LIMIT_S)
         if result.status != 0:
             raise ManagerError(f"podman {args[0]} {self.name}: {result.error_text}")
+        self._signalled_start = started_at
 
     def record(self) -> None:
         """Record the container's id, so that its processes can be found without podman."""

@@ -12,7 +12,6 @@ import math
 import os
 import re
 import shutil
-import signal
 from dataclasses import replace
 from typing import Any, Collection, Iterator, Mapping, Sequence
 
@@ -31,7 +30,6 @@ _RUNC_STATE = "/run/docker/runtime-runc/moby"  # has a folder for each container
 _DAEMON_JSON = "/etc/docker/daemon.json"
 PROJECT = "com.docker.compose.project"  # the label with a container's compose project; also a label prefix
 DEFAULT_GRACE_S = 10  # docker's and podman's stop timeout for a container that sets none
-_RESEND_SIGNAL_S = 2.0
 _CTR_ID = re.compile(r"[0-9a-f]{64}")
 
 
@@ -64,6 +62,25 @@ def _depends_on(container: Container, dependency: Container) -> bool:
         return container.started_at > dependency.started_at
     dependencies = container.labels.get("com.docker.compose.depends_on", "").split(",")
     return service_of(dependency) in (dep_spec.partition(":")[0] for dep_spec in dependencies if dep_spec)
+
+
+def _grace_s(container: Container) -> float:
+    grace_s = container.stop_grace_s or DEFAULT_GRACE_S
+    return math.inf if grace_s < 0 else grace_s
+
+
+def total_grace_s(containers: Sequence[Container]) -> float:
+    """Return how long a stop may take if each container uses its grace period after those that need it."""
+    ends_s: dict[str, float] = {}
+
+    def end_s(container: Container) -> float:
+        if container.id not in ends_s:
+            ends_s[container.id] = 0.0  # ends the recursion if the labels form a circle
+            dependents = [other for other in containers if _depends_on(other, container)]
+            ends_s[container.id] = max(map(end_s, dependents), default=0.0) + _grace_s(container)
+        return ends_s[container.id]
+
+    return max([DEFAULT_GRACE_S, *map(end_s, containers)])
 
 
 def processes_of(ids: Collection[str]) -> tuple[Process, ...]:
@@ -159,11 +176,11 @@ class Containers(ExternallyManaged):
 
     def begin_stop(self, deadline: float) -> None:
         self._halfway_at = (boottime() + deadline) / 2
-        self._signalled_at: dict[str, float] = {}  # when each container, by id, was last sent its stop signal
+        self._signalled: set[tuple[str, float]] = set()  # id and start time of each container with a signal
         self._grace_ends: dict[str, float] = {}  # when the grace period of each container, by id, ends
 
     def order_stop(self) -> None:
-        """Send each container its stop signal, in compose's order; `docker stop` would kill it after 10 s.
+        """Send each container its stop signal once, in compose's order; a second signal may abort a save.
 
         A container waits for those that need it, at most for their grace period and half of the stop's time.
         """
@@ -171,18 +188,30 @@ class Containers(ExternallyManaged):
         in_grace = [c for c in live_ctrs if now < min(self._grace_ends.get(c.id, math.inf), self._halfway_at)]
         for container in live_ctrs:
             has_dependents = any(_depends_on(dependent, container) for dependent in in_grace)
-            if has_dependents or now < self._signalled_at.get(container.id, -math.inf) + _RESEND_SIGNAL_S:
+            if has_dependents or (container.id, container.started_at) in self._signalled:
                 continue
-            self._grace_ends.setdefault(container.id, now + (container.stop_grace_s or DEFAULT_GRACE_S))
-            self._signalled_at[container.id] = now
-            if container.engine == "docker":
-                try:
-                    self._docker.send_stop_signal(container)
-                except EngineDownError:
-                    for process in processes_of({container.id}):
-                        signal_process(process, signal.SIGTERM)
-            else:
-                self._run(["podman", "kill", "--signal", container.stop_signal, container.id], QUERY_S)
+            self._grace_ends.setdefault(container.id, now + _grace_s(container))
+            if self._send_stop_signal(container):
+                self._signalled.add((container.id, container.started_at))
+
+    def _send_stop_signal(self, container: Container) -> bool:
+        """Tell whether the container has its signal now. `docker stop` would also kill it after 10 s."""
+        if container.engine == "podman":
+            argv = ["podman", "kill", "--signal", container.stop_signal, container.id]
+            return self._run(argv, QUERY_S).status == 0
+        with contextlib.suppress(ActionError):  # without the events, a second signal is better than none
+            # The application's own stop, or an earlier stop of ours, may have sent the signal.
+            if container.state != "paused" and self._docker.has_sent_stop_signal(container):
+                return True
+        try:
+            self._docker.send_stop_signal(container)
+        except EngineDownError:
+            processes = processes_of({container.id})
+            pids = {process.pid for process in processes}
+            for process in processes:
+                if process.parent not in pids:  # as docker does, leave the children to their parent
+                    signal_process(process, container.stop_signal_number)
+        return True
 
 
 def _orphaned_ctrs() -> Iterator[Container]:

@@ -69,6 +69,14 @@ class Conversation:
         except (ValueError, RecursionError) as error:
             raise _query_error(error) from error
 
+    def request_lines(self, target: str) -> list[Any]:
+        """Send a GET whose answer has a JSON document on each line, and return these documents."""
+        http_status, _, body = self._http_request("GET", self._api_path_prefix + target)
+        if http_status >= _BAD_REQUEST:
+            raise _refusal_error(body)
+        with parsing_docker_reply():
+            return [json.loads(line) for line in body.splitlines()]
+
     def _http_request(self, method: str, target: str, data: str = "") -> tuple[int, bytes, bytes]:
         """Send one HTTP 1.0 request; return the status, headers and body of the answer."""
         type_hdr = "Content-Type: application/json\r\n" if data else ""

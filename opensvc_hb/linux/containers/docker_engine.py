@@ -5,8 +5,10 @@ Every request has a time limit; all requests of one `query` share one deadline. 
 
 from __future__ import annotations
 
+import json
 import re
 import signal
+import time
 from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Callable, Mapping, Optional
@@ -17,6 +19,7 @@ from opensvc_hb.linux.containers.docker_api import Conversation, EngineTimeout, 
 QUERY_S = 10.0  # time limit of a whole query, because a status must take a bounded time
 # The time limit of each request but a start, added to a stop's grace period, so that no failover hangs.
 ACT_LIMIT_S = 60.0
+_SIGNAL_AGE_MAX_S = 600.0  # a container that outlives its stop signal for so long has ignored that signal
 SHORT_ID_DIGITS = 12
 _DIGEST_PREFIX = "sha256:"
 _ANONYMOUS_VOLUME = re.compile("[0-9a-f]{64}")  # the name of an anonymous volume
@@ -53,6 +56,16 @@ class Container:
     @property
     def is_alive(self) -> bool:
         return self.state in ("running", "paused", "restarting", "removing")
+
+    @property
+    def stop_signal_number(self) -> int:
+        """The number of the stop signal, which an image may write as 2, INT, SIGINT or SIGRTMIN+3."""
+        if self.stop_signal.isdigit():
+            return int(self.stop_signal)
+        match = re.fullmatch(r"(?:SIG)?(\w+)([+-]\d+)?", self.stop_signal.upper())
+        if match is None:
+            return int(signal.SIGTERM)
+        return signal.Signals.__members__.get(f"SIG{match[1]}", signal.SIGTERM) + int(match[2] or 0)
 
     @property
     def has_failed(self) -> bool:
@@ -159,6 +172,17 @@ class Engine:
         if container.state == "paused":
             session.request("POST", f"/containers/{container.id}/unpause")
         session.request("POST", f"/containers/{container.id}/kill?signal={quote(container.stop_signal)}")
+
+    def has_sent_stop_signal(self, container: Container) -> bool:
+        """Tell whether the daemon's events show that somebody has just sent a container its stop signal."""
+        now = time.time()
+        since = max(container.started_at, now - _SIGNAL_AGE_MAX_S)
+        filters = quote(json.dumps({"container": [container.id], "event": ["kill"]}))
+        session = self._connect(self._query_limit_s)
+        events = session.request_lines(f"/events?since={since:.9f}&until={now:.9f}&filters={filters}")
+        with parsing_docker_reply():
+            sent_signals = [event["Actor"]["Attributes"].get("signal") for event in events]
+        return str(container.stop_signal_number) in sent_signals
 
     def clear_restart_policy(self, container: Container) -> None:
         """Remove a container's restart policy, so that the daemon never starts it without the cluster."""

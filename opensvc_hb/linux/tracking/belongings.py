@@ -24,7 +24,7 @@ from opensvc_hb.linux.containers.commands import (
     container_command,
     parse_variables,
 )
-from opensvc_hb.linux.containers.declared import DEFAULT_GRACE_S, Containers
+from opensvc_hb.linux.containers.declared import Containers, total_grace_s
 from opensvc_hb.linux.containers.docker_engine import restart_warnings
 from opensvc_hb.linux.containers.unit_project import ProjectAnswer, ProjectQuery
 from opensvc_hb.linux.kernel_files import text_of
@@ -499,5 +499,5 @@ class Belongings:
         live_containers = [container for container in containers.existing() if container.is_alive]
         if live_containers or containers.processes():
             log(f"stop {containers.name}, which the application's own stop has left")
-            grace_s = max([DEFAULT_GRACE_S, *(container.stop_grace_s or 0 for container in live_containers)])
+            grace_s = total_grace_s(live_containers)
             external_manager.stop(containers, min(deadline, boottime() + grace_s), log)

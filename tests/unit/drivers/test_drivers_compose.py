@@ -288,3 +288,51 @@ def test_running_containers_are_found_from_files_without_docker_daemon(shop, mon
         kept = {"Name": "/web", "Config": {"Labels": labels}}
         (tmp_path / "containers/1/config.v2.json").write_text(json.dumps(kept))
         assert (resource.status(), bool(resource.held())) == (status, labels is OWN)
+
+
+def test_each_run_of_a_container_gets_one_stop_signal(shop, monkeypatch):
+    """Many programs abort their save at a second one. A container that was started again needs its own."""
+    engine, make, _ = shop
+    web = engine.named("web")
+    web.state = "running"
+    monkeypatch.setattr(engine, "act", lambda *_: None)
+    project = make().managed
+    for now in (0.0, 3.0, 50.0):
+        monkeypatch.setattr(declared, "boottime", lambda now=now: now)
+        project.order_stop()
+    assert web.signals == ["SIGTERM"]
+    web.started_at = "2026-01-01T00:00:01Z"
+    project.order_stop()
+    assert (web.signals, engine.named("other").signals) == (["SIGTERM", "SIGTERM"], [])
+
+
+@pytest.mark.parametrize(
+    ("stop_signal", "earlier", "is_sent"),
+    [
+        ("SIGTERM", 15, False),
+        ("SIGRTMIN+3", 37, False),
+        ("2", 2, False),
+        ("INT", 15, True),
+        ("TERM", 1, True),
+    ],
+)
+def test_stop_signal_that_somebody_else_has_sent_is_not_repeated(shop, stop_signal, earlier, is_sent):
+    """A unit's docker client passes SIGTERM on. Another signal, such as that of a reload, does not count."""
+    engine, make, _ = shop
+    web = engine.named("web")
+    web.state = "running"
+    web.stop_signal = stop_signal
+    web.earlier_signal = earlier
+    make().managed.order_stop()
+    assert bool(web.signals) is is_sent
+
+
+def test_grace_period_of_a_database_follows_that_of_its_application(shop):
+    """Independent containers stop side by side. The check names a period that the service would cut short."""
+    engine, make, file = shop
+    engine.containers.append(FakeContainer("cache", 4, labels=of("cache"), stop_timeout=40))
+    engine.named("web").stop_timeout = 20
+    engine.named("db").stop_timeout = 30
+    assert declared.total_grace_s(make().managed.existing()) == 50
+    (concern,) = make([PLUGIN, config(file)], timeout="35").concerns()
+    assert "compose gives cache 40 s to stop" in concern

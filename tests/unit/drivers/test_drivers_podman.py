@@ -168,6 +168,14 @@ def test_stop_signals_container_and_waits_for_it_to_exit(web, tmp_path, monkeypa
     assert not list((tmp_path / "run/opensvc").glob("svc1.containers/*"))
 
 
+def test_stop_signal_is_not_repeated(web):
+    """Many programs abort their save at a second one."""
+    running = (LOOK, told("running"))
+    container = web(running, ("podman kill --signal 15 svc1.container.1", (0, "", "")), running).managed
+    container.order_stop()
+    container.order_stop()
+
+
 def test_container_name_is_not_matched_as_prefix_of_another_container_id(web):
     """Podman takes a name for that where no container is called so."""
     assert web((LOOK, told("running", Name="shop"))).managed.inspect() == {}
