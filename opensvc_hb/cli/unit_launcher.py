@@ -28,6 +28,7 @@ from opensvc_hb.node import paths
 from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, SERVICE_TAG
 
 START_LIMIT_S, STOP_LIMIT_S = 600.0, 540.0  # generous, because the agent enforces its own timeouts
+READY_LIMIT_S = 60.0  # how long a start restarts the containers that exit
 EXIT_UP, EXIT_DOWN, EXIT_UNKNOWN, EXIT_USAGE = 0, 1, 2, 2
 
 
@@ -83,16 +84,18 @@ def _unit_status(unit: Unit) -> int:
 def _start_unit(unit: Unit, svcname: str) -> None:
     unit_properties, unit_belongings = unit.require_loadable(), _belongings(unit)
     unit_belongings.prepare(svcname, unit_properties, is_guarded=paths.root().top == Path("/"))
-    if _container_failure(unit):
+    if _container_failure(unit) and not unit_belongings.can_resume(svcname):
         external_manager.stop(unit, boottime() + STOP_LIMIT_S, print_error)
     if unit.query().state is not ReportedState.UP:
         external_manager.start(unit, START_LIMIT_S, print_error)
     unit_belongings.note_start()
     unit_belongings.protect(svcname)
+    unit_belongings.restart_containers(svcname, READY_LIMIT_S, print_error)
 
 
 def _belongings(unit: Unit) -> Belongings:
-    return Belongings(Application(unit.names, has_section=False), str(paths.root().run), run)
+    root = paths.root()
+    return Belongings(Application(unit.names, has_section=False), str(root.run), run, str(root.var))
 
 
 def _container_failure(unit: Unit) -> str:

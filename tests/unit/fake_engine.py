@@ -235,6 +235,20 @@ class FakeEngine:
             container.state = "exited"
 
 
+class InstantTime:
+    """A clock for `module` on which a sleep takes no time; `on_sleep` is called after each."""
+
+    def __init__(self, monkeypatch, module):
+        self.now = 0.0
+        self.on_sleep = lambda: None
+        monkeypatch.setattr(module, "time", self)
+        monkeypatch.setattr(module, "boottime", lambda: self.now)
+
+    def sleep(self, seconds):
+        self.now += seconds
+        self.on_sleep()
+
+
 class SilentEngine:
     """Something that listens on the socket and answers nothing."""
 

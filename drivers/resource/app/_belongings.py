@@ -36,13 +36,15 @@ def belongings_of(
     options = {} if resource.takes_more else resource.options  # an OCF agent takes these as parameters
     containers, node_units, untracked = (tuple(options.get(keyword.name) or ()) for keyword in KEYWORDS)
     application = Application(units, command, containers, node_units, untracked)
-    return Belongings(application, resource.context.runtime, resource.context.run)
+    return Belongings(application, resource.context.runtime, resource.context.run, resource.context.var)
 
 
 def container_status(resource: Resource, belongings: Belongings, must_run: bool) -> Status:
     """Return the status of an application that is up itself: down if one of its containers has crashed."""
     try:
-        crash_reason, was_stopped = belongings.crash_report(resource.context.svcname, must_run)
+        crash_reason, was_stopped = belongings.crash_report(
+            resource.context.svcname, must_run, resource.was_just_started
+        )
     except ActionError as error:
         return resource.report(Status.WARN, str(error))
     if not crash_reason:
@@ -51,6 +53,21 @@ def container_status(resource: Resource, belongings: Belongings, must_run: bool)
     if was_stopped and busy_packager():
         resource.say_stopped(busy_packager())
     return Status.DOWN
+
+
+def resume_containers(resource: Resource, belongings: Belongings) -> bool:
+    """Before a start, restart the failed containers of a running application; tell whether there were any."""
+    if not resource.can_resume():
+        return False
+    keep_containers_up(resource, belongings)
+    resource.before_start = None
+    return True
+
+
+def keep_containers_up(resource: Resource, belongings: Belongings) -> None:
+    """Take over from the containers' restart policies until all containers stay up."""
+    resource.protect()
+    belongings.restart_containers(resource.context.svcname, resource.ready_limit_s, resource.context.info)
 
 
 def service_holdings(resource: Resource) -> Callable[[], Iterator[Holding]]:

@@ -15,6 +15,7 @@ from typing import ClassVar, Iterator, Mapping, Union
 from opensvc_hb.agent.resource import ActionError, Concern, Holding, HoldingKind, Status
 from opensvc_hb.agent.support.daemon_link import is_stop_ordered
 from opensvc_hb.linux.managers import systemd_unit, unit_groups
+from opensvc_hb.linux.managers.external_manager import ReportedState
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import QUERIES_S, Unit, timespan_s, unit_name
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
@@ -29,6 +30,8 @@ from ._belongings import (
     container_status,
     dangers_of,
     has_heartbeat,
+    keep_containers_up,
+    resume_containers,
     service_holdings,
 )
 from ._start_order import POSITION_KEYWORDS, start_sort_key, stop_sort_key
@@ -105,7 +108,12 @@ class UnitApp(ExternallyManagedResource):
         if self.managed.name.endswith(".timer"):
             self._advance_timer_stamp()
 
+    def can_resume(self) -> bool:
+        is_permitted = unit_groups.is_permitted(self.context.runtime, self.managed.name)
+        return is_permitted and super().can_resume() and self.managed.query().state is ReportedState.UP
+
     def start(self) -> None:
+        resume_containers(self, self.belongings)
         try:
             super().start()
         except ActionError:
@@ -114,7 +122,7 @@ class UnitApp(ExternallyManagedResource):
                     self.belongings.withdraw()
             raise
         self.belongings.note_start()
-        self.protect()
+        keep_containers_up(self, self.belongings)
 
     def held(self) -> tuple[str, ...]:
         return (*super().held(), *active_of(self, self.belongings))

@@ -12,7 +12,7 @@ import contextlib
 import functools
 import re
 from pathlib import Path
-from typing import ClassVar, Collection, Iterator, Optional
+from typing import Any, ClassVar, Iterator, Mapping, Optional
 
 from opensvc_hb.agent.resource import (
     ActionError,
@@ -49,10 +49,12 @@ class Project(Containers):
     """The containers of a project."""
 
     def __init__(self, compose: Compose, context: ResourceContext) -> None:
-        super().__init__([Holding(HoldingKind.PROJECT, compose.project)], context.run, compose.socket)
+        project = Holding(HoldingKind.PROJECT, compose.project)
+        super().__init__([project], context.run, compose.socket, context.var)
         self.name = compose.project
         self.compose = compose
-        self.services: Optional[Collection[str]] = None  # the services to start; None until read
+        self.services: Optional[Mapping[str, Any]] = None  # the services to start; None until read
+        self.ready_limit_s = 0.0  # how long a start restarts the containers that exit
         self._context = context
 
     def _affects_state(self, container: Container) -> bool:
@@ -60,10 +62,11 @@ class Project(Containers):
         return is_listed and super()._affects_state(container)
 
     def read_services(self) -> None:
-        self.services = self.compose.config()["services"].keys()
+        self.services = self.compose.config()["services"]
 
     def order_start(self, limit_s: float) -> None:
         """Create the missing containers, then start all containers. No option here replaces a volume."""
+        is_resumed = self.can_resume
         if self.existing():
             self.read_services()
             self._remove_orphans()
@@ -71,6 +74,11 @@ class Project(Containers):
             result = run_logged(self._context, self.compose.command("up", up_option), limit_s)
             self.clear_restart_policies()
             require_ok(result._replace(argv=("compose",)))
+        for container in self.existing():  # an older release has removed policies without a record
+            policy = (self.services or {}).get(service_of(container), {}).get("restart")
+            if policy:
+                self._policies.record(container, policy)
+        self.restart_until_stable(0.0, self.ready_limit_s, self._context.info, is_resumed)
 
     def _remove_orphans(self) -> None:
         """Remove containers whose service has left the files: a renamed one needs their name or port.
@@ -154,6 +162,8 @@ class ComposeProject(ExternallyManagedResource):
                 self.managed.read_services()
                 self.messages.clear()
                 status = super().status()
+        if self.was_just_started and self.managed.awaits_restart:
+            return Status.UP  # the monitor restarts that container
         was_stopped = status is Status.DOWN and self.managed.was_stopped and not self.is_elsewhere
         package_manager = busy_packager() if was_stopped else ""
         if package_manager:
@@ -175,8 +185,15 @@ class ComposeProject(ExternallyManagedResource):
 
     def start(self) -> None:
         """Start the project; if its containers already run, adopt them for the service."""
+        self.managed.ready_limit_s = self.ready_limit_s
         super().start()
         self.protect()
+
+    def can_resume(self) -> bool:
+        with contextlib.suppress(ActionError):  # if the compose files are unreadable, all containers count
+            self.managed.read_services()
+        self.managed.query()
+        return self.managed.can_resume
 
     def protect(self) -> None:
         """Remove the restart policies, which a new deployment brings back."""

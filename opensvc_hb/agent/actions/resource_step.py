@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import traceback
 from typing import Mapping, NamedTuple, Optional
 
@@ -104,6 +105,7 @@ class ResourceStep(NamedTuple):
                 self._probe_resource(rsc)
             was_up = resource.before_start is Status.UP
             was_down = resource.before_start is Status.DOWN
+            resource.ready_limit_s = min(rsc.ready_limit_s, (resource.limit_s or math.inf) / 2)
             resource.start()
         except DRIVER_ERRORS as error:  # a driver may raise anything
             if not isinstance(error, ActionError):

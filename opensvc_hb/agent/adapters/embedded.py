@@ -196,6 +196,8 @@ class EmbeddedAgent:
         started_at = time.time()
         try:
             service = self._loader.service(svcname)
+            for member in service.members:
+                member.resource.was_just_started = was_started
             svc_status = evaluate(self._loader, service, True, run_probes=run_in_threads, probe_hb=False)
         except HbError as error:
             self._log_error(svcname, error)

@@ -103,6 +103,8 @@ def restart_resource(
         _wait_until(lambda: not rsc.resource.lacks(), rsc.ready_limit_s, sleep)
 
     def run_verb(verb: str) -> int:
+        if verb == "stop" and rsc.resource.can_resume():  # a stop would end the database that is awaited
+            return 0
         return run_action(loader, service, verb, options, may_begin=may_begin)
 
     def is_up() -> bool:

@@ -166,5 +166,6 @@ class Compose:
             scale_match = re.search(r"^(?:    scale|      replicas): (\d+)", block_text, re.MULTILINE)
             if all_profiles or not profiles or active_profiles.intersection(profiles):
                 services[name] = {"profiles": profiles, "scale": int(scale_match[1]) if scale_match else 1}
+                services[name].update(re.findall(r"^    (restart): \W?([\w:-]+)", block_text, re.MULTILINE))
         name = self.project or self._variables().project or self.folder.name
         return {"name": normal_name(name), "services": services}

@@ -12,15 +12,17 @@ import math
 import os
 import re
 import shutil
+import time
 from dataclasses import replace
 from typing import Any, Collection, Iterator, Mapping, Sequence
 
 from opensvc_hb.errors import ActionError
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.containers.docker_api import EngineDownError, parsing_docker_reply
-from opensvc_hb.linux.containers.docker_engine import QUERY_S, Container, Engine, parse_entry
+from opensvc_hb.linux.containers.docker_engine import ACT_LIMIT_S, QUERY_S, Container, Engine, parse_entry
+from opensvc_hb.linux.containers.restart_policies import RestartPolicies
 from opensvc_hb.linux.kernel_files import bytes_of, names_in
-from opensvc_hb.linux.managers.external_manager import ExternallyManaged, ManagerReply, ReportedState
+from opensvc_hb.linux.managers.external_manager import ExternallyManaged, LogLine, ManagerReply, ReportedState
 from opensvc_hb.linux.managers.systemd_unit import Run
 from opensvc_hb.linux.process.table import Process, list_processes, signal_process
 from opensvc_hb.node.ownership import Holding, HoldingKind
@@ -30,6 +32,10 @@ _RUNC_STATE = "/run/docker/runtime-runc/moby"  # has a folder for each container
 _DAEMON_JSON = "/etc/docker/daemon.json"
 PROJECT = "com.docker.compose.project"  # the label with a container's compose project; also a label prefix
 DEFAULT_GRACE_S = 10  # docker's and podman's stop timeout for a container that sets none
+FIRST_WATCH_S = 1.0  # how long a start watches containers with a restart policy, if none exits
+STABLE_S = 10.0  # after a restart, a container is up once it has run for so long; docker has the same rule
+_WATCH_PAUSE_S = 0.2
+_RESTART_PAUSE_MAX_S = 3.0
 _CTR_ID = re.compile(r"[0-9a-f]{64}")
 
 
@@ -99,14 +105,19 @@ class Containers(ExternallyManaged):
     has_parts = True
     repeat_stop_s = 0.1  # short, because containers are signalled one after another
 
-    def __init__(self, holdings: Sequence[Holding], run: Run, socket: str = SYSTEM_SOCKET) -> None:
+    def __init__(
+        self, holdings: Sequence[Holding], run: Run, socket: str = SYSTEM_SOCKET, var_dir: str = ""
+    ) -> None:
         self.name = ", ".join(map(str, holdings))
         self._declarations = holdings
         self._run = run
         self._docker = Engine(socket)
+        self._policies = RestartPolicies(var_dir)
         self.was_stopped = False  # True if the last query found no crashed container, or no docker daemon
         self._docker_error = ""  # why the docker daemon could not be queried
         self.has_failed = False  # True if the last query found a failed container
+        self.awaits_restart = False  # True if, in addition, each failed container had a restart policy
+        self.can_resume = False  # True if, in addition, another container runs
         self.begin_stop(0.0)
 
     def existing(self) -> list[Container]:
@@ -148,6 +159,8 @@ class Containers(ExternallyManaged):
     def query(self, since: float = 0.0) -> ManagerReply:
         """Report up if a container runs and none has failed since a wall time; some may have finished."""
         self._docker_error = ""
+        self.awaits_restart = False
+        self.can_resume = False
         try:
             containers = list(filter(self._affects_state, self.existing()))
         except ActionError as error:
@@ -155,6 +168,8 @@ class Containers(ExternallyManaged):
         self.was_stopped = all(ctr.is_alive or ctr.may_have_been_stopped for ctr in containers)
         failed_containers = [ctr for ctr in containers if ctr.has_failed and ctr.finished_at >= since]
         self.has_failed = bool(failed_containers)
+        self.awaits_restart = self.has_failed and all(map(self._policies.would_restart, failed_containers))
+        self.can_resume = self.awaits_restart and any(container.is_alive for container in containers)
         reason = ", ".join(f"{ctr.name} is {ctr.state} ({ctr.exit_code})" for ctr in failed_containers)
         if not any(ctr.is_alive for ctr in containers):
             return ManagerReply(ReportedState.DOWN, self._docker_error)
@@ -168,11 +183,54 @@ class Containers(ExternallyManaged):
     def clear_restart_policies(self) -> None:
         """Remove the restart policies: the engine would start the containers whoever has the service."""
         for container in self.existing():
+            if container.restart_policy != "no":
+                self._policies.record(container, container.restart_policy)
             if container.engine == "docker":
                 with contextlib.suppress(EngineDownError):  # the next start or stop will remove the container
                     self._docker.clear_restart_policy(container)
             elif container.restart_policy != "no":  # podman before 5.1 rejects this, so the alarm stays
                 self._run(["podman", "update", "--restart=no", container.id], QUERY_S)
+
+    def restart_until_stable(
+        self, since: float, limit_s: float, log: LogLine, was_restarted: bool = False
+    ) -> None:
+        """Restart the containers that exit, as their removed policies would, until all stay up.
+
+        An application may exit until its database answers. Exits before the wall time `since` do not count.
+        Raises ActionError if a container still fails after `limit_s`.
+        """
+        deadline = boottime() + limit_s
+        stable_at = boottime() + (STABLE_S if was_restarted else FIRST_WATCH_S)
+        restart_pause_s = _WATCH_PAUSE_S
+        while True:
+            containers = filter(self._affects_state, self.existing())
+            watched = [container for container in containers if self._policies.of(container) != "no"]
+            exited = [container for container in watched if container.finished_at >= since]
+            exited = list(filter(self._policies.would_restart, exited))
+            is_late = boottime() >= deadline
+            if is_late:  # a container that always exits with 0 is a job, and has done its work
+                exited = [container for container in exited if container.has_failed]
+            if not watched or (not exited and boottime() >= stable_at):
+                return
+            for container in exited:
+                text = f"{container.name} has exited with {container.exit_code}"
+                if is_late:
+                    remedy = f"see {container.engine} logs {container.name}, or raise ready_timeout"
+                    raise ActionError(f"{text}, after restarts for {limit_s:g} s: {remedy}")
+                log(f"{text}: started again, as its restart policy asks")
+                self._start(container)
+            if exited:
+                stable_at = boottime() + STABLE_S
+                restart_pause_s = min(2 * restart_pause_s, _RESTART_PAUSE_MAX_S)
+            time.sleep(restart_pause_s if exited else _WATCH_PAUSE_S)
+
+    def _start(self, container: Container) -> None:
+        if container.engine == "docker":
+            self._docker.start(container.id, ACT_LIMIT_S)
+            return
+        result = self._run(["podman", "start", container.id], ACT_LIMIT_S)
+        if result.status != 0:
+            raise ActionError(f"podman start {container.name}: {result.error_text}")
 
     def begin_stop(self, deadline: float) -> None:
         self._halfway_at = (boottime() + deadline) / 2

@@ -115,12 +115,13 @@ class Application(NamedTuple):
 class Belongings:
     """The units and containers of one application. `graph` may be replaced by one that others share."""
 
-    def __init__(self, application: Application, runtime: str, run: Run) -> None:
+    def __init__(self, application: Application, runtime: str, run: Run, var_dir: str = "") -> None:
         self.units = application.units
         self.graph = UnitGraph(run)
         self._application = application
         self._runtime_dir = runtime
         self._run = run
+        self._var_dir = var_dir  # where the removed restart policies are kept
         self._projects: dict[tuple[str, ComposeCall], ProjectAnswer] = {}  # by unit and command line
         self._was_permitted = False  # whether the unit was permitted to run when its stop began
         self._was_up = False  # whether the unit was up when this stop began, or an unfinished stop before it
@@ -234,7 +235,10 @@ class Belongings:
             vars(self).pop(property_name, None)
 
     def _all_containers(self) -> Containers:
-        return Containers([held for held in self.holdings if held.kind in CONTAINER_KINDS], self._run)
+        return self._containers([held for held in self.holdings if held.kind in CONTAINER_KINDS])
+
+    def _containers(self, holdings: Sequence[Holding]) -> Containers:
+        return Containers(holdings, self._run, var_dir=self._var_dir)
 
     # -- work passed to other managers (systemd, docker ...), found by pattern matching ------------
 
@@ -389,18 +393,38 @@ class Belongings:
             former_holdings.record(self._runtime_dir, unit, (*self.containers_of([unit]), *extra_holdings))
         self._all_containers().clear_restart_policies()
 
-    def crash_report(self, svcname: str, must_run: bool) -> tuple[str, bool]:
+    def _started_at(self, svcname: str) -> float:
+        try:
+            return Path(f"{self._runtime_dir}/{svcname}.started").stat().st_mtime
+        except OSError:
+            return math.inf  # with no recorded start, ignore failed containers: they may be old
+
+    def can_resume(self, svcname: str) -> bool:
+        """Tell whether some containers run, and each that has failed had a restart policy."""
+        try:
+            containers = self._containers(self.lasting_containers)
+        except ActionError:
+            return False
+        containers.query(self._started_at(svcname))
+        return containers.can_resume
+
+    def restart_containers(self, svcname: str, limit_s: float, log: LogLine) -> None:
+        """Restart the containers that exit, in place of their restart policies; raises ActionError."""
+        containers = self._containers(self.lasting_containers)
+        containers.restart_until_stable(self._started_at(svcname), limit_s, log)
+
+    def crash_report(self, svcname: str, must_run: bool, was_just_started: bool = False) -> tuple[str, bool]:
         """Return which container has failed since the service's start, and whether it was a clean stop.
 
-        With `must_run` it is also a failure if none runs.
+        With `must_run` it is also a failure if none runs. If the application `was_just_started`, a container
+        with a restart policy is left to the monitor.
         """
-        started_at = math.inf  # with no recorded start, ignore failed containers: they may be old
-        with contextlib.suppress(OSError):
-            started_at = Path(f"{self._runtime_dir}/{svcname}.started").stat().st_mtime
-        containers = Containers(self.lasting_containers, self._run)
-        reply = containers.query(started_at)
+        containers = self._containers(self.lasting_containers)
+        reply = containers.query(self._started_at(svcname))
         if reply.state is ReportedState.UNKNOWN:
             raise ActionError(reply.reason)
+        if was_just_started and containers.awaits_restart:
+            return "", False
         is_down = reply.state is ReportedState.DOWN and (must_run or containers.has_failed)
         reason = reply.reason or f"nothing of {containers.name} runs"
         return reason if is_down and self.lasting_containers else "", containers.was_stopped
@@ -494,7 +518,7 @@ class Belongings:
         return ""
 
     def _stop_containers(self, holdings: Sequence[Holding], deadline: float, log: LogLine) -> None:
-        containers = Containers(holdings, self._run)
+        containers = self._containers(holdings)
         containers.clear_restart_policies()
         live_containers = [container for container in containers.existing() if container.is_alive]
         if live_containers or containers.processes():

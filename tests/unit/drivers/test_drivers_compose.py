@@ -6,7 +6,7 @@ import json
 
 import pytest
 from driver_loader import Recorder, context, converted, driver, module
-from fake_engine import FakeContainer, FakeEngine, compose_variables, short_directory
+from fake_engine import FakeContainer, FakeEngine, InstantTime, compose_variables, short_directory
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, Status
 from opensvc_hb.core.model.monitored_resources import WatchedResource, record_probe
@@ -37,6 +37,12 @@ def call(file, words, options=""):
 def config(file, *services, options=""):
     answer = json.dumps({"services": {name: {} for name in services}})
     return call(file, "config --format=json", options), (0, answer, "")
+
+
+@pytest.fixture(autouse=True)
+def clock(monkeypatch):
+    """The time in which a start watches its containers."""
+    return InstantTime(monkeypatch, declared)
 
 
 @pytest.fixture
@@ -336,3 +342,49 @@ def test_grace_period_of_a_database_follows_that_of_its_application(shop):
     assert declared.total_grace_s(make().managed.existing()) == 50
     (concern,) = make([PLUGIN, config(file)], timeout="35").concerns()
     assert "compose gives cache 40 s to stop" in concern
+
+
+@pytest.mark.parametrize(("code", "database_s"), [(1, 20), (0, 20), (0, 100), (1, 100)])
+def test_start_restarts_an_application_that_exits_until_its_database_answers(shop, clock, code, database_s):
+    """That takes at most ready_timeout. A job without a policy and another project's container stay down."""
+    engine, make, file = shop
+    web = engine.named("web")
+    engine.containers.append(FakeContainer("job", 4, state="exited", labels=of("job")))
+    engine.named("other").state = "exited"
+    engine.named("other").policy = "always"
+
+    def up():
+        web.state = engine.named("db").state = "running"
+        return 0, "", ""
+
+    def exit_without_database():
+        if clock.now < database_s:
+            web.state = "exited"
+            web.exit_code = code
+
+    clock.on_sleep = exit_without_database
+    starts = [(call(file, "up --no-start"), (0, "", "")), (call(file, "up --detach"), up)]
+    resource = make([PLUGIN, config(file, "web", "db", "job"), *starts])
+    resource.ready_limit_s = 60
+    if database_s < 60 or code == 0:
+        resource.start()
+        assert (web.state, web.policy) == ("running" if database_s < 60 else "exited", "no")
+    else:
+        with pytest.raises(ActionError, match="web has exited with 1, after restarts for 60 s"):
+            resource.start()
+    assert {each for each in engine.requests if "/start" in each} == {f"POST /containers/{web.id}/start"}
+
+
+@pytest.mark.parametrize(("name", "has_policy"), [("web", True), ("db", False)])
+def test_container_with_a_restart_policy_is_restarted_without_a_stop_of_the_others(shop, name, has_policy):
+    """Its exit just after the start is the monitor's matter, and does not fail that start."""
+    engine, make, file = shop
+    engine.named("web").state = engine.named("db").state = "running"
+    make().protect()
+    engine.named(name).state = "exited"
+    engine.named(name).exit_code = 1
+    resource = make([PLUGIN, *[config(file, "web", "db")] * 3])
+    assert resource.status() is Status.DOWN
+    assert resource.can_resume() is has_policy
+    resource.was_just_started = True
+    assert (resource.status() is Status.UP) is has_policy

@@ -9,10 +9,11 @@ from types import SimpleNamespace
 
 import pytest
 from driver_loader import context, converted, driver
-from fake_engine import FakeContainer, FakeEngine, compose_variables, short_directory
+from fake_engine import FakeContainer, FakeEngine, InstantTime, compose_variables, short_directory
 from fake_systemd import SPECIAL, FakeSystemd, shown_command
 
 from opensvc_hb.agent.resource import ActionError, Holding, HoldingKind, PersonNeededError, Status
+from opensvc_hb.linux.containers import declared as declared_containers
 from opensvc_hb.linux.containers.declared import PROJECT, Containers
 from opensvc_hb.linux.managers import unit_drop_ins, unit_groups
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
@@ -85,6 +86,7 @@ def node(tmp_path, monkeypatch):
         engine = FakeEngine(folder / "docker.sock")
         monkeypatch.setattr(belongings, "Containers", functools.partial(Containers, socket=str(engine.path)))
         monkeypatch.setattr(unit_drop_ins, "UNIT_FOLDER", tmp_path / "etc")
+        InstantTime(monkeypatch, declared_containers)
         yield Node(tmp_path, engine)
         engine.close()
 
@@ -404,6 +406,25 @@ def test_a_container_that_crashes_makes_its_oneshot_unit_down(node, minutes, cod
     assert node.app().status() is status
     node.engine.named("web").state = "exited"
     assert node.app().status() is Status.DOWN
+
+
+def test_start_of_a_running_unit_restarts_only_its_container_that_had_a_policy(node):
+    """A stop of the unit would end the database for which that container waits."""
+    web = FakeContainer("web", 1, policy="always", labels={PROJECT: "shop"})
+    database = FakeContainer("db", 2, labels={PROJECT: "shop"})
+    node.has({"app.service": runs("/usr/bin/docker compose -p shop up -d")}, web, database)
+    node.app().start()
+    (node.top / "run/app.started").touch()
+    for container in (web, node.engine.named("redis")):
+        container.state = "exited"
+        container.exit_code = 1
+        container.finished_at = (datetime.now(timezone.utc) + timedelta(minutes=1)).isoformat()
+    resource = node.app()
+    assert (resource.status(), resource.can_resume()) == (Status.DOWN, True)
+    resource.ready_limit_s = 60
+    resource.start()
+    assert [each.state for each in node.engine.containers] == ["exited", "running", "running"]
+    assert not any("systemctl stop" in line for line in node.systemd.ran)
 
 
 # -- work that cannot be followed ----------------------------------------------------------------
