@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from opensvc_hb.agent.run_tool import run
-from opensvc_hb.agent.support.daemon_link import ask_daemon, is_stop_ordered
+from opensvc_hb.agent.support.daemon_link import ask_daemon
 from opensvc_hb.cli.command_end import print_error
 from opensvc_hb.errors import HbError
 from opensvc_hb.linux.clock import boottime
@@ -23,6 +23,7 @@ from opensvc_hb.linux.managers import external_manager, unit_groups
 from opensvc_hb.linux.managers.external_manager import ReportedState
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import Unit, unit_name
+from opensvc_hb.linux.managers.unit_stop import is_stop_ordered
 from opensvc_hb.linux.tracking.belongings import Application, Belongings
 from opensvc_hb.node import paths
 from opensvc_hb.node.ownership import AT_ONCE_VARIABLE, SERVICE_TAG

@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import ClassVar, Iterator, Mapping, Union
 
 from opensvc_hb.agent.resource import ActionError, Concern, Holding, HoldingKind, Status
-from opensvc_hb.agent.support.daemon_link import is_stop_ordered
 from opensvc_hb.linux.managers import systemd_unit, unit_groups
 from opensvc_hb.linux.managers.external_manager import ReportedState
 from opensvc_hb.linux.managers.package_manager import busy_packager
 from opensvc_hb.linux.managers.systemd_unit import QUERIES_S, Unit, timespan_s, unit_name
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.linux.managers.unit_stop import is_stop_ordered
 from opensvc_hb.linux.tracking.belongings import Belongings
 
 from .._external_manager import ExternallyManagedResource

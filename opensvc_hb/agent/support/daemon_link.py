@@ -36,13 +36,6 @@ def compare_nodes(root: Root) -> Mapping[str, Any]:
     return {**reply, "warnings": [*reply.get("warnings", ()), *reply.get("unknown", ()), *error_rows]}
 
 
-def is_stop_ordered(send_request: Send, svcname: str) -> bool:
-    """Tell whether an operator has ordered the current stop of a service; False without an answer."""
-    reply = send_request({"request": "instance", "service": svcname})
-    is_unmanaged = reply.get("code") == ExitCode.NOT_RUNNING  # the daemon has no such service
-    return is_unmanaged or bool(reply.get("by_operator"))
-
-
 class InstanceCache:
     """The daemon's answer on this node's instances: those of `svcnames`, or all if that is None.
 

@@ -10,9 +10,9 @@ from __future__ import annotations
 import contextlib
 import signal
 from pathlib import Path
-from typing import Mapping
+from typing import Any, Callable, Mapping
 
-from opensvc_hb.errors import ActionError
+from opensvc_hb.errors import ActionError, ExitCode
 from opensvc_hb.linux import run_file
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.managers.systemd_unit import ORDER_LIMIT_S, Run, parse_units
@@ -51,6 +51,13 @@ def _has_failed(properties: Mapping[str, str], was_running: bool, at_once: bool)
     # Many programs exit nonzero at their stop signal. In an urgent stop, another status may follow a kill.
     stop_signal = int(properties.get("KillSignal") or signal.SIGTERM)
     return at_once and exit_status != _SIGNAL_STATUS_BASE + stop_signal
+
+
+def is_stop_ordered(ask_daemon: Callable[[Mapping[str, Any]], Mapping[str, Any]], svcname: str) -> bool:
+    """Tell whether an operator has ordered the current stop of a service; False without an answer."""
+    reply = ask_daemon({"request": "instance", "service": svcname})
+    is_unmanaged = reply.get("code") == ExitCode.NOT_RUNNING  # the daemon has no such service
+    return is_unmanaged or bool(reply.get("by_operator"))
 
 
 class StopRecord:
