@@ -3,7 +3,7 @@
 | runs in | modules |
 |---|---|
 | the daemon | `client` (what the event loop calls), `supervisor` (finds, starts and replaces the guardian) |
-| the guardian process | `process`, `loop`, `server`, `stops`, `processes`, `service_remains`, `reset` |
+| the guardian process | `process`, `loop`, `server`, `stops`, `queries`, `service_remains`, `reset` |
 
 What they say to each other: `wire`; whether both run from the same files: `installation`.
 When an instance must end is decided by `core/model/guardian_schedule.py`.

@@ -29,7 +29,6 @@ from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.devices import DeviceProofs
 from opensvc_hb.guardian.log import Log
 from opensvc_hb.guardian.notice import ResetNotice, reset_reason
-from opensvc_hb.guardian.processes import ServiceProcesses
 from opensvc_hb.guardian.queries import ChildQuery, find_containers, find_device_uses
 from opensvc_hb.guardian.reset import Resetter
 from opensvc_hb.guardian.reset_if_hung import HungGuardianReset
@@ -37,6 +36,7 @@ from opensvc_hb.guardian.server import DaemonConnection, GuardianServer
 from opensvc_hb.guardian.service_remains import LeftoverScanner
 from opensvc_hb.guardian.stops import StopResult, Stops
 from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
+from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 
 FIRST_DAEMON_WITHIN_S = 10.0  # the guardian exits if no daemon connects within this time
 UNSENT_REPORTS_MAX = 200  # reports of the guardian's actions that are kept until a daemon has read them

@@ -24,7 +24,6 @@ from opensvc_hb.client import with_address
 from opensvc_hb.guardian.installation import installation_id
 from opensvc_hb.guardian.log import Log
 from opensvc_hb.guardian.loop import GuardianDependencies, GuardianLoop
-from opensvc_hb.guardian.processes import ServiceProcesses
 from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.guardian.wire import READY_MESSAGE
@@ -32,6 +31,7 @@ from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.locks import lock_singleton, pid_in
 from opensvc_hb.linux.process import priority as realtime
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 from opensvc_hb.linux.tracking.started_flag import is_started, set_terminated, was_proven_stopped
 from opensvc_hb.node.paths import Root
 

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.guardian.devices import DeviceProofs
-from opensvc_hb.guardian.processes import ServiceProcesses, ServiceProcs
 from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.service_processes import ServiceProcesses, ServiceProcs
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
 
 HoldingsMap = Mapping[str, tuple[Holding, ...]]  # the resources that each service may hold, by svcname

@@ -262,7 +262,7 @@ def test_failed_start_stops_private_docker_daemon_before_unmounting_its_data(sit
 FIND = """
 import json, sys
 from pathlib import Path
-from opensvc_hb.guardian.processes import ServiceProcesses
+from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 top = Path(sys.argv[1])
 lock, runtime = str(top / "run/opensvc/lock"), str(top / "run/opensvc")
 processes = ServiceProcesses(str(top), lock, False, runtime=runtime)

@@ -18,10 +18,10 @@ from waiting import LIMIT_S, wait_for
 from opensvc_hb.client import with_address
 from opensvc_hb.core.model.guardian_schedule import KILL_SHARE, STOP_SHARE, GuardOrder
 from opensvc_hb.guardian import client, supervisor, wire
-from opensvc_hb.guardian.processes import ServiceProcesses
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
 from opensvc_hb.linux.clock import boottime
 from opensvc_hb.linux.tracking import process_tags
+from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
 from opensvc_hb.linux.tracking.started_flag import is_started, set_started, was_killed_by_guardian
 from opensvc_hb.node.ownership import Holding, HoldingKind
 

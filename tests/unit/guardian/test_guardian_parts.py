@@ -35,9 +35,7 @@ from opensvc_hb.daemon.event_loop import EventLoop
 from opensvc_hb.daemon.executor import EffectExecutor
 from opensvc_hb.guardian import client, wire
 from opensvc_hb.guardian import log as guardian_log
-from opensvc_hb.guardian import processes as processes_module
 from opensvc_hb.guardian.client import LOST, Guardian, GuardianConnection, GuardianUp, GuardianUpdate
-from opensvc_hb.guardian.processes import ServiceProcesses, flock_holders, service_of_cgroup
 from opensvc_hb.guardian.reset import HOST_PID_NS_INODE, Machine, Resetter
 from opensvc_hb.guardian.server import ACCEPT_RETRY_S, GuardianServer
 from opensvc_hb.guardian.supervisor import FoundGuardian, GuardianSupervisor
@@ -51,7 +49,9 @@ from opensvc_hb.linux.network.addresses import (
     write_record,
 )
 from opensvc_hb.linux.process.table import Process
+from opensvc_hb.linux.tracking import service_processes as processes_module
 from opensvc_hb.linux.tracking.holdings import NodeHoldings, describe
+from opensvc_hb.linux.tracking.service_processes import ServiceProcesses, flock_holders, service_of_cgroup
 from opensvc_hb.node.ownership import Holding, HoldingKind, action_tags, container_notes, without_tags
 from opensvc_hb.node.paths import Root
 from opensvc_hb.runner.client.api import DeclaredServices, QueryFailed

@@ -10,11 +10,11 @@ import pytest
 from opensvc_hb.core.model.guardian_schedule import ABORT_SHARE, END_SHARE, KILL_SHARE, STOP_SHARE, GuardOrder
 from opensvc_hb.guardian import wire
 from opensvc_hb.guardian.loop import GuardianDependencies, GuardianLoop
-from opensvc_hb.guardian.processes import ServiceProcess
 from opensvc_hb.guardian.reset import Machine, Resetter
 from opensvc_hb.guardian.stops import Stops
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.service_processes import ServiceProcess
 from opensvc_hb.node.ownership import WHOLE_SCRIPT, Holding, HoldingKind
 
 T, LONG_T = 10.0, 60.0

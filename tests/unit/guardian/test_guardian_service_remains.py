@@ -10,11 +10,11 @@ import pytest
 from waiting import LIMIT_S
 
 from opensvc_hb.guardian.devices import DeviceProofs
-from opensvc_hb.guardian.processes import ServiceProcess
 from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
 from opensvc_hb.guardian.service_remains import LeftoverScanner
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
+from opensvc_hb.linux.tracking.service_processes import ServiceProcess
 from opensvc_hb.node.ownership import Holding, HoldingKind
 
 LAUNCHER = Holding(HoldingKind.LAUNCHER, "app#1")

@@ -14,7 +14,7 @@ of the whole node never belong to a service; the search for descendants stops at
 To kill, all processes get SIGSTOP first, the search is repeated until it finds no new one, and only then
 SIGKILL follows, so that none escapes by forking.
 
-Runs in: the guardian process.
+Runs in: the guardian process; a worker of the runner, which only searches.
 """
 
 from __future__ import annotations
