@@ -11,10 +11,14 @@ Runs in: the guardian process.
 from __future__ import annotations
 
 from dataclasses import dataclass
+from itertools import chain
 from typing import Callable, Iterator, Mapping, NamedTuple, Sequence
 
 from opensvc_hb.guardian.devices import DeviceProofs
 from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
+from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.tracking import observed
+from opensvc_hb.linux.tracking.escaped import escaped_from
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.linux.tracking.service_processes import ServiceProcesses, ServiceProcs
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
@@ -102,11 +106,14 @@ class LeftoverScanner:
         procs_by_name = self.processes.find(svcnames)
         risky_items = (item for name in svcnames for item in self._holdings_of(name) if item.kind.endangers)
         still_held = frozenset(self.holdings.still_held(dict.fromkeys(risky_items)))
+        units = {name: units_of(self._holdings_of(name)) for name in svcnames}
+        escaped = escaped_from(set(chain.from_iterable(units.values())))
         leftovers_by_name = {}
         for name in svcnames:
             procs = procs_by_name.get(name, ())
             living = [proc for proc in procs if not proc.is_stop]
-            active = (*(holding for holding in self._holdings_of(name) if holding in still_held), *living)
+            held = [holding for holding in self._holdings_of(name) if holding in still_held]
+            active = (*held, *living, *(process for process in escaped if process.unit in units[name]))
             unverifiable = tuple(self._unverifiable_texts(name, max(since, self._killed_at.get(name, since))))
             leftovers_by_name[name] = Leftovers(active, unverifiable, bool(living), len(living) < len(procs))
         return self._with_devices(leftovers_by_name)
@@ -135,7 +142,8 @@ class LeftoverScanner:
 
     def _unverifiable_texts(self, svcname: str, since_s: float) -> Iterator[str]:
         rids = self._started_rids.get(svcname, frozenset())
-        for holding in self._holdings_of(svcname):
+        undeclared = observed.read(self.processes.runtime, svcname)
+        for holding in dict.fromkeys((*self._holdings_of(svcname), *undeclared)):
             if holding.kind is HoldingKind.UNSEEN:
                 yield f"perhaps what was started through {holding.name}"
             elif holding.kind is HoldingKind.LAUNCHER:

@@ -11,6 +11,7 @@ instance must be gone.
 from __future__ import annotations
 
 import enum
+import zlib
 from pathlib import Path
 from typing import Iterable, Mapping, NamedTuple
 
@@ -32,6 +33,8 @@ UNIT_SUFFIXES = (".service", ".socket", ".timer", ".path")
 
 # This variable is set for an emergency stop: programs get a few seconds instead of their `stop_timeout`.
 AT_ONCE_VARIABLE = "OPENSVC_HB_AT_ONCE"
+
+_UNIT_SLACKS_NS = range(50_001, 100_000)  # just above the kernel's default
 
 TAGS = (SERVICE_TAG, ROOT_TAG, ACTION_TAG, RESOURCE_TAG, TOKEN_TAG)
 
@@ -105,6 +108,11 @@ def comparable_names(holdings: Iterable[Holding]) -> list[str]:
 def action_tags(root_dir: Path, svcname: str, verb: str) -> dict[str, str]:
     """Return the environment variables that tag the processes of an action."""
     return {SERVICE_TAG: svcname, ROOT_TAG: str(root_dir), ACTION_TAG: verb}
+
+
+def timer_slack_of(unit: str) -> int:
+    """Return the timer slack, in nanoseconds, that tags a unit's descendants; an action's tags are lower."""
+    return _UNIT_SLACKS_NS[zlib.crc32(unit.encode(errors="surrogateescape")) % len(_UNIT_SLACKS_NS)]
 
 
 def container_notes(runtime: str, svcname: str) -> Path:

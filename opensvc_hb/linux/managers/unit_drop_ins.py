@@ -22,7 +22,7 @@ from opensvc_hb.linux.managers import unit_groups
 from opensvc_hb.linux.managers.external_manager import ManagerError
 from opensvc_hb.linux.managers.systemd_unit import HANDOVER_UNIT, ORDER_LIMIT_S, Run
 from opensvc_hb.node.atomic_file import replace_file
-from opensvc_hb.node.ownership import Holding, HoldingKind
+from opensvc_hb.node.ownership import Holding, HoldingKind, timer_slack_of
 
 UNIT_FOLDER = Path("/etc/systemd/system")
 DROP_IN_NAME = "zz-opensvc-hb.conf"  # named to sort last, even after `override.conf`, so its settings win
@@ -37,9 +37,10 @@ Before={behind}
 ConditionPathExists={permit}
 """
 # systemd 254 and later do not test the conditions of [Unit] at an automatic restart.
+# The timer slack tags a unit's descendants (`linux/tracking/escaped`).
 _SERVICE_SECTIONS = {
-    HoldingKind.UNIT: "\n[Service]\nRestart=no\nManagedOOMPreference=omit\n",
-    HoldingKind.PULLED_UNIT: "\n[Service]\nExecCondition=+test -e {permit}\n",
+    HoldingKind.UNIT: "\n[Service]\nRestart=no\nManagedOOMPreference=omit\nTimerSlackNSec={slack}\n",
+    HoldingKind.PULLED_UNIT: "\n[Service]\nExecCondition=+test -e {permit}\nTimerSlackNSec={slack}\n",
 }
 # `hbmgr remove` installs this drop-in; it stays until a service uses the unit again.
 _MOUNTS_DROP_IN = """\
@@ -125,6 +126,7 @@ class DropIns:
             svcname=svcname,
             role=_ROLE_TEXTS[holding.kind],
             unless="" if is_declared_unit else ", or lists it in node_units",
+            slack=timer_slack_of(unit),
             behind=HANDOVER_UNIT,
             permit=unit_groups.permit_path(self._runtime_dir, unit).replace("%", "%%"),
         ).encode()

@@ -36,7 +36,8 @@ from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_graph import UnitGraph
 from opensvc_hb.linux.managers.unit_settings import Command, UnitSettings
 from opensvc_hb.linux.managers.unit_stop import StopRecord, UnprovenStopError, stop_failure
-from opensvc_hb.linux.tracking import former_holdings
+from opensvc_hb.linux.tracking import former_holdings, observed
+from opensvc_hb.linux.tracking.escaped import escaped_from, wait_for_escaped
 from opensvc_hb.linux.tracking.hand_offs import HandOff, HandOffScanner, script_text
 from opensvc_hb.node.ownership import CONTAINER_KINDS, UNIT_SUFFIXES, Holding, HoldingKind, identity_of
 
@@ -65,7 +66,7 @@ def _is_container_spec(word: str) -> bool:
     return _CONTAINER_SPEC.fullmatch(word) is not None and word.rpartition(":")[2] not in ("NAME", "PROJECT")
 
 
-def _container_spec(holding: Holding) -> str:
+def container_spec(holding: Holding) -> str:
     return f"compose:{holding.name}" if holding.kind is HoldingKind.PROJECT else holding.name
 
 
@@ -143,6 +144,11 @@ class Belongings:
             node_units=unit_list(keyword_values.get("node_units", "")),
             untracked=tuple(keyword_values.get("untracked", "").replace(",", " ").split()),
         )
+
+    @property
+    def declaration(self) -> Application:
+        """The application with its keywords, whether a section or comments have them."""
+        return self._app_spec
 
     @functools.cached_property
     def pulled_in(self) -> list[str]:
@@ -309,6 +315,8 @@ class Belongings:
         ended_programs = {work.hand_off.program for work in self._unit_work if work.has_ended}
         ended_logins = ended_programs.intersection(LOGIN_PROGRAMS)
         untracked = [program for program in self._app_spec.untracked if program not in ended_logins]
+        if self.units:
+            untracked += [work.name for work in observed.read(self._runtime_dir, self.units[0])]
         programs = (*untracked, *(work.program for work in self._uncovered(service_holdings)))
         return tuple(Holding(HoldingKind.UNSEEN, program) for program in dict.fromkeys(programs))
 
@@ -321,7 +329,7 @@ class Belongings:
         found = [item for item in found if item not in unreported]
         # If a keyword occurs twice, only the last line counts, so each message suggests the complete line.
         new_specs = (item.remedy.partition("= ")[2] for item in found if item.remedy.startswith("containers"))
-        containers = " ".join(dict.fromkeys((*map(_container_spec, self._app_spec.containers), *new_specs)))
+        containers = " ".join(dict.fromkeys((*map(container_spec, self._app_spec.containers), *new_specs)))
         untracked_text = " ".join(dict.fromkeys(self._app_spec.untracked))
         stop_text = "the unit's ExecStop=" if self.units else "the application's stop"
         for work in found:
@@ -459,13 +467,14 @@ class Belongings:
             self.stop_record.write(self.stop_record.failure)
 
     def held(self) -> tuple[str, ...]:
-        """Return the containers and the pulled-in units that still run."""
+        """Return the containers, the pulled-in units and the escaped processes that still run."""
         # The embedded agent knows by itself whether a stop has succeeded.
         failure = self.stop_record.failure if self.units and not self._application.has_section else ""
         units = self._exclusive_units()
         containers = (*self.own_containers, *self.containers_of(units))
         return (
             *(f"unit {unit}" for unit in units if unit_groups.processes_of(unit)),
+            *map(str, escaped_from((*self.units, *units))),
             *(str(holding) for holding in containers if Containers([holding], self._run).processes()),
             *([f"perhaps untracked work, as {failure}"] if failure else []),
         )
@@ -485,6 +494,7 @@ class Belongings:
                 self._stop_containers(self.containers_of([unit]), deadline, log)
         except external_manager.ManagerError as error:
             raise ActionError(str(error)) from error
+        wait_for_escaped((*self.units, *units), deadline - boottime())
         former_holdings.forget(self._runtime_dir, (*self.units, *units))
 
     def check_stop(

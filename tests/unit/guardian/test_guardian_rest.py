@@ -29,6 +29,7 @@ class OneProcessor:
     """Time passes for a process of the service only while the guardian rests or waits."""
 
     def __init__(self):
+        self.runtime = "/nowhere"
         self.now = 1000.0
         self.others_s = 0.0
         self.was_killed = False

@@ -13,6 +13,7 @@ from opensvc_hb.guardian.devices import DeviceProofs
 from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
 from opensvc_hb.guardian.service_remains import LeftoverScanner
 from opensvc_hb.linux.process.table import read_pid
+from opensvc_hb.linux.tracking import observed
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.linux.tracking.service_processes import ServiceProcess
 from opensvc_hb.node.ownership import Holding, HoldingKind
@@ -27,7 +28,8 @@ KILLED_AT = 100.0
 class Processes:
     """Those of the service web, until they are killed."""
 
-    def __init__(self, *rids):
+    def __init__(self, *rids, runtime="/nowhere"):
+        self.runtime = runtime
         self.rids = rids
 
     def track(self, declared, ids):
@@ -147,3 +149,12 @@ def test_proof_of_release_lasts_until_the_service_may_have_started_again():
     query.answer = {WEB_DISK: ()}
     now += 1
     assert devices.uses([WEB_DISK]) == {WEB_DISK: None}
+
+
+def test_service_with_observed_work_is_not_wholly_visible(tmp_path):
+    """The guardian needs no daemon to learn that. The record of another service has no effect."""
+    processes = Processes(runtime=str(tmp_path))
+    observed.write(processes.runtime, "db", ["su"])
+    assert after_kill(processes, ELSEWHERE).unknown == ()
+    observed.write(processes.runtime, "web", ["atd.service"])
+    assert after_kill(processes, ELSEWHERE).unknown == ("perhaps what was started through atd.service",)
