@@ -18,10 +18,10 @@ import re
 import shutil
 import sys
 from fnmatch import fnmatch
-from functools import cache, lru_cache, partial
+from functools import cache, partial
 from itertools import islice
 from pathlib import Path
-from typing import Any, Callable, Iterable, Iterator, Sequence
+from typing import Any, Callable, Iterable, Iterator, Mapping, Sequence
 
 from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
@@ -30,12 +30,15 @@ from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.holdings import run_limited
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.service.local_data import excluded_paths, local_data_warnings, read_paths, service_pids
+from opensvc_hb.agent.service.observation import Declared, Observer
 from opensvc_hb.linux.containers.declared import Containers
 from opensvc_hb.linux.kernel_files import command_line, text_of
 from opensvc_hb.linux.managers.systemd_unit import Run, paths_of_unit
 from opensvc_hb.linux.managers.unit_graph import SAMPLE_INSTANCE, UnitGraph
 from opensvc_hb.linux.managers.unit_groups import units_of
+from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.linux.tracking.data_paths import is_below
+from opensvc_hb.linux.tracking.strangers import tcp_listeners
 from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
 from opensvc_hb.parsing.printable import printable
 
@@ -91,12 +94,7 @@ def _groups_of(user: str) -> str:
     return " ".join(sorted(group.gr_name for group in grp.getgrall() if user in group.gr_mem)) or "none"
 
 
-@lru_cache(maxsize=1)
-def _listeners() -> dict[str, str]:
-    """Return the TCP ports on which this node listens, by the name that /proc/PID/fd gives each socket."""
-    socket_lines = (text_of("/proc/net/tcp") + "\n" + text_of("/proc/net/tcp6")).splitlines()
-    listen_rows = (fields for fields in map(str.split, socket_lines) if fields[3:4] == ["0A"])
-    return {f"socket:[{fields[9]}]": fields[1] for fields in listen_rows}
+_listeners = cache(tcp_listeners)
 
 
 def _port_of(socket_address: str) -> str:
@@ -218,16 +216,30 @@ def _owner_facts(top_dir: Path, uids: list[int], has_containers: bool) -> Iterat
                 yield Fact("gid of", grp.getgrgid(st.st_gid).gr_name)
 
 
-def run_comparisons(loader: Loader, is_embedded: bool) -> dict[str, Any]:
+def run_comparisons(
+    loader: Loader, is_embedded: bool, applications_of: Callable[[str], Mapping[str, Belongings]]
+) -> dict[str, Any]:
     """Do the tasks that the daemon has left in a file. A service that hangs has no result."""
     tasks, holds, secret_key = json.loads((loader.root.run / "hb.comparison").read_text())
     result: dict[str, Any] = {"running": {}, "described": {}, "local": []}
+    holdings_by_service = {
+        name: [Holding(HoldingKind(kind), text) for kind, text in rows] for name, rows in holds.items()
+    }
+    observer = Observer(loader.root, holdings_by_service)
+
+    def observe(name: str) -> list[str]:
+        section = "DEFAULT" if is_embedded else "env"
+        accepted = read_paths(loader.read_config(name), section, "accept_differences")
+        applications = {rid: belongings.declaration for rid, belongings in applications_of(name).items()}
+        return observer.observe(name, Declared(applications, accepted, section))
 
     def run_task(task_kind: str, name: str) -> Any:
-        holdings = [Holding(HoldingKind(kind), holding_name) for kind, holding_name in holds.get(name, ())]
+        holdings = holdings_by_service.get(name, [])
         try:
             if find_script_service(loader.root, name) is not None:
                 return {}  # a script-driven service has no file that lists its needs
+            if task_kind == "running":
+                result["local"] += [(name, text) for text in observe(name)]
             comparison = _NodeComparison(loader, name, holdings, is_embedded, bytes.fromhex(secret_key))
             if task_kind == "described":
                 owner_node, rows = tasks[task_kind][name]  # `rows` is a dict if the owner sent a warning

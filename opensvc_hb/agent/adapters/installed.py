@@ -105,7 +105,7 @@ class InstalledAdapter(InstalledServices):
             exit_code = self._act(svcname, "stop")
         log = ServiceLog(svcname)
         try:
-            for app in self._app_belongings(svcname).values():
+            for app in self.app_belongings(svcname).values():
                 if not app.units:  # the unit's start script has already stopped the unit
                     app.stop(boottime() + (GRACE_S if at_once else CONTAINER_STOP_S), log.warning)
         except HbError as error:
@@ -214,7 +214,7 @@ class InstalledAdapter(InstalledServices):
         _is_locked(self._agent.action_lock(svcname), waits=True)
         has_started_flag = started_flag.is_started(self._root, svcname)
         probe_result = self._probe(svcname, has_started_flag)
-        for app in self._app_belongings(svcname).values() if probe_result.avail is not Avail.DOWN else ():
+        for app in self.app_belongings(svcname).values() if probe_result.avail is not Avail.DOWN else ():
             app.adopt(svcname)
         if probe_result.avail is Avail.UP:  # our hb driver reads this flag if the daemon is down
             started_flag.set_started(self._root, svcname)

@@ -196,9 +196,9 @@ class InstalledServices:
             return ExternalUse((*_AGENT_HOLDINGS, UNKNOWN_HOLDING), {})
         removed_holdings = former_holdings.read(str(self._root.run), svcname)  # since deleted from the file
         holdings = dict.fromkeys((*_AGENT_HOLDINGS, *holdings_of(config, evaluate), *removed_holdings))
-        return ExternalUse.lookup(tuple(holdings), self._app_belongings(svcname))
+        return ExternalUse.lookup(tuple(holdings), self.app_belongings(svcname))
 
-    def _app_belongings(self, svcname: str) -> dict[str, Belongings]:
+    def app_belongings(self, svcname: str) -> dict[str, Belongings]:
         run_query = functools.partial(self._run_query, environment={})
         try:
             config = self._read_config(svcname)

@@ -26,7 +26,13 @@ from opensvc_hb.agent.adapters.unobeyed_keywords import failover_notices
 from opensvc_hb.agent.resource import Status
 from opensvc_hb.agent.run_tool import run as run_tool
 from opensvc_hb.agent.service.foreign_holdings import ExternalUse
-from opensvc_hb.agent.service.holdings import LOOKUP_LIMIT_S, QUICK_LOOKUP_S, file_holdings, run_limited
+from opensvc_hb.agent.service.holdings import (
+    LOOKUP_LIMIT_S,
+    QUICK_LOOKUP_S,
+    belongings_of,
+    file_holdings,
+    run_limited,
+)
 from opensvc_hb.agent.service.loader import Loader
 from opensvc_hb.agent.status.aggregate import ResourceStatus, ServiceStatus, aggregate
 from opensvc_hb.agent.status.document import status_document
@@ -37,6 +43,7 @@ from opensvc_hb.errors import ConfigurationError, HbError
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.managers.unit_groups import units_of
 from opensvc_hb.linux.tracking import busy, started_flag
+from opensvc_hb.linux.tracking.belongings import Belongings
 from opensvc_hb.node.installed_agent import Driver, choose_agent
 from opensvc_hb.node.ownership import UNIT_KINDS, UNKNOWN_HOLDING, WHOLE_SCRIPT, Holding, HoldingKind
 from opensvc_hb.node.paths import Root
@@ -216,7 +223,14 @@ class NodeAdapter:
         return external_use.extend_status(status_document(svc_status, time.time()), self._root, svcname)
 
     def compare(self) -> dict[str, Any]:
-        return run_comparisons(self._loader.renewed(), isinstance(self._agent, EmbeddedAgent))
+        loader = self._loader.renewed()
+
+        def applications_of(svcname: str) -> Mapping[str, Belongings]:
+            if isinstance(self._agent, InstalledAdapter):
+                return self._agent.app_belongings(svcname)
+            return belongings_of(loader.service(svcname))
+
+        return run_comparisons(loader, isinstance(self._agent, EmbeddedAgent), applications_of)
 
     def _probe_by_flag(self, svcname: str) -> ProbeResult:
         if started_flag.is_started(self._root, svcname):

@@ -16,6 +16,7 @@ from opensvc_hb.agent.status.evaluate import STATUS_LIMIT_S
 from opensvc_hb.agent.support.probe_threads import run_in_threads
 from opensvc_hb.core.model.states import Avail
 from opensvc_hb.core.queries.health import ProbeResult
+from opensvc_hb.linux.tracking import observed
 
 
 def probe_leftovers(
@@ -34,6 +35,9 @@ def probe_leftovers(
             probe_errors.append(f"{rsc.rid} cannot tell ({problem_text})")
         elif object_names:
             active_names.append(f"{rsc.rid} holds {', '.join(object_names)}")
+    if stop_failed and resources and not active_names:
+        undeclared = observed.read(resources[0].resource.context.runtime, service.name)
+        active_names += [f"perhaps the {work}, as no stop has succeeded" for work in undeclared]
     avail = Avail.MIXED if active_names else Avail.UNKNOWN if probe_errors else Avail.DOWN
     return ProbeResult(avail, "; ".join([*active_names, *probe_errors]))
 

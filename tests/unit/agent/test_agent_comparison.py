@@ -72,7 +72,8 @@ class Nodes:
     def _round(self, node, tasks, key):
         comparison._package.cache_clear(), comparison._listeners.cache_clear()
         (self.root.run / "hb.comparison").write_text(json.dumps([tasks, {"db": self.held}, key]))
-        return json.loads(json.dumps(comparison.run_comparisons(Loader(self.root, node), is_embedded=True)))
+        result = comparison.run_comparisons(Loader(self.root, node), True, lambda _svcname: {})
+        return json.loads(json.dumps(result))
 
     def describe(self, key="01"):
         self.rows = self._round("n1", {"running": ["db"]}, key)["running"]["db"]

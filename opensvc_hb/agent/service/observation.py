@@ -1,0 +1,160 @@
+"""What works for a running service without a declaration, and which line settles that?
+
+The findings (`linux/tracking/strangers`) are warnings. They are also recorded, so that only a successful stop
+ends the service until the line is written. Runs in: a worker of the daemon's runner, with each comparison.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import re
+from dataclasses import dataclass
+from fnmatch import fnmatch
+from pathlib import Path
+from typing import Mapping, Sequence
+
+from opensvc_hb.agent.run_tool import run
+from opensvc_hb.errors import ActionError
+from opensvc_hb.linux.containers.declared import Containers
+from opensvc_hb.linux.containers.docker_engine import QUERY_S
+from opensvc_hb.linux.managers.login_sessions import LOGIN_PROGRAMS
+from opensvc_hb.linux.process.table import list_processes
+from opensvc_hb.linux.tracking import observed
+from opensvc_hb.linux.tracking.belongings import Application, container_spec
+from opensvc_hb.linux.tracking.service_processes import ServiceProcesses
+from opensvc_hb.linux.tracking.strangers import Place, Stranger, StrangerFinder
+from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind, names_of
+from opensvc_hb.node.paths import Root
+from opensvc_hb.parsing.printable import printable
+
+WARNINGS_MAX = 5  # for one service; further findings appear when these are settled
+_WARNING_CHARS_MAX = 1000
+
+
+@dataclass(frozen=True)
+class Declared:
+    """The lines of a service that can settle a finding."""
+
+    applications: Mapping[str, Application]  # by rid
+    accepted: tuple[str, ...]  # the words of `accept_differences`
+    section: str  # the section that takes that keyword
+
+    def settles(self, stranger: Stranger, name: str) -> bool:
+        """Tell whether a line covers a stranger. The kernel does not show which program has started it."""
+        untracked: set[str] = set()
+        for application in self.applications.values():
+            if stranger.place.unit in application.node_units:
+                return True
+            untracked.update(application.untracked)
+        if not stranger.is_descendant and any(fnmatch(name, pattern) for pattern in self.accepted):
+            return True
+        if stranger.place.engine:
+            return stranger.place.engine in untracked
+        return bool(untracked if stranger.is_descendant else untracked.difference(LOGIN_PROGRAMS))
+
+    def remedies(self, stranger: Stranger, name: str) -> list[str]:
+        """Return the lines to choose from; each is complete, because only a keyword's last line counts."""
+        remedies = [self._application_remedy(stranger, name)] if self.applications else []
+        if not stranger.is_descendant:
+            line = " ".join(("accept_differences =", *self.accepted, name))
+            remedies.append(f"if it is the node's own, write  {line}  into [{self.section}]")
+        return remedies
+
+    def _application_remedy(self, stranger: Stranger, name: str) -> str:
+        parents = (
+            rid for rid, application in self.applications.items() if stranger.origin in application.units
+        )
+        rid = next(parents, next(iter(self.applications)))
+        application = self.applications[rid]
+        prefix = "" if application.has_section else "# opensvc-hb: "
+        place = f"[{rid}]" if application.has_section else (application.units or application.command)[0]
+        if stranger.place.engine:
+            line = " ".join(("containers =", *map(container_spec, application.containers), name))
+            return f"if it is to stop with the service, write  {prefix}{line}  into {place}"
+        line = " ".join(("untracked =", *application.untracked, name))
+        stop = "the unit's ExecStop=" if application.units else "the application's stop"
+        remedy = f"if {stop} ends it, write  {prefix}{line}  into {place}"
+        return (
+            f"write  User=  into the unit instead of su or sudo; or, {remedy}"
+            if stranger.is_descendant
+            else remedy
+        )
+
+
+class Observer:
+    """One round of observation; `holdings` has those of all services of the node, by svcname."""
+
+    def __init__(self, root: Root, holdings: Mapping[str, Sequence[Holding]]) -> None:
+        self._root = root
+        self._holdings = holdings
+        self._container_names: dict[Place, str] = {}
+
+    def observe(self, svcname: str, declared: Declared) -> list[str]:
+        """Record a service's findings, and return their warnings; after an error the last record stays."""
+        holdings = self._holdings.get(svcname, ())
+        findings: dict[str, Stranger] = {}
+        for stranger in self._finder.find(holdings):
+            if stranger.place.engine and stranger.place.container_id in self._declared_container_ids:
+                continue
+            name = self._name_of(stranger)
+            if not declared.settles(stranger, name):
+                findings.setdefault(name, stranger)
+        names = sorted(findings)[:WARNINGS_MAX]
+        for owner in (svcname, *names_of(holdings, HoldingKind.UNIT)):
+            observed.write(str(self._root.run), owner, names)
+        return [_warning(findings[name], name, declared) for name in names]
+
+    @functools.cached_property
+    def _finder(self) -> StrangerFinder:
+        """A finder for the processes that the guardian would kill for no service, containers aside."""
+        root = self._root
+        processes = list_processes()
+        has_scopes = root.top == Path("/")
+        search = ServiceProcesses(
+            str(root.top), str(root.locks), has_scopes, lambda: processes, runtime=str(root.run)
+        )
+        search.track(self._holdings, {})
+        undeclared = set(processes.values())
+        for members in search.find(frozenset(self._holdings)).values():
+            undeclared.difference_update(member.process for member in members)
+        return StrangerFinder(sorted(undeclared))
+
+    @functools.cached_property
+    def _declared_container_ids(self) -> frozenset[str]:
+        declared = []
+        for holdings in self._holdings.values():
+            declared += [holding for holding in holdings if holding.kind in CONTAINER_KINDS]
+        return frozenset(container.id for container in Containers(declared, run).existing())
+
+    def _name_of(self, stranger: Stranger) -> str:
+        """Return the word for a stranger in a service's file: its container, its unit, or its program."""
+        place = stranger.place
+        if not place.engine:
+            return (
+                "su"
+                if stranger.is_descendant
+                else re.sub(r"[^\w.@-]", "_", place.unit or stranger.process.name)
+            )
+        if place not in self._container_names:
+            self._container_names[place] = f"{place.engine}:{_container_name(place)}"
+        return self._container_names[place]
+
+
+def _container_name(place: Place) -> str:
+    """Ask the engine for a container's name; without an answer, return its short ID."""
+    name = ""
+    with contextlib.suppress(ActionError):
+        argv = [place.engine, "container", "inspect", "--format", "{{.Name}}", place.container_id]
+        name = run(argv, QUERY_S).stdout.strip().lstrip("/")
+    return name or place.container_id[:12]
+
+
+def _warning(stranger: Stranger, name: str, declared: Declared) -> str:
+    subject = f"process {stranger.process.pid} ({stranger.process.name})"
+    if stranger.place.engine:
+        subject = f"container {name}"
+    elif stranger.place.unit:
+        subject += f" of {stranger.place.unit}"
+    problem = f"{subject} {stranger.tie}, but the cluster does not stop it, so it may run on two nodes"
+    return printable(f"{problem}: {'; '.join(declared.remedies(stranger, name))}", _WARNING_CHARS_MAX)
