@@ -1,6 +1,7 @@
 """Does a script or a command hand work to another manager? Only patterns can tell, so the result only warns.
 
-Nothing is stopped or changed because of a pattern. Source: sh(1), as far as simple commands go.
+Nothing is stopped or changed because of a pattern. Logins have none, because the kernel shows their
+processes (`escaped`). Source: sh(1), as far as simple commands go.
 """
 
 from __future__ import annotations
@@ -37,14 +38,14 @@ _MANAGER_PATTERNS: dict[str, tuple[str, Optional[HoldingKind], str]] = {
     ),
 }
 _CONTAINER_ENGINES = ("docker", "docker.io", "docker-compose", "podman")
-# These commands open a login session, which takes a process out of its unit's cgroup but keeps our tags.
-_LOGIN_COMMAND = re.compile(r"su( .*)?|runuser( .*)? (-|-l|--login)( .*)?|sudo( .*)? (-i|--login)( .*)?")
 _SH_NAME = r"(?:ba|da|k|z)?sh"
 _WRAPPER_COMMAND = re.compile(
     rf"{_SH_NAME}|su|sudo|runuser|setpriv|env|exec|eval|nohup|setsid|timeout|nice|ionice|chrt|flock|source|\."
 )
 _KEYWORD_OR_ASSIGNMENT = re.compile(r"if|then|else|elif|do|while|until|[!{]|\w+=.*", re.DOTALL)
 _SHELL_TOKEN = re.compile(r"""#.*|[;&|()`\n]|(?:[^\s;&|()`'"]|'[^']*'|"(?:[^"\\]|\\.)*")+""")
+# A here-document that is only printed or ignored, such as a message. Group 1 is the line of its command.
+_PRINTED_TEXT = re.compile(r"""(?m)((?:\bcat|:)[^\n|;]*<<-? *['"\\]?(\w+)[^\n|]*\n)(?:.*\n)*?\t*\2$""")
 _QUOTED_TEXT = re.compile(r"""'([^']*)'|"((?:[^"\\]|\\.)*)\"""")
 _RUN_CALL = re.compile(r"""\b(?:run|call|check_call|check_output|Popen|system)\(\s*\[?\s*f?(["'][^\])\n]*)""")
 _SHELL_VARIABLE = re.compile(r"\$(?:\{(\w+)\}|(\w+))")
@@ -79,8 +80,6 @@ class HandOffScanner:
         if not argv or depth > _SCRIPT_DEPTH_MAX:
             return
         program, arguments = argv[0].rpartition("/")[2], " ".join(argv[1:])
-        if self._is_unit and _LOGIN_COMMAND.fullmatch(f"{program} {arguments}"):
-            yield HandOff(self._caller, program, remedy="User=  in the unit, instead of the login")
         if _WRAPPER_COMMAND.fullmatch(program):
             i = next((i for i, word in enumerate(argv) if i and _is_command(word)), len(argv))
             is_inline = " " in "".join(argv[i : i + 1])
@@ -98,7 +97,7 @@ class HandOffScanner:
 
     def _scan_text(self, script: str, nesting_depth: int) -> Iterator[HandOff]:
         self._variables.update((name, self._expand(value)) for name, value in parse_variables(script).items())
-        for argv in _split_commands(script):
+        for argv in _split_commands(_PRINTED_TEXT.sub(r"\1", script)):
             yield from self.scan_argv(argv, nesting_depth + 1)
 
     def _expand(self, word: str) -> str:

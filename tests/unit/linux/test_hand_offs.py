@@ -39,6 +39,9 @@ def alarms(belongings, *of_service):
         ),
         ("podman run --rm web", "--name NAME  after 'podman run'  and  containers = podman:NAME"),
         ("podman run --name web-$(hostname) web", "containers = podman:NAME "),
+        ("cat <<END\nat once\nEND\ndocker start web", "containers = docker:web "),
+        ("cat <<END | sh\ndocker start web\nEND", "containers = docker:web "),
+        ("su - app <<END\ndocker start web\nEND", "containers = docker:web "),
         ("podman kube play web.yaml", "untracked = podman"),
         ('COMPOSE="docker compose -p shop"\n$COMPOSE up -d', "containers = compose:shop "),
         ("docker-compose up -d", "containers = compose:PROJECT "),
@@ -70,6 +73,7 @@ def test_script_that_starts_processes_through_external_process_manager_is_report
         "exec /opt/app/bin/service start",
         "su - app -c /srv/dbstart",
         "mount | grep /srv; mount -o remount,rw /srv; ip address show; ifconfig eth0",
+        "[ -d /srv ] || cat >&2 <<-'END'\n\tmount the disk on /srv\n\tat once\n\tEND",
         "tmux has-session -t game",
     ],
 )
@@ -99,8 +103,7 @@ def test_declaring_container_or_unit_clears_alarm_about_untracked_processes(tmp_
 @pytest.mark.parametrize(
     ("text", "line"),
     [
-        ("ExecStart=/usr/bin/su - app -c /srv/dbstart", "User=  in the unit"),
-        ("ExecStart=/usr/sbin/runuser -l app -c /srv/dbstart", "untracked = runuser"),
+        ("ExecStart=/usr/bin/su - app -c /srv/dbstart", ""),
         ("PAMName=login\nExecStart=/srv/work", "untracked = PAMName"),
         (
             "Environment=NAME=shop\nExecStart=/usr/bin/docker run --name ${NAME} w",
