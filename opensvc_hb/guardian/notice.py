@@ -53,6 +53,11 @@ class ResetNotice:
 
 def reset_reason(order: GuardOrder, active: Mapping[str, Sequence[object]], now: float) -> str:
     """Return the reason for a reset: the still active resources, and the time since the last renewal."""
-    unproven = [f"{service}, whose end nobody has seen" for service in active if not active[service]]
-    summary = describe([f"{item} of {service}" for service in active for item in active[service]] + unproven)
+    first_texts = []  # one for each service, because a long list is cut
+    further_texts = []
+    for service, items in active.items():
+        texts = [f"{item} of {service}" for item in items] or [f"{service}, whose end nobody has seen"]
+        first_texts.append(texts[0])
+        further_texts += texts[1:]
+    summary = describe(first_texts + further_texts)
     return f"{now - order.at(0.0):.1f} s after the last renewal something is still held here: {summary}"
