@@ -44,6 +44,7 @@ from opensvc_hb.daemon.process.inherited_state import Inherited, guardian_config
 from opensvc_hb.daemon.process.thread_priority import start_links
 from opensvc_hb.daemon.published_state import PublishedState
 from opensvc_hb.daemon.store.thread import StoreThread
+from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
 from opensvc_hb.daemon.watchers.fences import FenceManager, devices_of
 from opensvc_hb.daemon.watchers.inotify import DirectoryWatch
 from opensvc_hb.daemon.watchers.node_agent import NodeAgent
@@ -154,6 +155,11 @@ class Components:
             self.configuration.reload_if_outdated,
             root.namespace_folders,
         )
+        self._drop_in_watch = drop_in_watch(
+            root.top / "etc/systemd/system",
+            lambda: self.configuration.loaded.holdings,
+            lambda: self.configuration.reload(only_services=True),
+        )
         self._sources = Sources(
             state=lambda: self.board.state,
             counters=lambda: {counter.link_id: counter for counter in self.executor.links.counters()},
@@ -182,6 +188,7 @@ class Components:
             *(self._watch, self._health, self._state_files, self._notifier, self._fences, self._reservations),
         ):
             component.start()
+        self._drop_in_watch.start()
         self._comparisons.start()
         self._journal_exchange.start()
         self._control_server.start(accept_now=False)
@@ -208,6 +215,7 @@ class Components:
         self._file_check.closing.set()
         self._inherited_state.supervisor.close()
         self._watch.close()
+        self._drop_in_watch.close()
         self._agent.close()
         self._control_server.stop()
         self.configuration.close()

@@ -1,12 +1,18 @@
 """The daemon's watch over its configuration directory."""
 
 import queue
+import shutil
 import threading
 
+import pytest
+from fake_systemd import FakeSystemd
 from waiting import LIMIT_S, wait_for
 
 from opensvc_hb.daemon.watchers import inotify as watch_module
+from opensvc_hb.daemon.watchers.drop_ins import drop_in_watch
 from opensvc_hb.daemon.watchers.inotify import DirectoryWatch, directory_state
+from opensvc_hb.linux.managers.unit_drop_ins import DropIns
+from opensvc_hb.node.ownership import Holding, HoldingKind
 from opensvc_hb.node.paths import Root
 
 
@@ -87,3 +93,26 @@ def test_a_directory_that_cannot_be_watched_is_logged(tmp_path, monkeypatch, cap
     watch.close()
     (line,) = caplog.messages
     assert line.endswith(f"type hbmgr reload after each: {tmp_path}: Invalid argument")
+
+
+@pytest.mark.parametrize("removed", ["the file", "its folder"])
+def test_removed_drop_in_is_noticed_at_once(tmp_path, removed):
+    """Without it anybody could start the unit. The change of another unit causes no reload."""
+    unit = Holding(HoldingKind.UNIT, "web.service")
+    drop_ins = DropIns("/run/opensvc", FakeSystemd(tmp_path, {}).run, tmp_path)
+    drop_ins.sync({unit: "web"}, bool)
+    restored = threading.Event()
+    ready = threading.Event()
+    watch = drop_in_watch(tmp_path, lambda: {"web": [unit]}, restored.set)
+    (tmp_path / "cron.service.d").mkdir()
+    watch.on_change()
+    assert not restored.is_set()
+    watch.on_ready = ready.set
+    watch.start()
+    assert ready.wait(LIMIT_S)
+    if removed == "the file":
+        drop_ins.path_of(unit.name).unlink()
+    else:
+        shutil.rmtree(drop_ins.path_of(unit.name).parent)
+    assert restored.wait(LIMIT_S)
+    watch.close()
