@@ -17,6 +17,7 @@ REVERSE = {
     "Upholds": "UpheldBy",
     "Triggers": "TriggeredBy",
 }
+STOPS_ONLY = {"PartOf": "ConsistsOf", "Requisite": "RequisiteOf", "StopPropagatedFrom": "PropagatesStopTo"}
 SPECIAL = {"Documentation": '"man:systemd.special(7)"'}
 
 
@@ -109,7 +110,7 @@ class FakeSystemd(Recorder):
 
     def _shown(self, name):
         shown = {"Id": name, "LoadState": "not-found", "ActiveState": "inactive", **self.units.get(name, {})}
-        for key, reverse in REVERSE.items():
+        for key, reverse in {**REVERSE, **STOPS_ONLY}.items():
             shown[reverse] = " ".join(
                 it for it, unit in self.units.items() if name in unit.get(key, "").split()
             )

@@ -9,6 +9,7 @@ Source: systemd.unit(5), systemd.special(7).
 
 from __future__ import annotations
 
+import itertools
 import re
 from typing import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
@@ -21,14 +22,23 @@ from opensvc_hb.node.ownership import UNIT_SUFFIXES, HoldingKind
 SAMPLE_INSTANCE = "opensvc"  # stands for the instances of a template, which systemd cannot show itself
 _DEP_KEYS = ("Requires", "Wants", "BindsTo", "Upholds", "Triggers")
 _RDEP_KEYS = ("RequiredBy", "WantedBy", "BoundBy", "UpheldBy", "TriggeredBy")
+# The properties that list the units to which systemd passes a stop on, each with its setting in those units.
+STOP_SETTINGS = {
+    "RequiredBy": "Requires",
+    "RequisiteOf": "Requisite",
+    "BoundBy": "BindsTo",
+    "ConsistsOf": "PartOf",
+    "PropagatesStopTo": "StopPropagatedFrom",
+}
 _PROPS = (
+    *STOP_SETTINGS,
     *("Names", "LoadState", "ActiveState", "Documentation", "FragmentPath", "DropInPaths"),
     *unit_settings.PROPERTIES,
 )
 # Units that always belong to the node, never to a service. Listing the targets here only saves a query.
 _NODE_UNITS = re.compile(
     r"(docker|snap\.docker\..*|containerd|podman|crio|libvirtd.*|virt[a-z]+d(-.*)?|dbus(-broker)?|polkit"
-    r"|rpcbind|rpc-statd|iscsid|multipathd"
+    r"|rpcbind|rpc-statd(-notify)?|rpc-gssd|auth-rpcgss-module|iscsid|multipathd"
     r"|systemd-(?!nspawn).*|(modprobe|user|user-runtime-dir)@.*)\.\w+|(sysinit|basic|network|network-online)\.target"
 )
 
@@ -73,15 +83,10 @@ class UnitGraph:
         `former` were pulled in when it was started.
         """
 
-        def is_declared(unit: str) -> bool:
-            return unit in units or self._is_declared(unit)
-
         def is_svc_unit(unit: str) -> bool:
             if not self._may_be_ours(unit, node_units) or unit in units:
                 return False
-            # A service's unit may be enabled, but the boot does not start it.
-            dependent_units = self._walk([unit], _RDEP_KEYS, lambda name: not is_declared(name))
-            return not any(self._is_node_unit(name, node_units) for name in dependent_units)
+            return not self.node_dependents(unit, units, node_units)
 
         return list(dict.fromkeys((*self._walk(units, _DEP_KEYS, is_svc_unit), *filter(is_svc_unit, former))))
 
@@ -89,6 +94,29 @@ class UnitGraph:
         """Return the units that `own_units` pull in, and that only the boot makes the node's."""
         next_units = dict.fromkeys(name for unit in own_units for name in self.values_of(unit, *_DEP_KEYS))
         return [unit for unit in next_units if unit not in own_units and self._may_be_ours(unit, node_units)]
+
+    def is_enabled(self, unit: str) -> bool:
+        """Tell whether one of systemd's targets pulls in a unit, or the timer or socket that triggers it."""
+        for name in (unit, *self.values_of(unit, "TriggeredBy")):
+            if any(map(self._is_special_target, self.values_of(name, *_RDEP_KEYS))):
+                return True
+        return False
+
+    def node_dependents(
+        self, unit: str, own_units: Collection[str], node_units: Collection[str]
+    ) -> list[str]:
+        """Return the units that pull in `unit`, and that the node starts by itself."""
+
+        def is_undeclared(name: str) -> bool:
+            # A service's unit may be enabled, but the boot does not start it.
+            return name not in own_units and not self._is_declared(name)
+
+        def is_started_by_node(name: str) -> bool:
+            dependents = itertools.chain([name], self._walk([name], _RDEP_KEYS, is_undeclared))
+            return any(self._is_node_unit(dependent, node_units) for dependent in dependents)
+
+        names = dict.fromkeys(self.values_of(unit, *_RDEP_KEYS))
+        return [name for name in names if is_undeclared(name) and is_started_by_node(name)]
 
     def _may_be_ours(self, unit: str, node_units: Collection[str]) -> bool:
         is_not_ours = self._is_node_unit(unit, node_units) or self._is_declared(unit)

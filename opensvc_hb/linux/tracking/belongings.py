@@ -28,7 +28,7 @@ from opensvc_hb.linux.containers.declared import Containers, total_grace_s
 from opensvc_hb.linux.containers.docker_engine import restart_warnings
 from opensvc_hb.linux.containers.unit_project import ProjectAnswer, ProjectQuery
 from opensvc_hb.linux.kernel_files import text_of
-from opensvc_hb.linux.managers import external_manager, unit_groups
+from opensvc_hb.linux.managers import external_manager, unit_groups, unit_ties
 from opensvc_hb.linux.managers.external_manager import LogLine, ReportedState
 from opensvc_hb.linux.managers.login_sessions import LOGIN_PROGRAMS, may_have_session
 from opensvc_hb.linux.managers.systemd_unit import Run, Unit
@@ -41,6 +41,7 @@ from opensvc_hb.linux.tracking.escaped import escaped_from, wait_for_escaped
 from opensvc_hb.linux.tracking.hand_offs import HandOff, HandOffScanner, script_text
 from opensvc_hb.node.ownership import CONTAINER_KINDS, UNIT_SUFFIXES, Holding, HoldingKind, identity_of
 
+TIE_ADVICE = "node_units = "  # a part of each alarm about a tie
 UNDECLARED = "which the cluster does not follow, so it may run on two nodes"
 _CONTAINER_SPEC = re.compile(r"(?:(docker|podman|compose):)?([A-Za-z0-9][\w.-]*)")
 _RESTART_LINE = re.compile(r"^\s*Restart\s*=[ \t]*(always|on-)", re.MULTILINE)
@@ -156,8 +157,9 @@ class Belongings:
         return self.graph.pulled_in(self.units, self._app_spec.node_units, former_units) if self.units else []
 
     def boot_units(self) -> list[str]:
-        """Return the units that the application needs, but that stay on each node as the boot starts them."""
-        return self.graph.boot_units((*self.units, *self.pulled_in), self._app_spec.node_units)
+        """Return the units that the application needs, but that stay on each node as they are enabled."""
+        units = self.graph.boot_units((*self.units, *self.pulled_in), self._app_spec.node_units)
+        return list(filter(self.graph.is_enabled, units))
 
     def _recorded_of(self, units: Iterable[str], kinds: Sequence[HoldingKind]) -> Iterator[Holding]:
         return (h for unit in units for h in former_holdings.read(self._runtime_dir, unit) if h.kind in kinds)
@@ -345,11 +347,28 @@ class Belongings:
                 f"if {stop_text} ends it, write  {prefix}untracked = {new_untracked}  into {where_to_write}"
             )
 
+    def _ties(self, holdings: Callable[[], Iterable[Holding]]) -> Iterator[str]:
+        """Yield a message with the line to write for each tie to a unit that is not the service's."""
+        if not self.units:
+            return
+        node_units = self._app_spec.node_units
+        own_units = (*self.units, *self.pulled_in)
+        settled = {*own_units, *unit_groups.units_of(holdings()), *node_units}
+        ties = list(unit_ties.stop_ties(self.graph, self.units, self.pulled_in, settled))
+        ties += unit_ties.boot_ties(self.graph, own_units, node_units)
+        for tie in ties:
+            line = f"{TIE_ADVICE}{' '.join((*node_units, tie.node_unit))}"
+            advice = f"# opensvc-hb: {line}  into {self.units[0]}"
+            if self._application.has_section:
+                advice = f"{line}  into this section"
+            yield f"{tie.problem}: {tie.remedy}; or, {tie.effect}, write  {advice}"
+
     def dangers(self, service_holdings: Callable[[], Iterable[Holding]]) -> tuple[str, ...]:
-        """Return the undeclared hand-offs, and the containers that their engine would start by itself."""
+        """Return the undeclared hand-offs, the ties to other units, and the restart policies."""
         warnings: list[str] = []
         with contextlib.suppress(ActionError):  # the status already reports an unresponsive manager
             warnings += self._undeclared(service_holdings)
+            warnings += self._ties(service_holdings)
             for container in self._all_containers().existing():
                 warnings += restart_warnings(container)
         return tuple(warnings)

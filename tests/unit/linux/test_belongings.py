@@ -176,6 +176,51 @@ def test_dependency_unit_keeps_its_restart_setting_but_may_start_only_while_serv
     assert drop_ins.installed() == {}, "it was enabled meanwhile, and is the node's own"
 
 
+@pytest.mark.parametrize("how", ["Requires", "BindsTo", "PartOf", "Requisite", "StopPropagatedFrom"])
+@pytest.mark.parametrize(("needed", "line"), [("app", "report.service"), ("queue", "queue.service")])
+def test_unit_of_the_node_that_a_stop_would_take_along_is_reported(node, how, needed, line):
+    """The line in the alarm ends it. A unit that only wants ours, or that nobody uses, is no tie."""
+    node.has(
+        {
+            "app.service": {"Requires": "queue.service"},
+            "report.service": {how: f"{needed}.service", "ActiveState": "active"},
+            "viewer.service": {"Wants": f"{needed}.service", "ActiveState": "active"},
+            "unused.service": {how: f"{needed}.service"},
+        }
+    )
+    (alarm,) = node.app().dangers()
+    assert f"as report.service has {how}={needed}.service" in alarm
+    assert f"write  node_units = {line}  into" in alarm
+    assert node.app(node_units=line).dangers() == ()
+    assert node.app().belongings.dangers(lambda: [Holding(HoldingKind.UNIT, "report.service")]) == ()
+
+
+@pytest.mark.parametrize(
+    ("other", "queue", "remedy"),
+    [
+        ({"Requires": "app.service"}, {}, "by Wants= (systemctl edit --full other.service)"),
+        ({"Requires": "queue.service"}, {"PartOf": "app.service"}, "remove PartOf="),
+        ({"Wants": "queue.service"}, {"PartOf": "app.service"}, "edit --full queue.service"),
+        pytest.param({"Requires": "queue.service"}, {}, "", id="it stops with the last service"),
+    ],
+)
+def test_other_service_that_a_stop_would_hit_is_reported(node, other, queue, remedy):
+    """That also holds through a unit that both services need."""
+    node.has({"app.service": {"Requires": "queue.service"}, "other.service": other, "queue.service": queue})
+    DropIns(node.runtime, node.systemd.run).sync({Holding(HoldingKind.UNIT, "other.service"): "other"}, bool)
+    alarms = node.app().dangers()
+    assert [remedy in alarm and "hits other.service" in alarm for alarm in alarms] == [True] * bool(remedy)
+
+
+def test_needed_unit_that_the_node_also_pulls_in_is_reported(node):
+    """It runs on both nodes, although nobody has enabled it. The enabled units next to it are no alarm."""
+    node.has({"app.service": {"Wants": "collector.service redis.service rotate.service queue.service"}})
+    (alarm,) = node.app().dangers()
+    assert "collector.service runs on each node, as the node's monitor.service" in alarm
+    assert "unit = collector.service" in alarm
+    assert node.app(node_units="collector").dangers() == ()
+
+
 def test_stop_fails_when_systemd_does_not_answer(node):
     """The stop fails, so no other node starts the service."""
     node.has({"app.service": {}})

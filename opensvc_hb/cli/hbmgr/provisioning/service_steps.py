@@ -36,7 +36,7 @@ from opensvc_hb.links.host_check import device_facts
 from opensvc_hb.linux.managers.libvirt_files import disk_files
 from opensvc_hb.linux.managers.unit_drop_ins import DropIns
 from opensvc_hb.linux.storage.mounts import read_mounts
-from opensvc_hb.linux.tracking.belongings import UNDECLARED
+from opensvc_hb.linux.tracking.belongings import TIE_ADVICE, UNDECLARED
 from opensvc_hb.linux.tracking.data_paths import is_below
 from opensvc_hb.node.atomic_file import replace_file
 from opensvc_hb.node.installed_agent import Driver, choose_agent
@@ -154,10 +154,10 @@ def _errors_and_warnings(svc: NewService, request: Request) -> tuple[list[str], 
     # An autostart is no error if our start or stop of the application here will disable it.
     is_autostart_fixed = app is not None and "podman" not in app.types
     is_autostart_fixed = is_autostart_fixed and (request["starts"] or svc.is_running())
-    # Work that the cluster does not track is only a warning, because it does not prevent a start.
+    # Untracked work, or a tie to another unit, is only a warning, because it does not prevent a start.
     danger_texts = app.dangers() if app is not None else ()
     errors = [line for line in errors if not (is_autostart_fixed and line.endswith(danger_texts))]
-    undeclared_texts = [text for text in danger_texts if UNDECLARED in text]
+    undeclared_texts = [text for text in danger_texts if UNDECLARED in text or TIE_ADVICE in text]
     warnings += undeclared_texts
     errors = [line for line in errors if not line.endswith(tuple(undeclared_texts))]
     conflict_msg = conflict_text(svc.loader, svc.service, svc.config.file) if svc.service is not None else ""

@@ -1,0 +1,101 @@
+"""Which dependencies tie a service's units to units of the node, or of another service?
+
+systemd passes a stop on to the units that require the stopped one. And a unit that the node pulls in runs on
+each node. Each such tie is reported with the line that settles it.
+Changes nothing. Runs in: the process of a query. Source: systemd.unit(5).
+"""
+
+from __future__ import annotations
+
+from typing import Collection, Iterator, NamedTuple, Sequence
+
+from opensvc_hb.linux.managers.unit_drop_ins import kind_of_drop_in
+from opensvc_hb.linux.managers.unit_graph import STOP_SETTINGS, UnitGraph
+from opensvc_hb.node.ownership import UNIT_SUFFIXES
+
+
+class Tie(NamedTuple):
+    """One tie, for an alarm."""
+
+    problem: str
+    remedy: str
+    node_unit: str  # the unit to list in `node_units` instead
+    effect: str  # what that line does, such as "to accept that"
+
+
+class _Link(NamedTuple):
+    """`dependent` has the line `setting=unit`."""
+
+    dependent: str
+    setting: str
+    unit: str
+
+    def __str__(self) -> str:
+        return f"{self.dependent} has {self.setting}={self.unit}"
+
+
+def stop_ties(
+    graph: UnitGraph, named: Sequence[str], pulled_in: Sequence[str], settled: Collection[str]
+) -> Iterator[Tie]:
+    """Yield the units that a stop takes along, except the `settled`: the service's, and its `node_units`."""
+    reported = set(settled)
+    for unit in (*named, *pulled_in):
+        for chain in _stop_chains(graph, unit, pulled_in):
+            other = chain[-1].dependent
+            is_of_a_service = kind_of_drop_in(other) is not None
+            if other in reported or not (is_of_a_service or _is_in_use(graph, other)):
+                continue
+            if is_of_a_service and unit in pulled_in:  # such a unit stays while another service needs it
+                continue
+            reported.add(other)
+            first = chain[0]
+            problem = f"a stop of this service also hits {other}, as {' and '.join(map(str, chain))}"
+            remedy = f"replace {first.setting}= by Wants= (systemctl edit --full {first.dependent})"
+            if first.setting not in ("Requires", "BindsTo"):
+                remedy = f"remove {first.setting}= (systemctl edit --full {first.dependent})"
+            if unit in pulled_in:
+                yield Tie(problem, _section_remedy(other), unit, f"to run {unit} on each node")
+            elif is_of_a_service:
+                yield Tie(problem, remedy, other, "to accept that")
+            else:
+                yield Tie(problem, f"{remedy}; or, {_section_remedy(other)}", other, "to accept that")
+
+
+def boot_ties(graph: UnitGraph, own_units: Sequence[str], node_units: Collection[str]) -> Iterator[Tie]:
+    """Yield the units that a service pulls in, and that are the node's although nobody has enabled them."""
+    for unit in graph.boot_units(own_units, node_units):
+        if not graph.is_enabled(unit):
+            others = " and ".join(graph.node_dependents(unit, own_units, node_units))
+            problem = f"{unit} runs on each node, as the node's {others} also pulls it in"
+            yield Tie(problem, _section_remedy(unit), unit, "to accept that")
+
+
+def _section_remedy(unit: str) -> str:
+    if unit.endswith(".target"):
+        return f"to move {unit} with the service, name each of its units in a section [app#N]"
+    return f"to move {unit} with the service, add a section [app#N] with  unit = {unit}"
+
+
+def _is_in_use(graph: UnitGraph, unit: str) -> bool:
+    is_active = graph.values_of(unit, "ActiveState") not in (["inactive"], ["failed"])
+    return unit.endswith(UNIT_SUFFIXES) and (is_active or graph.is_enabled(unit))
+
+
+def _stop_chains(
+    graph: UnitGraph, first_unit: str, pulled_in: Collection[str]
+) -> Iterator[tuple[_Link, ...]]:
+    """Yield the ways of a stop from one unit to others, up to the first unit that is in use elsewhere."""
+    chains: dict[str, tuple[_Link, ...]] = {first_unit: ()}
+    units = [first_unit]
+    for unit in units:  # the list grows during the loop
+        for key, setting in STOP_SETTINGS.items():
+            for dependent in graph.values_of(unit, key):
+                if dependent in chains:
+                    continue
+                chains[dependent] = (*chains[unit], _Link(dependent, setting, unit))
+                yield chains[dependent]
+                if dependent in pulled_in or not _is_in_use(graph, dependent):
+                    units.append(dependent)
+        if unit in pulled_in:  # another service that only wants this unit keeps running, but loses the unit
+            for dependent in filter(kind_of_drop_in, graph.values_of(unit, "WantedBy")):
+                yield (*chains[unit], _Link(dependent, "Wants", unit))
