@@ -131,7 +131,7 @@ class ProjectQuery:
         if variables.docker_host:
             raise ActionError("DOCKER_HOST names another engine")
         files = self._call.files or variables.files
-        if not files and not any(_exists(self._directory / name) for name in compose.DEFAULT_FILES):
+        if not files and not _has_default_file(self._directory):
             raise ActionError(f"{self._directory} has no compose file")
         place = self._path(files[0]) if files else self._directory
         home = place.parent if files and not self._call.directory else self._directory
@@ -145,18 +145,32 @@ class ProjectQuery:
             config_text = self._compose([*self._call.options, "config", "--format=json"])
             with parsing_docker_reply():
                 name = str(json.loads(config_text)["name"])
+            if not self._call.files:
+                self._refuse_parent(config_text)
         # A name that somebody has chosen stays the same if the project's folder changes with a release.
         is_chosen = name != compose.normal_name(home.name)
         return name if is_chosen and not files else f"{name} from {place}"
 
-    def _compose(self, arguments: Sequence[str]) -> str:
+    def _refuse_parent(self, config_text: str) -> None:
+        """Raise ActionError for a parent directory's project: compose 2.26 prefers it to that of `.env`."""
+        parent = next(filter(_has_default_file, self._directory.parents), None)
+        if parent is None or _has_default_file(self._directory):
+            return
+        try:
+            parent_text = self._compose([*self._call.options, "config", "--format=json"], parent)
+        except ActionError:
+            return
+        if parent_text == config_text:
+            raise ActionError(f"compose gives the same project in {parent}")
+
+    def _compose(self, arguments: Sequence[str], folder: Optional[Path] = None) -> str:
         """Run the unit's compose with the unit's user, directory and variables; raises ActionError."""
         settings = self._settings
         properties = [
             "DefaultDependencies=no",  # so that it also runs during a boot or a shutdown
             "LogLevelMax=err",
             f"RuntimeMaxSec={compose.LIMIT_S:g}",
-            f"WorkingDirectory={self._folder}",
+            f"WorkingDirectory={folder or self._folder}",
             *([f"User={settings.user}"] if settings.user else []),
             *([f"Group={settings.group}"] if settings.group else []),
         ]
@@ -172,6 +186,10 @@ class ProjectQuery:
         if reply.status != 0:
             raise ActionError(" ".join(reply.stderr.split())[-200:] or f"exit status {reply.status}")
         return reply.stdout
+
+
+def _has_default_file(folder: Path) -> bool:
+    return any(_exists(folder / name) for name in compose.DEFAULT_FILES)
 
 
 def _exists(path: Path) -> bool:

@@ -301,7 +301,7 @@ def test_compose_tells_which_project_a_command_line_means(node, command, reporte
 
 
 @pytest.mark.parametrize(
-    "missing", ["all files", "the compose file", "an environment file", "a link's target"]
+    "missing", ["all files", "the compose file", "an environment file", "a link's target", "COMPOSE_FILE's"]
 )
 def test_project_is_unknown_where_compose_would_fall_back_to_that_of_the_node(node, missing):
     """The service's disk is not mounted. That is no alarm, and the node's own project is left alone."""
@@ -309,7 +309,7 @@ def test_project_is_unknown_where_compose_would_fall_back_to_that_of_the_node(no
     folder.mkdir()
     (node.top / "compose.yaml").touch()
     lines = f"WorkingDirectory={folder}"
-    if missing == "the compose file":
+    if missing in ("the compose file", "COMPOSE_FILE's"):
         (folder / "NOT_MOUNTED").touch()
     elif missing == "an environment file":
         lines = f"WorkingDirectory={node.top}\nEnvironmentFile=-{folder}/settings"
@@ -319,7 +319,7 @@ def test_project_is_unknown_where_compose_would_fall_back_to_that_of_the_node(no
     labels = {PROJECT: "stacks", f"{PROJECT}.working_dir": str(node.top)}
     proxy = FakeContainer("proxy", 1, policy="always", labels=labels)
     node.has({"app.service": runs("/usr/bin/docker compose up -d", lines)}, proxy)
-    node.compose_reports("stacks")
+    node.compose_reports("stacks", files="live.yml" if missing == "COMPOSE_FILE's" else "")
     assert node.app().belongings.unseen(tuple)
     assert node.app().dangers() == ()
     node.app().stop()
