@@ -172,7 +172,11 @@ DEFAULT_KEYWORDS: tuple[Keyword, ...] = (
         "config_paths",
         "Directories and files with the application's settings: a warning says if they differ between nodes.",
     ),
-    scoped("accept_differences", "Paths, names or patterns that may differ between nodes.", kind=Kind.PATHS),
+    scoped(
+        "accept_differences",
+        "Paths, names or patterns that may differ between nodes, and the node's own users of the data.",
+        kind=Kind.PATHS,
+    ),
     _seconds_keyword("start_timeout", "Seconds after which a start is killed."),
     _seconds_keyword(
         "stop_timeout",
