@@ -103,7 +103,7 @@ class StrangerFinder:
             ties = [f"descends from {unit}"] if unit else []
             ties += [f"uses {mount.mount_point}" for mount in mounts if _uses_mount(usage, mount)]
             ties += [f"listens on {address}" for name, address in sockets.items() if name in usage.files]
-            if ties:
+            if ties and command_line(usage.process.pid):  # a process that has ended shows no descent
                 yield Stranger(usage.process, usage.place, ties[0], unit)
 
     @functools.cached_property
