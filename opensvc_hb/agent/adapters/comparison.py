@@ -25,6 +25,7 @@ from typing import Any, Callable, Iterable, Iterator, Mapping, Sequence
 
 from opensvc_hb.agent.adapters.script_services import find_script_service
 from opensvc_hb.agent.drivers import DRIVER_ERRORS, format_fault
+from opensvc_hb.agent.monitoring.resource_monitor import is_svc_busy
 from opensvc_hb.agent.resource import ActionError, Concern, Fact
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.agent.service.holdings import run_limited
@@ -43,6 +44,7 @@ from opensvc_hb.node.ownership import CONTAINER_KINDS, Holding, HoldingKind
 from opensvc_hb.parsing.printable import printable
 
 COMPARE_LIMIT_S = 15.0
+_NOT_OBSERVED = "its processes were not observed: see whether its file is valid, and its engine answers"
 DIFFS_MAX = 5  # the most differences that one warning lists
 FILES_MAX = 300  # the most files that are read in one directory tree
 FIRST_RANDOM_PORT = 32768  # the lowest ephemeral port of the kernel
@@ -228,18 +230,20 @@ def run_comparisons(
     observer = Observer(loader.root, holdings_by_service)
 
     def observe(name: str) -> list[str]:
+        if find_script_service(loader.root, name) is not None:
+            return []
         section = "DEFAULT" if is_embedded else "env"
         accepted = read_paths(loader.read_config(name), section, "accept_differences")
         applications = {rid: belongings.declaration for rid, belongings in applications_of(name).items()}
-        return observer.observe(name, Declared(applications, accepted, section))
+        return observer.observe(
+            name, Declared(applications, accepted, section), partial(is_svc_busy, loader.root, name)
+        )
 
     def run_task(task_kind: str, name: str) -> Any:
         holdings = holdings_by_service.get(name, [])
         try:
             if find_script_service(loader.root, name) is not None:
                 return {}  # a script-driven service has no file that lists its needs
-            if task_kind == "running":
-                result["local"] += [(name, text) for text in observe(name)]
             comparison = _NodeComparison(loader, name, holdings, is_embedded, bytes.fromhex(secret_key))
             if task_kind == "described":
                 owner_node, rows = tasks[task_kind][name]  # `rows` is a dict if the owner sent a warning
@@ -251,6 +255,10 @@ def run_comparisons(
             error_text = error if isinstance(error, ActionError) else format_fault(error)
             return {"warnings": f"the nodes were not compared: {loader.node}: {error_text}"}
 
+    # Observation comes first: the guardian relies on it, and a description may take seconds.
+    for name in tasks.get("running", ()):
+        warnings = run_limited({name: partial(observe, name)}, COMPARE_LIMIT_S).get(name, [_NOT_OBSERVED])
+        result["local"] += [(name, text) for text in warnings]
     for task_kind, names in tasks.items():
         for name in names:
             result[task_kind].update(run_limited({name: partial(run_task, task_kind, name)}, COMPARE_LIMIT_S))

@@ -12,7 +12,7 @@ import re
 from dataclasses import dataclass
 from fnmatch import fnmatch
 from pathlib import Path
-from typing import Mapping, Sequence
+from typing import Callable, Mapping, Sequence
 
 from opensvc_hb.agent.run_tool import run
 from opensvc_hb.errors import ActionError
@@ -90,8 +90,11 @@ class Observer:
         self._holdings = holdings
         self._container_names: dict[Place, str] = {}
 
-    def observe(self, svcname: str, declared: Declared) -> list[str]:
-        """Record a service's findings, and return their warnings; after an error the last record stays."""
+    def observe(self, svcname: str, declared: Declared, is_busy: Callable[[], bool]) -> list[str]:
+        """Record a service's findings, and return their warnings; after an error the last record stays.
+
+        It also stays if `is_busy` reports an action: a stop removes the mounts by which work is found.
+        """
         holdings = self._holdings.get(svcname, ())
         findings: dict[str, Stranger] = {}
         for stranger in self._finder.find(holdings):
@@ -101,6 +104,8 @@ class Observer:
             if not declared.settles(stranger, name):
                 findings.setdefault(name, stranger)
         names = sorted(findings)[:WARNINGS_MAX]
+        if not names and is_busy():
+            return []
         for owner in (svcname, *names_of(holdings, HoldingKind.UNIT)):
             observed.write(str(self._root.run), owner, names)
         return [_warning(findings[name], name, declared) for name in names]

@@ -100,6 +100,16 @@ def scenario_guardian(work):
             assert holder.poll() is None
 
 
+def scenario_urgent_stop(work):
+    """When the lease ends, a user of the mount that ignores SIGTERM does not get its whole grace time."""
+    with file_system(work, "data") as data:
+        data.start()
+        data.grace_s = 3600.0
+        with idle("signal.signal(signal.SIGTERM, signal.SIG_IGN)", cwd=data.mnt):
+            data.stop()
+            assert data.held() == ()
+
+
 def scenario_probe_during_start(work):
     """No fsck and no mount fails, although another process probes the device without a pause."""
 

@@ -9,13 +9,14 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from fake_systemd import FakeSystemd
 
 from opensvc_hb.agent.service.observation import Declared, Observer
 from opensvc_hb.linux.kernel_files import text_of
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.storage.mounts import Mount
 from opensvc_hb.linux.tracking import observed, strangers
-from opensvc_hb.linux.tracking.belongings import Application, container_list
+from opensvc_hb.linux.tracking.belongings import Application, Belongings, container_list
 from opensvc_hb.linux.tracking.escaped import escaped_from
 from opensvc_hb.linux.tracking.strangers import Place, Stranger, place_of, volumes_in
 from opensvc_hb.node.ownership import Holding, HoldingKind, action_tags, timer_slack_of
@@ -32,8 +33,8 @@ def declared(accepted=(), **keywords):
     return Declared({"app#1": Application(("web.service",), **keywords)}, accepted, "DEFAULT")
 
 
-def observe(tmp_path, holding, lines):
-    return Observer(Root(tmp_path), {"web": [holding], "db": []}).observe("web", lines)
+def observe(tmp_path, holding, lines, is_busy=False):
+    return Observer(Root(tmp_path), {"web": [holding], "db": []}).observe("web", lines, lambda: is_busy)
 
 
 @pytest.fixture
@@ -65,6 +66,7 @@ def test_writer_on_file_system_of_service_is_reported_until_a_line_settles_it(tm
         assert warning.startswith(f"process {writer.pid} (sh) uses {tmp_path},")
         assert "untracked = su sh  into [app#1]" in warning
         assert "accept_differences = sh  into [DEFAULT]" in warning
+        observe(tmp_path, holding, settling, is_busy=True)  # a stop still needs the record
         assert observed.read(runtime, "web") == (Holding(HoldingKind.UNSEEN, "sh"),)
         assert observe(tmp_path, holding, settling) == []
         assert observed.read(runtime, "web") == ()
@@ -99,7 +101,10 @@ def test_descendant_of_unit_is_found_outside_its_control_group(tmp_path, spawn, 
     (warning,) = observe(tmp_path, Holding(HoldingKind.UNIT, unit), declared())
     assert f"descends from {unit}" in warning
     assert "untracked = su  into [app#1]" in warning
-    assert observed.read(str(Root(tmp_path).run), unit)
+    systemd = FakeSystemd(tmp_path, {unit: {"text": "ExecStart=/srv/work"}})
+    belongings = Belongings(Application((unit,)), str(Root(tmp_path).run), systemd.run)
+    assert belongings.unseen(tuple) == (Holding(HoldingKind.UNSEEN, "su"),)
+    assert belongings.held() == (f"process {descendant.pid} (sh, started by {unit} outside the unit)",)
     assert observe(tmp_path, Holding(HoldingKind.UNIT, unit), declared(untracked=("sudo",))) == []
 
 

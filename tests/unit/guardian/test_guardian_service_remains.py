@@ -14,6 +14,7 @@ from opensvc_hb.guardian.queries import ChildQuery, Found, ServiceDevice
 from opensvc_hb.guardian.service_remains import LeftoverScanner
 from opensvc_hb.linux.process.table import read_pid
 from opensvc_hb.linux.tracking import observed
+from opensvc_hb.linux.tracking.escaped import EscapedProcess
 from opensvc_hb.linux.tracking.holdings import NodeHoldings
 from opensvc_hb.linux.tracking.service_processes import ServiceProcess
 from opensvc_hb.node.ownership import Holding, HoldingKind
@@ -158,3 +159,13 @@ def test_service_with_observed_work_is_not_wholly_visible(tmp_path):
     assert after_kill(processes, ELSEWHERE).unknown == ()
     observed.write(processes.runtime, "web", ["atd.service"])
     assert after_kill(processes, ELSEWHERE).unknown == ("perhaps what was started through atd.service",)
+
+
+def test_escaped_process_keeps_only_the_service_of_its_unit_active(monkeypatch):
+    """No successful stop excuses it."""
+    own = EscapedProcess(read_pid(1), COMMON.name)
+    other = EscapedProcess(read_pid(1), "other.service")
+    monkeypatch.setattr("opensvc_hb.guardian.service_remains.escaped_from", lambda _units: [own, other])
+    active = after_kill(Processes(), COMMON).active
+    assert own in active
+    assert other not in active
