@@ -1,0 +1,274 @@
+"""However an application is started and ended, its file system and its address are never on two nodes.
+
+No service has a keyword about its hand-offs. The seed chooses which services are isolated together, the order
+of the endings, and which programs ignore SIGTERM.
+`LAB_SEED=7 .venv/bin/pytest FILE` plays another plan.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import random
+import subprocess
+import threading
+from pathlib import Path
+
+import pytest
+from shared_disk import SharedDisk
+from test_applications import FILES, GUARDIAN_LOG, Site
+from waiting import wait_for
+
+from opensvc_hb.linux.kernel_files import text_of
+
+pytestmark = [pytest.mark.lab, pytest.mark.nightly]
+
+SEED = int(os.environ.get("LAB_SEED", "1"))
+GROUP_SIZE = 4  # few, because the reset for one service also ends the others
+LIMIT_S = 120.0
+PROGRAM = """#!/bin/sh
+trap '{on_term}' TERM
+exec 3>>"${{0%/*}}/rows"
+while :; do echo row >&3; sleep 1 & wait $!; done
+"""
+STOP = """#!/bin/sh
+[ ! -e /run/stops-fail ] || exit 1
+kill $(pgrep -f "^/bin/sh /data/$1/hold") || true
+"""
+SCRIPT = """#!/bin/sh
+case $1 in
+start) setsid -f /data/script/hold ;;
+stop) exec /srv/stop script ;;
+esac
+"""
+STOP_LINES = "ExecStop=/srv/stop {0}\nTimeoutStopSec=3\n"
+PLAIN_UNIT = "[Service]\nExecStart=/data/{0}/hold\n" + STOP_LINES
+ONE_SHOT_UNIT = "[Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart=/usr/bin/start-{0}\n" + STOP_LINES
+HAND_OFFS = {
+    "su": "su - app -c 'setsid -f /data/su/hold'",
+    "sudo": "sudo -iu app setsid -f /data/sudo/hold",
+    "at": "echo /data/at/hold | at now",
+    "tmux": "tmux new -d /data/tmux/hold",
+    "supervisor": "supervisorctl restart hold",
+    "docker": "docker run -d --rm --network none -v /data/docker:/data/docker work:1 /data/docker/hold",
+    "compose": "docker compose -f /srv/hold.yaml up -d -t 0 --force-recreate",
+}
+"""These commands are in /usr/bin, where no pattern reads them."""
+SECTIONS = {
+    **{name: f"unit = hold-{name}" for name in ("unit", "quadlet", *HAND_OFFS)},
+    "script": "script = /srv/script\nstart = 1\nstop = 1",
+    "timer": "unit = hold-timer.timer",
+    "socket": "unit = hold-socket.socket",
+}
+ADDRESSES = {name: f"10.9.1.{number}" for number, name in enumerate(SECTIONS, 101)}
+RESOURCES = """[ip#1]
+ipname = {address}
+ipdev = front
+[fs#1]
+dev = /srv/{name}.dev
+mnt = /data/{name}
+type = ext4
+[app#1]
+"""
+UNITS = {
+    **{f"hold-{name}.service": PLAIN_UNIT.format(name) for name in ("unit", "timer", "socket")},
+    **{f"hold-{name}.service": ONE_SHOT_UNIT.format(name) for name in HAND_OFFS},
+    "hold-timer.timer": "[Timer]\nOnActiveSec=100ms\nAccuracySec=100ms\n",
+    "hold-socket.socket": "[Socket]\nListenStream=127.0.0.1:7778\n",
+}
+MORE_FILES = {
+    **{f"etc/systemd/system/{name}": text for name, text in UNITS.items()},
+    **{f"usr/bin/start-{name}": f"#!/bin/sh\n{command}\n" for name, command in HAND_OFFS.items()},
+    "etc/containers/systemd/hold-quadlet.container": "[Container]\nImage=localhost/work:1\nNetwork=host\n"
+    "Exec=/data/quadlet/hold\nVolume=/data/quadlet:/data/quadlet\nStopTimeout=1\n[Service]\n"
+    + STOP_LINES.format("quadlet"),
+    "etc/supervisor/conf.d/hold.conf": "[program:hold]\ncommand=/data/supervisor/hold\nautostart=false\n",
+    "srv/hold.yaml": "services: {hold: {image: 'work:1', command: /data/compose/hold, network_mode: none,"
+    " volumes: ['/data/compose:/data/compose']}}\n",
+    "srv/script": SCRIPT,
+    "srv/stop": STOP,
+}
+INSTALL = """
+apt-get install -qq --yes --no-install-recommends at sudo tmux supervisor e2fsprogs
+chmod +x /usr/bin/start-* /srv/script /srv/stop
+systemctl disable client nginx postgresql libvirtd libvirt-guests
+"""
+FIRST_BOOT = "docker import /srv/image.tar work:1; podman import /srv/image.tar work:1"
+EACH_BOOT = """
+mount --make-rshared /
+ip link add front type veth peer name clients; ip link set clients up
+ip address add 10.9.1.1/24 dev front; ip link set front up
+systemd-run --property Type=forking tmux new -d /srv/work bystander
+docker run -d --rm --network none work:1 /bin/work bystander
+systemctl start opensvc-hb
+"""
+"""No cable joins the two `front` interfaces, so no ARP probe keeps an address from being on both nodes."""
+BYSTANDERS = "pgrep -cf '^/bin/sh /(srv|bin)/work bystander'"
+
+
+class Judge(threading.Thread):
+    """Reads from outside which nodes have each file system open, and each address.
+
+    These nodes cannot reset themselves. If a guardian asks for a reset, the judge cuts the node's power.
+    """
+
+    def __init__(self, nodes, disks):
+        super().__init__(daemon=True)
+        self.twice = set()
+        self.places = {}
+        self.reset_nodes = []
+        self._disks = disks
+        self._pids = {node: node.pid for node in nodes}
+        self._is_over = threading.Event()
+
+    def run(self):
+        while not self._is_over.wait(0.05):
+            for node in list(self._pids):
+                if "this node is a container" in text_of(f"{node.system.root}{GUARDIAN_LOG}"):
+                    node.__exit__()
+                    del self._pids[node]
+                    self.reset_nodes.append(node)
+            self.places = self._read_places()
+            doubles = {thing for thing, nodes in self.places.items() if len(nodes) > 1}
+            if doubles:  # the nodes are read one after the other, so a move in between looks like this
+                self.twice |= {thing for thing in doubles if len(self._read_places()[thing]) > 1}
+
+    def _read_places(self):
+        routes = {node.name: text_of(f"/proc/{pid}/net/fib_trie") for node, pid in self._pids.items()}
+        places = {}
+        for name, disk in self._disks.items():
+            folders = {node: Path("/sys/fs/ext4", Path(disk.device_of(node)).name) for node in routes}
+            places[name, "file system"] = [node for node in routes if folders[node].exists()]
+            places[name, "address"] = [node for node in routes if f"-- {ADDRESSES[name]}\n" in routes[node]]
+        return places
+
+    def wait(self, names, nodes):
+        """Return when exactly these nodes have the file systems and the addresses of the services."""
+
+        def has_arrived():
+            found = [where for (name, _), where in self.places.items() if name in names]
+            return self.twice or found == [nodes] * 2 * len(names)
+
+        wait_for(has_arrived, f"{names} on {nodes}", LIMIT_S)
+        assert self.twice == set()
+
+    def close(self):
+        self._is_over.set()
+        self.join()
+
+
+def make_disk(workdir, name, is_deaf):
+    """Return a shared ext4 with the service's program."""
+    folder = workdir / f"{name}.files"
+    folder.mkdir()
+    (folder / "hold").write_text(PROGRAM.format(on_term="" if is_deaf else "exit 0"))
+    (folder / "hold").chmod(0o755)
+    (folder / "rows").touch()
+    (folder / "rows").chmod(0o666)
+    disk = SharedDisk(workdir / f"{name}.img", workdir / f"{name}.dev", size=16 << 20)
+    subprocess.run(["mkfs.ext4", "-q", "-d", folder, disk.image], check=True)
+    return disk
+
+
+def for_each(node, command, names):
+    """Type a command for several services at once; it may fail."""
+    node.run(f"for name in {' '.join(names)}; do hbmgr {command} $name & done; wait", LIMIT_S)
+
+
+def switch(site, judge, names):
+    """Each hand-off is observed, and nothing else is."""
+
+    def observed_names():
+        records = site.nodes[0].status("ls /run/opensvc").split()
+        return {name for name in names if f"{name}.observed" in records}
+
+    wait_for(lambda: observed_names() >= HAND_OFFS.keys(), "a finding for each hand-off", LIMIT_S)
+    assert observed_names() == HAND_OFFS.keys()
+    for_each(site.nodes[0], "switch", names)
+    judge.wait(names, ["n2"])
+
+
+def failed_stop(site, _judge, names):
+    """The service may move or stay."""
+    site.nodes[0].run("touch /run/stops-fail")
+    for_each(site.nodes[0], "switch", names)
+    site.nodes[0].run("rm /run/stops-fail")
+
+
+def isolation(site, judge, names):
+    n1, n2 = site.nodes
+    site.cut(n1)
+    judge.wait(names, ["n2"])
+    if judge.reset_nodes:
+        log = Path(f"{n1.system.root}{GUARDIAN_LOG}")
+        print(log.read_text())
+        log.unlink()
+        site.disk.mend(n1.name)
+        wait_for(lambda: not n2.status("ip link show eth1"), "the end of n1's network", LIMIT_S)
+        site.boot(n1)
+        n1.run(EACH_BOOT)
+    site.mend(n1)
+    n2.wait("hbmgr status --all", "n1  alive")
+
+
+def daemon_restart(site, judge, names):
+    """The new daemon stops what the old one has started."""
+    n1 = site.nodes[0]
+    n1.run("systemctl restart opensvc-hb")
+    n1.wait("hbmgr status --all", "n2  alive")
+    for name in names:
+        n1.wait(f"hbmgr status | grep '^{name} '", "STARTED")
+    for_each(n1, "switch", names)
+    judge.wait(names, ["n2"])
+
+
+def play(site, judge, names, ending):
+    """Start services on n1, end them there, and turn them off."""
+    n1, n2 = site.nodes
+    print(f"seed {SEED}: {ending.__name__} of {names}")
+    for_each(n1, "on", names)
+    judge.wait(names, ["n1"])
+    if "socket" in names:
+        n1.run("bash -c ': </dev/tcp/127.0.0.1/7778'")
+    for name in names:
+        n1.wait(f"pgrep -af '^/bin/sh /data/{name}/hold'", "hold")
+    ending(site, judge, names)
+    for node in (n1, n2):
+        for_each(node, "off", names)
+        node.wait(BYSTANDERS, "2")
+    judge.wait(names, [])
+
+
+@pytest.mark.timeout(1500)
+def test_no_way_to_start_and_to_end_puts_a_file_system_or_an_address_on_two_nodes(workdir, needs_root):
+    """Each way to start meets each way to end. A tmux session and a container of the node stay."""
+    chance = random.Random(SEED)
+    names = chance.sample(list(SECTIONS), len(SECTIONS))
+    # The program of a start script would get the whole `stop_timeout` to end.
+    deaf_names = set(chance.sample(names, len(names) // 2)) - {"script"}
+    rounds = [(ending, names) for ending in (switch, failed_stop, daemon_restart)]
+    rounds += [(isolation, names[first : first + GROUP_SIZE]) for first in range(0, len(names), GROUP_SIZE)]
+    chance.shuffle(rounds)
+    services = {
+        name: (RESOURCES.format(name=name, address=ADDRESSES[name]) + SECTIONS[name],) for name in names
+    }
+    with contextlib.ExitStack() as stack:
+        site = Site(workdir, services, {**FILES, **MORE_FILES})
+        disks = {name: make_disk(workdir, name, name in deaf_names) for name in names}
+        for name, disk in disks.items():
+            stack.callback(disk.detach)
+            for node in site.nodes:
+                device = Path(disk.device_of(node.name))
+                (node.system.root / f"srv/{name}.dev").symlink_to(device)
+                node.devices = (*node.devices, device.name)
+        for node in site.nodes:
+            node.system.run(INSTALL)
+        stack.callback(site.close)
+        site.boot(*site.nodes)
+        for node in site.nodes:
+            node.run(FIRST_BOOT + EACH_BOOT)
+        site.nodes[0].wait("hbmgr status --all", "n2  alive")
+        for ending, group in rounds:
+            with contextlib.closing(Judge(site.nodes, disks)) as judge:
+                judge.start()
+                play(site, judge, group, ending)
